@@ -51,11 +51,13 @@ fn may_be_data<Cli: Parser>(arguments: &[OsString]) -> bool {
         |word: &OsString| HELP_OPTIONS.iter().any(|option| word.as_encoded_bytes().starts_with(option.as_bytes()));
     let Some(at) = (1..arguments.len()).find(|at| asks_for_help(&arguments[*at])) else { return false };
     let is_last_and_exact = at + 1 == arguments.len() && HELP_OPTIONS.iter().any(|option| arguments[at] == *option);
-    // Parse again with an ordinary word in its place, to see whether data is valid there.
+    // Replace the argument with an ordinary word and parse again, to see whether the command
+    // accepts data at this position.
     let mut command = Cli::command();
     match command.try_get_matches_from_mut(arguments[..at].iter().chain([&"x".into()])) {
         Err(error) => error.kind() != ErrorKind::InvalidSubcommand && !is_last_and_exact,
-        // `kv get --help` must stay a request for help.
+        // An exact `--help` directly after the name of a command, as in `kv get --help`, is a
+        // request for help, even though data would be valid there.
         Ok(matches) => !(is_last_and_exact && (at == 1 || has_one_operand(&command, &matches, &arguments[at - 1]))),
     }
 }

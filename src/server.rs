@@ -2,7 +2,8 @@
 //! interface.
 //!
 //! A node stops in this order: it accepts no more clients, answers the open requests, hands over
-//! the leadership if it leads, ends the loop, and closes the store. Each step has a time limit.
+//! the leadership if it leads, ends its event loop, and closes the store. Each step has a time
+//! limit.
 //!
 //! Public functions return boxed futures to save build time: the body of an `async fn` would be
 //! compiled again in each binary that awaits it.
@@ -20,7 +21,7 @@ use paxos_runtime::errors::Failure;
 use paxos_runtime::machine::Hosted;
 use paxos_runtime::node::{Ended, NodeHandle, Status, Timeouts};
 use paxos_runtime::options::{Audience, NodeConfig, Options, TlsMode};
-use paxos_runtime::running::{NodeIdentity, Running};
+use paxos_runtime::running::{NodeIdentity, PeerSockets, Running};
 pub use paxos_runtime::running::{limit_store, open_store};
 use paxos_runtime::storage::Store;
 use paxos_runtime::telemetry::trace::Trace;
@@ -34,8 +35,8 @@ use tokio::time::timeout;
 
 /// How long the node waits for open requests after it was asked to stop.
 const REQUESTS_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the node waits for clients to receive the errors for requests that were still open when
-/// the loop ended.
+/// How long a stopping node waits for its error responses to reach the clients whose requests were
+/// still open when the node's event loop ended.
 const LAST_ERRORS_TIMEOUT: Duration = Duration::from_millis(500);
 /// A joining node warns if no peer has connected within this time, and repeats the warning every
 /// [`NO_PEER_WARNING_INTERVAL`].
@@ -52,8 +53,15 @@ pub struct Server {
     /// Tells the HTTP interface to stop.
     stop: watch::Sender<bool>,
     http: Task<()>,
-    /// The lifecycle phase of a `paxos-etcd` member. `None` under `node`.
+    /// Whether a `paxos-etcd` member is starting, serving or removed. `None` in the `node` binary.
     pub(crate) phase: Option<watch::Receiver<LifecyclePhase>>,
+}
+
+/// The contents of a node's open data directory.
+pub(crate) struct NodeStorage<M: Hosted> {
+    pub(crate) store: Box<dyn Store<M>>,
+    /// The disk IDs that the node knows for its peers.
+    pub(crate) pins: Pins,
 }
 
 /// A running node, independent of the type of its state machine.
@@ -109,7 +117,7 @@ impl Server {
             &config.into(),
             index,
             identity_in_config(&config.nodes, index),
-            (store, pins),
+            NodeStorage { store, pins },
             sockets,
             metrics,
             trace,
@@ -132,7 +140,7 @@ impl Server {
             &config.into(),
             0,
             identity_of_joining_node(number, cluster_id),
-            (store, pins),
+            NodeStorage { store, pins },
             sockets,
             metrics,
             trace,
@@ -153,7 +161,7 @@ impl Server {
             &config.into(),
             index,
             identity_in_config(&config.nodes, index),
-            (Box::new(store), pins),
+            NodeStorage { store: Box::new(store), pins },
             sockets.into(),
             metrics,
             trace,
@@ -175,7 +183,7 @@ impl Server {
             &config.into(),
             0,
             identity_of_joining_node(number, cluster_id),
-            (Box::new(store), pins),
+            NodeStorage { store: Box::new(store), pins },
             sockets.into(),
             metrics,
             trace,
@@ -184,13 +192,14 @@ impl Server {
 
     /// Starts the node with this `identity`, whose options are those of `config.nodes[index]`.
     ///
-    /// Only generic functions call this with the legacy state machine, so a binary that does not
-    /// use those functions does not compile the runtime for that state machine.
+    /// Only the generic [`Server::start`] and [`Server::join`] instantiate this function with the
+    /// legacy state machine. So a binary that calls neither of them does not compile a second copy
+    /// of the runtime.
     pub(crate) fn run<M: Hosted>(
         config: &Options,
         index: usize,
         identity: NodeIdentity,
-        (store, pins): (Box<dyn Store<M>>, Pins),
+        storage: NodeStorage<M>,
         sockets: NodeSockets,
         metrics: PrometheusHandle,
         trace: Option<Trace<M>>,
@@ -198,6 +207,7 @@ impl Server {
     where
         Link: From<NodeHandle<M>>,
     {
+        let NodeStorage { store, pins } = storage;
         let about = About {
             node: identity.number,
             cluster: config.cluster.clone(),
@@ -215,7 +225,8 @@ impl Server {
             Some(_) => SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),
             None => clients.local_addr().map_err(|error| error.to_string())?,
         };
-        let mut running = Running::launch((config, index), identity, (store, pins), (peers, datagrams), trace)?;
+        let mut running =
+            Running::launch(config, index, identity, store, pins, PeerSockets { listeners: peers, datagrams }, trace)?;
         if about.members.is_empty() {
             running.spawn(warn_until_peer_connects(running.pins.clone(), about.node));
         }
@@ -255,7 +266,8 @@ impl Server {
         self.running.failure()
     }
 
-    /// Stops the node gracefully, in the order that the module documentation describes.
+    /// Stops the node gracefully: it stops accepting clients, answers the open requests, hands over
+    /// the leadership if it leads, and closes the store.
     pub fn stop(mut self) -> BoxFuture<'static, Ended> {
         Box::pin(async move {
             let _ = self.stop.send(true);
@@ -271,14 +283,14 @@ impl Server {
     }
 }
 
-/// Logs the likely causes, repeatedly, until a peer has connected to this joining node.
+/// Warns repeatedly, with the likely causes, while no peer has connected to this joining node.
 async fn warn_until_peer_connects(pins: Arc<Pins>, number: u64) {
     tokio::time::sleep(NO_PEER_WARNING_DELAY).await;
     while !pins.roster.knows_any_peer() {
         tracing::warn!(
             "no node of the cluster has connected to this one. Was node {number} added with `kv member add`, at the address --rpc, and \
-             are --cluster and --cluster-id those that it printed? The others connect neither to a second node {number} nor to one that \
-             was removed. If they use TLS, this node needs --config with the TLS options"
+             are --cluster and --cluster-id those that it printed? Members do not connect to a removed node, or to a second \
+             node with the number {number}. If the cluster uses TLS, this node needs --config with the TLS options"
         );
         tokio::time::sleep(NO_PEER_WARNING_INTERVAL).await;
     }

@@ -8,6 +8,7 @@ use crate::light::{self, Operation};
 use crate::load::{self, Window, fill, put_each, value};
 use crate::meter::Measured;
 use crate::plan::Plan;
+use crate::process::MemoryUsage;
 use crate::rows::{self, Nodes, Row, Work};
 use crate::watchers::{self, Interest, Watchers};
 use crate::{leases, pages, users};
@@ -122,11 +123,11 @@ impl Plan {
 async fn memory(cluster: &Cluster) -> Result<Vec<Figure>> {
     sleep(SETTLE).await;
     let nodes = cluster.servers().iter().map(|server| server.memory()).collect::<Result<Vec<_>>>()?;
-    let mean = |pick: fn(&(u64, u64)) -> u64| nodes.iter().map(pick).sum::<u64>() as f64 / nodes.len() as f64;
+    let mean = |pick: fn(&MemoryUsage) -> u64| nodes.iter().map(pick).sum::<u64>() as f64 / nodes.len() as f64;
     let mib = |name, bytes: f64| Figure::new(Table::Memory, name, bytes / f64::from(1 << 20));
     Ok(vec![
-        mib("MiB without mapped files", mean(|node| node.1)),
-        mib("MiB at the peak, with mapped files", mean(|node| node.0)),
+        mib("MiB without mapped files", mean(|node| node.anonymous_bytes)),
+        mib("MiB at the peak, with mapped files", mean(|node| node.peak_bytes)),
     ])
 }
 

@@ -16,7 +16,9 @@ const PAGE: i64 = 500;
 /// values of `bytes` bytes.
 pub(crate) async fn listings(cluster: &Cluster, keys: u64, bytes: usize, time: Duration) -> Result<Measured> {
     let mut client = client(cluster).await?;
-    let (meter, begin, mut latencies) = (Meter::start(cluster)?, Instant::now(), Vec::new());
+    let meter = Meter::start(cluster)?;
+    let begin = Instant::now();
+    let mut latencies = Vec::new();
     while begin.elapsed() < time {
         let check = |entry: &KeyValue| {
             ensure!(entry.value().len() == bytes, "a page with a wrong value");
@@ -54,7 +56,10 @@ async fn list(
     mut visit: impl FnMut(&KeyValue) -> Result<()>,
 ) -> Result<Vec<Duration>> {
     // The revision 0 asks for the current one.
-    let (mut from, mut at, mut listed, mut latencies) = (PREFIX.as_bytes().to_vec(), 0, 0, Vec::new());
+    let mut from = PREFIX.as_bytes().to_vec();
+    let mut at = 0;
+    let mut listed = 0;
+    let mut latencies = Vec::new();
     loop {
         let sent = Instant::now();
         let request = client.get(from, Some(options.clone().with_range(PREFIX_END).with_revision(at)));

@@ -4,6 +4,14 @@ use anyhow::{Context, Result, anyhow};
 use std::fs;
 use std::time::Duration;
 
+/// The resident memory of a process.
+pub(crate) struct MemoryUsage {
+    /// The peak size, including mapped files.
+    pub(crate) peak_bytes: u64,
+    /// The current size, excluding mapped files.
+    pub(crate) anonymous_bytes: u64,
+}
+
 /// The unit in which Linux reports processor time, in milliseconds.
 const TICK_MS: u64 = 10;
 
@@ -44,12 +52,14 @@ impl Server {
         field(&fs::read_to_string(&path).with_context(|| path.clone())?, "write_bytes:")
     }
 
-    /// The peak resident memory including mapped files, and the current resident memory excluding
-    /// them. Both are in bytes.
-    pub(crate) fn memory(&self) -> Result<(u64, u64)> {
+    /// Reads the memory usage of the process from `/proc`.
+    pub(crate) fn memory(&self) -> Result<MemoryUsage> {
         let path = format!("/proc/{}/status", self.0);
         let status = fs::read_to_string(&path).with_context(|| path.clone())?;
-        Ok((field(&status, "VmHWM:")? << 10, field(&status, "RssAnon:")? << 10))
+        Ok(MemoryUsage {
+            peak_bytes: field(&status, "VmHWM:")? << 10,
+            anonymous_bytes: field(&status, "RssAnon:")? << 10,
+        })
     }
 
     /// Lowers the recorded peak of the resident memory to its current size. See `proc(5)`.

@@ -37,11 +37,11 @@ struct Cost {
 impl Cost {
     async fn add(&mut self, server: &Server, call: impl Future<Output = Result<()>>) -> Result<()> {
         server.reset_peak_memory()?;
-        let (resident, _) = server.memory()?;
+        let resident = server.memory()?.peak_bytes;
         let cpu = server.cpu()?;
         timeout(CALL_TIME, call).await.context("a listing takes too long")??;
         self.cpu += server.cpu()? - cpu;
-        let (peak, _) = server.memory()?;
+        let peak = server.memory()?.peak_bytes;
         self.growth = self.growth.max(peak.saturating_sub(resident));
         self.calls += 1;
         Ok(())

@@ -48,7 +48,9 @@ impl Report {
             let program = plan.paths.program(*system).to_string_lossy();
             conditions.push((system.name(), format!("{}, {program}", said(&program, &["--version"]))));
         }
-        let (rounds, seconds, keys) = (plan.rounds, plan.time.as_secs_f64(), plan.keys);
+        let rounds = plan.rounds;
+        let seconds = plan.time.as_secs_f64();
+        let keys = plan.keys;
         conditions.extend([
             ("figures", format!("median (least–most) of {rounds} alternating round(s) of {seconds} s")),
             (
@@ -82,7 +84,8 @@ impl Report {
         let figures = figures.filter(|figure| figure.table == table && name.is_none_or(|name| figure.name == name));
         let mut values: Vec<f64> = figures.map(|figure| figure.value).collect();
         values.sort_by(f64::total_cmp);
-        let (least, most) = (*values.first()?, *values.last()?);
+        let least = *values.first()?;
+        let most = *values.last()?;
         Some(Spread { median: values[(values.len() - 1) / 2].midpoint(values[values.len() / 2]), least, most })
     }
 
@@ -92,7 +95,8 @@ impl Report {
         text.extend(self.failures.iter().map(|failure| format!("- **failed**: {failure}\n")));
         let tables: BTreeSet<Table> = self.samples.iter().flat_map(|it| &it.figures).map(|it| it.table).collect();
         for table in tables {
-            let (mut rows, mut names) = (Vec::new(), Vec::new());
+            let mut rows = Vec::new();
+            let mut names = Vec::new();
             for sample in &self.samples {
                 for figure in sample.figures.iter().filter(|figure| figure.table == table) {
                     push_new(&mut rows, (sample.row, sample.rate));

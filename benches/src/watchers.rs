@@ -131,11 +131,11 @@ async fn verify(
             };
             let index = usize::try_from(answer.watch_id - 1).ok();
             let last = index.and_then(|index| seen.get_mut(index)).context("received an event for an unknown watch")?;
-            let [entry, previous] = records(event)?;
-            let entry = entry.context("received an event without a key")?;
+            let decoded = records(event)?;
+            let entry = decoded.current.context("received an event without a key")?;
             ensure!(entry.mod_revision == *last + 1, "revision {} follows {last} in a watch", entry.mod_revision);
             ensure!(entry.value_bytes == bytes, "received an event whose value has the wrong size");
-            let previous = previous.map(|previous| previous.value_bytes);
+            let previous = decoded.previous.map(|previous| previous.value_bytes);
             ensure!(previous == prev_kv.then_some(bytes), "received an event with a wrong prev_kv");
             *last += 1;
         }

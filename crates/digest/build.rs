@@ -1,5 +1,6 @@
-//! Locates the record of the last model check. A published package has its own copy next to its
-//! manifest: see the `readme` key in that manifest.
+//! Locates `record.json`, the result of the last model check. In the workspace it is in `spec/`. A
+//! published package has a copy beside its `Cargo.toml`, because `cargo package` copies the file
+//! that the manifest's `readme` key names.
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");

@@ -1,6 +1,7 @@
-//! Computes the digest of the protocol, which every trace records. The build script of `paxos`
-//! verifies that this protocol was model-checked. That is not done here, so that a new record of
-//! the check does not rebuild this crate.
+//! Computes a digest of the protocol's source code. A node writes this digest into every trace of
+//! its steps. The build script of `paxos` verifies that the protocol with this digest was
+//! model-checked. If this script did so, every new result of the model check would rebuild this
+//! crate.
 
 #[cfg(feature = "checked")]
 fn digest() -> Option<String> {

@@ -1,4 +1,4 @@
-//! The Multi-Paxos replica: the protocol as it is checked and as it ships.
+//! The Multi-Paxos replica. The model checker verifies this code, and real nodes run the same code.
 //!
 //! A replica is one `stateright::actor::Actor`, [`replica::Replica`]. The checker in `spec/`
 //! visits every reachable state of bounded systems of replicas. The node in `src/` calls the same
@@ -20,15 +20,15 @@
 //!   confirms (section 6.4).
 //!
 //! Purity: the outputs of a handler depend on the replica's state and on the input, and on nothing
-//! else. No clock, randomness, file, socket or hash map is used here; the lints of the workspace
-//! refuse them.
+//! else. No clock, randomness, file, socket or hash map is used here; the workspace's lints forbid
+//! them.
 //!
 //! # Crates
 //!
-//! This crate only re-exports three others. `paxos-consensus` has the replica, and knows nothing of
-//! the store. `paxos-store` is [`mvcc`]. `paxos-storage` has the journal, checkpoints and recovery.
-//! Applications depend on this crate. Its paths are a stable API, except for items marked
-//! `#[doc(hidden)]`.
+//! This crate only re-exports three others. `paxos-consensus` has the replica, and does not depend
+//! on the key-value store. `paxos-store` is that store, re-exported as [`mvcc`]. `paxos-storage`
+//! has the journal, checkpoints and recovery. Applications depend on this crate. Its paths are a
+//! stable API, except for items marked `#[doc(hidden)]`.
 
 #![forbid(unsafe_code)]
 

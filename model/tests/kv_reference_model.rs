@@ -7,10 +7,12 @@ use proptest::prelude::*;
 use std::collections::BTreeMap;
 
 /// The reference model. It holds the value and version of every key that was written and has not
-/// been collected since.
+/// been garbage-collected since.
 #[derive(Clone, Default)]
 struct ReferenceModel {
     entries: BTreeMap<String, (String, u64)>,
+    /// The version of every key that is not in `entries`. It rises to the highest version of a
+    /// deleted key that was collected.
     floor: u64,
 }
 
@@ -71,7 +73,8 @@ impl ReferenceModel {
     }
 }
 
-/// A few keys, some of them prefixes of others, so that many commands concern the same key.
+/// Generates one of a few keys, some of them prefixes of others, so that many commands concern the
+/// same key.
 fn key() -> impl Strategy<Value = String> {
     proptest::sample::select(vec!["", "a", "aa", "ab", "b", "ba", "é", "\u{10ffff}"]).prop_map(String::from)
 }
@@ -153,6 +156,6 @@ fn no_write_raises_a_version_above_the_maximum() {
     assert_eq!(
         kv.apply(&Command::Collect { keep: 0 }),
         Reply::Collected(0),
-        "the tombstone stays, because no absent key could be written if the floor rose to its version"
+        "the tombstone stays, because collecting it would give all absent keys the maximum version"
     );
 }

@@ -38,11 +38,13 @@ Next: step through it in a browser: cargo run --bin agreement explore
                                     first `if` of `on_accept`, and run this again
 ";
 
-/// A scope takes seconds, but a bug in the replica can make the number of states infinite.
+/// The time limit for searching one scope. A search normally takes seconds, but a bug in the
+/// replica can make the number of states infinite.
 const TIME_LIMIT: Duration = Duration::from_secs(60);
-/// The UI's port, adjacent to the Explorer's. Stateright's own examples use 3000, but
-/// `conf/kvstore.json` uses that port too.
-const PORT: u16 = 8301;
+/// The preferred port of stateright's UI, next to the port of this project's own Explorer.
+/// Stateright's examples use 3000, but the sample cluster in `conf/kvstore.json` uses that port
+/// too.
+const UI_PORT: u16 = 8301;
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args_os().skip(1).map(|it| it.to_string_lossy().into_owned()).collect();
@@ -109,7 +111,7 @@ fn explore(name: &str, out: &mut dyn Write) -> io::Result<u8> {
     // Find a free port first, because stateright binds its own socket and panics if the port is in
     // use.
     let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
-    let address = bind(PORT).or_else(|_| bind(0))?.local_addr()?;
+    let address = bind(UI_PORT).or_else(|_| bind(0))?.local_addr()?;
     let server = std::thread::spawn(move || serve(scope.bounds, address));
     // Stateright does not report when it is listening, so try to connect until it is.
     while !server.is_finished() {

@@ -156,7 +156,9 @@ fn first_violation(run: &RunReport, row: &mut Row) -> Result<(), String> {
         }
         .into());
     };
-    (row.scope, row.property, row.steps) = (example.scope.clone(), example.property.clone(), example.steps);
+    row.scope = example.scope.clone();
+    row.property = example.property.clone();
+    row.steps = example.steps;
     row.states = run.scopes.iter().find(|scope| scope.name == example.scope).map_or(0, |scope| scope.unique_states);
     Ok(())
 }

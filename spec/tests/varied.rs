@@ -94,13 +94,12 @@ impl Fields {
             };
             let (is_varied, values, scope) = best(2, |seen| Some(seen.values.len())).unwrap();
             let length = best(3, |seen| seen.length).map(|it| (it, "elements"));
-            let extent = length.or(best(33, |seen| seen.bits).map(|it| (it, "bits")));
-            let is_enough = is_varied && extent.is_none_or(|((is_enough, ..), _)| is_enough);
-            let extent =
-                extent.map_or(String::new(), |((_, count, scope), unit)| format!("{count} {unit} in `{scope}`"));
+            let size = length.or(best(33, |seen| seen.bits).map(|it| (it, "bits")));
+            let is_enough = is_varied && size.is_none_or(|((is_enough, ..), _)| is_enough);
+            let size = size.map_or(String::new(), |((_, count, scope), unit)| format!("{count} {unit} in `{scope}`"));
             let note = bounded.iter().filter(|_| is_varied).chain(excused).find(|(part, _)| path.contains(part));
             let note = note.filter(|_| !is_enough).map_or("", |it| it.1);
-            let row = format!("| `{path}` | {values} in `{scope}` | {extent} | {note} |\n");
+            let row = format!("| `{path}` | {values} in `{scope}` | {size} | {note} |\n");
             holes.extend((!is_enough && note.is_empty()).then(|| row.clone()));
             table += &row;
         }

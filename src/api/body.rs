@@ -21,19 +21,22 @@ use tokio::sync::Semaphore;
 use tokio::task::yield_now;
 use tokio::time::Instant;
 
-/// The target size of a chunk. A chunk may exceed it by one part.
+/// The target size in bytes of a chunk, the unit in which a response is generated and sent. A chunk
+/// may be larger, because the last piece added to it is not split.
 pub(super) const CHUNK_BYTES: usize = 32 << 10;
-/// Values longer than this are not copied in one piece. It must be a multiple of 3, so that the
-/// pieces can be encoded in base64 separately.
+/// Maximum number of bytes of a value that are copied or encoded at once. It must be a multiple of
+/// 3, so that the pieces of a longer value can be encoded in base64 separately.
 const PART_BYTES: usize = 12 << 10;
-/// Maximum number of parts or list items processed for one chunk. This bounds the work even if they
-/// produce no output.
+/// Maximum number of parts or list items that are processed to fill one chunk. This bounds the work
+/// per chunk even if the items produce no output.
 const PARTS_PER_CHUNK_MAX: usize = 256;
 /// [`total_bytes`] yields to other tasks each time it has scanned this many bytes.
 const YIELD_AFTER_BYTES: usize = 1 << 20;
-/// An unsent response keeps alive the version of the store that it is generated from. When memory
-/// is short, the node aborts a response that has taken longer than this, unless the response is
-/// [`Body::pending`] and its connection is within its memory share.
+/// A response that has been sending for longer than this is aborted when memory is short, because
+/// it keeps an old version of the store in memory.
+///
+/// A response that is counted towards its connection's memory (see [`Body::pending`]) is aborted
+/// only if that connection also uses more than its fair share of memory.
 const SLOW_RESPONSE_TIME: Duration = Duration::from_secs(10);
 
 /// A closure that appends the next piece of a body on each call, and returns whether more follows.
@@ -53,9 +56,10 @@ enum Part {
     External(Arc<dyn ChunkSource>),
 }
 
-/// A part of a body that another task may change while the client is not reading.
+/// Supplies the chunks of a response whose unsent remainder another task may copy or discard while
+/// the client is not reading. See `etcd/slow_reader.rs`.
 pub(super) trait ChunkSource: Send + Sync {
-    /// Returns the next chunk, like [`Body::next_chunk`], and whether more chunks follow.
+    /// Returns the next chunk, of about `bytes` bytes, and whether more chunks follow.
     fn next_chunk(&self, bytes: usize) -> (Bytes, bool);
 
     /// Whether the remaining chunks were discarded, so that the response must be aborted.
@@ -76,18 +80,18 @@ impl Clone for Part {
 #[derive(Clone, Default)]
 pub(super) struct Body {
     parts: VecDeque<Part>,
-    /// The total length of `parts` in bytes. It is exact only if each lazy part was added with its
-    /// length.
+    /// The total length of `parts` in bytes. It is exact only if the encoded length of each lazy
+    /// part was supplied when that part was queued.
     length: usize,
     /// The encoded bytes that follow `parts`.
     pub(super) tail: Vec<u8>,
-    /// When sending began, if the body has more than one chunk.
+    /// When sending began. `None` before that, and for a body that fits in one chunk.
     started_at: Option<Instant>,
-    /// The resources that the lazy parts keep alive until they are sent.
-    pub(super) pins: PinnedResource,
+    /// What the lazy parts keep in memory until they are sent, such as a version of the store.
+    pub(super) pinned_resource: PinnedResource,
     /// The node's memory gauge. It is set when sending begins.
     pub(super) memory: Option<Gauge>,
-    /// Accounts the body to its connection until it is sent.
+    /// Counts this body's size towards the memory use of its connection, until the body is sent.
     pub(super) pending: Option<Arc<PendingMessage>>,
 }
 
@@ -104,8 +108,8 @@ pub(super) fn to_shared_bytes(bytes: mvcc::Bytes) -> Bytes {
     if bytes.is_empty() { Bytes::new() } else { Bytes::from_owner(Owner(bytes)) }
 }
 
-/// Attaches `guard` to `bytes`, so that it is dropped only when the bytes are, after they have been
-/// written to the socket.
+/// Attaches `guard` to `bytes`. The guard is then dropped together with the bytes, which happens
+/// after they have been written to the socket.
 pub(super) fn with_guard(bytes: Bytes, guard: impl Send + 'static) -> Bytes {
     struct Owner<G>(Bytes, #[allow(dead_code, reason = "it is only dropped")] G);
 
@@ -118,20 +122,21 @@ pub(super) fn with_guard(bytes: Bytes, guard: impl Send + 'static) -> Bytes {
     Bytes::from_owner(Owner(bytes, guard))
 }
 
-/// Returns the sum of `bytes` over all `items`. Yields to other tasks periodically.
-pub(super) async fn total_bytes<P: Paged>(items: &P, mut bytes: impl FnMut(&P::Item) -> usize) -> usize {
+/// Returns the total size of `items`, where `item_bytes` gives the size of one item. Yields to
+/// other tasks periodically.
+pub(super) async fn total_bytes<P: Paged>(items: &P, mut item_bytes: impl FnMut(&P::Item) -> usize) -> usize {
     let mut items = items.clone();
     let mut sum = 0;
     let mut work = 0;
     while let Some(page) = items.next_page() {
-        // Fetching a page counts as work, even if the page is empty.
+        // Count each page towards the next yield, so that a long run of empty pages also yields.
         work += YIELD_AFTER_BYTES / 16;
         for item in page.iter().map(Some).chain([None]) {
             if work >= YIELD_AFTER_BYTES {
                 work = 0;
                 yield_now().await;
             }
-            let bytes = item.map_or(0, &mut bytes);
+            let bytes = item.map_or(0, &mut item_bytes);
             sum += bytes;
             work += bytes;
         }
@@ -156,8 +161,8 @@ impl Body {
         Body { parts: [Part::External(chunks)].into(), ..Body::default() }
     }
 
-    /// Returns the length in bytes. It is valid only before the first chunk is taken, and only if
-    /// each lazy part was added with its length.
+    /// Returns the body's length in bytes. The result is correct only before the first chunk is
+    /// taken, and only if the encoded length of each lazy part was supplied when it was queued.
     pub(super) fn len(&self) -> usize {
         self.length + self.tail.len()
     }
@@ -175,7 +180,8 @@ impl Body {
         self.tail.extend_from_slice(text.as_bytes());
     }
 
-    /// Moves `tail` into the queue, and then queues `part`, which is `length` bytes long.
+    /// Moves the bytes buffered in `tail` to the end of `parts`, and then appends `part`, if given.
+    /// `length` is added to the body's total length.
     fn queue_part(&mut self, length: usize, part: Option<Part>) {
         self.length += self.tail.len() + length;
         if !self.tail.is_empty() {
@@ -188,7 +194,7 @@ impl Body {
         if !other.is_fully_buffered() {
             self.queue_part(other.length, None);
             self.parts.append(&mut other.parts);
-            self.pins = self.pins.max(other.pins);
+            self.pinned_resource = self.pinned_resource.max(other.pinned_resource);
         }
         self.tail.append(&mut other.tail);
     }
@@ -236,9 +242,9 @@ impl Body {
         self.push_str("\"");
     }
 
-    /// Appends a lazy list: `write` encodes each of `items`, and `separator` is placed between
-    /// them. `length` is the encoded length of the whole list, or 0 if the caller does not need
-    /// [`Body::len`].
+    /// Appends a list whose items are encoded only when the client reads them. `write` encodes one
+    /// item, and `separator` is placed between items. `length` is the encoded length of the whole
+    /// list, or 0 if the caller does not need [`Body::len`].
     pub(super) fn push_list<P: Paged>(
         &mut self,
         mut items: P,
@@ -246,7 +252,7 @@ impl Body {
         separator: &'static str,
         write: impl Fn(&P::Item, &mut Body) + Clone + Send + Sync + 'static,
     ) {
-        self.pins = self.pins.max(items.pins());
+        self.pinned_resource = self.pinned_resource.max(items.pins());
         let mut page = Vec::new().into_iter();
         let mut next_separator = "";
         let write_next = move |to: &mut Body| match page.next() {
@@ -371,7 +377,7 @@ pub(super) fn chunks(
 /// all its watchers.
 pub(super) struct EventEncodingCache(Mutex<VecDeque<CachedBatch>>);
 
-/// The cache key of an event.
+/// Identifies an event in the [`EventEncodingCache`].
 struct EventId {
     mod_revision: Revision,
     version: i64,

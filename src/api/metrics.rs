@@ -13,9 +13,9 @@ pub use paxos_runtime::telemetry::log_throttle::DROP_REASONS;
 /// The type of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// A number that only rises.
+    /// A value that only increases.
     Counter,
-    /// A number that rises and falls.
+    /// A value that can increase and decrease.
     Gauge,
     /// The distribution of measured values.
     Histogram,
@@ -28,7 +28,7 @@ pub struct Metric {
     pub name: &'static str,
     /// The metric's type.
     pub kind: Kind,
-    /// The names of its labels, separated by commas.
+    /// The names of the metric's labels, separated by commas.
     pub labels: &'static str,
     /// A description of what the metric measures.
     pub help: &'static str,
@@ -40,19 +40,34 @@ const fn metric(name: &'static str, kind: Kind, labels: &'static str, help: &'st
 
 /// All metrics of a node.
 pub const METRICS: &[Metric] = &[
-    metric("paxos_http_requests_total", Kind::Counter, "kind, outcome", "requests of clients that were answered"),
-    metric("paxos_http_request_seconds", Kind::Histogram, "kind", "time from a request's headers to its answer"),
-    metric("paxos_http_received_bytes_total", Kind::Counter, "", "bytes of the bodies of requests"),
-    metric("paxos_http_sent_bytes_total", Kind::Counter, "", "bytes of the bodies of answers"),
+    metric("paxos_http_requests_total", Kind::Counter, "kind, outcome", "client requests that were answered"),
+    metric(
+        "paxos_http_request_seconds",
+        Kind::Histogram,
+        "kind",
+        "time from receiving a request's headers to its response",
+    ),
+    metric("paxos_http_received_bytes_total", Kind::Counter, "", "bytes received in request bodies"),
+    metric("paxos_http_sent_bytes_total", Kind::Counter, "", "bytes sent in response bodies"),
     metric("paxos_http_denied_total", Kind::Counter, "", "requests denied for lack of permission"),
-    metric("paxos_http_connections", Kind::Gauge, "", "open connections of clients"),
-    metric("paxos_http_connections_refused_total", Kind::Counter, "", "connections over `connections_max`"),
-    metric("paxos_ballot_round", Kind::Gauge, "node", "round of the highest ballot promised"),
-    metric("paxos_ballot_node", Kind::Gauge, "node", "node of the highest ballot promised"),
-    metric("paxos_leader", Kind::Gauge, "node", "the current leader; -1 if none"),
-    metric("paxos_leading", Kind::Gauge, "node", "1 if this node leads"),
+    metric("paxos_http_connections", Kind::Gauge, "", "open client connections"),
+    metric(
+        "paxos_http_connections_refused_total",
+        Kind::Counter,
+        "",
+        "client connections that exceeded `connections_max`",
+    ),
+    metric("paxos_ballot_round", Kind::Gauge, "node", "round number of the highest ballot that this node has promised"),
+    metric(
+        "paxos_ballot_node",
+        Kind::Gauge,
+        "node",
+        "ID of the node that owns the highest ballot that this node has promised",
+    ),
+    metric("paxos_leader", Kind::Gauge, "node", "node ID of the current leader; -1 if none"),
+    metric("paxos_leading", Kind::Gauge, "node", "1 if this node is the leader"),
     metric("paxos_leader_changes_total", Kind::Counter, "node", "leader changes seen by this node"),
-    metric("paxos_voters", Kind::Gauge, "node", "members that vote"),
+    metric("paxos_voters", Kind::Gauge, "node", "number of voting members"),
     metric(
         "paxos_failures_tolerated",
         Kind::Gauge,
@@ -61,20 +76,30 @@ pub const METRICS: &[Metric] = &[
     ),
     metric("paxos_slots_decided", Kind::Gauge, "node", "length of the decided log prefix"),
     metric("paxos_slots_applied", Kind::Gauge, "node", "length of the applied log prefix"),
-    metric("paxos_feature_level", Kind::Gauge, "node", "the feature level of the cluster, as applied here"),
+    metric(
+        "paxos_feature_level",
+        Kind::Gauge,
+        "node",
+        "the cluster's feature level, as far as this node has applied the log",
+    ),
     metric("paxos_snapshot_slot", Kind::Gauge, "node", "the snapshot covers all log slots below this one"),
-    metric("paxos_log_slots", Kind::Gauge, "node", "slots that the log holds"),
+    metric("paxos_log_slots", Kind::Gauge, "node", "number of slots in this node's log"),
     metric("paxos_sessions", Kind::Gauge, "node", "open sessions"),
-    metric("paxos_tombstones", Kind::Gauge, "node", "deleted keys that are remembered with their versions"),
+    metric(
+        "paxos_tombstones",
+        Kind::Gauge,
+        "node",
+        "number of tombstones: deleted keys whose last version is still stored",
+    ),
     metric(
         "paxos_revision",
         Kind::Gauge,
         "node",
-        "the revision of the store, as applied here; 0 below feature level 2",
+        "the latest revision that this node has applied; 0 below feature level 2",
     ),
     metric("paxos_compacted_revision", Kind::Gauge, "node", "the revisions below this one cannot be read or watched"),
     metric("paxos_history_bytes", Kind::Gauge, "node", "bytes used only by old revisions"),
-    metric("paxos_leases", Kind::Gauge, "node", "leases of the cluster"),
+    metric("paxos_leases", Kind::Gauge, "node", "number of leases in the cluster"),
     metric("paxos_watches", Kind::Gauge, "node", "open watches at this node"),
     metric("paxos_requests_waiting", Kind::Gauge, "node", "client requests in flight"),
     metric(
@@ -96,8 +121,13 @@ pub const METRICS: &[Metric] = &[
     metric("paxos_data_bytes", Kind::Gauge, "node", "memory used by the current keys and the leases"),
     metric("paxos_data_limit_bytes", Kind::Gauge, "node", "data size at which the cluster rejects puts"),
     metric("paxos_store_bytes", Kind::Gauge, "node", "bytes that the data directory takes on the disk"),
-    metric("paxos_store_damaged", Kind::Gauge, "node", "1 if the last scrub has found damage in the data directory"),
-    metric("paxos_scrubs_total", Kind::Counter, "node", "scrubs of the data directory that have ended"),
+    metric(
+        "paxos_store_damaged",
+        Kind::Gauge,
+        "node",
+        "1 if the last scrub (integrity check) of the data directory found damage",
+    ),
+    metric("paxos_scrubs_total", Kind::Counter, "node", "finished scrubs (integrity checks) of the data directory"),
     metric("paxos_commit_seconds", Kind::Histogram, "", "duration of a commit to disk, including the sync"),
     metric(
         "paxos_checkpoint_seconds",
@@ -105,19 +135,19 @@ pub const METRICS: &[Metric] = &[
         "",
         "duration of a checkpoint, which runs concurrently with commits",
     ),
-    metric("paxos_writes_failed_total", Kind::Counter, "", "writes that were not decided in time, or lacked space"),
     metric(
-        "paxos_peer_connect_failures_total",
+        "paxos_writes_failed_total",
         Kind::Counter,
-        "node, peer",
-        "attempts to connect to a peer that failed",
+        "",
+        "writes that were not decided in time, or were rejected for lack of space",
     ),
+    metric("paxos_peer_connect_failures_total", Kind::Counter, "node, peer", "failed attempts to connect to a peer"),
     metric("paxos_election_timeout_seconds", Kind::Gauge, "node", "the longest election timeout in force"),
     metric(
         "paxos_link_round_trip_seconds",
         Kind::Gauge,
         "node, peer",
-        "round trip to a peer, with queues but without syncs; NaN if unknown",
+        "round-trip time to a peer, including queueing but excluding disk syncs; NaN if unknown",
     ),
     metric(
         "paxos_link_bytes_per_second",
@@ -136,7 +166,7 @@ pub const METRICS: &[Metric] = &[
         "paxos_peer_round_trip_seconds",
         Kind::Histogram,
         "node, peer",
-        "time from a proposal of this leader to the vote of a peer: the network both ways, and a sync",
+        "time from this leader's proposal to a peer's vote: a network round trip plus a disk sync",
     ),
     metric(
         "paxos_fenced",
@@ -151,8 +181,8 @@ pub const METRICS: &[Metric] = &[
         "1 if this node refuses a peer whose disk ID has changed: see docs/operate/lost-disk.md",
     ),
     metric("paxos_peer_sent_bytes_total", Kind::Counter, "", "bytes sent to peers"),
-    metric("paxos_peer_received_bytes_total", Kind::Counter, "", "bytes of messages from peers"),
-    metric("paxos_dropped_total", Kind::Counter, "reason", "messages and connections of peers that were dropped"),
+    metric("paxos_peer_received_bytes_total", Kind::Counter, "", "bytes of messages received from peers"),
+    metric("paxos_dropped_total", Kind::Counter, "reason", "peer messages and peer connections that were dropped"),
     metric(
         "paxos_certificate_days",
         Kind::Gauge,
@@ -192,12 +222,12 @@ pub fn install() -> Result<PrometheusHandle, String> {
         }
     }
     register_series();
-    let kept = handle.clone();
+    let upkeep_handle = handle.clone();
     tokio::spawn(async move {
         let mut ticks = tokio::time::interval(UPKEEP_INTERVAL);
         loop {
             ticks.tick().await;
-            kept.run_upkeep();
+            upkeep_handle.run_upkeep();
         }
     });
     Ok(handle)
@@ -216,7 +246,7 @@ fn register_series() {
     // Register this histogram now, because the first checkpoint may not happen for a long time.
     let _ = metrics::histogram!("paxos_checkpoint_seconds");
     super::etcd::metrics::register_series();
-    for (kind, outcome) in http::request_counter_labels() {
+    for http::RequestCounterLabels { kind, outcome } in http::request_counter_labels() {
         counter!("paxos_http_requests_total", "kind" => kind, "outcome" => outcome).absolute(0);
     }
     for (reason, _) in DROP_REASONS {

@@ -19,26 +19,29 @@ use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, SemaphorePermit, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// The capacity of a semaphore that limits concurrent calls. To allow n calls, each call takes 1/n
-/// of it, so the limit can change without resizing the semaphore.
+/// The total number of permits in a semaphore that limits concurrent calls. To allow n calls at a
+/// time, each call takes 1/n of the permits, so n can change without resizing the semaphore.
 const ALL_CALL_PERMITS: usize = 1 << 28;
 /// Every connection may reserve this many bytes, regardless of what the others have reserved.
 const GUARANTEED_BYTES: usize = 32 << 10;
-/// A request of up to this many bytes needs no [`Upload`] reservation.
+/// A request of up to this many bytes is received without first reserving memory for it with an
+/// [`Upload`].
 pub(super) const SMALL_REQUEST_BYTES: usize = 16 << 10;
-/// Requests of up to this many bytes have their own queue, so that they never wait behind larger
-/// requests of other connections.
+/// Requests of up to this many bytes wait for memory in a separate queue, so that they never wait
+/// behind larger requests of other connections.
 const MEDIUM_REQUEST_BYTES: usize = 256 << 10;
-/// While other requests wait for upload memory, an upload may take this long, plus [`UPLOAD_TIME_PER_BYTE`]
-/// for each byte received.
+/// The time that a client may take to send a large request, plus [`UPLOAD_TIME_PER_BYTE`] for each
+/// byte received. The limit is enforced only while other requests are waiting for memory.
 const UPLOAD_TIME: Duration = Duration::from_secs(2);
 const UPLOAD_TIME_PER_BYTE: Duration = Duration::from_micros(4);
-/// A request that has waited this long for upload memory may be demoted: see
-/// [`MemoryPools::wait_for_upload`].
+/// A request that has waited this long for memory may be demoted, which means that newer requests
+/// overtake it in the queue. See [`MemoryPools::wait_for_upload`].
 const LONG_WAIT: Duration = Duration::from_secs(5);
-/// This many of the most recent waiters are exempt from demotion.
+/// Among the requests that wait for memory, this many of the newest always keep their place in the
+/// queue. See [`MemoryPools::wait_for_upload`].
 const NEWEST_WAITERS: usize = 8;
-/// How often an upload measures the scheduling delay of its task while it waits for bytes.
+/// While a large request is being received, the node measures at this interval how late the
+/// connection's task is woken, so that the delay is not blamed on the client.
 const LAG_SAMPLE_TIME: Duration = Duration::from_millis(50);
 
 /// The memory pools that all client connections share, across all nodes in this process.
@@ -49,7 +52,7 @@ pub(super) struct MemoryPools {
     connections: AtomicUsize,
     /// The queue for requests of up to [`MEDIUM_REQUEST_BYTES`].
     medium_uploads: UploadQueue,
-    /// The queue for larger requests.
+    /// The queue for requests of more than [`MEDIUM_REQUEST_BYTES`].
     large_uploads: UploadQueue,
     /// Each request that waits for upload memory holds a receiver, so the number of receivers is
     /// the number of waiters.
@@ -58,17 +61,21 @@ pub(super) struct MemoryPools {
     waits_begun: AtomicUsize,
     /// Notified when an upload is aborted for being too slow.
     slow_upload_aborted: Notify,
-    /// The HTTP/2 bytes that wait to be written to sockets, beyond each connection's own allotment.
+    /// The number of response bytes that all HTTP/2 connections have buffered for sending, not
+    /// counting the small amount that each connection may always buffer.
     unsent: AtomicUsize,
-    /// The memory for wide receive windows.
+    /// The memory budget of the connections that use large HTTP/2 receive windows. See
+    /// `etcd/windows.rs`.
     pub(super) wide_windows: Semaphore,
 }
 
-/// The upload memory for one size class of requests, and the requests that wait for it.
+/// The memory for receiving requests of one size class (medium or large), and the queue of requests
+/// that wait for that memory.
 #[derive(Debug)]
 struct UploadQueue {
     memory: Semaphore,
-    /// Has a single permit, so that only one demoted request at a time waits for `memory`.
+    /// A request that has lost its place in the queue must take this semaphore's only permit before
+    /// it waits for `memory` again. See [`MemoryPools::wait_for_upload`].
     demoted_place: Semaphore,
 }
 
@@ -101,19 +108,20 @@ impl MemoryPools {
         self.memory.share(shares::STREAMS, 1 << 30)
     }
 
-    /// Returns the memory budget of all large uploads, in bytes. A request occupies twice its size
-    /// while it is decoded.
+    /// Returns the maximum total size, in bytes, of the large requests that are received at the
+    /// same time. They occupy twice that much memory while they are decoded.
     fn upload_bytes(&self) -> usize {
         self.memory.share(shares::LARGE_UPLOADS, 256 << 20)
     }
 
-    /// Returns the number of `wide_windows` permits needed for a window of `bytes`.
+    /// Returns the number of permits of `wide_windows` that a connection needs for an HTTP/2
+    /// receive window of `bytes`.
     pub(super) fn window_permits(&self, bytes: u32) -> u32 {
         permits_for(bytes as usize, self.reservable_bytes() / 2)
     }
 
-    /// Reserves `bytes` from the shared budget for unsent data. Returns false if the budget is
-    /// exhausted.
+    /// Reserves `bytes` of the send buffer space that all connections share. Returns false if too
+    /// little is left.
     pub(super) fn borrow_unsent(&self, bytes: usize) -> bool {
         let max = self.memory.share(shares::UNSENT_ANSWERS, 1 << 30);
         let fits = self.unsent.fetch_add(bytes, Relaxed) + bytes <= max;
@@ -127,18 +135,19 @@ impl MemoryPools {
         self.unsent.fetch_sub(bytes, Relaxed);
     }
 
-    /// Whether more than three quarters of the pool are reserved, which leaves little for a new
-    /// connection.
+    /// Whether connections have reserved more than three quarters of [`Self::reservable_bytes`],
+    /// which leaves little for a new connection.
     pub(super) fn are_nearly_full(&self) -> bool {
         self.reserved.load(Relaxed) > self.reservable_bytes() / 4 * 3
     }
 
     /// Waits for `count` permits of `queue`.
     ///
-    /// A stalled client is detected only once it reaches the front of the queue, so thousands of
-    /// them would block the queue for a long time. Therefore, after a stalled client has been
-    /// detected, requests that have waited for [`LONG_WAIT`] are demoted, except for the newest
-    /// ones. All demoted requests share a single place in the queue.
+    /// A client that has stopped sending is detected only when its request reaches the front of the
+    /// queue and times out, so thousands of such clients would block the queue for a long time.
+    /// Therefore, once one has been detected, the requests that have waited for [`LONG_WAIT`] are
+    /// demoted, except for the newest ones. A demoted request leaves the queue, and demoted
+    /// requests rejoin it only one at a time.
     async fn wait_for_upload<'a>(&self, queue: &'a UploadQueue, count: u32) -> Option<SemaphorePermit<'a>> {
         let _waits = self.waiting.subscribe();
         self.waiter_added.notify_waiters();
@@ -172,7 +181,7 @@ pub(super) struct ConnectionShare {
     /// Reads and writes have separate limits, so that a read never waits for a write.
     read_permits: Semaphore,
     write_permits: Semaphore,
-    /// Limits this connection to half of the memory for large uploads.
+    /// Limits this connection to half of the node's memory for receiving large requests.
     uploads: Arc<Semaphore>,
 }
 
@@ -198,7 +207,8 @@ impl Drop for ConnectionShare {
     }
 }
 
-/// Counts the bytes of a pending message towards its connection, until this guard is dropped.
+/// Counts a message that the client is still sending or reading towards its connection's memory
+/// use, until this guard is dropped.
 pub(super) struct PendingMessage {
     pub(super) share: Arc<ConnectionShare>,
     bytes: usize,
@@ -224,27 +234,30 @@ pub(super) struct Upload {
     pub(super) bytes: usize,
     since: Instant,
     received: AtomicUsize,
-    /// How long the connection's task has waited for a CPU. This time is not held against the
-    /// client.
+    /// How long the connection's task has waited for a CPU, in milliseconds. The client's deadline
+    /// for sending the request is extended by this time.
     lag_ms: AtomicUsize,
     _permits: Option<(OwnedSemaphorePermit, SemaphorePermit<'static>)>,
 }
 
 impl ConnectionShare {
-    /// Reserves `bytes`. Returns `None` if the connection would exceed its share.
+    /// Reserves `bytes` of memory for this connection. Returns `None` if the connection would
+    /// exceed its limit, which depends on how much memory is still free.
     pub(super) fn reserve(self: &Arc<Self>, bytes: usize) -> Option<Reservation> {
-        let mut reserved = Reservation { share: self.clone(), bytes: 0, unread: 0 };
-        reserved.grow(bytes).then_some(reserved)
+        let mut reservation = Reservation { share: self.clone(), bytes: 0, unread: 0 };
+        reservation.grow(bytes).then_some(reservation)
     }
 
-    /// Counts `bytes` as pending until the result is dropped.
-    pub(super) fn pending(self: &Arc<Self>, bytes: usize) -> PendingMessage {
+    /// Counts a message of `bytes`, which the client is still sending or reading, towards this
+    /// connection's memory use until the returned guard is dropped.
+    pub(super) fn count_pending_message(self: &Arc<Self>, bytes: usize) -> PendingMessage {
         self.pending.fetch_add(bytes, Relaxed);
         PendingMessage { share: self.clone(), bytes }
     }
 
-    /// Returns the number of reserved and pending bytes above this connection's fair share, which
-    /// is the pool divided equally among all connections.
+    /// Returns the number of bytes by which this connection's reservations and unfinished messages
+    /// exceed its fair share. The fair share is [`MemoryPools::reservable_bytes`] divided equally
+    /// among all connections.
     pub(super) fn excess(&self) -> usize {
         let fair = GUARANTEED_BYTES.max(self.pools.reservable_bytes() / self.pools.connections.load(Relaxed).max(1));
         (self.reserved.load(Relaxed) + self.pending.load(Relaxed)).saturating_sub(fair)
@@ -254,8 +267,8 @@ impl ConnectionShare {
         self.unread.load(Relaxed)
     }
 
-    /// Returns the size of the largest upload that has begun since the previous call of this
-    /// method.
+    /// Returns the size in bytes of the largest request that was granted memory since the previous
+    /// call of this method, or 0 if there was none.
     pub(super) fn take_largest_upload(&self) -> usize {
         self.largest_upload.swap(0, Relaxed)
     }
@@ -263,8 +276,8 @@ impl ConnectionShare {
     /// Waits until this connection has fewer than `max_calls` calls in progress. Reads and writes
     /// are counted separately.
     pub(super) async fn acquire_call_permit(&self, is_write: bool, max_calls: usize) -> Option<SemaphorePermit<'_>> {
-        // Each call may buffer a chunk of its response, so the available memory also limits their
-        // number.
+        // Each call may buffer a chunk of its response, so the available memory also limits the
+        // number of calls.
         let calls_allowed = (self.pools.reservable_bytes() / (64 << 10)).clamp(1, max_calls);
         let part = (ALL_CALL_PERMITS / calls_allowed) as u32;
         let semaphore = if is_write { &self.write_permits } else { &self.read_permits };
@@ -274,8 +287,8 @@ impl ConnectionShare {
         }
     }
 
-    /// Waits for the memory for a request of `bytes`. The memory is reserved all at once, because
-    /// requests with partial reservations could deadlock.
+    /// Waits until memory for a request of `bytes` is available, and reserves it. The memory is
+    /// reserved all at once, because requests with partial reservations could deadlock.
     pub(super) async fn upload(&self, bytes: usize) -> Upload {
         let own = self.uploads.clone().acquire_many_owned(permits_for(bytes, self.pools.upload_bytes() / 2)).await;
         let pools: &'static MemoryPools = self.pools;
@@ -302,11 +315,12 @@ impl ConnectionShare {
 }
 
 impl Upload {
-    /// Resolves when the upload must be aborted: other requests are waiting for its memory, and the
-    /// client has taken too long to send `received` bytes.
+    /// Resolves when this request must be aborted because the client sends it too slowly while
+    /// other requests are waiting for memory. `received` is the number of bytes that have arrived
+    /// so far; each of them extends the deadline.
     pub(super) async fn until_too_slow(&self, received: usize) {
-        // Use the highest count so far: the caller's buffer is empty again while it waits for the
-        // end of the stream.
+        // Use the highest value of `received` so far. The caller passes the length of its buffer,
+        // which drops to 0 once the message is decoded and only the end of the stream is missing.
         let received = self.received.fetch_max(received, Relaxed).max(received);
         let due = self.since + UPLOAD_TIME + UPLOAD_TIME_PER_BYTE * received as u32;
         while Instant::now() < due + Duration::from_millis(self.lag_ms.load(Relaxed) as u64) {
@@ -314,17 +328,17 @@ impl Upload {
             sleep_until(wake).await;
             self.lag_ms.fetch_add(wake.elapsed().as_millis() as usize, Relaxed);
         }
-        let begins = self.pools.waiter_added.notified();
+        let waiter_added = self.pools.waiter_added.notified();
         if self.pools.waiting.receiver_count() == 0 {
-            begins.await;
+            waiter_added.await;
         }
         self.pools.slow_upload_aborted.notify_waiters();
     }
 }
 
 impl Reservation {
-    /// Reserves `bytes` more. Returns false, and changes nothing, if the connection would exceed
-    /// its share.
+    /// Enlarges the reservation by `bytes`. Returns false, and changes nothing, if the connection
+    /// would exceed its memory limit.
     pub(super) fn grow(&mut self, bytes: usize) -> bool {
         let own = self.share.reserved.fetch_add(bytes, Relaxed) + bytes;
         let pool_max = self.share.pools.reservable_bytes();
@@ -338,8 +352,8 @@ impl Reservation {
         fits
     }
 
-    /// Counts `bytes` as received but unread, until [`Reservation::note_read`] is called or the
-    /// reservation is dropped.
+    /// Counts `bytes` as received from the client but not yet consumed by the call, until
+    /// [`Reservation::note_read`] is called or the reservation is dropped.
     pub(super) fn note_unread(&mut self, bytes: usize) {
         self.unread += bytes;
         self.share.unread.fetch_add(bytes, Relaxed);
@@ -370,11 +384,11 @@ mod tests {
     use futures_util::FutureExt;
 
     #[test]
-    fn a_connection_that_holds_all_it_may_leaves_a_share_to_each_later_one() {
+    fn a_connection_at_its_memory_limit_leaves_memory_for_later_connections() {
         let pools = MemoryPools::for_gauge(Gauge::new(Some(1 << 30)));
         let fill = |share: &Arc<ConnectionShare>| Vec::from_iter(std::iter::from_fn(|| share.reserve(4096)));
         let all = [(); 20].map(|()| fill(&Arc::new(ConnectionShare::new(pools))));
-        let bytes = all.each_ref().map(|reserved| 4096 * reserved.len());
+        let bytes = all.each_ref().map(|reservations| 4096 * reservations.len());
         assert!(
             (bytes[0] * 3 / 2).abs_diff(pools.reservable_bytes()) < 1 << 20 && bytes[1] > bytes[0] / 4,
             "{bytes:?}"
@@ -383,7 +397,7 @@ mod tests {
         drop(all);
         assert!(
             Arc::new(ConnectionShare::new(pools)).reserve(pools.reservable_bytes() / 2).is_some(),
-            "it is given back"
+            "dropped reservations return their memory"
         );
     }
 

@@ -67,8 +67,8 @@ fn print_log(out: &mut impl Write, directory: &Path, in_words: bool) -> io::Resu
     out.flush()
 }
 
-/// Explains why the store cannot be read. The store's own error text can mislead here: it is
-/// written for a node, which creates a missing store, whereas this program only reads.
+/// Explains why the data directory cannot be read. The text of `error` could mislead: it is worded
+/// for a node, which creates a missing directory, whereas `logcat` only reads.
 fn why_unreadable(directory: &Path, error: &OpenError) -> String {
     let path = directory.display();
     match error {
@@ -85,7 +85,7 @@ fn why_unreadable(directory: &Path, error: &OpenError) -> String {
                     .collect();
                 stores.sort_unstable();
                 let suggestion = if stores.is_empty() {
-                    "the data directory of a node, as its configuration has it".into()
+                    "the data directory that is set in the node's configuration".into()
                 } else {
                     stores.join(" or ")
                 };
@@ -119,8 +119,8 @@ fn print(
         };
         writeln!(out, "# arriving of slot {}: {}; {received}", executor.applied, summary(executor))?;
     }
-    // A new store still has all its keys in the log, so its snapshot looks empty. Also summarize
-    // the state with all log entries applied.
+    // Until a node takes its first snapshot, all its keys are in the log, and the snapshot looks
+    // empty. So also summarize the state that results from applying all log entries.
     let replica = Replica::new(Configuration::of_voters(0), Options::default());
     let state = replica.state_after_votes((identity.node as usize).into(), durable.clone());
     let cluster = state.settings.as_ref().map_or("none".into(), |settings| format!("{:x}", settings.cluster_id));
@@ -134,7 +134,8 @@ fn print(
         match entry.operations() {
             [] => writeln!(out, "{slot}: {state}: no-op")?,
             operations => {
-                let operations: Vec<String> = operations.iter().map(|one| describe(one, in_words)).collect();
+                let operations: Vec<String> =
+                    operations.iter().map(|operation| describe(operation, in_words)).collect();
                 writeln!(out, "{slot}: {state}: {}", operations.join("; "))?;
             }
         }
@@ -148,14 +149,14 @@ fn summary(state: &Executor<Mvcc>) -> String {
     let mut deleted = 0;
     let store = &state.machine;
     let sessions = state.sessions.len();
-    let Some(released) = store.released() else {
+    let Some(legacy_store) = store.released() else {
         let keys = store.records(&KeyRange::all()).count();
         let deleted = store.tombstones();
         let leases = store.leases().len();
         let revision = store.revision();
         return format!("{keys} keys, {deleted} deleted, {sessions} sessions, {leases} leases, revision {revision}");
     };
-    for (key, item) in released.items(None) {
+    for (key, item) in legacy_store.items(None) {
         match key {
             StoreKey::Key(_) if item.val.is_empty() => deleted += 1,
             StoreKey::Key(_) => keys += 1,
@@ -165,7 +166,8 @@ fn summary(state: &Executor<Mvcc>) -> String {
     format!("{keys} keys, {deleted} deleted, {sessions} sessions")
 }
 
-/// Formats an incarnation number. The fixed format for scripts calls an incarnation a `life`.
+/// Formats an incarnation number, which counts the starts of a node. Without `in_words`, the label
+/// is `life`, because scripts rely on the first release's output.
 fn incarnation(number: u64, in_words: bool) -> String {
     format!("{} {number}", if in_words { "incarnation" } else { "life" })
 }
@@ -180,7 +182,7 @@ fn describe(operation: &Operation<Command>, in_words: bool) -> String {
     }
 }
 
-/// Describes an operation in the same words as `check`.
+/// Describes a session's action in plain words, the same as the model checker `check` prints.
 fn describe_action(act: &Act<Command>) -> String {
     match act {
         Act::OpenSession => "open a session".into(),

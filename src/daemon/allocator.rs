@@ -40,14 +40,16 @@ unsafe extern "C" {
 
 /// Returns the options for jemalloc. This runs before `main`, and must not allocate.
 ///
-/// By default, jemalloc keeps pages mapped after it has returned them to the system, and `ulimit
-/// -d` still counts those pages. So under such a limit, jemalloc must unmap them. Without a limit
-/// it must not: a large heap could then need more mappings than the kernel allows.
+/// By default, jemalloc keeps pages mapped after it has returned their memory to the system. Such
+/// pages still count toward the data size limit (`ulimit -d`). So if that limit is set,
+/// `retain:false` makes jemalloc unmap them. Otherwise they stay mapped, because unmapping could
+/// split a large heap into more mappings than the kernel allows.
 pub fn options() -> &'static CStr {
     if rlimit::Resource::DATA.get().is_ok_and(|(soft, _)| soft != rlimit::INFINITY) { c"retain:false" } else { c"" }
 }
 
-/// Runs a `mallctl` command of jemalloc, and returns its error code. Arena 4096 means all arenas.
+/// Runs the jemalloc command `name`, and returns its error code. In a command such as
+/// `arena.4096.purge`, the number 4096 selects all arenas.
 fn mallctl(name: &CStr) -> c_int {
     // SAFETY: the name is a C string, and no value is read or written.
     #[allow(unsafe_code, reason = "see above")]
@@ -61,11 +63,11 @@ pub(crate) fn measure_memory(memory: Gauge) -> std::io::Result<()> {
     memory.measure(|| {});
     let measure = move || {
         loop {
-            // Purge first, so that pages which the allocator merely caches do not count as memory
-            // pressure.
+            // If memory is scarce, `measure` first makes jemalloc release its cached free pages, so
+            // that they do not count as memory in use.
             let spare_bytes = memory.measure(|| _ = mallctl(c"arena.4096.purge"));
-            // A node allocates at most one byte per nanosecond, so the spare memory lasts at least
-            // this long.
+            // Sleep until the spare memory could be used up, assuming that a node allocates at most
+            // one byte per nanosecond.
             let until_tight = Duration::from_nanos(spare_bytes);
             #[allow(clippy::disallowed_methods, reason = "nothing announces that memory has grown")]
             std::thread::sleep(until_tight.clamp(Duration::from_millis(20), Duration::from_secs(1)));
@@ -86,11 +88,11 @@ pub(crate) async fn return_memory() {
     loop {
         seconds.tick().await;
         let decay = || {
-            // LMDB allocates from the C library.
+            // LMDB uses the C library's `malloc` rather than jemalloc, so trim that heap too.
             paxos_runtime::platform::trim_c_heap();
             mallctl(c"arena.4096.decay")
         };
-        // The system may take long to unmap many pages.
+        // Use a blocking thread, because unmapping many pages can take a long time.
         if let Ok(error @ 1..) = tokio::task::spawn_blocking(decay).await {
             return tracing::warn!(error, "the allocator does not return free memory while the node is idle");
         }

@@ -25,7 +25,7 @@ use tokio::net::TcpListener;
 /// The address to which `kv` connects by default.
 const DEFAULT_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 4000);
 
-/// Where the nodes listen for clients.
+/// The address at which the nodes listen for clients: the value of `--listen`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ListenAddress {
     host: IpAddr,
@@ -128,13 +128,13 @@ impl DevCluster {
         for (index, sockets) in sockets.into_iter().enumerate() {
             let local_node = LocalNode::InFile(index);
             let trace = open_trace(trace, &config, local_node)?;
-            let store = open_store(&config, local_node, overrides.allow_network_disk)?;
-            let (_, pins) = &store;
+            let (store, pins) = open_store(&config, local_node, overrides.allow_network_disk)?;
             pins.init(false)?;
-            servers.push((local_node.number(), start(&config, local_node, store, sockets, metrics.clone(), trace)?));
+            servers
+                .push((local_node.number(), start(&config, local_node, store, pins, sockets, metrics.clone(), trace)?));
         }
-        // The node deletes the token file once the token is active. If activation fails, the node
-        // logs the reason.
+        // With TLS, wait until node 0 has activated the administrator token, which it shows by
+        // deleting the token file. If activation fails, the node logs the reason.
         let token_activated = async {
             while self.uses_tls && config.nodes[0].data.join(first_token::FILE).exists() {
                 tokio::time::sleep(Duration::from_millis(20)).await;
@@ -178,7 +178,7 @@ impl DevCluster {
         if !self.listen.host.is_loopback() && !self.uses_tls {
             let address = SocketAddr::new(self.listen.host, first.port());
             warn(format!(
-                "INSECURE: anyone who reaches {address} can read and write all data. --tls requires a token."
+                "INSECURE: anyone who reaches {address} can read and write all data. With --tls, clients need a token."
             ));
         }
     }
@@ -197,7 +197,8 @@ impl DevCluster {
         }
         log.push(&format!(r#"Write a first key: curl {url}/kvstore/hello -X PUT -d '{{"val": "world"}}'"#));
         let endpoint = if first == DEFAULT_ADDRESS { String::new() } else { format!(" --endpoint {}", word(&url)) };
-        // The log rewrites a command in backquotes to use the name under which `kv` is installed.
+        // The log writer replaces `kv` in backquotes with the name under which that binary is
+        // installed, such as `paxos-kv`.
         log.push(&format!("Read it with `kv get hello{endpoint}`."));
     }
 
@@ -218,8 +219,8 @@ const TLS_DIRECTORY: &str = "tls";
 fn enable_tls(config: &mut Options, root: &Path, host: IpAddr) -> Result<String, String> {
     let directory = root.join(TLS_DIRECTORY);
     if !directory.join("ca.pem").exists() {
-        // If a first start was killed, it may have left a CA key without a certificate. That key
-        // has signed nothing.
+        // An earlier `node dev` may have been killed after it wrote the CA's key but before it
+        // wrote the CA's certificate. That key has signed nothing, so move it out of the way.
         let _ = std::fs::rename(directory.join("ca.key"), directory.join("ca.key.aside"));
     }
     let authority = Authority::open(&directory, &config.cluster)?;

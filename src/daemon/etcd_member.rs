@@ -22,8 +22,9 @@ async fn create_placeholders(data: &Path) {
     }
 }
 
-/// Notifies the service manager once the member serves, and creates the placeholders once the
-/// feature level allows them. Never returns.
+/// Notifies the service manager once the member serves clients. Also creates the placeholders for
+/// etcd's files once the cluster's feature level has reached [`placeholders::LEVEL`]. Never
+/// returns.
 async fn announce_readiness(
     mut phase: watch::Receiver<LifecyclePhase>,
     mut status: watch::Receiver<Status>,
@@ -48,8 +49,9 @@ async fn announce_readiness(
     pending().await
 }
 
-/// Resolves when the member has been removed and the process should exit. Under `node`, it never
-/// resolves. `data` is the data directory.
+/// Returns a future that resolves when this `paxos-etcd` member has been removed from its cluster
+/// and the process should exit. Meanwhile it reports readiness, and creates the placeholders beside
+/// the data directory `data`. In the `node` binary, the future never resolves.
 pub(super) fn until_removed(server: &Server, data: PathBuf) -> impl Future<Output = ()> + use<> {
     let phase = server.phase.clone();
     let status = server.status();

@@ -105,7 +105,9 @@ fn with_current_module_names(directives: &str) -> String {
     directives.collect::<Vec<_>>().join(",")
 }
 
-/// Gives each module of [`MOVED`] the level of the most specific directive for its old path.
+/// Extends the log filter `directives` so that a directive for a module's old path also applies to
+/// its current path in [`MOVED`]. If several directives match a module, the most specific one sets
+/// its level.
 fn with_moved_modules(directives: &str) -> String {
     let levels = directives.split(',').filter_map(|directive| {
         let directive = directive.trim().strip_prefix("paxos_runtime::")?;

@@ -16,7 +16,8 @@ use std::sync::OnceLock;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How long the process waits at exit for the log and the standard output together.
+/// How long the process waits at exit, in total, for queued log lines and printed lines to be
+/// written.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 struct Outputs {
@@ -38,11 +39,14 @@ pub fn start_with(binary: &'static str, stream: impl AsFd, files: Vec<File>) -> 
     let is_terminal = stream.as_fd().is_terminal();
     let log_writer = InstalledNamesWriter { stream: Descriptor::duplicate(stream)?, copies: files };
     let log = LineQueue::start(log_writer, is_terminal, |missing| {
-        tracing::warn!(missing, "{missing} lines of the log are missing here: nobody read it in time");
+        tracing::warn!(
+            missing,
+            "{missing} lines of the log are missing here: they were dropped because the log was not read fast enough"
+        );
     })?;
     let stdout_writer = InstalledNamesWriter { stream: Descriptor::duplicate(io::stdout())?, copies: Vec::new() };
     let printed = LineQueue::start(stdout_writer, false, |missing| {
-        tracing::warn!(missing, "{missing} lines could not be printed: nobody read the standard output in time");
+        tracing::warn!(missing, "{missing} lines could not be printed: the standard output was not read fast enough");
     })?;
     OUTPUTS.get_or_init(|| Outputs { binary, log, printed });
     // The default hook writes directly to the standard error, and would block if nobody reads it.
@@ -54,7 +58,7 @@ fn outputs() -> &'static Outputs {
     OUTPUTS.get().expect("the program begins with `start`")
 }
 
-/// Returns the short name of the running binary.
+/// Returns the name of the running binary, as passed to [`start`]: `node` or `paxos-etcd`.
 pub(super) fn binary() -> &'static str {
     outputs().binary
 }
@@ -71,13 +75,14 @@ pub fn print_line(line: Arguments<'_>) {
 
 /// Logs why the process exits, as the last line of the log.
 pub fn log_exit_reason(why: &str) {
-    // Flush the standard output first, since the reason may refer to lines printed there by another
-    // thread.
+    // Flush the standard output first, because `why` may refer to lines that are still queued for
+    // it.
     outputs().printed.finish(FLUSH_TIMEOUT / 2);
     outputs().log.push_last(&format!("{}: {why}", binary()));
 }
 
-/// Waits a bounded time until everything is written. Must be called before the process ends.
+/// Waits until all queued lines are written, but at most for [`FLUSH_TIMEOUT`]. Must be called
+/// before the process ends.
 #[allow(clippy::disallowed_methods, reason = "the actor has ended, and both waits share one timeout")]
 pub fn finish() {
     let began = Instant::now();
@@ -100,8 +105,9 @@ fn log_panic(panic: &PanicHookInfo<'_>) {
     }
 }
 
-/// A writer of whole lines. It rewrites the commands that a line mentions to use the names under
-/// which the binaries are installed.
+/// A writer that replaces the names of binaries in each line with the names under which they are
+/// installed: for example, `kv get` may become `paxos-kv get`. Each write must consist of whole
+/// lines.
 struct InstalledNamesWriter {
     stream: Descriptor,
     /// Log files that get a copy of each line.

@@ -1,8 +1,10 @@
 //! Manages the placeholder files that stand in for etcd's files in the directory `member`. At all
-//! times, one of them makes etcd fail to start. Without it, etcd would start with an empty store.
+//! times, either the file `snap` or the file `snap/db` is a placeholder that makes etcd fail to
+//! start. Otherwise etcd would start on this directory with an empty store.
 //!
-//! Tools recognise a member by `snap/db` and `wal`. But release 0.3.0 refuses a directory that has
-//! those, so `snap` is a plain file as long as the member can be downgraded to that release.
+//! Deployment tools recognise an etcd member by the paths `snap/db` and `wal`. But release 0.3.0
+//! refuses to start on a directory that has these paths. So they are created only once the member
+//! can no longer be downgraded to that release. Until then, `snap` is a plain file.
 
 use super::files;
 use crate::etcd_snapshot::wal_files;
@@ -11,7 +13,8 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-/// The first feature level that release 0.3.0 does not support.
+/// The feature level from which the placeholders `snap/db` and `wal` are created. It is the first
+/// level that release 0.3.0, which rejects these paths, does not support.
 pub(super) const LEVEL: u32 = 4;
 
 /// The name of the first segment of a WAL.
@@ -30,7 +33,8 @@ pub fn is_placeholder(file: &Path) -> bool {
         || file.ends_with(FIRST_WAL_SEGMENT) && files::has_contents(file, b"")
 }
 
-/// Keeps etcd from starting, in one atomic step. This replaces etcd's `db`, if there is one.
+/// Atomically writes a placeholder that makes etcd fail to start on the directory `member`. The
+/// placeholder replaces etcd's `snap/db`, if there is one.
 pub fn block_etcd(member: &Path) -> io::Result<()> {
     let snap = member.join("snap");
     // If etcd failed to start here, it may have left an empty `snap` directory.
@@ -56,7 +60,8 @@ pub(super) fn create(member: &Path) -> io::Result<()> {
             Err(_) => files::remove(&snap).and_then(|()| files::rename(&new, &snap))?,
         }
     }
-    // Kubespray backs up the keys of the v2 API before each restart, for which it reads the WAL.
+    // Create an empty WAL segment for Kubespray, which reads the WAL before each restart to back up
+    // the keys of etcd's v2 API.
     if wal_files(&wal).is_empty() {
         files::write(&wal.join(FIRST_WAL_SEGMENT), b"")?;
     }

@@ -10,7 +10,7 @@ use crate::addresses::NodeSockets;
 use crate::metrics;
 use crate::model::mvcc::Mvcc;
 use crate::node::Status;
-use crate::server::{self, Server};
+use crate::server::{self, NodeStorage, Server};
 use crate::storage::Store;
 use crate::storage::disk::DiskStore;
 use crate::storage::memory::MemoryStore;
@@ -65,26 +65,27 @@ pub struct SafetyOverrides {
     pub allow_network_disk: bool,
 }
 
-/// Runs `work` to its end on a new tokio runtime.
+/// Runs `work` to completion on a new tokio runtime, and monitors the process's memory meanwhile.
 pub fn block_on(memory: Gauge, work: impl Future<Output = Result<(), String>>) -> Result<(), String> {
     // Check this before any thread starts: a thread that runs out of address space aborts the
     // process without a message.
     if let Some(SmallerStore { mib: 0, limit }) = store_mib_max(1) {
-        return Err(format!("{limit} of this process is limited, and is too small for a store: raise the limit"));
+        return Err(format!("the limit on {limit} of this process is too low to open a store: raise the limit"));
     }
-    // No CPU is reserved for the thread that steps the replica: reads hardly need that thread, and
-    // writes have to wait for it anyway.
+    // Use up to one worker per CPU, without reserving a CPU for the thread that runs the Paxos
+    // replica. Reads hardly need that thread, and writes have to wait for it anyway.
     let cpus = std::thread::available_parallelism().map_or(1, usize::from);
     let workers = memory.share(shares::WORKERS, cpus).max(1);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(workers).enable_all().build();
     let runtime = runtime.map_err(|error| format!("cannot start: {error}"))?;
     runtime.spawn(super::allocator::return_memory());
-    // Track the memory limit from now on. The node itself tracks it only once it runs, and may wait
-    // a long time for its peers before that.
+    // Start watching for changes of the system's memory limit now. The node watches the limit too,
+    // but only once it runs, and it may first wait a long time for its peers.
     runtime.spawn(memory.follow_limit());
     super::allocator::measure_memory(memory).map_err(|error| format!("cannot start: {error}"))?;
     let ended = runtime.block_on(work);
-    // A thread may still be looking up a peer's name, which cannot be cancelled.
+    // Limit the wait for the shutdown: a thread may still be in a DNS lookup for a peer, which
+    // cannot be cancelled.
     runtime.shutdown_timeout(Duration::from_secs(1));
     ended
 }
@@ -126,8 +127,9 @@ pub struct StartPolicy {
     pub may_repair: bool,
 }
 
-/// Runs one node, whose options come from `file` if there is one. If its store is damaged, the node
-/// runs fenced until its peers grant a repair, and then starts on a new store.
+/// Runs one node until it is stopped. `file` is the configuration file from which `config` was
+/// read, if any. If the node's store is damaged, the node neither votes nor serves clients until
+/// its peers have agreed to a repair. It then starts again on a new store.
 pub async fn run_node(
     config: Options,
     file: Option<&Path>,
@@ -153,8 +155,8 @@ pub async fn run_node_with_signals(
     config.limit_store(1)?;
     let index = local_node.index();
     origin::refuse_retired(&config.node(index).map_err(|error| error.to_string())?.data)?;
-    // This may wait for a host name to resolve. Until the node serves, a signal ends the process at
-    // once.
+    // Binding may wait a long time for a host name to resolve. The operator can still stop the
+    // process, because a signal ends it at once until the node serves.
     let mut sockets = NodeSockets::of_node(&config, index).await?;
     if !sockets.are_on_loopback() {
         refuse_insecure(&config, local_node, overrides.insecure)?;
@@ -164,7 +166,8 @@ pub async fn run_node_with_signals(
     directory::retire_survivor(&config, index, local_node.number(), check_start(&config, local_node, overrides, false))
         .await?;
     let setup = Setup::from_options(
-        (&config, index),
+        &config,
+        index,
         local_node.number(),
         file.filter(|_| matches!(local_node, LocalNode::InFile(_))),
     );
@@ -173,11 +176,10 @@ pub async fn run_node_with_signals(
         let serve = async {
             let sockets = sockets;
             let opened_trace = opened_trace;
-            let store = open_store(&config, local_node, overrides.allow_network_disk)?;
-            let (_, pins) = &store;
+            let (store, pins) = open_store(&config, local_node, overrides.allow_network_disk)?;
             pins.refused.setup.get_or_init(|| setup.clone());
-            // In all other cases, the default options are enough for `node recover` and `node
-            // replace`.
+            // `node recover` and `node replace` need the configuration file only if the node uses
+            // TLS or has joined later. For any other node, the default options are enough.
             let must_record_file = config.tls.is_some() || matches!(local_node, LocalNode::Joining { .. });
             let client_cert_auth = config.serving.tls.requires_client_certificate;
             StartedWith::new(file.filter(|_| must_record_file), config.details(index).listen, client_cert_auth)
@@ -186,7 +188,7 @@ pub async fn run_node_with_signals(
             if requires_init {
                 pins.require_init();
             }
-            let server = start(&config, local_node, store, sockets, metrics.clone(), opened_trace)?;
+            let server = start(&config, local_node, store, pins, sockets, metrics.clone(), opened_trace)?;
             if service_manager::is_present() {
                 tokio::spawn(report_leader(local_node.number(), server.status()));
             }
@@ -203,17 +205,29 @@ pub async fn run_node_with_signals(
             }
         };
         let bind = async || NodeSockets::of_node(&config, index).await;
-        // Keep running without the store. A process that exited would be restarted over and over,
-        // and could not report the problem to `kv doctor`.
+        // If the store does not fit in memory, keep running with an empty in-memory store, outside
+        // the cluster, until the memory limit is raised. A process that exited would be restarted
+        // over and over, and could not report the problem to `kv doctor`.
         if let Failure::OutOfMemory(_) = error {
             let config = Options { stays_out: true, ..config.clone() };
             tracing::error!("this node stays out of its cluster: {INSUFFICIENT_MEMORY}");
-            let empty = (MemoryStore::of_machine(&config.cluster, local_node.number()), Pins::open(None, 0, false)?);
+            let empty_store = MemoryStore::of_machine(&config.cluster, local_node.number());
+            let pins = Pins::open(None, 0, false)?;
             let mut idle = vec![(
                 local_node.number(),
-                start(&config, local_node, empty, retry_until_released(bind).await?, metrics.clone(), None)?,
+                start(
+                    &config,
+                    local_node,
+                    empty_store,
+                    pins,
+                    retry_until_released(bind).await?,
+                    metrics.clone(),
+                    None,
+                )?,
             )];
-            // The memory limit may have been lowered while the store was loading.
+            // Wait until the memory limit exceeds the limit under which loading failed. That is the
+            // lower of the limits before and after the attempt, since it may have been lowered
+            // meanwhile.
             let raised = config.memory.allow_load_above(memory_limit.min(config.memory.system_limit()));
             if run_until_stopped(&mut idle, &mut signals, |_| {}, raised).await?.is_none() {
                 return Ok(());
@@ -223,8 +237,8 @@ pub async fn run_node_with_signals(
             opened_trace = retry_until_released(async || open_trace(trace, &config, local_node)).await?;
             continue;
         }
-        let (mut repair, store, pins) =
-            Repair::begin((&config, index), local_node.number(), may_repair, (error, &setup))?;
+        let paxos_runtime::cluster::repair::StartedRepair { mut repair, store, pins } =
+            Repair::begin(&config, index, local_node.number(), may_repair, error, &setup)?;
         pins.refused.setup.get_or_init(|| setup.clone());
         for (_, server) in failed {
             // Ignore the result: it is the error that `Repair::begin` has just handled.
@@ -232,19 +246,20 @@ pub async fn run_node_with_signals(
         }
         let mut fenced = vec![(
             local_node.number(),
-            start(&config, local_node, (store, pins), retry_until_released(bind).await?, metrics.clone(), None)?,
+            start(&config, local_node, store, pins, retry_until_released(bind).await?, metrics.clone(), None)?,
         )];
-        let Some(record) = run_until_stopped(&mut fenced, &mut signals, |_| {}, repair.granted()).await? else {
+        let Some(record) = run_until_stopped(&mut fenced, &mut signals, |_| {}, repair.until_granted()).await? else {
             return Ok(());
         };
-        repair.accept(record)?;
+        repair.save_new_identity(record)?;
         sockets = retry_until_released(bind).await?;
         opened_trace = retry_until_released(async || open_trace(trace, &config, local_node)).await?;
     }
 }
 
-/// Returns a check that fails if the node could not start, regardless of the contents of its store.
-/// With `binds`, the check also binds the node's sockets.
+/// Returns a future that checks the preconditions for starting the node that do not depend on its
+/// data: the limit of open files, the TLS files, and the type of the file system. If `binds` is
+/// true, the future also binds the node's sockets and returns them.
 pub fn check_start(config: &Options, local_node: LocalNode, overrides: SafetyOverrides, binds: bool) -> StartCheck<'_> {
     Box::pin(async move {
         let NodeConfig { data, rpc, .. } = &config.nodes[local_node.index()];
@@ -267,20 +282,20 @@ async fn retry_until_released<T>(take: impl AsyncFn() -> Result<T, String>) -> R
     }
 }
 
-/// Refuses to run a node that allows unencrypted connections from peers or clients. It is called
-/// only if other hosts can reach the node. It warns instead of failing in three cases: `--insecure`
-/// was given (`allows_insecure`); the node is listed in a configuration file that uses only options of
+/// Refuses to run a node that allows unencrypted connections from peers or clients. Call this only
+/// if other hosts can reach the node. It warns instead of failing in three cases: `--insecure` was
+/// given (`allows_insecure`); the node is listed in a configuration file that uses only options of
 /// this program's first release; or TLS is configured but not required everywhere, as during a
 /// migration.
 fn refuse_insecure(config: &Options, local_node: LocalNode, allows_insecure: bool) -> Result<(), String> {
     if config.requires_tls() {
         return Ok(());
     }
-    let why = "other hosts reach this node, and TLS is not required on every connection: anyone on the network path reads and \
-               changes everything";
+    let why = "other hosts reach this node, and TLS is not required on every connection: anyone on the network path can \
+               read and change all data";
     let is_legacy_config = matches!(local_node, LocalNode::InFile(_)) && config.is_of_first_release();
     if allows_insecure || config.tls.is_some() || is_legacy_config {
-        tracing::warn!("INSECURE: {why}. `node certs` makes certificates");
+        tracing::warn!("INSECURE: {why}. Create certificates with `node certs`");
         return Ok(());
     }
     Err(format!("{why}. Make certificates with `node certs`, or allow this with --insecure"))
@@ -313,7 +328,7 @@ pub(super) fn limit_connections(config: &mut Options, nodes: usize) -> Result<()
     Ok(())
 }
 
-/// Opens the node's trace, if the command line asks for one.
+/// Opens the files to which the node writes each of its steps, if `--trace` was given.
 pub(super) fn open_trace(
     flags: &TraceFlags,
     config: &Options,
@@ -324,11 +339,12 @@ pub(super) fn open_trace(
     flags.trace.as_ref().map(create).transpose()
 }
 
-/// Starts a node with its `store`.
+/// Starts a node on an open `store`. `pins` holds the disk IDs that the node knows for its peers.
 pub(super) fn start(
     config: &Options,
     local_node: LocalNode,
-    (store, pins): (impl Store<Mvcc>, Pins),
+    store: impl Store<Mvcc>,
+    pins: Pins,
     sockets: impl Into<NodeSockets>,
     metrics: PrometheusHandle,
     trace: Option<Trace<Mvcc>>,
@@ -337,7 +353,8 @@ pub(super) fn start(
         LocalNode::InFile(index) => server::identity_in_config(&config.nodes, index),
         LocalNode::Joining { number, cluster_id } => server::identity_of_joining_node(number, cluster_id),
     };
-    Server::run(config, local_node.index(), identity, (Box::new(store), pins), sockets.into(), metrics, trace)
+    let storage = NodeStorage::<Mvcc> { store: Box::new(store), pins };
+    Server::run(config, local_node.index(), identity, storage, sockets.into(), metrics, trace)
 }
 
 /// Opens a node's store, and the file beside it that records the disk IDs of the peers.
@@ -347,7 +364,7 @@ pub fn open_store(
     allow_network_disk: bool,
 ) -> Result<(DiskStore<Mvcc>, Pins), Failure> {
     let joins = matches!(local_node, LocalNode::Joining { .. });
-    paxos_runtime::running::open_directory(config, local_node.index(), (local_node.number(), joins), allow_network_disk)
+    paxos_runtime::running::open_directory(config, local_node.index(), local_node.number(), joins, allow_network_disk)
 }
 
 /// Keeps the service manager's status line up to date with the current leader, until the node
@@ -370,9 +387,10 @@ async fn report_leader(number: u64, status: watch::Receiver<Status>) {
     }
 }
 
-/// Prints the URL of each node, and tells the service manager that the process is ready. Runs until
-/// a signal asks it to stop or `event` ends, and then stops all nodes. If a node fails before that,
-/// returns its error at once.
+/// Prints the URL of each node, calls `after_announcement`, and tells the service manager that the
+/// process is ready. Then waits for a stop signal or for `event`, and stops all nodes. Returns the
+/// output of `event`, or `None` after a signal. If a node fails while this waits, returns that
+/// node's error at once.
 pub(super) async fn run_until_stopped<T>(
     servers: &mut Vec<(u64, Server)>,
     signals: &mut Signals,
@@ -390,7 +408,8 @@ pub(super) async fn run_until_stopped<T>(
         print_line(format_args!("{line}"));
     }
     after_announcement(servers);
-    // A member of `paxos-etcd` reports its readiness later: see `etcd_member.rs`.
+    // Only `paxos-etcd` members have a `phase`. They report their readiness later, once they serve
+    // clients: see `etcd_member.rs`.
     if servers.iter().all(|(_, server)| server.phase.is_none()) {
         service_manager::notify(service_manager::READY);
     }

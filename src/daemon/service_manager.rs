@@ -13,9 +13,9 @@ use std::time::Duration;
 /// How long a service manager may take to accept a message.
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The node serves clients.
+/// The notification that the node is ready to serve clients.
 pub(crate) const READY: &str = "READY=1";
-/// The node was asked to stop.
+/// The notification that the node is shutting down.
 pub(crate) const STOPPING: &str = "STOPPING=1";
 
 /// Returns whether a service manager expects notifications.

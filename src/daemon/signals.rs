@@ -61,9 +61,10 @@ impl Signals {
                 };
                 let first = *first.get_or_insert_with(Instant::now);
                 if !is_serving.load(Ordering::Relaxed) {
-                    // Exit at once: opening a large store takes a long time, and has to survive a
-                    // crash anyway.
-                    tracing::info!("stopped by {name} before the node served anybody");
+                    // The node is still starting, so exit at once. Waiting for a large store to
+                    // open would take long, and exiting is safe because opening a store must
+                    // tolerate a crash anyway.
+                    tracing::info!("stopped by {name} before the node began to serve clients");
                     flush_and_exit(0);
                 } else if let Some(stop_sender) = stop_sender.take() {
                     tracing::info!(signal = name, "stopping");
@@ -80,8 +81,8 @@ impl Signals {
         Ok(Signals { serving, stop_requested })
     }
 
-    /// Makes the first SIGTERM or SIGINT resolve [`Signals::stop_requested`]. Until this is called, such a
-    /// signal ends the process at once.
+    /// Makes the first SIGTERM or SIGINT resolve [`Signals::stop_requested`]. Until this is called,
+    /// such a signal ends the process at once.
     pub fn enable_graceful_stop(&self) {
         self.serving.store(true, Ordering::Relaxed);
     }

@@ -1,5 +1,5 @@
-//! Keeps a second copy of `bootstrap.json`, with a checksum. That file says which node a member of
-//! `paxos-etcd` is, so without it the member could not even ask its peers for a repair.
+//! Keeps a second copy of `bootstrap.json`, with a checksum. That file holds the node number of a
+//! `paxos-etcd` member. If it were lost, the member could not even ask its peers for a repair.
 
 use super::files;
 use paxos_runtime::storage::{BOOTSTRAP_FILE, SPARE_BOOTSTRAP_FILE};

@@ -31,7 +31,8 @@ impl StartedWith {
         StartedWith { config: config.map(absolute), listen_rpc: listen.rpc, listen_http: listen.http, client_cert_auth }
     }
 
-    /// Reads the record in `data`. A `config` from the command line overrides the recorded file.
+    /// Reads the recorded options from the data directory `data`. If `config` is given, it replaces
+    /// the recorded path of the configuration file.
     pub(crate) fn read(data: &Path, config: Option<&Path>) -> Result<StartedWith, String> {
         let path = data.join(FILE);
         let recorded: Result<StartedWith, String> = match std::fs::read(&path) {
@@ -57,11 +58,12 @@ impl StartedWith {
             file.finish(true)
         };
         if let Err(error) = write() {
-            tracing::warn!(%error, "cannot write {FILE}: `node recover` and `node replace` need --config here");
+            tracing::warn!(%error, "cannot write {FILE}: `node recover` and `node replace` will need --config for this node");
         }
     }
 
-    /// Reads the recorded options file. Returns the default options if none is recorded.
+    /// Reads the configuration file with which the node was last started. Returns the default
+    /// options if no file is recorded.
     pub(crate) fn options(&self) -> Result<Options, String> {
         let options = self.config.as_deref().map_or_else(|| Ok(Options::default()), super::config_file::read_options);
         options.map_err(|error| format!("{error}. {REMEDY}"))

@@ -45,7 +45,7 @@ pub struct Service {
     pub(super) node: Arc<Node>,
 }
 
-/// The range of revisions that the store has at one moment, and their size.
+/// The store's range of readable revisions and its size, at one moment.
 #[derive(Clone, Copy)]
 pub(crate) struct StoreExtent {
     /// The revision up to which the history is compacted.
@@ -58,9 +58,9 @@ pub(crate) struct StoreExtent {
 }
 
 impl Service {
-    /// Creates the service of `node`. `timeout_ms` is the timeout of requests that do not set their
-    /// own. Once `stop` is true, requests that wait for a change are answered with an error. The
-    /// service supports feature levels 0 and 1 only.
+    /// Creates the service of `node`. `timeout_ms` is the timeout of requests that set no timeout
+    /// themselves. Once `stop` becomes true, watches and long polls end with an error. A service
+    /// created this way supports only feature levels 0 and 1.
     pub fn new(
         node: NodeHandle<Kv>,
         about: About,
@@ -141,8 +141,8 @@ impl Service {
         }
     }
 
-    /// Runs the background tasks. Without them, operations are slow or never complete. Never
-    /// returns.
+    /// Runs the service's background tasks, without which operations are slow or never complete.
+    /// Never returns.
     pub(crate) async fn run(&self) {
         // Dropping this future drops the `JoinSet`, which aborts the tasks.
         let mut tasks = JoinSet::new();
@@ -155,8 +155,8 @@ impl Service {
 
     /// Refuses the caller unless `check` accepts its identity. `check` may be called twice.
     ///
-    /// Every operation authorizes its caller anyway. An API needs this method only to report
-    /// missing permissions before it reports a malformed request.
+    /// Every operation of the service authorizes its caller anyway. An API needs this method only
+    /// if it must report a missing permission in preference to a malformed request.
     pub(crate) async fn admit<E: From<Error>>(
         &self,
         context: &Context<'_>,
@@ -176,8 +176,8 @@ impl Service {
         self.default_timeout.for_admin(self.node.timeouts())
     }
 
-    /// Returns the policy for extending a request's deadline. A deadline that the caller has set is
-    /// never extended.
+    /// Returns the policy for extending a request's deadline. If the client has set the deadline
+    /// itself (`has_own_deadline`), the deadline is never extended.
     pub(crate) fn waiter(&self, has_own_deadline: bool) -> Waiter {
         if has_own_deadline { Waiter::FixedDeadline } else { self.default_timeout.waiter() }
     }
@@ -191,7 +191,8 @@ impl Service {
         &self.node.vitals().write_queues
     }
 
-    /// See [`Authorizer::extend_login`].
+    /// Records a use of the caller's login token, which can extend the token's lifetime. See
+    /// [`Authorizer::extend_login`].
     pub(crate) fn extend_login(&self, caller: &Caller) {
         self.auth.extend_login(caller);
     }
@@ -236,7 +237,8 @@ impl Service {
         if self.is_like_etcd() { self.node.best_consistency(context).await } else { Consistency::Linearizable }
     }
 
-    /// Waits until the node may accept clients.
+    /// Waits until the node should accept clients. A node that is bootstrapped from an etcd
+    /// snapshot waits, for a limited time, until that snapshot is restored.
     pub(crate) async fn until_open(&self) {
         seed::until_accepting_clients(&self.node).await;
     }
@@ -246,8 +248,8 @@ impl Service {
         self.node.deployment.serving.has_etcd_snapshots
     }
 
-    /// Returns whether peer connections use TLS, for a node started with etcd's flags, which
-    /// configure TLS for peers and clients separately. Returns `None` for other nodes.
+    /// Returns whether peer connections use TLS. Returns `None` unless the node was started with
+    /// etcd's flags, since only those flags configure TLS separately for peers and for clients.
     pub(crate) fn encrypts_peers(&self) -> Option<bool> {
         self.is_like_etcd().then(|| self.node.deployment.peer_tls.is_some())
     }

@@ -1,10 +1,10 @@
 //! The one place where the service depends on the cluster's feature level.
 //!
 //! The service is written for the newest level. Every permission check, request and read passes
-//! through the [`LevelGate`]. While this node is below level 2, [`LevelGate::try_legacy`] forwards the operation
-//! to [`Legacy`], which executes it with the commands of levels 0 and 1, or refuses it. The other
-//! functions here substitute for what those levels lack: revisions and, at level 0, replicated
-//! settings.
+//! through the [`LevelGate`]. While this node is below level 2, [`LevelGate::try_legacy`] forwards
+//! the operation to [`Legacy`], which executes it with the commands of levels 0 and 1, or refuses
+//! it. The other functions in this module handle the features that old levels lack: levels 0 and 1
+//! have no revisions, and level 0 has no replicated settings.
 //!
 //! # Requests that race with an upgrade
 //!
@@ -47,14 +47,16 @@ impl LevelGate {
         LevelGate { legacy: Legacy::new(node.clone(), auth.clone()), node, auth }
     }
 
-    /// See [`Timers::catch_up`]. Below level 3, peers do not report the ages of leases.
+    /// Waits until the remaining times in `timers` are reliable, or until `deadline`. Returns
+    /// whether it had to wait. The wait depends on the feature level, because peers report the ages
+    /// of leases only from level 3 on. See [`Timers::catch_up`].
     pub(crate) async fn catch_up(&self, timers: &Timers, deadline: Instant) -> bool {
         let level = self.node.status().borrow().level;
         timers.catch_up(level, deadline).await
     }
 
-    /// Waits until this node is registered in the log. Returns at once at level 0, which has no
-    /// registrations.
+    /// Waits until this node has recorded its disk ID in the replicated log, or its first attempt
+    /// has failed. Returns at once at feature level 0, where the log records no disk IDs.
     pub(crate) async fn until_registered(&self) {
         if self.node.common().borrow().settings.is_some() {
             self.node.vitals().until_registered().await;
@@ -66,8 +68,9 @@ impl LevelGate {
         self.node.status().borrow().level >= mvcc::LEVEL
     }
 
-    /// Executes the legacy `form` of an operation, if the cluster is below level 2. Returns `None`
-    /// if nothing was executed. The caller must then execute the operation in the newest form.
+    /// Calls `form`, which executes an operation with the commands of feature levels 0 and 1.
+    /// Returns `None` if nothing was executed because the cluster has reached level 2. The caller
+    /// must then execute the operation with the commands of the newest level.
     async fn try_legacy<'a, T>(
         &'a self,
         form: impl FnOnce(&'a Legacy) -> BoxFuture<'a, LegacyResult<T>>,
@@ -112,9 +115,9 @@ impl LevelGate {
         self.admit(context, consistency, check).await
     }
 
-    /// Checks the caller's permissions in advance, for a request that the state machine will
-    /// authorize again. The permission for a lease depends on the lease's keys, so only the state
-    /// machine checks it fully.
+    /// Checks the caller's permissions early, for a request that the state machine will authorize
+    /// again when it executes the request. Permissions for leases are checked only partly here,
+    /// because they depend on the keys that are attached to the lease.
     pub(crate) async fn preauthorize(
         &self,
         context: &Context<'_>,
@@ -134,8 +137,8 @@ impl LevelGate {
 
     /// Executes `request` through the log for an authorized caller, at most once per sequence
     /// number or idempotency key. A failure is returned as `Err`, so the `result` in the reply is
-    /// always `Ok`. In a session, the reply may belong to another request with the same sequence
-    /// number.
+    /// always `Ok`. If the client reuses a sequence number of its session, it gets the cached reply
+    /// to the first request with that number.
     pub(crate) async fn submit(
         &self,
         context: &Context<'_>,
@@ -155,33 +158,36 @@ impl LevelGate {
         self.submit_call(context, request, key).await
     }
 
-    /// Grants a lease, with the guarantees of [`LevelGate::submit`]. Calls `draw` for new IDs until it
-    /// finds one that is not in use.
+    /// Grants a lease, at most once per sequence number or idempotency key, like
+    /// [`LevelGate::submit`]. Calls `next_id` for the lease's ID, and calls it again while the ID
+    /// is already in use.
     pub(crate) async fn grant(
         &self,
         context: &Context<'_>,
         ttl: i64,
         key: Option<&IdempotencyKey<'_>>,
-        mut draw: impl FnMut() -> LeaseId,
+        mut next_id: impl FnMut() -> LeaseId,
     ) -> Result<Arc<Returned>, Error> {
         self.check_session_origin(context).await?;
         self.require_revisions(context).await?;
-        // The checksum omits the ID, because a retry picks a different ID, or reaches a node that
-        // picks none.
+        // The stored idempotency key includes a checksum of the request. Compute it with the lease
+        // ID 0, because a retry picks a different ID, or reaches a node that picks no ID.
         let key = key.map(|key| key.to_stored_key(context, &Request::Grant { id: 0, ttl })).transpose()?;
         let mut context = context.clone();
         loop {
             let (returned, is_from_other_attempt) =
-                self.propose(&context, Request::Grant { id: draw(), ttl }, key).await?;
+                self.propose(&context, Request::Grant { id: next_id(), ttl }, key).await?;
             if is_from_other_attempt || returned.result != Err(mvcc::Error::LeaseExists) {
                 return succeeded(returned);
             }
-            // Retry outside the session, which would only return its cached refusal.
+            // The lease ID is in use. Retry with another ID outside the session, because the
+            // session would only return the cached `LeaseExists` error.
             context.session = None;
         }
     }
 
-    /// Does the work of [`LevelGate::submit`] at the newest feature level.
+    /// Executes `request` with a command of the newest feature level. Unlike [`LevelGate::submit`],
+    /// does not try the legacy commands first.
     async fn submit_call(
         &self,
         context: &Context<'_>,
@@ -212,9 +218,9 @@ impl LevelGate {
         let command =
             Command::from(Call { caller: context.caller.to_store_caller(), attempt, idempotency_key, request });
         let mut reply = self.node.apply(context, command.clone()).await?;
-        // `Outdated` is the reply to a legacy command with the same sequence number, which reached
-        // the log first. The new command may still be applied after it, so a refusal of the retry
-        // is reported as an unknown outcome.
+        // The reply `Outdated` belongs to a legacy command that has the same sequence number and
+        // reached the log first. Submit `command` again. Its first copy may still be applied, so if
+        // the retry is refused, report the outcome as unknown.
         while reply == Reply::Outdated {
             reply = self.node.apply(context, command.clone()).await.map_err(Error::or_unknown)?;
         }
@@ -227,16 +233,17 @@ impl LevelGate {
         Ok((cached, true))
     }
 
-    /// Runs `validate` against this node's request limits. If it fails, and higher limits would
-    /// help, catches up with the cluster and tries once more.
+    /// Runs `validate` against this node's request limits. If the request exceeds them but would
+    /// fit the highest possible limits, waits for this node to catch up with the cluster, and
+    /// validates the request once more.
     pub(crate) async fn check_limits(
         &self,
         context: &Context<'_>,
         validate: impl Fn(Option<RequestLimits>) -> Result<(), mvcc::Error>,
     ) -> Result<(), Error> {
         match validate(self.node.request_limits()) {
-            // The limits may have been raised, and another node may have confirmed that to the
-            // client already.
+            // The cluster's limits may have been raised by a change that another node has already
+            // acknowledged to the client, but that this node has not applied yet.
             Err(_) if validate(Some(RequestLimits::CEILING)).is_ok() => {
                 let end = context.deadline.min(self.node.deadline_after(LIMITS_CATCH_UP_TIMEOUT));
                 let _ = Box::pin(self.node.barrier(end, Consistency::Linearizable)).await;
@@ -263,13 +270,14 @@ impl LevelGate {
         Ok((result_of_read(Arc::new(returned))?, state.applied))
     }
 
-    /// Refuses an operation unless the cluster has revisions.
+    /// Refuses an operation that needs revisions if the cluster is below feature level 2, which
+    /// introduced them.
     pub(crate) async fn require_revisions(&self, context: &Context<'_>) -> Result<(), Error> {
         self.try_legacy(|legacy| legacy.unsupported::<()>(context).boxed()).await.map(drop)
     }
 
-    /// Refuses to restore `count` entries in one request if that exceeds the limit of the legacy
-    /// levels and the cluster is still at one of them.
+    /// Refuses a restore request with `count` entries if the cluster is at feature level 0 or 1,
+    /// and `count` exceeds the number of entries that those levels allow in one request.
     pub(crate) async fn check_restore_count(&self, context: &Context<'_>, count: usize) -> Result<(), Error> {
         self.try_legacy(|legacy| legacy.check_restore_count(context, count).boxed()).await.map(drop)
     }
@@ -287,13 +295,15 @@ impl LevelGate {
         UserChangeResult::from_reply(self.submit_call(context, request, None).await)
     }
 
-    /// Returns whether the cluster's feature level supports users. If not, works towards leaving
-    /// level 0, and must be called again. An error says what the operator must do.
+    /// Returns whether the cluster's feature level supports users. If it does not, tries to raise
+    /// the cluster above level 0 and returns false, so the caller must call this method again. An
+    /// error says what the operator must do.
     pub(crate) async fn prepare_for_users(&self) -> Result<bool, Error> {
         Ok(self.try_legacy(|legacy| legacy.leave_level_0().boxed()).await?.unwrap_or(true))
     }
 
-    /// Makes the user of `token` an administrator, unless this token has already been in the log.
+    /// Adds the user of `token` as an administrator. Does nothing if the cluster has already
+    /// applied this token before.
     pub(crate) async fn add_first_token(&self, token: FirstToken) -> Result<(), Error> {
         let deadline = self.node.deadline_after(INTERNAL_TIMEOUT);
         if self.try_legacy(|legacy| legacy.add_first_token(deadline, &token).boxed()).await?.is_some() {
@@ -305,25 +315,27 @@ impl LevelGate {
         }
     }
 
-    /// Returns the applied state, or `None` if it has no revisions.
+    /// Returns the applied state, or `None` below feature level 2, where the store has no
+    /// revisions.
     pub(crate) async fn state_with_revisions(&self, deadline: Instant) -> Result<Option<State>, Error> {
         OptionFuture::from(self.has_revisions().then(|| self.node.applied_state(deadline, 0))).await.transpose()
     }
 
-    /// Returns the settings in effect: those `in_log` or, at level 0, those of the configuration
-    /// file.
+    /// Returns the settings in effect. `in_log` holds the replicated settings. It is `None` at
+    /// feature level 0, where the settings come from the configuration file instead.
     pub(crate) fn settings(&self, in_log: Option<Arc<Settings>>) -> Arc<Settings> {
         in_log.unwrap_or_else(|| self.legacy.settings_of_file())
     }
 
-    /// Returns the settings that list the members. At level 0, the members are the voters that the
-    /// node was started with.
+    /// Returns settings whose configuration lists the cluster's members. `in_log` holds the
+    /// replicated settings. It is `None` at feature level 0, where the members are the voters that
+    /// the node was started with.
     pub(crate) fn membership(&self, in_log: Option<Arc<Settings>>) -> Arc<Settings> {
         in_log.unwrap_or_else(|| self.legacy.members_of_file())
     }
 
-    /// Returns the cluster ID, by which a watcher distinguishes this cluster from one rebuilt in
-    /// its place. Returns `None` at level 0.
+    /// Returns the cluster ID, which lets a watching client notice that the cluster was replaced by
+    /// a rebuilt one. Returns `None` at feature level 0, which has no cluster ID.
     pub(crate) fn cluster_id(&self) -> Option<u64> {
         self.node.common().borrow().settings.as_ref().map(|settings| settings.cluster_id)
     }
@@ -368,19 +380,21 @@ fn succeeded(returned: Arc<Returned>) -> Result<Arc<Returned>, Error> {
     }
 }
 
-/// Like [`succeeded`], for a read that has passed the gate. The cluster was at level 2 at that
-/// point, so `LevelTooLow` means that the replica has since restarted from an older state.
+/// Like [`into_result`], for a read that [`LevelGate`] has already found to be at feature level 2
+/// or higher. The error `LevelTooLow` can then only mean that the replica has since restarted from
+/// an older state, so it is reported as a restart.
 pub(crate) fn result_of_read(returned: Arc<Returned>) -> Result<Arc<Returned>, Error> {
     if returned.result == Err(mvcc::Error::LevelTooLow) { Err(Error::restarted()) } else { succeeded(returned) }
 }
 
-/// Returns the revision in a reply from the gate, if the store has revisions.
+/// Returns the store's revision as given in `returned`, or `None` if the reply comes from feature
+/// level 0 or 1, which have no revisions.
 pub(crate) fn revision_in(returned: &Returned) -> Option<Revision> {
     (returned.revision != NO_REVISION).then_some(returned.revision)
 }
 
-/// Returns the highest level up to `supported` that is not a draft. Operators are never advised to
-/// upgrade to a draft level.
+/// Returns the feature level `supported`, or the level below it if `supported` is an unreleased
+/// draft. Operators are never advised to upgrade to a draft level.
 pub(crate) fn without_draft(supported: u32) -> u32 {
     supported - u32::from(supported == mvcc::NEWEST_LEVEL && mvcc::DRAFT != 0)
 }
@@ -390,30 +404,34 @@ pub(crate) fn cluster_id_in(state: &State) -> Option<u64> {
     state.settings.as_ref().map(|settings| settings.cluster_id)
 }
 
-/// Returns the revision of `store`, if it has revisions.
+/// Returns the current revision of `store`, or `None` below feature level 2, where a store has no
+/// revisions.
 pub(crate) fn revision_of(store: &Mvcc) -> Option<Revision> {
     store.released().is_none().then(|| store.revision())
 }
 
-/// Refuses an operation unless `store` has revisions.
+/// Refuses an operation that needs revisions if `store` is below feature level 2, which introduced
+/// them.
 pub(crate) fn require_revisions_in(store: &Mvcc) -> Result<(), Error> {
     store.released().map_or(Ok(()), |_| Err(mvcc::Error::LevelTooLow.into()))
 }
 
-/// Returns the request limits of `store`. Fails if its feature level has fixed limits. The error
-/// mentions `names`, the settings that the caller wants to change.
+/// Returns the request limits of `store`. Fails below feature level 3, where the limits cannot be
+/// changed. The error mentions `names`, the settings that the caller wants to change.
 pub(crate) fn require_request_limits(store: &Mvcc, names: &str) -> Result<RequestLimits, Error> {
     let why = || format!("{names} need feature level {}: run `kv upgrade finish`", mvcc::LEVEL_3);
     store.request_limits().ok_or_else(|| Rejection::LevelTooLow.because(why()))
 }
 
-/// Whether every key and value that `store` can contain fits in a backup of format 1.
+/// Whether a backup of format 1 can represent every key and value that `store` may contain. This is
+/// true only below feature level 2.
 pub(crate) fn fits_format_1(store: &Mvcc) -> bool {
     store.released().is_some()
 }
 
-/// Returns the settings `in_log`, or refuses the operation at level 0, which has none. `what`
-/// begins the error message, and says what an upgrade makes possible.
+/// Returns the replicated settings `in_log`, or refuses the operation at feature level 0, which has
+/// no replicated settings. The error message reads "`what` once the feature level is 1", so `what`
+/// must say what becomes possible after the upgrade.
 pub(crate) fn require_settings(in_log: Option<Arc<Settings>>, what: &str) -> Result<Arc<Settings>, Error> {
     let why = || format!("{what} once the feature level is {LEVEL}: run `kv upgrade finish`");
     in_log.ok_or_else(|| Rejection::LevelTooLow.because(why()))

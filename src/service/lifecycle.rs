@@ -1,9 +1,9 @@
 //! Tracks a member of `paxos-etcd` from its start to its removal, and writes the etcd log lines
 //! that scripts wait for. `docs/reference/log.md` lists these lines.
 //!
-//! One container image erases the data directory when it sees a line about an ID mismatch or a
-//! removal. These lines are therefore logged only about this member, never about another node that
-//! connects to it.
+//! A third-party container image erases the data directory when it sees a log line about an ID
+//! mismatch or a removal. These lines are therefore logged only about this member, never about
+//! another node that connects to it.
 
 use super::admin::seed;
 use super::assembly::Service;
@@ -21,21 +21,22 @@ use tokio::time::{Instant, sleep};
 const READ_INTERVAL: Duration = Duration::from_millis(50);
 /// The pause between checks of whether this member is fenced or removed.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a member waits for its own labels to appear in the member list before it serves anyway.
-/// A full store may refuse the write that publishes them.
+/// How long a starting member waits for its name and client URLs to appear in the member list
+/// before it serves anyway. They may never appear, because a full store may refuse the write that
+/// publishes them.
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The stage that a member has reached in its lifecycle.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LifecyclePhase {
     Starting,
-    /// The member has completed a linearizable read, and has its data.
+    /// The member has completed a linearizable read, and any restore of a snapshot has finished.
     Serving,
     Removed,
 }
 
-/// Waits until a linearizable read succeeds, any restore or seeding is complete, and the member's
-/// own labels are published.
+/// Waits until a linearizable read succeeds, any restore of a backup or an etcd snapshot is
+/// complete, and the member list shows this member's name and client URLs.
 async fn until_serving(node: &Arc<Node>) {
     seed::until_accepting_clients(node).await;
     let mut status = node.status().clone();
@@ -58,8 +59,8 @@ async fn until_serving(node: &Arc<Node>) {
 }
 
 impl Service {
-    /// Whether another cluster answers at the addresses of so many voters that the remaining voters
-    /// do not form a quorum.
+    /// Whether this node has lost its quorum to another cluster: nodes of that cluster answer at
+    /// the addresses of some voters, and the remaining voters do not form a quorum.
     fn is_displaced(&self) -> bool {
         let displaced = self.node.deployment.refused_stores.displaced_peers();
         let settings = self.node.common().borrow().settings.clone();
@@ -115,8 +116,9 @@ impl Service {
                 tracing::warn!(
                     "the member has been permanently removed from the cluster. If you want it back, {steps}"
                 );
-                // A node with an empty disk may have received the removal notice from another
-                // cluster, and may still serve later. Such a node keeps running.
+                // A node with an empty log cannot tell whether the removal notice came from its own
+                // cluster or from an unrelated one. If it has configured members, it keeps running,
+                // since it may still serve later.
                 if node.status().borrow().decided > 0 || node.about.members.is_empty() {
                     return;
                 }

@@ -1,7 +1,8 @@
 //! What the key-value store does for its clients, whichever API they use: reads, writes, watches,
 //! sessions, users, backups and administration.
 //!
-//! [`Service`] has one component for each topic, and each operation is a method of one component.
+//! [`Service`] consists of components, such as the store, the watches and the backups. Each
+//! operation is a method of one component.
 //! An operation takes a [`Context`] with the caller and the deadline, and returns a typed result or
 //! an [`Error`]. [`crate::api`] parses requests and writes responses, and `paxos-runtime` runs the
 //! replica.
@@ -50,8 +51,8 @@ mod watch;
 #[doc(hidden)]
 pub use admin::root_password::hash_of_file as hash_of_password_file;
 pub(crate) use admin::{
-    ChangeOptions, ClusterSettings, ListedMember, LoginOutcome, MemberChangeReport, MemberState, NewMember,
-    PreparedChange, TokenAction, UpdatedUser,
+    ChangeOptions, ClusterSettings, ListedMember, LoginOutcome, MemberChangeReport, MemberLabels, MemberState,
+    NewMember, PreparedChange, TokenAction, UpdatedUser,
 };
 pub use admin::{first_token, join_command};
 pub use assembly::Service;

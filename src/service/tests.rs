@@ -37,6 +37,7 @@ fn start() -> NodeHandle<Mvcc> {
     start_among(1)
 }
 
+/// Starts node 0 of a cluster with `voters` voters. The node is not connected to any peer.
 fn start_among(voters: usize) -> NodeHandle<Mvcc> {
     let configuration = Configuration::of_voters(voters);
     let options = Options::default();
@@ -69,8 +70,8 @@ async fn raise(service: &Service, level: u32) {
     service.node.act_in_temporary_session(deadline, Act::RaiseLevel(settings.into())).await.expect("it is raised");
 }
 
-/// Calls every operation, and returns its name and its error, or `None` if it succeeds. The
-/// readiness check is left out, because it needs no token.
+/// Calls every operation of the service. Returns the name of each operation with its error, or with
+/// `None` if it succeeded. The readiness check is left out, because it needs no token.
 async fn errors(service: &Service, context: &Context<'_>) -> Vec<(&'static str, Option<Error>)> {
     let key = Key::new("k").expect("a key");
     let how = ChangeOptions::default();
@@ -105,7 +106,10 @@ async fn errors(service: &Service, context: &Context<'_>) -> Vec<(&'static str, 
         ("begin_restore", service.backups.begin_restore(context, 1).map(Result::err).boxed()),
         ("restore_leases", service.backups.restore_leases(context, vec![]).map(Result::err).boxed()),
         ("restore_records", service.backups.restore_records(context, vec![]).map(Result::err).boxed()),
-        ("end_restore", service.backups.end_restore(context, Default::default(), false).map(Result::err).boxed()),
+        (
+            "end_restore",
+            service.backups.end_restore(context, Vec::new(), Default::default(), false).map(Result::err).boxed(),
+        ),
         ("restore_entries", service.backups.restore_entries(context, &entries).map(Result::err).boxed()),
         ("restore_floor", service.backups.restore_floor(context, 1).map(Result::err).boxed()),
         ("status", service.monitor.status(context, true).map(Result::err).boxed()),
@@ -118,7 +122,7 @@ async fn errors(service: &Service, context: &Context<'_>) -> Vec<(&'static str, 
         ("members", service.cluster.members(context, false).map(Result::err).boxed()),
         ("add_member", service.cluster.add_member(context, new, how).map(Result::err).boxed()),
         ("set_role", service.cluster.set_role(context, 0, Role::Learner, how).map(Result::err).boxed()),
-        ("set_addresses", service.cluster.set_addresses(context, 0, (None, None), how).map(Result::err).boxed()),
+        ("set_addresses", service.cluster.set_addresses(context, 0, None, None, how).map(Result::err).boxed()),
         ("remove_member", service.cluster.remove_member(context, 0, how).map(Result::err).boxed()),
         ("users", service.users.users(context).map(Result::err).boxed()),
         ("set_user", service.users.set_user(context, "x", Some(vec![]), TokenAction::Keep).map(Result::err).boxed()),
@@ -256,8 +260,9 @@ fn the_default_timeout_grows_in_a_slow_cluster_but_a_configured_one_does_not() {
 
 #[tokio::test]
 async fn a_node_without_a_leader_allows_a_local_backup_only_after_waiting_for_one() {
-    // The node loop receives no messages. A service that knows of only one voter considers its
-    // quorum connected.
+    // The node belongs to a cluster of three voters and has no peers, so it never finds a leader.
+    // If the service is given only one member, it considers a quorum to be connected, and then
+    // waits longer for a leader.
     for (voters, wait) in [(3, Duration::from_secs(4)), (1, Duration::from_secs(30))] {
         let (service, _stop) = service_among(voters, Link::from(start_among(3)));
         let ask = async |uptime| {

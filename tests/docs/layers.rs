@@ -55,7 +55,8 @@ fn every_source_is_an_entry_point_or_in_a_layer() {
 /// The one file that may call `legacy`, and ask for the feature level.
 const ENTRY: &str = "service/level.rs";
 
-/// Code that tells feature levels apart, or that only levels 0 and 1 need. White space is left out.
+/// Code that depends on the feature level, or that only levels 0 and 1 need. White space is left
+/// out.
 const LEVEL_CODE: [&str; 20] = [
     "legacy",
     "Legacy",

@@ -19,7 +19,7 @@ fn get(revision: Revision) -> Txn {
     Txn::unconditional(vec![Op::Get { keys: all(), revision, limit: 0 }])
 }
 
-fn record(key: &str, val: Val, (create_revision, mod_revision, version): (i64, i64, i64), lease: LeaseId) -> KeyRecord {
+fn record(key: &str, val: Val, create_revision: i64, mod_revision: i64, version: i64, lease: LeaseId) -> KeyRecord {
     KeyRecord { key: key.into(), val, create_revision, mod_revision, version, lease }
 }
 
@@ -51,12 +51,12 @@ fn batch(at: Time, events: &[(&KeyRecord, Option<&KeyRecord>)], next: Revision) 
 /// Revision 2 writes `a`; 3 writes it again, without an answer; 4 gives `b` and `c` a lease, which
 /// expires at 5. Watch 0 sees all of it. Watch 1 belongs to a user, and is resumed by watch 2.
 fn valid_history() -> History {
-    let a2 = record("k/a", 1, (2, 2, 1), 0);
-    let a3 = record("k/a", 2, (2, 3, 2), 0);
-    let b = record("k/b", 3, (4, 4, 1), LEASE);
-    let c = record("k/c", 4, (4, 4, 1), LEASE);
-    let no_b = record("k/b", 0, (0, 5, 0), 0);
-    let no_c = record("k/c", 0, (0, 5, 0), 0);
+    let a2 = record("k/a", 1, 2, 2, 1, 0);
+    let a3 = record("k/a", 2, 2, 3, 2, 0);
+    let b = record("k/b", 3, 4, 4, 1, LEASE);
+    let c = record("k/c", 4, 4, 4, 1, LEASE);
+    let no_b = record("k/b", 0, 0, 5, 0, 0);
+    let no_c = record("k/c", 0, 0, 5, 0, 0);
     let is_first = Compare { keys: Keys::One("k/a".into()), field: Field::Val, relation: Relation::Equal, operand: 1 };
     let guarded = Txn { compares: vec![is_first], success: vec![put("k/a", 2, 0)], failure: Vec::new() };
     let nested =
@@ -146,13 +146,13 @@ fn transactions_that_are_not_strictly_serializable_are_refused() {
         txn.compares[0].relation = Relation::NotEqual;
     });
     assert_rejected(SERIAL, "second time", |it| {
-        let before = record("k/a", 2, (2, 3, 2), 0);
-        let again = record("k/a", 2, (2, 6, 3), 0);
+        let before = record("k/a", 2, 2, 3, 2, 0);
+        let again = record("k/a", 2, 2, 6, 3, 0);
         it.watches[0].batches.push(batch(300, &[(&again, Some(&before))], 7));
     });
     let deletion = |it: &mut History| {
-        let before = record("k/a", 2, (2, 3, 2), 0);
-        let deleted = record("k/a", 0, (0, 6, 0), 0);
+        let before = record("k/a", 2, 2, 3, 2, 0);
+        let deleted = record("k/a", 0, 0, 6, 0, 0);
         it.watches[0].batches.push(batch(300, &[(&deleted, Some(&before))], 7));
     };
     assert_rejected(SERIAL, "neither a request", deletion);
@@ -198,7 +198,8 @@ fn watches_that_lose_repeat_or_split_events_are_refused() {
     });
     assert_rejected(WATCHES, "the record before", |it| it.watches[1].batches[1].events[0].previous = None);
     assert_rejected(WATCHES, "was seen before", |it| {
-        (it.watches[2].start, it.watches[2].batches) = (0, vec![batch(31, &[], 3)])
+        it.watches[2].start = 0;
+        it.watches[2].batches = vec![batch(31, &[], 3)];
     });
 }
 
@@ -215,7 +216,8 @@ fn compaction_must_be_justified_and_take_effect() {
         it.watches[1].compacted = Some(CompactedNotice { at: 95, oldest: None })
     });
     assert_accepted(|it| {
-        (it.watches[1].compacted, it.compacts_itself) = (Some(CompactedNotice { at: 95, oldest: Some(5) }), true)
+        it.watches[1].compacted = Some(CompactedNotice { at: 95, oldest: Some(5) });
+        it.compacts_itself = true;
     });
 }
 
@@ -248,7 +250,8 @@ fn leases_that_end_early_in_parts_or_never_are_refused() {
 fn requests_and_events_without_permission_are_refused() {
     assert_rejected(PERMISSIONS, "done:", |it| it.requests[4].user = Some(1));
     assert_rejected(PERMISSIONS, "is the work of", |it| {
-        (it.requests[1].user, it.denial_periods[0].from) = (Some(1), 19)
+        it.requests[1].user = Some(1);
+        it.denial_periods[0].from = 19;
     });
     // The watch is older than the removal, and the event is not.
     assert_rejected(PERMISSIONS, "shows", |it| it.watches[2].user = Some(1));

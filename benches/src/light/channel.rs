@@ -38,8 +38,7 @@ const RECEIVE_WINDOW: u32 = 1 << 30;
 pub(super) struct Channel<T> {
     /// The bytes that the caller must send, and then remove.
     pub(super) output: Vec<u8>,
-    /// The header blocks of the first call, and of later calls.
-    headers: [Vec<u8>; 2],
+    headers: hpack::HeaderBlocks,
     decoder: Decoder,
     next_stream: u32,
     /// The unanswered calls by stream ID, each with the response data that has arrived so far.
@@ -86,7 +85,8 @@ impl<T> Channel<T> {
         let stream = self.next_stream;
         let length = request.encoded_len();
         ensure!(MESSAGE_HEAD + length <= FRAME_MAX, "a request of {length} bytes does not fit in a frame");
-        put_frame(&mut self.output, HEADERS, END_HEADERS, stream, &self.headers[usize::from(stream > 1)]);
+        let headers = if stream > 1 { &self.headers.later } else { &self.headers.first };
+        put_frame(&mut self.output, HEADERS, END_HEADERS, stream, headers);
         put_head(&mut self.output, DATA, END_STREAM, stream, MESSAGE_HEAD + length);
         self.output.push(0);
         self.output.extend((length as u32).to_be_bytes());

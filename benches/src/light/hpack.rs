@@ -13,9 +13,16 @@ const STATUS: &[u8] = b"grpc-status";
 /// [`STATUS`] in Huffman code.
 const STATUS_HUFFMAN: &[u8] = b"\x9a\xca\xc8\xb2\x12\x34\xda\x8f";
 
-/// Returns two header blocks of a POST with `headers`. The first one is for the first call of a
-/// connection, and adds the headers to the server's table. The second one only refers to them.
-pub(super) fn encode(tls: bool, headers: &[(&str, &str)]) -> [Vec<u8>; 2] {
+/// The encoded headers of the calls on one connection.
+pub(super) struct HeaderBlocks {
+    /// The block for the first call. It adds the headers to the server's table.
+    pub(super) first: Vec<u8>,
+    /// The block for all later calls. It only refers to the entries of that table.
+    pub(super) later: Vec<u8>,
+}
+
+/// Encodes the headers of a POST with `headers`.
+pub(super) fn encode(tls: bool, headers: &[(&str, &str)]) -> HeaderBlocks {
     // The static table has `:method: POST` and both values of `:scheme`.
     let mut first = vec![0x83, if tls { 0x87 } else { 0x86 }];
     let mut later = first.clone();
@@ -27,7 +34,7 @@ pub(super) fn encode(tls: bool, headers: &[(&str, &str)]) -> [Vec<u8>; 2] {
         }
         put_integer(&mut later, 0x80, NEWEST_DYNAMIC_INDEX + headers.len() - 1 - index);
     }
-    [first, later]
+    HeaderBlocks { first, later }
 }
 
 /// Appends an HPACK integer with a 7-bit prefix. The part that overflows the prefix is encoded like

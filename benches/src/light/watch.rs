@@ -50,14 +50,25 @@ fn each_field(mut message: &[u8], mut visit: impl FnMut(u32, u64, &[u8]) -> Resu
     Ok(())
 }
 
-/// Decodes the new and the previous record of `event`, in that order. This is written by hand,
-/// because a derived decoder uses as much time as the nodes do.
-pub(crate) fn records(event: &[u8]) -> Result<[Option<Record>; 2]> {
-    let mut records = [None, None];
+/// The records in a watch event: the key after the change, and before it.
+#[derive(Default)]
+pub(crate) struct EventRecords {
+    pub(crate) current: Option<Record>,
+    pub(crate) previous: Option<Record>,
+}
+
+/// Decodes the records of `event`. This is written by hand, because a derived decoder uses as much
+/// time as the nodes do.
+pub(crate) fn records(event: &[u8]) -> Result<EventRecords> {
+    let mut records = EventRecords::default();
     each_field(event, |tag, _, fields| {
         // In etcd's `Event`, field 2 is `kv` and field 3 is `prev_kv`.
-        let (2 | 3) = tag else { return Ok(()) };
-        let record = records[tag as usize - 2].insert(Record { mod_revision: 0, value_bytes: 0 });
+        let record = match tag {
+            2 => &mut records.current,
+            3 => &mut records.previous,
+            _ => return Ok(()),
+        };
+        let record = record.insert(Record { mod_revision: 0, value_bytes: 0 });
         each_field(fields, |tag, number, bytes| {
             match tag {
                 3 => record.mod_revision = number as i64,

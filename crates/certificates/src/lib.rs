@@ -48,7 +48,7 @@ pub fn load_key(key: PrivateKeyDer<'static>) -> Result<Arc<dyn SigningKey>, Stri
 }
 
 /// Checks that `key` belongs to the first certificate of `chain`, which was read from `chain_path`.
-/// An error holds the file at fault, "certificate" or "key", and the reason.
+/// An error is a pair: which file is at fault ("certificate" or "key"), and the reason.
 #[doc(hidden)]
 pub fn check_pair(
     chain: &[CertificateDer<'static>],

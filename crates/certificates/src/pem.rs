@@ -14,8 +14,8 @@ use std::path::Path;
 const BYTES_MAX: u64 = 4 << 20;
 const BEGIN: &str = "-----BEGIN ";
 const DASHES: &str = "-----";
-/// The DER prefix of each attribute in an X.509 name. It reveals binary certificates and revocation
-/// lists.
+/// The bytes with which an attribute of an X.509 name begins in the binary DER format. A file that
+/// contains them holds a binary certificate or revocation list, rather than PEM text.
 const DER_NAME_PREFIX: [u8; 4] = [0x06, 0x03, 0x55, 0x04];
 const ENCRYPTED_KEY: &str = "ENCRYPTED PRIVATE KEY";
 
@@ -71,8 +71,8 @@ impl PemBlock {
     }
 }
 
-/// Reads a PEM file with certificates or a key. The file may be a pipe. Returns its blocks in
-/// strict format, without the text between them.
+/// Reads a PEM file with certificates or a key. The file may be a pipe. Returns the file's PEM
+/// blocks in the strict format of RFC 7468, without the text between the blocks.
 #[allow(clippy::disallowed_types, reason = "a pipe has no length, so the read itself is bounded")]
 pub fn read_pem(file: &Path) -> Result<String, String> {
     let file_error = |why: String| format!("{}: {why}", file.display());
@@ -152,20 +152,21 @@ fn is_base64(char: char) -> bool {
     char.is_ascii_alphanumeric() || matches!(char, '+' | '/' | '=')
 }
 
-/// Returns the offset of the first sign of a damaged PEM block in `comment`: a piece of a `BEGIN`
-/// or `END` line, or a line of base64 content.
+/// Searches `comment`, the text between two PEM blocks, for the remains of a damaged block: a piece
+/// of a `BEGIN` or `END` line, or a line of base64. Returns the offset of the first one found.
 fn find_block_fragment(comment: &str) -> Option<usize> {
     let marks = ["-----BEG", "-----END", "BEGIN CERTIFICATE", "END CERTIFICATE", "BEGIN X509", "END X509", "KEY---"];
     let capitals = comment.to_ascii_uppercase();
     let marked = marks.iter().filter_map(|mark| if mark.contains('-') { &capitals } else { comment }.find(mark));
-    // A DER sequence of more than 127 bytes begins with `MI` in base64.
+    // Recognise the first line of a certificate or key: a long DER sequence (over 127 bytes) begins
+    // with `MI` when it is encoded in base64.
     let is_content = |line: &&str| line.starts_with("MI") && line.len() >= 60 && line.chars().all(is_base64);
     let content = comment.lines().map(str::trim).find(is_content).and_then(|line| comment.find(line));
     marked.chain(content).min()
 }
 
-/// Returns the certificates in a PEM text, or an error if there are none. The text may also hold
-/// their key.
+/// Returns the certificates in the PEM `text`, or an error if there are none. A private key in
+/// `text` is ignored.
 pub fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, String> {
     let mut found = Vec::new();
     for block in blocks(text.as_bytes())? {

@@ -8,7 +8,8 @@ use std::io;
 /// The key types that `ring` supports, for use in error messages.
 pub(crate) const SUPPORTED_KEYS: &str = "P-256, P-384, Ed25519, or RSA of 2048 to 4096 bits";
 
-/// The phrase for a revoked certificate, which the messages on both sides of a connection contain.
+/// The phrase that says that a certificate is revoked. It is part of the error message both at the
+/// side that rejects the certificate and at the side that presented it.
 pub const REVOKED: &str = "it was revoked";
 
 /// Converts the name of an error's variant to lowercase words: `BadDer` becomes "bad der".
@@ -39,8 +40,8 @@ fn describe_certificate_error(error: &CertificateError) -> String {
                 .into()
         }
         CertificateError::BadSignature => {
-            "its signature is wrong: the trusted CA has the name of its signer but another key, or an RSA key of less \
-             than 2048 bits. Trust the right CA, or issue the certificate again"
+            "its signature is wrong: the trusted CA has the same name as its issuer but a different key, or the \
+             CA's RSA key has less than 2048 bits. Trust the right CA, or issue the certificate again"
                 .into()
         }
         CertificateError::BadEncoding => "it is damaged, or is not an X.509 certificate: copy it again".into(),
@@ -74,8 +75,8 @@ fn describe_certificate_error(error: &CertificateError) -> String {
     }
 }
 
-/// Explains an error for which rustls has no variant of its own. `name` is the name of the
-/// underlying `webpki` error, in words.
+/// Explains a certificate error that `describe_certificate_error` has no message for. `name` is the
+/// name of the `webpki` or rustls error in lowercase words, such as "ca used as end entity".
 fn describe_webpki_error(name: &str) -> String {
     match name {
         "ca used as end entity" => {
@@ -114,8 +115,8 @@ fn describe_alert(alert: AlertDescription) -> String {
         AlertDescription::CertificateExpired => "it has expired, or is not valid yet: renew it, or set the clock",
         AlertDescription::CertificateRevoked => &format!("{REVOKED}: get a new one"),
         AlertDescription::UnknownCA => {
-            "it was signed by no CA that the other side trusts: add its CA there, or send its \
-             intermediate certificates from here"
+            "it was signed by no CA that the other side trusts: make the other side trust its CA, or add the \
+             intermediate certificates to this side's certificate file"
         }
         AlertDescription::CertificateRequired => "no certificate was sent",
         AlertDescription::UnsupportedCertificate => {

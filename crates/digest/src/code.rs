@@ -43,7 +43,8 @@ enum TrailingComma {
     SignificantAtAnyDepth,
 }
 
-/// Appends to `code` the tokens of a whole file, or those between two delimiters.
+/// Appends `tokens` to `code`, without doc comments and layout. `tokens` is a whole file, or the
+/// contents of a pair of brackets. `commas` says whether to keep a trailing comma.
 fn append_code(tokens: TokenStream, commas: TrailingComma, code: &mut String) {
     let tokens = without_docs(tokens.into_iter().collect());
     let is_kept = |index: usize| commas != TrailingComma::Layout || !is_trailing_comma(&tokens, index);
@@ -119,8 +120,9 @@ fn trailing_comma_in(group: &Group, before: &[&TokenTree], enclosing: TrailingCo
 /// Whether `group` is a tuple of one element, `(a,)`. Its trailing comma matters, because `(a)`
 /// means something else. In a call `f(a,)` the comma is only layout.
 ///
-/// The preceding token, `before`, tells a tuple from a list of arguments or parameters: `rustfmt`
-/// writes no space between a function's name (or the `>` of its generics) and the parenthesis.
+/// `before` is the token that precedes `group`. If it is a function's name (or the `>` of its
+/// generics) and no space follows it, then `group` is a list of arguments or parameters rather than
+/// a tuple. This relies on how `rustfmt` places spaces.
 fn is_tuple_of_one(group: &Group, before: Option<&TokenTree>) -> bool {
     let follows_name = before.is_some_and(|before| {
         let is_name = matches!(before, TokenTree::Ident(_) | TokenTree::Group(_)) || is_punct(before, '>');

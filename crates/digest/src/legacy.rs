@@ -11,10 +11,10 @@ pub fn versions(manifest: &str) -> Result<Vec<String>, String> {
     let table = |table: &Table, key: &str| table.get(key).and_then(Value::as_table).cloned().unwrap_or_default();
     let pinned = table(&table(&table(&manifest, "target"), "cfg(any())"), "dependencies");
     let line = |(key, value): (&String, &Value)| {
-        let text = |field: &str| value.get(field).and_then(Value::as_str);
-        let version = text("version").and_then(|version| version.strip_prefix('='));
+        let string_field = |field: &str| value.get(field).and_then(Value::as_str);
+        let version = string_field("version").and_then(|version| version.strip_prefix('='));
         version
-            .map(|version| format!("{} {version}", text("package").unwrap_or(key)))
+            .map(|version| format!("{} {version}", string_field("package").unwrap_or(key)))
             .ok_or_else(|| format!("{key} is not pinned to an exact version"))
     };
     let lines: BTreeSet<String> = pinned.iter().map(line).collect::<Result<_, _>>()?;
@@ -28,8 +28,8 @@ pub fn resolved(lock: &Table, packages: &[Package]) -> Result<String, String> {
     let mut found = BTreeSet::new();
     while let Some(wanted) = pending.pop() {
         let package = find_locked_package(lock, wanted)?;
-        if found.insert(["name", "version", "checksum"].map(|key| text(package, key)).join(" ")) {
-            pending.extend(dependencies(package));
+        if found.insert(["name", "version", "checksum"].map(|key| string_field(package, key)).join(" ")) {
+            pending.extend(locked_dependencies(package));
         }
     }
     Ok(found.into_iter().collect::<Vec<_>>().join("\n"))
@@ -42,15 +42,16 @@ fn find_locked_package<'a>(lock: &'a Table, wanted: &str) -> Result<&'a Value, S
     let mut words = wanted.split(' ');
     let name = words.next().unwrap_or_default();
     let version = words.next();
-    let is_wanted =
-        |package: &&Value| text(package, "name") == name && version.is_none_or(|v| text(package, "version") == v);
+    let is_wanted = |package: &&Value| {
+        string_field(package, "name") == name && version.is_none_or(|v| string_field(package, "version") == v)
+    };
     packages.iter().find(is_wanted).ok_or_else(|| format!("Cargo.lock lacks {wanted}: build first"))
 }
 
-fn dependencies(package: &Value) -> impl Iterator<Item = &str> {
+fn locked_dependencies(package: &Value) -> impl Iterator<Item = &str> {
     package.get("dependencies").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str)
 }
 
-fn text<'a>(package: &'a Value, key: &str) -> &'a str {
+fn string_field<'a>(package: &'a Value, key: &str) -> &'a str {
     package.get(key).and_then(Value::as_str).unwrap_or_default()
 }

@@ -26,8 +26,9 @@ use std::process::Command;
 /// A package: its name, and its directory below the workspace.
 pub type Package = (&'static str, &'static str);
 
-/// The packages that make up the protocol. A node runs the code of both. In every digest,
-/// `paxos-model` also stands for the crates that it re-exports.
+/// The packages that implement the consensus protocol. Nodes run the code of both packages. A
+/// digest of `paxos-model` also covers the crates that it re-exports, which are in the
+/// subdirectories of `model/`.
 pub const MODEL: [Package; 2] = [("paxos-model", "model"), ("actor-step", "crates/step")];
 
 /// The source files of each crate, keyed by crate name. Their paths begin with `src/`.
@@ -46,8 +47,8 @@ pub fn compiler(rustc: Option<OsString>) -> Result<String, String> {
 }
 
 /// Returns a SHA-256 digest, in hexadecimal, of `packages` in the workspace at `root`. Source files
-/// whose paths begin with an entry of `left_out` are skipped. The compiler is ignored. An error is
-/// a one-line message.
+/// whose paths begin with an entry of `left_out` are skipped. `_compiler` has no effect. An error
+/// is a one-line message.
 pub fn digest(root: &Path, packages: &[Package], left_out: &[&str], _compiler: &str) -> Result<String, String> {
     let packages: Vec<_> = packages.iter().map(|(name, directory)| (*name, root.join(directory))).collect();
     let left_out: Vec<_> = left_out.iter().map(|prefix| root.join(prefix).display().to_string()).collect();
@@ -61,7 +62,8 @@ pub fn digest(root: &Path, packages: &[Package], left_out: &[&str], _compiler: &
 pub fn sources(packages: &[(&str, PathBuf)], is_included: impl Fn(&Path) -> bool) -> Result<Sources, String> {
     let mut all: Vec<_> = packages.iter().map(|(name, directory)| ((*name).to_owned(), directory.clone())).collect();
     if let Some((_, model)) = packages.iter().find(|(name, _)| *name == MODEL[0].0) {
-        // `paxos-NAME` is in `model/NAME`, so a new crate is covered as soon as it exists.
+        // Add the crates that `paxos-model` re-exports. Each crate `paxos-NAME` is in `model/NAME`,
+        // so listing that directory also finds crates that are added later.
         let subdirectories =
             fs::read_dir(model).into_iter().flatten().flatten().filter(|entry| entry.path().join("src").is_dir());
         all.extend(subdirectories.map(|entry| (format!("paxos-{}", entry.file_name().display()), entry.path())));
@@ -95,8 +97,8 @@ pub fn crates(sources: &Sources) -> Result<BTreeMap<String, String>, String> {
 pub fn sha256(parts: &BTreeMap<String, impl AsRef<[u8]>>) -> String {
     let mut digest = Sha256::new();
     for (name, content) in parts {
-        // Each part is prefixed with its length. Otherwise two different sequences of parts could
-        // be the same bytes.
+        // Hash the length before each name and content. Otherwise different inputs, such as `ab`,
+        // `c` and `a`, `bc`, would have the same digest.
         for bytes in [name.as_bytes(), content.as_ref()] {
             digest.update((bytes.len() as u64).to_le_bytes());
             digest.update(bytes);

@@ -17,24 +17,26 @@ pub const RECORD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/", env!("RECORD")
 pub struct Judged {
     /// The digest of the protocol, or `unknown`.
     pub digest: String,
-    /// Whether the record has the same digest.
+    /// Whether the last successful model check recorded this digest, which means that it checked
+    /// these sources.
     pub checked: bool,
     /// A sentence for users that says whether the protocol was checked.
     pub verdict: String,
 }
 
-/// How many of the check's scopes have passed, according to a record.
+/// How many scopes (bounded models of a cluster) passed the last model check, according to
+/// `spec/record.json`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Scopes {
     /// The number of scopes that passed: all default scopes, plus the larger ones that were run.
     pub checked: usize,
-    /// The number of all scopes.
+    /// The number of scopes that exist, whether or not they were run.
     pub total: usize,
 }
 
-/// Counts the scopes in the file `record`. Returns `None` if the file cannot be read, or lacks one
-/// of the lists of scopes.
+/// Counts the scopes (bounded models) that are listed in `record`, the JSON file that the model
+/// check writes. Returns `None` if the file cannot be read, or lacks one of the lists.
 pub fn scopes(record: &Path) -> Option<Scopes> {
     let record = read_record(record);
     let count = |list: &str| record[list].as_array().map(Vec::len);
@@ -48,14 +50,16 @@ pub fn dependencies(record: &Path) -> Vec<String> {
     serde_json::from_value(read_record(record)["dependencies"].clone()).unwrap_or_default()
 }
 
-/// Reads the record. Returns `null`, which matches no protocol, if the file cannot be read.
+/// Reads the JSON record of the last model check. Returns `null` if the file cannot be read, so
+/// that the protocol counts as unchecked.
 fn read_record(record: &Path) -> serde_json::Value {
     serde_json::from_str(&fs::read_to_string(record).unwrap_or_default()).unwrap_or_default()
 }
 
-/// Returns the protocol's packages by name and directory, for the build script of a package that
-/// depends on the model. The directories hold the sources that the model is compiled from, and
-/// cargo runs the script again when they change.
+/// Returns the name and the source directory of each package of the protocol. Call this from the
+/// build script of a package that depends on `paxos-model`. The directories hold copies of the
+/// sources that the model was compiled from, and cargo runs the build script again when they
+/// change.
 pub fn watched_packages() -> [(&'static str, PathBuf); 2] {
     let snapshot = std::env::var_os("DEP_PAXOS_MODEL_SOURCE_SNAPSHOT").unwrap_or_else(|| "no-snapshot".into());
     MODEL.map(|(name, directory)| (name, Path::new(&snapshot).join(directory)))
@@ -114,8 +118,8 @@ fn version_and_host(compiler: &str) -> String {
     format!("{} on {}", compiler.split("; ").next().unwrap_or_default(), host.unwrap_or("an unknown host"))
 }
 
-/// Returns a SHA-256 digest, in hexadecimal, of the code of the protocol's `packages`. The compiler
-/// is ignored. An error is a one-line message.
+/// Returns a SHA-256 digest, in hexadecimal, of the code of the protocol's `packages`. `_compiler`
+/// has no effect. An error is a one-line message.
 pub fn protocol(packages: &[(&str, PathBuf)], _compiler: &str) -> Result<String, String> {
     Ok(sha256(&crates(&sources(packages, |_| true)?)?))
 }

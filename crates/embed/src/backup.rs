@@ -1,7 +1,7 @@
 //! Backups of a state machine, and their file format.
 //!
-//! A backup file consists of [`MAGIC`], a body, and the CRC-32 of both. The body is encoded with
-//! `postcard`. It holds the machine's name, its version and the feature level, then
+//! A backup file consists of [`FILE_MAGIC`], a body, and the CRC-32 of both. The body is encoded
+//! with `postcard`. It holds the state machine's name, its version and the feature level, then
 //! `Some((place, item))` for each item, and finally `None`.
 
 use crate::shared::Shared;
@@ -15,14 +15,14 @@ use std::io::{self, BufWriter, ErrorKind, Write};
 use std::path::Path;
 use std::sync::Arc;
 
-const MAGIC: &[u8] = b"paxos-embed backup 1\n";
+const FILE_MAGIC: &[u8] = b"paxos-embed backup 1\n";
 
 /// A saved state, from which [`Node::restore`](crate::Node::restore) creates a new cluster.
 #[derive(Clone, Debug)]
 pub struct Backup<M> {
     pub(crate) state: Arc<M>,
-    /// The feature level of `state`. A restore needs it, because the machine must be notified of
-    /// each level only once.
+    /// The feature level of `state`. A restored cluster starts at this level or above, because
+    /// `raise_level` must not be called on the state machine twice for the same level.
     pub(crate) level: u32,
 }
 
@@ -69,7 +69,7 @@ impl<M: Hosted> Backup<M> {
                 checksum.update(&bytes);
                 file.write_all(&bytes)
             };
-            write(postcard::to_extend(&(M::NAME, M::VERSION, self.level), MAGIC.to_vec()))?;
+            write(postcard::to_extend(&(M::NAME, M::VERSION, self.level), FILE_MAGIC.to_vec()))?;
             for (place, item) in self.state.items(None) {
                 write(postcard::to_stdvec(&Some((place, item))))?;
             }
@@ -80,7 +80,7 @@ impl<M: Hosted> Backup<M> {
         let is_special = path.as_ref().metadata().is_ok_and(|metadata| !metadata.is_file());
         with_path_in_error(
             path.as_ref(),
-            if is_special { Err(invalid_data("it is not a regular file")) } else { save() },
+            if is_special { Err(invalid_data("the path is not a regular file")) } else { save() },
         )
     }
 
@@ -94,13 +94,17 @@ impl<M: Hosted> Backup<M> {
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, String> {
-        if !bytes.starts_with(MAGIC) {
-            return Err("it was not written by `Backup::save`, or it was compressed or converted as text".into());
+        if !bytes.starts_with(FILE_MAGIC) {
+            return Err(
+                "the file was not written by `Backup::save`, or it has since been compressed or converted as text"
+                    .into(),
+            );
         }
         let verified =
             bytes.split_last_chunk().filter(|(content, checksum)| crc32fast::hash(content).to_le_bytes() == **checksum);
-        let header = verified
-            .and_then(|(content, _)| postcard::take_from_bytes::<(&str, u32, u32)>(content.strip_prefix(MAGIC)?).ok());
+        let header = verified.and_then(|(content, _)| {
+            postcard::take_from_bytes::<(&str, u32, u32)>(content.strip_prefix(FILE_MAGIC)?).ok()
+        });
         let ((name, version, level), mut rest) = header.ok_or("the backup is incomplete or damaged")?;
         let mut state = M::default();
         while name == M::NAME && level <= M::highest_level() {
@@ -114,7 +118,7 @@ impl<M: Hosted> Backup<M> {
             }
         }
         Err(format!(
-            "the backup is intact, but this machine cannot decode it. It was written by version \
+            "the backup is intact, but this state machine cannot decode it. It was written by version \
              {version} of {name:?}, at feature level {level}"
         ))
     }

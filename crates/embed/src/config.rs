@@ -7,8 +7,8 @@ use paxos_runtime::machine::Hosted;
 use paxos_runtime::options::{CLUSTER_NAME_MAX, NodeConfig, Options};
 use std::path::{Path, PathBuf};
 
-/// The delay after which a cluster at feature level 0 raises its level. It can be short, because no
-/// embedded node runs the first release.
+/// How long the leader waits before it raises the cluster's feature level. The delay can be short:
+/// no embedded node runs the project's first release, which supports only level 0.
 const RAISE_LEVEL_AFTER_MS: u64 = 1000;
 
 /// The configuration that all nodes of a cluster are started with.
@@ -61,36 +61,38 @@ impl Config {
         self
     }
 
-    /// Accepts a certificate for `host` from member `number`. A node needs this setting if that
-    /// member was added while the node was down, and none of the members that the node knows is up.
+    /// Lets member `number` authenticate with a TLS certificate for `host`. A node normally learns
+    /// a member's host from the log. It needs this setting only if the member was added while the
+    /// node was down, and all members that the node knows are down now.
     #[must_use]
     pub fn with_peer_host(self, number: u64, host: &str) -> Config {
         Config { options: self.options.with_peer_host(number, host.into()), ..self }
     }
 
-    /// Returns the cluster's name combined with the state machine's name. A recovery appends a
-    /// suffix to it.
-    pub(crate) fn group<M: Hosted>(&self) -> String {
+    /// Returns the cluster's name combined with the state machine's name, such as
+    /// `visits/counters`. A cluster that was restored or recovered has a suffix after this name.
+    pub(crate) fn full_cluster_name<M: Hosted>(&self) -> String {
         Options::from(&self.options).cluster_of::<M>()
     }
 
-    /// Returns the options of the node that joins with `ticket`. They list no other nodes.
+    /// Returns the options of the node that joins with `ticket`. The options list only that node.
     pub(crate) fn joining_options<M: Hosted>(&self, ticket: &Ticket, directory: &Path) -> Result<Options, String> {
-        let group = self.group::<M>();
+        let full_name = self.full_cluster_name::<M>();
         let options = Options::from(&self.options);
-        check_name_length(&group)?;
-        // A recovery truncates a long name, so compare with the truncated form too.
-        let is_related = [&group, &recovered(&group, 0)].iter().any(|name| are_related(&ticket.cluster, name));
+        check_name_length(&full_name)?;
+        // A recovery appends a suffix to the cluster's name, and truncates a long name to make the
+        // suffix fit. So also compare the ticket with the name that a recovery would produce.
+        let is_related = [&full_name, &recovered(&full_name, 0)].iter().any(|name| are_related(&ticket.cluster, name));
         if ticket.machine != M::NAME || !is_related {
             return Err(format!(
-                "this node belongs to the cluster {:?}, but the configuration is for {group:?}",
+                "this node belongs to the cluster {:?}, but the configuration is for {full_name:?}",
                 ticket.cluster
             ));
         }
         let hosts = ticket.hosts.clone().into_iter().chain(options.peer_hosts.clone()).collect();
         let listen = options.details(ticket.number as usize).listen;
         let options =
-            options.of_joining(self.options.cluster.clone(), node_at(&ticket.address, directory.into()), listen);
+            options.of_joining(self.options.cluster.clone(), node_config(&ticket.address, directory.into()), listen);
         let mut options = options.map_err(|error| error.to_string())?;
         options.full_cluster_name = Some(ticket.cluster.clone());
         options.peer_hosts = hosts;
@@ -100,11 +102,11 @@ impl Config {
 
     /// Returns the options of the initial member `number`, an index into [`Config::addresses`].
     pub(crate) fn initial_member_options<M: Hosted>(&self, number: usize, directory: &Path) -> Result<Options, String> {
-        check_name_length(&self.group::<M>())?;
+        check_name_length(&self.full_cluster_name::<M>())?;
         let node = |(index, address): (usize, &String)| {
             // The other nodes' directories are never used here, but validation requires them to be
             // distinct.
-            node_at(address, if index == number { directory.into() } else { format!("of node {index}").into() })
+            node_config(address, if index == number { directory.into() } else { format!("of node {index}").into() })
         };
         let nodes = self.addresses.iter().enumerate().map(node).collect();
         let mut config = Options { nodes, ..Options::from(&self.options) };
@@ -120,14 +122,14 @@ fn check_name_length(name: &str) -> Result<(), String> {
     let length = name.len();
     let error = || {
         format!(
-            "the combined name of the cluster and the machine, `{name}`, has {length} bytes, but \
+            "the combined name of the cluster and the state machine, `{name}`, has {length} bytes, but \
              the limit is {CLUSTER_NAME_MAX}"
         )
     };
     if length > CLUSTER_NAME_MAX { Err(error()) } else { Ok(()) }
 }
 
-fn node_at(address: &str, data: PathBuf) -> NodeConfig {
+fn node_config(address: &str, data: PathBuf) -> NodeConfig {
     // An embedded node serves no HTTP clients, so the client address is a placeholder.
     NodeConfig { data, rpc: address.into(), store: "127.0.0.1:0".into(), transport: None }
 }

@@ -1,6 +1,6 @@
 //! Writes, reads and subscriptions. `members.rs` and `backup.rs` have the handle's other methods.
 
-use crate::session::reply;
+use crate::session::into_reply;
 use crate::shared::{Answer, ProcessLocal, Query, Shared, SizedCommand};
 use crate::{Error, Health, NodeState, Session};
 use paxos_model::replica::message::{Act, Outcome, Request};
@@ -46,19 +46,23 @@ impl<M: Hosted> Handle<M> {
         }
     }
 
-    /// Applies `command` at most once, and returns its reply once a majority has it on disk.
-    /// Concurrent calls may be applied in any order. A command that peers could not decode is
-    /// refused.
+    /// Applies `command` at most once, and returns its reply once a majority has the command on
+    /// disk. Concurrent calls may be applied in any order. A command that the other nodes would be
+    /// unable to decode is refused.
     pub async fn write(&self, command: M::Command) -> Result<M::Reply, Error> {
-        // A second attempt would be a second write, so only a refusal is retried.
-        reply::<M>(
-            self.submit_with_retries(Request::Write { session: None, act: self.admit(command).await? }, |_| false)
-                .await?,
+        // This write has no session, so the cluster would apply a repeated attempt twice. Retry
+        // only after a refusal, never after an unknown outcome.
+        into_reply::<M>(
+            self.submit_with_retries(
+                Request::Write { session: None, act: self.prepare_command(command).await? },
+                |_| false,
+            )
+            .await?,
         )
     }
 
-    /// Opens a session, whose writes keep their order even after an unknown outcome. A cluster has
-    /// up to 4,096 sessions, each with one write in flight.
+    /// Opens a session. Its writes are applied in order, even if the outcome of one of them is
+    /// unknown. A cluster has up to 4,096 sessions, each with one write in flight.
     pub async fn session(&self) -> Result<Session<M>, Error> {
         Session::open(self.clone()).await
     }
@@ -66,18 +70,18 @@ impl<M: Hosted> Handle<M> {
     /// Performs a linearizable read, which sees every write that any node acknowledged before this
     /// call. The query blocks the node while it runs, so use [`Handle::state`] for a slow query.
     pub async fn read(&self, query: M::Query) -> Result<M::Answer, Error> {
-        self.answer(Request::Read(Query::Of(query))).await.map(into_query_answer)
+        self.submit_read(Request::Read(Query::Of(query))).await.map(into_query_answer)
     }
 
     /// Answers `query` from this node's applied state, which may be stale.
     pub async fn read_local(&self, query: M::Query) -> Result<M::Answer, Error> {
-        self.answer(Request::LocalRead(Query::Of(query))).await.map(into_query_answer)
+        self.submit_read(Request::LocalRead(Query::Of(query))).await.map(into_query_answer)
     }
 
     /// Returns the whole state, by a linearizable read. The state is shared with the node: if a
     /// write arrives while you still hold it, the node clones the state once.
     pub async fn state(&self) -> Result<Arc<M>, Error> {
-        self.answer(Request::Read(Query::State)).await.map(into_state)
+        self.submit_read(Request::Read(Query::State)).await.map(into_state)
     }
 
     /// Subscribes to the state of this node.
@@ -107,14 +111,14 @@ impl<M: Hosted> Handle<M> {
         self.node.common().borrow().settings.as_ref().map_or(0, |settings| settings.level)
     }
 
-    /// Validates `command`, and wraps it for submission. Refuses a command that would harm the
-    /// cluster, or that no leader would propose.
-    pub(crate) async fn admit(&self, command: M::Command) -> Result<Act<SizedCommand<M::Command>>, Error> {
+    /// Validates `command`, and wraps it for submission. Refuses the command if other nodes could
+    /// not decode it, if it adds values while the log is full, or if the cluster does not reach the
+    /// feature level that it needs in time.
+    pub(crate) async fn prepare_command(&self, command: M::Command) -> Result<Act<SizedCommand<M::Command>>, Error> {
         check_command::<M>(&command).map_err(Error::NotDone)?;
         let no_snapshot = self.node.vitals().no_snapshot.borrow().clone();
         if let Some(failure) = no_snapshot.filter(|failure| failure.is_log_full && M::brings_values(&command)) {
-            let remedy =
-                "To allow the command that repairs the state, return false for it from `Hosted::brings_values`";
+            let remedy = "If this command repairs the state, make `Hosted::brings_values` return false for it";
             return Err(Error::NotDone(format!(
                 "the log is full, and no snapshot can replace it: {}. {remedy}",
                 failure.why
@@ -135,11 +139,11 @@ impl<M: Hosted> Handle<M> {
         Ok(Act::Apply(command.into()))
     }
 
-    async fn answer(&self, request: RequestOf<Shared<M>>) -> Result<Answer<M::Answer>, Error> {
+    async fn submit_read(&self, request: RequestOf<Shared<M>>) -> Result<Answer<M::Answer>, Error> {
         // A read has no effect, so it can always be retried, and its outcome is never unknown.
         match self.submit_with_retries(request, |_| true).await {
             Ok(Outcome::Answer { answer, .. }) => Ok(answer),
-            Ok(other) => Err(Error::NotDone(format!("unexpected: {other:?}"))),
+            Ok(other) => Err(Error::NotDone(format!("unexpected outcome of a read: {other:?}"))),
             Err(Error::Unknown(why) | Error::NotDone(why)) => Err(Error::NotDone(why)),
         }
     }
@@ -190,6 +194,6 @@ impl<M: Hosted> States<M> {
     /// Returns a state that is at least as new as the last reported change. Has the same cost as
     /// [`Handle::state`].
     pub async fn latest(&self) -> Result<Arc<M>, Error> {
-        self.handle.answer(Request::LocalRead(Query::State)).await.map(into_state)
+        self.handle.submit_read(Request::LocalRead(Query::State)).await.map(into_state)
     }
 }

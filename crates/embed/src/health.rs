@@ -20,8 +20,9 @@ use tokio::time::{sleep, timeout};
 /// How often health and metrics are refreshed. A change of leader is published immediately.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The pause between two attempts to release stored replies. One attempt may not suffice, because
-/// writes may still be in flight.
+/// The pause between two attempts to discard the replies that sessions have stored: see
+/// [`Monitor::release_replies`]. One attempt may not suffice, because writes may still be in
+/// flight.
 const RELEASE_PAUSE: Duration = Duration::from_secs(20);
 
 /// The health of a node: see [`Handle::health`].
@@ -46,10 +47,10 @@ pub enum NodeState {
     /// The node knows no leader: an election is in progress, or the node cannot reach a majority.
     #[default]
     NoLeader,
-    /// The node serves no requests while another cluster claims its address.
+    /// The node serves no requests, because another cluster lists a member at this node's address.
     Paused(String),
-    /// The node has ended, because its peers refuse its data directory, which is empty, copied or
-    /// outdated.
+    /// The node has ended, because its peers have found that its data directory is empty, copied or
+    /// outdated, and no longer accept it as a member.
     Refused(String),
     /// The node has ended, because it was removed from the cluster.
     Removed,
@@ -88,8 +89,8 @@ pub enum Warning {
     Silent(u64),
     /// The disk is nearly full, so commands that [bring values](Hosted::brings_values) are refused.
     StoreFull,
-    /// An item or a reply cannot be stored, for this reason. The node takes no snapshots, and keeps
-    /// its log instead.
+    /// The node takes no snapshots, because an item of the state or a reply cannot be stored. The
+    /// string says why. The node keeps its whole log instead.
     NoSnapshot(String),
     /// The log that is kept instead of a snapshot has reached its size limit, so commands that add
     /// values are refused.
@@ -97,7 +98,8 @@ pub enum Warning {
     /// This node, as the leader, has found that no majority of the nodes has the same state. The
     /// state machine is probably not deterministic.
     StatesDiffer,
-    /// The node's files have this damage, so it may be unable to restart. Replace the node.
+    /// The node's files are damaged, as the string describes, so it may be unable to restart.
+    /// Replace the node.
     Damaged(String),
 }
 
@@ -132,14 +134,18 @@ impl<M: Hosted> Monitor<M> {
     }
 
     pub(crate) async fn run(self: Arc<Self>) {
-        tokio::select! { last = self.publish_until_ended() => self.finish(last).await, never = self.release_replies() => match never {}, }
+        tokio::select! {
+            final_state = self.publish_until_ended() => self.finish(final_state).await,
+            never = self.release_replies() => match never {},
+        }
     }
 
-    /// Releases stored replies while the log is full.
+    /// Discards the replies that sessions have stored, for as long as the log is full.
     ///
-    /// A reply that cannot be stored prevents snapshots. It is kept until its session's next write,
-    /// which a full log refuses. To break this cycle, this task acknowledges the node's own
-    /// replies, and ends the idle sessions.
+    /// A session keeps its last reply until its next write. If that reply cannot be saved in a
+    /// snapshot, the log fills up, and a full log refuses the write that would discard the reply.
+    /// To break this cycle, this task acknowledges the replies in the node's own session, and ends
+    /// the idle sessions.
     async fn release_replies(&self) -> Infallible {
         let node = &self.handle.node;
         let mut health = self.health.subscribe();
@@ -189,7 +195,8 @@ impl<M: Hosted> Monitor<M> {
         let number = self.handle.number();
         let mut status = node.status().borrow().clone();
         if health.state.has_ended() {
-            (status.role, status.leader) = ("follower", None);
+            status.role = "follower";
+            status.leader = None;
         }
         group::within(Some(self.group.clone()), || {
             gauges::set_node_gauges(number, &status, node.queued(), Some(node.vitals().space().0.used));
@@ -221,8 +228,8 @@ impl<M: Hosted> Monitor<M> {
         if let NodeState::Failed(why) = &self.health.borrow().state { Err(why.clone()) } else { Ok(()) }
     }
 
-    /// Ends the node without waiting. If the lock is held, the monitor's task is already ending the
-    /// node.
+    /// Tells the node to stop, without waiting for it. If `running` is locked, the monitor's task
+    /// is already stopping the node.
     pub(crate) fn abandon(&self) {
         self.running.try_lock().ok().and_then(|mut slot| slot.take()).iter().for_each(Running::end);
         if !self.health.borrow().state.has_ended() {

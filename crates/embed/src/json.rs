@@ -16,7 +16,8 @@ pub struct Json<T>(pub T);
 
 impl<T: Serialize> Serialize for Json<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        // The digest of a state also takes this branch, and omits the field names.
+        // The serializer that hashes a state to compare it between nodes also takes this branch.
+        // That serializer ignores field names.
         if serializer.is_human_readable() {
             return self.0.serialize(serializer);
         }

@@ -1,4 +1,5 @@
-//! Membership changes. [`Desired`] plans their steps, as it does for the server.
+//! Adds, replaces and removes members. [`Desired`] plans the steps of each change, as it does for
+//! the standalone server.
 
 use crate::{Error, Handle, Ticket};
 use paxos_model::replica::message::Request;
@@ -29,7 +30,7 @@ pub struct Member {
     pub is_voter: bool,
 }
 
-fn id(number: u64) -> Id {
+fn node_id(number: u64) -> Id {
     Id::from(usize::try_from(number).unwrap_or(usize::MAX))
 }
 
@@ -39,7 +40,7 @@ impl<M: Hosted> Handle<M> {
     /// Returns the members according to this node's applied state, which may be stale.
     pub fn members(&self) -> Vec<Member> {
         let settings = self.node.common().borrow().settings.clone();
-        let is_voter = |number| settings.as_ref().is_none_or(|settings| settings.latest().is_voter(id(number)));
+        let is_voter = |number| settings.as_ref().is_none_or(|settings| settings.latest().is_voter(node_id(number)));
         let members = self.members.of(settings.as_deref()).into_iter();
         members.map(|(number, member)| Member { number, address: member.rpc, is_voter: is_voter(number) }).collect()
     }
@@ -52,16 +53,16 @@ impl<M: Hosted> Handle<M> {
     }
 
     /// Adds a member like [`Handle::add`], to replace member `number`, which may have lost its
-    /// disk. The old member is removed once the new one votes. If the old member is down, both may
-    /// have the same address.
+    /// disk. The old member is removed once the new one votes. If the old member is down, the new
+    /// member may use the old member's address.
     pub async fn replace(&self, number: u64, address: &str) -> Result<Ticket, Error> {
-        self.add_member(address, Promotion::Replaces(id(number))).await
+        self.add_member(address, Promotion::Replaces(node_id(number))).await
     }
 
-    /// Removes member `number`, unless too few of the other members respond. If the member is
-    /// running, it then ends.
+    /// Removes member `number`. Fails if too few of the remaining members respond to form a quorum.
+    /// If the removed node is running, it stops.
     pub async fn remove(&self, number: u64) -> Result<(), Error> {
-        match self.change(&Desired::Gone(id(number))).await {
+        match self.change_members(&Desired::Gone(node_id(number))).await {
             // A node that removes itself may never receive the confirmation, because it gets no
             // further entries.
             Err(_) if number == self.number() && self.node.is_removed() => Ok(()),
@@ -76,8 +77,9 @@ impl<M: Hosted> Handle<M> {
                 "other nodes cannot connect to port 0: restart this node with a fixed port first".into(),
             ));
         }
-        let (node, settings) =
-            self.change(&Desired::Add { rpc: address.into(), http: String::new(), is_told: false, promotion }).await?;
+        let (node, settings) = self
+            .change_members(&Desired::Add { rpc: address.into(), http: String::new(), is_told: false, promotion })
+            .await?;
         if settings.registration(node).is_some_and(|registration| registration.promotion == Promotion::Never) {
             let number = usize::from(node);
             return Err(Error::NotDone(format!(
@@ -98,14 +100,15 @@ impl<M: Hosted> Handle<M> {
 
     /// Carries out the change `desired`. Returns the affected member, and the settings that include
     /// the change.
-    async fn change(&self, desired: &Desired) -> Result<(Id, Arc<Settings>), Error> {
+    async fn change_members(&self, desired: &Desired) -> Result<(Id, Arc<Settings>), Error> {
         // Catch up with a linearizable read first. Stale settings could wrongly appear to match
         // `desired`.
         self.read(M::probe()).await?;
         let time_max = CHANGE_TIMEOUT_FACTOR * self.timeout.for_admin(self.node.timeouts());
         let mut has_begun = false;
         let result = timeout(time_max, self.run_change_steps(desired, &mut has_begun)).await;
-        let result = result.unwrap_or_else(|_| Err("a change of the members is not complete; repeat the call".into()));
+        let result =
+            result.unwrap_or_else(|_| Err("the membership change did not complete in time: repeat the call".into()));
         result.map_err(if has_begun { Error::Unknown } else { Error::NotDone })
     }
 
@@ -113,8 +116,9 @@ impl<M: Hosted> Handle<M> {
         let mut changes = self.node.common();
         loop {
             let Common { settings, is_complete } = changes.borrow_and_update().clone();
-            let settings = settings
-                .ok_or("changing members requires feature level 1, which is reached once all nodes have been up")?;
+            let settings = settings.ok_or(
+                "changing members requires feature level 1, which is reached once all nodes have been running",
+            )?;
             match desired.step(&settings, is_complete, |node| format!("Handle::remove({node})")) {
                 Step::Done(node) => return Ok((node, settings)),
                 Step::Refused(why) => return Err(why),
@@ -124,14 +128,17 @@ impl<M: Hosted> Handle<M> {
                         && !has_quorum(&voters, &self.book, &self.pins).await
                     {
                         return Err(
-                            "too few of the nodes that would vote answer, so the cluster could not decide anything"
+                            "too few of the future voters respond, so the cluster would have no quorum after this change"
                                 .into(),
                         );
                     }
                     *has_begun = true;
-                    // The write is conditional on these settings, so repeating it has no effect.
-                    let request =
-                        Request::Write { session: None, act: for_other_machine(act).expect("no step has a command") };
+                    // The write takes effect only if the cluster still has these `settings`, so it
+                    // is safe to repeat.
+                    let request = Request::Write {
+                        session: None,
+                        act: for_other_machine(act).expect("a membership step contains no state machine command"),
+                    };
                     self.submit_with_retries(request, |_| true)
                         .await
                         .map_err(|(Error::NotDone(why) | Error::Unknown(why))| why)?;

@@ -1,9 +1,10 @@
 //! Creates a single-node cluster from a backup, or from the data directory of a surviving node.
 //!
-//! All checks are made before anything is changed. The node's ticket is saved last, after the
-//! survivor's directory is retired, so an interruption never leaves two directories that can both
-//! start. If the survivor's disk is read-only, its directory cannot be retired, and a warning is
-//! logged.
+//! All checks are made before anything is changed. A recovery at the survivor's address retires the
+//! survivor's directory: it writes a marker file that prevents any node from starting there. The
+//! new node's ticket is saved only after that, so an interruption never leaves two directories that
+//! can both start. If the survivor's disk is read-only, its directory cannot be retired, and a
+//! warning is logged.
 
 use crate::node::{listen, open_error, peek_error, refuse_retired};
 use crate::shared::Shared;
@@ -30,10 +31,10 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Both methods start a single-node cluster at `address`, in an unused `directory`. Grow the
-/// cluster with [`Handle::add`](crate::Handle::add), and restart the node with [`Node::open`]. No
-/// node of the old cluster can take part in the new one. Stop all old nodes first, or both clusters
-/// may serve clients.
+/// [`Node::restore`] and [`Node::recover`] both start a single-node cluster at `address`, in an
+/// unused `directory`. Grow the cluster with [`Handle::add`](crate::Handle::add), and restart the
+/// node with [`Node::open`]. No node of the old cluster can take part in the new one. Stop all old
+/// nodes first, or both clusters may serve clients.
 impl<M: Hosted> Node<M> {
     /// Creates a new cluster with the state of `backup`. The node has the number 0.
     pub async fn restore(
@@ -43,8 +44,8 @@ impl<M: Hosted> Node<M> {
         directory: impl Into<PathBuf>,
     ) -> Result<Node<M>, StartError> {
         let initial = Settings::of_file(&Configuration::of_voters(1), &Options::from(&config.options).of_replica());
-        // The restored state counts as slot 0, which is in no log, so every later member receives
-        // it as a snapshot.
+        // Treat the restored state as the result of applying slot 0. No log has an entry for that
+        // slot, so every member that joins later must fetch the state as a snapshot.
         let settings = Some(Arc::new(Settings { level: backup.level.max(initial.level), since: 1, ..initial }));
         let snapshot = Executor { applied: 1, machine: Shared(backup.state), settings, sessions: Default::default() };
         Node::start_new_cluster(
@@ -61,8 +62,8 @@ impl<M: Hosted> Node<M> {
     /// majority was permanently lost. **Acknowledged writes that the survivor lacks are lost.**
     ///
     /// The node keeps its number, and the survivor's data is not modified. If `address` is the
-    /// survivor's address, its directory is retired, so that no node can start on it, and old
-    /// members that connect are fenced.
+    /// survivor's address, the survivor's directory is marked so that no node can start on it
+    /// again. Members of the old cluster that connect to the new node then stop voting and serving.
     pub async fn recover(
         config: &Config,
         survivor: impl AsRef<Path>,
@@ -74,7 +75,8 @@ impl<M: Hosted> Node<M> {
         if !survivor.join(STORE_FILE).exists() {
             return Err(StartError::Storage(format!("{} contains no node's data", survivor.display())));
         }
-        // A retired directory lacks the writes of the cluster that replaced it.
+        // Refuse a directory whose cluster an earlier recovery has already replaced, because it
+        // lacks the writes of the newer cluster.
         refuse_retired(survivor)?;
         let initial_members = if has_joined_in(survivor) == Ok(true) { 0 } else { config.addresses.len() };
         let read = || OldStore::<Shared<M>>::read(survivor, initial_members, &Options::from(&config.options));
@@ -85,15 +87,16 @@ impl<M: Hosted> Node<M> {
             (Err(Refusal::InUse), _) => return Err(open_error(OpenError::InUse(survivor.into()))),
             _ => {
                 return Err(StartError::Storage(format!(
-                    "{} has no data: use a member that has served",
+                    "{} has no data: use the directory of a member that has served requests",
                     survivor.display()
                 )));
             }
         };
         let id = Id::from(old.identity.node as usize);
         let mut state = old.replica.recover(id, old.replica.decide_votes(id, old.stored.clone()));
-        // Drop all sessions: their clients ended with their nodes, and a reply that cannot be
-        // stored must not block the recovery.
+        // Drop all sessions. Their clients ran in the processes of the old nodes, which have
+        // stopped. A session may also hold a reply that cannot be saved, which would make the
+        // recovery fail.
         state.snapshot.sessions.clear();
         Node::start_new_cluster(config, state, Some(old), address, &directory.into()).await
     }
@@ -109,12 +112,14 @@ impl<M: Hosted> Node<M> {
     ) -> Result<Node<M>, StartError> {
         if M::IS_BUILT_IN {
             return Err(StartError::Config(
-                "the key-value store can only be restored or recovered by its server, which raises its revisions"
+                "the built-in key-value store cannot be restored or recovered through this library: use the server, \
+                 which also raises the store's revision numbers"
                     .into(),
             ));
         }
-        let (name, number) =
-            old.as_ref().map_or((config.group::<M>(), 0), |old| (old.identity.cluster.clone(), old.identity.node));
+        let (name, number) = old
+            .as_ref()
+            .map_or((config.full_cluster_name::<M>(), 0), |old| (old.identity.cluster.clone(), old.identity.node));
         let ticket = Ticket {
             cluster: lineage::recovered(&name, rand::random()),
             machine: M::NAME.into(),
@@ -131,8 +136,8 @@ impl<M: Hosted> Node<M> {
 
         let options = config.joining_options::<M>(&ticket, directory).map_err(StartError::Config)?;
         if !can_create_store(directory) {
-            let remedy = "If a node has already run in it, call `Node::open`. Otherwise move it \
-                          aside, or name an unused directory";
+            let remedy = "If a node has already run in this directory, call `Node::open`. Otherwise move the \
+                          directory aside, or pass an unused directory";
             return Err(StartError::Storage(format!(
                 "nothing was changed: {} is not empty. {remedy}",
                 directory.display()
@@ -144,7 +149,7 @@ impl<M: Hosted> Node<M> {
         options
             .tls
             .iter()
-            .try_for_each(|files| tls::open(&options, (files, Default::default()), number, address).map(drop))
+            .try_for_each(|files| tls::open(&options, files, Default::default(), number, address).map(drop))
             .map_err(StartError::Launch)?;
         let sockets = listen(config, &options, 0).await?;
 
@@ -155,7 +160,7 @@ impl<M: Hosted> Node<M> {
             Pins::open(Some(directory), 0, false)?;
             old.iter().try_for_each(|old| PredecessorFile::write(directory, &old.predecessors()))?;
             store.commit(&Arc::new(state))?;
-            old.into_iter().try_for_each(|old| retire(&old, address, directory))?;
+            old.into_iter().try_for_each(|old| retire_survivor(&old, address, directory))?;
             Ok(ticket.save(directory)?)
         };
         build()
@@ -164,9 +169,9 @@ impl<M: Hosted> Node<M> {
     }
 }
 
-/// Prevents the old cluster from starting again at `address`. A recovery at another address, such
-/// as a drill, leaves the survivor usable.
-fn retire<M: Hosted>(old: &OldStore<M>, address: &str, successor: &Path) -> io::Result<()> {
+/// Marks the survivor's directory as retired, so that the old cluster cannot start again at
+/// `address`. Does nothing if the survivor had another address, as in a recovery drill.
+fn retire_survivor<M: Hosted>(old: &OldStore<M>, address: &str, successor: &Path) -> io::Result<()> {
     let registration =
         old.voted.settings.as_ref().and_then(|settings| settings.registration(Id::from(old.identity.node as usize)));
     let old_addresses = last_address_in(&old.data, old.identity.node)
@@ -179,7 +184,7 @@ fn retire<M: Hosted>(old: &OldStore<M>, address: &str, successor: &Path) -> io::
     match write_line(&old.data.join(RETIRED_FILE), successor.display()) {
         // A failing disk may never be writable again, and must not prevent the recovery.
         Err(why) if why.kind() == ErrorKind::ReadOnlyFilesystem => {
-            tracing::warn!(%why, "the survivor's directory is read-only, so it is not retired: do \
+            tracing::warn!(%why, "the survivor's directory is read-only, so it cannot be marked as replaced: do \
                                   not start a node on it");
             Ok(())
         }

@@ -10,7 +10,7 @@ use paxos_runtime::cluster::recovery::{RETIRED_FILE, retired_for};
 use paxos_runtime::machine::Hosted;
 use paxos_runtime::node::Status;
 use paxos_runtime::options::{Options, TlsMode};
-use paxos_runtime::running::{NodeIdentity, Running, open_directory};
+use paxos_runtime::running::{NodeIdentity, PeerSockets, Running, open_directory};
 use paxos_runtime::storage::disk::peek_locked;
 use paxos_runtime::storage::{OpenError, STORE_FILE, identity_in, is_in_use, lock_for_reading};
 use paxos_runtime::telemetry::group;
@@ -78,8 +78,9 @@ impl<M: Hosted> Node<M> {
     pub async fn open(config: &Config, directory: impl Into<PathBuf>) -> Result<Node<M>, StartError> {
         let directory = directory.into();
         if !directory.join(STORE_FILE).exists() {
-            let remedy = "If its disk is not mounted, mount it. If it is lost, call `Handle::replace` at a member. \
-                          If its first start was interrupted, move it aside, and repeat that call";
+            let remedy = "If the disk is not mounted, mount it. If the data is lost, call `Handle::replace` at another \
+                          member. If the node's first start was interrupted, move the directory aside, and start the \
+                          node the same way again";
             return Err(StartError::Storage(format!("{} contains no node's data. {remedy}", directory.display())));
         }
         match Ticket::read(&directory).map_err(StartError::Storage)? {
@@ -88,13 +89,14 @@ impl<M: Hosted> Node<M> {
             None => {
                 let owner = identity_in(&directory).map_err(open_error)?;
                 let is_initial_member =
-                    owner.cluster == config.group::<M>() && owner.node < config.addresses.len() as u64;
+                    owner.cluster == config.full_cluster_name::<M>() && owner.node < config.addresses.len() as u64;
                 if is_initial_member {
                     return Node::start(config, owner.node as usize, directory).await;
                 }
                 Err(StartError::Storage(format!(
-                    "{} has node {} of {:?}, which is not in the configuration, and no file `ticket`. If `Node::join` \
-                     made it, call that again. If a restore or recovery was interrupted, move it aside, and repeat that",
+                    "{} belongs to node {} of {:?}, which is not in the configuration, and has no file `ticket`. If \
+                     `Node::join` created the directory, call `Node::join` again. If an interrupted restore or \
+                     recovery created the directory, move it aside, and repeat the restore or recovery",
                     directory.display(),
                     owner.node,
                     owner.cluster
@@ -121,20 +123,22 @@ impl<M: Hosted> Node<M> {
             None => NodeIdentity { number: index as u64, file: initial_members.collect(), cluster_id: 0 },
         };
         let number = identity.number;
-        let name = Arc::<str>::from(config.group::<M>());
+        let name = Arc::<str>::from(config.full_cluster_name::<M>());
         let _span = tracing::error_span!(parent: None, "paxos", group = &*name, node = number).entered();
         let running = group::within(Some(name.clone()), || {
-            let (store, pins) = open_directory::<Shared<M>>(&options, index, (number, ticket.is_some()), false)
+            let (store, pins) = open_directory::<Shared<M>>(&options, index, number, ticket.is_some(), false)
                 .map_err(|failure| StartError::Storage(describe_failure(failure)))?;
             ticket.map_or(Ok(()), |ticket| ticket.save(directory)).map_err(StartError::Storage)?;
             let mut setup = Setup::unknown(number);
             setup.is_embedded = true;
             pins.refused.setup.get_or_init(|| setup);
             Running::launch(
-                (&options, index),
+                &options,
+                index,
                 identity,
-                (Box::new(store), pins),
-                (sockets.peers, sockets.datagrams),
+                Box::new(store),
+                pins,
+                PeerSockets { listeners: sockets.peers, datagrams: sockets.datagrams },
                 None,
             )
             .map_err(|failure| StartError::Launch(describe_failure(failure)))
@@ -199,7 +203,7 @@ pub(crate) async fn listen(config: &Config, options: &Options, index: usize) -> 
     let sockets = NodeSockets::bind_without_warning(options, index).await.map_err(StartError::Listen)?;
     let is_encrypted = options.tls.as_ref().is_some_and(|tls| tls.peers == TlsMode::Required);
     if !sockets.peers.are_on_loopback() && !is_encrypted && !config.insecure {
-        let why = "other hosts reach this node without TLS. Call `Config::with_tls`, or set `insecure`";
+        let why = "other hosts could connect to this node without TLS. Call `Config::with_tls`, or set `insecure`";
         return Err(StartError::Config(why.into()));
     }
     Ok(sockets)
@@ -209,17 +213,19 @@ pub(crate) fn open_error(error: OpenError) -> StartError {
     StartError::Storage(describe_failure(error.into()))
 }
 
-/// Converts an error from a read-only inspection of a data directory. Such a read expects no
-/// particular node, so `Foreign` can only mean that the data has another state machine's encoding.
+/// Converts an error from a read-only inspection of a data directory. An inspection accepts the
+/// data of any node, so [`OpenError::Foreign`] can only mean that the data was written by a state
+/// machine with a different encoding.
 pub(crate) fn peek_error(error: OpenError) -> StartError {
     let OpenError::Foreign { path, why } = error else { return open_error(error) };
-    let remedy = "Nothing was changed. Run the version that wrote it, or one whose types have the same encoding";
+    let remedy = "Nothing was changed. Run the version of your program that wrote the data, or a version whose \
+                  types have the same encoding";
     StartError::Storage(format!("{}: {why}. {remedy}", path.display()))
 }
 
 /// Fails if this state machine cannot decode the data in `directory`. Opening the directory would
-/// write to it, so it is inspected read-only first. Other errors are ignored here, because opening
-/// repairs what a crash left behind.
+/// write to it, so this function inspects it read-only beforehand. It ignores all other errors,
+/// because they may come from a crash, and opening the directory repairs those.
 fn refuse_undecodable<M: Hosted>(directory: &Path) -> Result<(), StartError> {
     let lock = lock_for_reading(directory).filter(|_| !M::IS_BUILT_IN);
     match lock.map(|lock| peek_locked::<Shared<M>>(directory, Some(&lock))) {
@@ -228,12 +234,15 @@ fn refuse_undecodable<M: Hosted>(directory: &Path) -> Result<(), StartError> {
     }
 }
 
+/// Fails if `directory` is retired, that is, if [`Node::recover`] has replaced its cluster with a
+/// new one.
 pub(crate) fn refuse_retired(directory: &Path) -> Result<(), StartError> {
     let Some(_) = retired_for(directory) else { return Ok(()) };
     Err(StartError::Storage(format!(
-        "`Node::recover` has replaced the cluster of {}: use the directory that its file `{RETIRED_FILE}` names. To go \
-         back instead, switch the new cluster off for good, and move that file aside. If the recovery was \
-         interrupted and the new directory does not open, move that directory and the file aside, and recover again",
+        "`Node::recover` has replaced the cluster of {}: use the new directory, whose path is in the old directory's \
+         file `{RETIRED_FILE}`. To return to the old cluster instead, stop the new cluster permanently, and move \
+         `{RETIRED_FILE}` aside. If the recovery was interrupted and the new directory does not open, move both the \
+         new directory and `{RETIRED_FILE}` aside, and recover again",
         directory.display()
     )))
 }

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 /// The pause before a request is sent again.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// How long a request is retried while the store is full, since a compaction may free space. The
-/// allowance for slow disks and links is added to this time.
+/// node extends this time if it has measured slow disks or links.
 const STORE_FULL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long to keep waiting for a response after the request's deadline.
 const RESPONSE_GRACE: Duration = Duration::from_millis(500);
@@ -63,7 +63,7 @@ impl<M: Hosted> Handle<M> {
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
             let left_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX);
-            let answer = match node.queue_for((default_timeout.waiter(), true), request.clone(), left_ms.max(1)) {
+            let answer = match node.queue_for(default_timeout.waiter(), true, request.clone(), left_ms.max(1)) {
                 Ok(answer) => {
                     default_timeout.waiter().wait(answer, deadline + RESPONSE_GRACE, || node.timeouts()).await.ok_or(())
                 }
@@ -104,7 +104,7 @@ fn describe_refusal(reason: Refusal) -> &'static str {
     match reason {
         Refusal::Busy => "too many requests are waiting at this node",
         Refusal::Deadline => "no leader accepted the request in time",
-        Refusal::SessionExpired => "this node's session had ended",
+        Refusal::SessionExpired => "the session in which this node submits writes had expired",
     }
 }
 
@@ -130,15 +130,15 @@ pub struct Session<M: Hosted> {
     /// The sequence number of the next write.
     next_sequence: u64,
     last_used: Instant,
-    /// Whether the next write needs a new session, because this one may have ended or the outcome
-    /// of its last write is unknown.
+    /// Whether the next write must open a new session. This is the case if the current session may
+    /// have ended, or if the outcome of its last write is unknown.
     needs_reopening: bool,
 }
 
 impl<M: Hosted> Session<M> {
     pub(crate) async fn open(handle: Handle<M>) -> Result<Self, Error> {
         Ok(Session {
-            id: open(&handle).await?,
+            id: open_session(&handle).await?,
             handle,
             next_sequence: 1,
             last_used: Instant::now(),
@@ -148,25 +148,29 @@ impl<M: Hosted> Session<M> {
 
     /// Applies `command`, and returns its reply once the write is on the disks of a majority.
     pub async fn write(&mut self, command: M::Command) -> Result<M::Reply, Error> {
-        let act = self.handle.admit(command).await?;
+        let act = self.handle.prepare_command(command).await?;
         if self.needs_reopening || self.last_used.elapsed() >= self.handle.session_idle_max {
             // End the old session first, so that its last write cannot be applied after this one.
             if submit(&self.handle.node, Act::ExpireSession(self.id)).await.is_none() {
                 return Err(Error::NotDone("the previous session could not be closed yet: try again".into()));
             }
-            let id = open(&self.handle).await.map_err(|error| Error::NotDone(error.to_string()))?;
-            (self.id, self.next_sequence, self.needs_reopening) = (id, 1, false);
+            let id = open_session(&self.handle).await.map_err(|error| Error::NotDone(error.to_string()))?;
+            self.id = id;
+            self.next_sequence = 1;
+            self.needs_reopening = false;
         }
         let operation = OperationId { session: self.id, sequence: self.next_sequence };
         let request = Request::Write { session: Some((operation, self.next_sequence)), act };
-        // Retries are deduplicated by sequence number, except after these two answers.
+        // The cluster recognizes a retry by its sequence number, so retrying is safe. Retrying is
+        // useless, however, once the session has expired or the stored reply has been discarded.
         let may_repeat = |reason| !matches!(reason, Some(Uncertainty::SessionExpired | Uncertainty::Acknowledged));
-        // If the caller drops this future, the outcome stays unknown.
+        // Set the flag before waiting: if the caller drops this future, the write's outcome stays
+        // unknown, and the next write needs a new session.
         self.needs_reopening = true;
         let outcome = self.handle.submit_with_retries(request, may_repeat).await;
         self.last_used = Instant::now();
         self.needs_reopening = !matches!(outcome, Ok(_) | Err(Error::NotDone(_)));
-        reply::<M>(outcome?).inspect(|_| self.next_sequence += 1)
+        into_reply::<M>(outcome?).inspect(|_| self.next_sequence += 1)
     }
 
     /// Asks the cluster to forget the session, which would otherwise expire after a while.
@@ -185,18 +189,19 @@ impl<M: Hosted> Drop for Session<M> {
     }
 }
 
-pub(crate) fn reply<M: Hosted>(outcome: OutcomeOf<Shared<M>>) -> Result<M::Reply, Error> {
+pub(crate) fn into_reply<M: Hosted>(outcome: OutcomeOf<Shared<M>>) -> Result<M::Reply, Error> {
     match outcome {
         Outcome::Done(Done::Applied(reply)) => Ok(reply),
-        other => Err(Error::Unknown(format!("unexpected: {other:?}"))),
+        other => Err(Error::Unknown(format!("unexpected outcome of a write: {other:?}"))),
     }
 }
 
-/// Opens a session.
-async fn open<M: Hosted>(handle: &Handle<M>) -> Result<SessionId, Error> {
-    // Retrying is safe: a session whose reply was lost simply expires.
+/// Asks the cluster to open a session, and returns the session's ID.
+async fn open_session<M: Hosted>(handle: &Handle<M>) -> Result<SessionId, Error> {
+    // Retrying is safe: if an earlier attempt opened a session and its reply was lost, that unused
+    // session simply expires.
     match handle.submit_with_retries(Request::Write { session: None, act: Act::OpenSession }, |_| true).await? {
         Outcome::Done(Done::Opened(id)) => Ok(id),
-        other => Err(Error::NotDone(format!("unexpected: {other:?}"))),
+        other => Err(Error::NotDone(format!("unexpected outcome of opening a session: {other:?}"))),
     }
 }

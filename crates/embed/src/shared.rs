@@ -1,10 +1,10 @@
 //! The adapter through which a node runs a user's state machine.
 //!
-//! The replica clones its state freely, so the adapter makes clones cheap with copy-on-write. A
+//! The replica clones its state often, so the adapter makes clones cheap with copy-on-write. A
 //! clone shares the machine, and the next write copies the machine if another clone still exists.
-//! That happens once after each snapshot, and for each chunk of an incoming snapshot. The adapter
-//! also takes snapshots less often as the state grows, and validates their contents. It does not
-//! change the encoding on disk or on the wire.
+//! Such a copy is made once after each snapshot, and once for each chunk of an incoming snapshot.
+//! The adapter also takes snapshots less often as the state grows, and validates their contents. It
+//! does not change the encoding on disk or on the wire.
 
 use paxos_model::encoding::{Form, encoded_bytes};
 use paxos_model::machine::StateMachine;
@@ -22,8 +22,9 @@ use std::collections::BTreeSet;
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, OnceLock};
 
-/// Visiting an item in a snapshot costs about as much as copying this many bytes. So each slot
-/// between two snapshots adds up to 32 small items to the snapshot's budget.
+/// The minimum cost of one item when the cost of a snapshot is estimated: visiting an item takes
+/// about as long as copying this many bytes. A snapshot may cost [`SLOT_BYTES`] for each log slot
+/// that it replaces, which pays for 32 small items per slot.
 const ITEM_COST_BYTES: u64 = 512;
 
 /// A user's state machine, shared by copy-on-write.
@@ -58,7 +59,7 @@ impl<T> Hash for ProcessLocal<T> {
     fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 
-/// A command with its cached sizes, which the replica asks for often.
+/// A command together with its sizes, which are cached because the replica asks for them often.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct SizedCommand<C> {
@@ -84,10 +85,13 @@ impl<C> From<C> for SizedCommand<C> {
 /// leave their node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) enum Query<Q> {
+    /// A query for the user's state machine.
     Of(Q),
+    /// A request for the whole state.
     State,
 }
 
+/// The answer to the [`Query`] variant of the same name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) enum Answer<A> {
     Of(A),
@@ -102,15 +106,16 @@ impl<M: Hosted> Shared<M> {
         if M::IS_BUILT_IN { estimate } else { estimate.max(encoded_bytes(value)) }
     }
 
-    fn sizes(SizedCommand { command, sizes }: &SizedCommand<M::Command>) -> CommandSizes {
+    fn cached_sizes(SizedCommand { command, sizes }: &SizedCommand<M::Command>) -> CommandSizes {
         *sizes.0.get_or_init(|| {
             let size = Self::size_at_least_encoded(M::size(command), command);
             CommandSizes { on_wire: size, in_memory: size.max(M::memory(command)) }
         })
     }
 
-    /// Returns the state without the adapter, for the hooks that only the built-in key-value store
-    /// implements. Returns `None` for other machines.
+    /// Returns `state` with the machine unwrapped from this adapter, for the [`Hosted`] methods
+    /// that only the built-in key-value store implements. Returns `None` for any other state
+    /// machine.
     fn built_in_state(state: &Executor<Self>) -> Option<Executor<M>> {
         let machine = M::IS_BUILT_IN.then(|| M::clone(&state.machine.0))?;
         Some(Executor {
@@ -146,14 +151,16 @@ impl<M: Hosted> StateMachine for Shared<M> {
         }
     }
 
-    /// Every command that a full store refuses must wait for space credit. Otherwise the leader
-    /// could propose a command that no quorum can store, which would also block all later deletes.
+    /// Makes the leader hold back every command that a full store would refuse, until a quorum has
+    /// reported enough free disk space. Otherwise the leader could propose a command that no quorum
+    /// can store, which would also block all later deletes.
     fn adds_data(command: &Self::Command) -> bool {
         Self::brings_values(command)
     }
 
-    /// Stops counting as soon as the budget for `slots` is spent, so that the check itself stays
-    /// within that budget.
+    /// Returns whether the state is small enough to take a snapshot every `slots` slots: a snapshot
+    /// may cost [`SLOT_BYTES`] per slot. Stops adding up the items once they exceed that budget, so
+    /// that this check is never more expensive than the snapshot may be.
     fn affords_snapshot(&self, slots: u64) -> bool {
         let spend =
             |budget: u64, (place, item)| budget.checked_sub(ITEM_COST_BYTES.max(encoded_bytes(&(place, item)) as u64));
@@ -191,7 +198,7 @@ impl<M: Hosted> StateMachine for Shared<M> {
         let mut restored = M::default();
         state.machine.items(None).for_each(|(place, item)| restored.put(place, item));
         let Some((place, _)) = restored.items(None).find(|(place, _)| deleted.contains(place)) else { return Ok(()) };
-        let remedy = "Put it back, or keep an item there that marks it as deleted";
+        let remedy = "Insert the item again, or store an item at that place that marks it as deleted";
         Err(format!(
             "the deleted item at {place:?} would come back after a restore, because the machine's \
              `Default` contains it. {remedy}"
@@ -199,17 +206,17 @@ impl<M: Hosted> StateMachine for Shared<M> {
     }
 
     forward! {
-        fn apply(&mut self, measured: &Self::Command) -> M::Reply = Arc::make_mut(&mut self.0).apply(&measured.command);
+        fn apply(&mut self, sized: &Self::Command) -> M::Reply = Arc::make_mut(&mut self.0).apply(&sized.command);
         fn put(&mut self, place: M::Place, item: M::Item) = Arc::make_mut(&mut self.0).put(place, item);
         fn raise_level(&mut self, level: u32) = Arc::make_mut(&mut self.0).raise_level(level);
         fn seed(&mut self, cluster_id: u64) = Arc::make_mut(&mut self.0).seed(cluster_id);
         fn items(&self, after: Option<&M::Place>) -> impl Iterator<Item = (M::Place, M::Item)> = self.0.items(after);
-        fn size(measured: &Self::Command) -> usize = Self::sizes(measured).on_wire;
+        fn size(sized: &Self::Command) -> usize = Self::cached_sizes(sized).on_wire;
         fn reply_size(reply: &M::Reply) -> usize = Self::size_at_least_encoded(M::reply_size(reply), reply);
         fn item_size(at: &M::Place, item: &M::Item) -> usize = Self::size_at_least_encoded(M::item_size(at, item), &(at, item));
         fn highest_level() -> u32 = M::highest_level();
         fn draft() -> u32 = M::draft();
-        fn command_level(measured: &Self::Command) -> u32 = M::command_level(&measured.command);
+        fn command_level(sized: &Self::Command) -> u32 = M::command_level(&sized.command);
         fn level(&self) -> u32 = self.0.level();
         fn permissions_version(&self) -> u64 = self.0.permissions_version();
         fn is_final(reply: &M::Reply) -> bool = M::is_final(reply);
@@ -227,19 +234,20 @@ impl<M: Hosted> Hosted for Shared<M> {
         (!Arc::ptr_eq(&self.0, &before.0)).then(|| self.0.changes(&before.0)).into_iter().flatten()
     }
 
-    /// Returns an empty machine unless tombstones need collecting. Sharing the real state would
-    /// force the next write to copy it.
+    /// Returns an empty machine, unless background tasks need the real state: that is, for the
+    /// built-in store, or if there are tombstones to remove. Sharing the real state forces the next
+    /// write to copy it.
     fn clone_for_background_tasks(&self) -> Self {
         if M::IS_BUILT_IN || self.tombstones() > 0 { self.clone() } else { Shared::default() }
     }
 
     forward! {
         fn probe() -> Self::Query = Query::Of(M::probe());
-        fn brings_values(measured: &Self::Command) -> bool = M::brings_values(&measured.command);
-        fn is_urgent(measured: &Self::Command) -> bool = M::is_urgent(&measured.command);
-        fn is_allowed(measured: &Self::Command) -> bool = M::is_allowed(&measured.command);
+        fn brings_values(sized: &Self::Command) -> bool = M::brings_values(&sized.command);
+        fn is_urgent(sized: &Self::Command) -> bool = M::is_urgent(&sized.command);
+        fn is_allowed(sized: &Self::Command) -> bool = M::is_allowed(&sized.command);
         fn is_allowed_at(place: &M::Place, item: Option<&M::Item>) -> bool = M::is_allowed_at(place, item);
-        fn memory(measured: &Self::Command) -> usize = Self::sizes(measured).in_memory;
+        fn memory(sized: &Self::Command) -> usize = Self::cached_sizes(sized).in_memory;
         fn request_constraints(state: &Executor<Self>) -> RequestConstraints = Self::built_in_state(state).as_ref().map(M::request_constraints).unwrap_or_default();
         fn is_fit_to_vote(state: &Executor<Self>, learner: Id) -> bool =
             Self::built_in_state(state).is_none_or(|state| M::is_fit_to_vote(&state, learner));

@@ -1,4 +1,5 @@
-//! The ticket, which holds what a node needs to start if it is not an initial member.
+//! Defines the [`Ticket`]: the information that a node needs to join an existing cluster, or to
+//! restart after it has joined.
 
 use crate::StartError;
 use base64::Engine;
@@ -14,7 +15,7 @@ use std::{fmt, fs};
 /// The name of the ticket's file in the node's data directory.
 const TICKET_FILE: &str = "ticket";
 /// The prefix of a ticket's text, which identifies the format version.
-const PREFIX: &str = "ticket1-";
+const TICKET_PREFIX: &str = "ticket1-";
 
 /// Identifies a new member. Pass it to [`Node::join`](crate::Node::join), for example as text: it
 /// is a single word, and it is not a secret. A ticket may be used for only one data directory.
@@ -25,8 +26,8 @@ pub struct Ticket {
     pub(crate) cluster_id: u64,
     pub(crate) number: u64,
     pub(crate) address: String,
-    /// The hosts that the members' certificates must name. They are used until the node has
-    /// received the log.
+    /// The host name that each member's TLS certificate must contain, by node number. The new node
+    /// uses these names until it has received the log, which lists the members.
     pub(crate) hosts: BTreeMap<u64, String>,
 }
 
@@ -68,7 +69,7 @@ impl fmt::Display for Ticket {
         let mut bytes =
             postcard::to_stdvec(&(cluster, machine, cluster_id, number, address, hosts)).map_err(|_| fmt::Error)?;
         bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
-        write!(f, "{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))
+        write!(f, "{TICKET_PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))
     }
 }
 
@@ -80,7 +81,7 @@ impl FromStr for Ticket {
             // Ignore whitespace, quotes and byte order marks, which terminals and editors may add.
             let word =
                 text.replace(|character: char| character.is_whitespace() || "\u{feff}\"'".contains(character), "");
-            let bytes = URL_SAFE_NO_PAD.decode(word.strip_prefix(PREFIX)?).ok()?;
+            let bytes = URL_SAFE_NO_PAD.decode(word.strip_prefix(TICKET_PREFIX)?).ok()?;
             let (bytes, _) = bytes
                 .split_last_chunk()
                 .filter(|(bytes, checksum)| crc32fast::hash(bytes).to_le_bytes() == **checksum)?;
@@ -89,7 +90,7 @@ impl FromStr for Ticket {
         };
         read().ok_or_else(|| {
             StartError::Config(format!(
-                "the ticket is incomplete or altered. It is one word that begins with `{PREFIX}`"
+                "the ticket is incomplete or altered. A valid ticket is one word that begins with `{TICKET_PREFIX}`"
             ))
         })
     }

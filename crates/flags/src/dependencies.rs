@@ -14,20 +14,24 @@ type Crates = BTreeSet<(String, Option<String>)>;
 
 /// Returns all transitive dependencies of the direct dependency `name`. `flags` are the compiler's
 /// command-line arguments.
-pub(crate) fn linked(flags: &[String], name: &str) -> Option<Crates> {
+pub(crate) fn linked_crates(flags: &[String], name: &str) -> Option<Crates> {
     let metadata = fs::read(flags.iter().find_map(|flag| flag.strip_prefix(name)?.strip_prefix('='))?).ok()?;
     let metadata = String::from_utf8_lossy(&metadata);
     let identify = |entry: fs::DirEntry| {
         let file = entry.file_name().into_string().ok()?;
         let (name, _) = file.strip_suffix(".d")?.rsplit_once('-').filter(|(_, hash)| metadata.contains(hash))?;
-        Some((name.to_owned(), fs::read_to_string(entry.path()).ok().and_then(|rule| version(name, &rule))))
+        Some((
+            name.to_owned(),
+            fs::read_to_string(entry.path()).ok().and_then(|rule| version_from_dep_file(name, &rule)),
+        ))
     };
     let directories = flags.iter().filter_map(|flag| fs::read_dir(flag.strip_prefix("dependency=")?).ok());
     Some(directories.flatten().flatten().filter_map(identify).collect())
 }
 
-/// Extracts the version of the crate `name` from the first source path in a makefile `rule`.
-fn version(name: &str, rule: &str) -> Option<String> {
+/// Extracts the version of the crate `name` from `rule`, the contents of the crate's `.d` file. The
+/// first source path in that file has a directory called `NAME-VERSION`.
+fn version_from_dep_file(name: &str, rule: &str) -> Option<String> {
     let (source, _) = rule.split_once(": ")?.1.split_once(".rs")?;
     source.rsplit(['/', '\\']).find_map(|directory| {
         let (package, version) = directory.split_at_checked(name.len())?;
@@ -36,9 +40,10 @@ fn version(name: &str, rule: &str) -> Option<String> {
     })
 }
 
-/// Returns a clause that says how `linked` differs from `recorded`, or an empty string. Only crates
-/// that appear in both are compared, because the set of crates varies with the platform and with
-/// features.
+/// Returns a note such as "; dependencies differ from the record's: imbl 7.0.3", or an empty string
+/// if no version differs. `linked` holds the crates of this build, and `recorded` those of the last
+/// model check, as `NAME VERSION,…`. Only crates that appear in both are compared, because the set
+/// of crates varies with the platform and with features.
 pub(crate) fn difference_note(linked: &Crates, recorded: &str) -> String {
     let recorded: Vec<_> = recorded.split(',').filter_map(|entry| entry.split_once(' ')).collect();
     let shared: Vec<_> = linked.iter().filter(|(name, _)| recorded.iter().any(|(other, _)| other == name)).collect();
@@ -59,7 +64,7 @@ pub(crate) fn difference_note(linked: &Crates, recorded: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{difference_note, version};
+    use super::{difference_note, version_from_dep_file};
 
     #[test]
     fn other_and_unknown_versions_are_reported() {
@@ -68,7 +73,7 @@ mod tests {
             ("/registry/id-set-0.2.3", "; dependencies differ from the record's: id_set 0.2.3"),
             ("vendor/id-set", "; whether dependencies differ from the record's is unknown"),
         ] {
-            let version = version("id_set", &format!("/deps/id_set-12ab.d: {directory}/src/lib.rs"));
+            let version = version_from_dep_file("id_set", &format!("/deps/id_set-12ab.d: {directory}/src/lib.rs"));
             let linked = [("id_set".into(), version), ("paxos_store".into(), None)].into();
             assert_eq!(difference_note(&linked, "id_set 0.2.2,safe_arch 0.7.4"), expected);
         }

@@ -14,7 +14,7 @@ use proc_macro::{Literal, TokenStream, TokenTree};
 /// value is `None` if the compiler's flags can't be read.
 #[proc_macro]
 pub fn overflow_checks(_: TokenStream) -> TokenStream {
-    overflow_checks_expression(&flags()).parse().expect("it is an expression")
+    overflow_checks_expression(&compiler_flags()).parse().expect("it is an expression")
 }
 
 /// Expands to a string with the crates that the named direct dependency was compiled with, as in
@@ -22,22 +22,23 @@ pub fn overflow_checks(_: TokenStream) -> TokenStream {
 #[doc(hidden)]
 #[proc_macro]
 pub fn dependencies(name: TokenStream) -> TokenStream {
-    let linked = dependencies::linked(&flags(), &name.to_string()).unwrap_or_default();
+    let linked = dependencies::linked_crates(&compiler_flags(), &name.to_string()).unwrap_or_default();
     let known: Vec<_> = linked.into_iter().filter_map(|(name, version)| Some(format!("{name} {}", version?))).collect();
     TokenTree::from(Literal::string(&known.join(","))).into()
 }
 
-/// Expands to a clause that says how `dependencies!` differs from the environment variable
-/// `RECORDED_DEPENDENCIES`, or to `""`.
+/// Expands to a note that lists the crates of `dependencies!` whose versions differ from those that
+/// the last model check used, or to `""` if none differs. The environment variable
+/// `RECORDED_DEPENDENCIES` holds the versions of that check.
 #[doc(hidden)]
 #[proc_macro]
 pub fn dependency_note(name: TokenStream) -> TokenStream {
-    let linked = dependencies::linked(&flags(), &name.to_string()).unwrap_or_default();
+    let linked = dependencies::linked_crates(&compiler_flags(), &name.to_string()).unwrap_or_default();
     let recorded = std::env::var("RECORDED_DEPENDENCIES").unwrap_or_default();
     TokenTree::from(Literal::string(&dependencies::difference_note(&linked, &recorded))).into()
 }
 
-fn flags() -> Vec<String> {
+fn compiler_flags() -> Vec<String> {
     // `std::env::args` would panic on an argument that is not Unicode, such as some paths.
     std::env::args_os().map(|flag| flag.to_string_lossy().into_owned()).collect()
 }

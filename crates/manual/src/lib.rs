@@ -13,7 +13,7 @@ pub fn write_if_asked<Cli: CommandFactory>() {
     let [binary, option, directory] = &arguments[..] else { return };
     if option == "--write-manual" {
         let name = Path::new(binary).file_name().unwrap_or_default().to_string_lossy().into_owned().leak();
-        if let Err(error) = write(Cli::command(), name, Path::new(directory)) {
+        if let Err(error) = write_pages_and_completions(Cli::command(), name, Path::new(directory)) {
             eprintln!("{name}: cannot write the manual to {}: {error}", directory.display());
             process::exit(1);
         }
@@ -21,7 +21,7 @@ pub fn write_if_asked<Cli: CommandFactory>() {
     }
 }
 
-fn write(command: Command, name: &'static str, directory: &Path) -> io::Result<()> {
+fn write_pages_and_completions(command: Command, name: &'static str, directory: &Path) -> io::Result<()> {
     let command = command.name(name).bin_name(name).version(env!("CARGO_PKG_VERSION"));
     let create_subdirectory = |path| fs::create_dir_all(directory.join(path)).map(|()| directory.join(path));
     for (shell, path, file) in [
@@ -41,8 +41,9 @@ fn write(command: Command, name: &'static str, directory: &Path) -> io::Result<(
     clap_mangen::generate_to(command, create_subdirectory("man/man1")?)
 }
 
-/// Patches a zsh script so that it completes the first word as either a subcommand or a file. The
-/// generator expects subcommands after the positional arguments, but ours replace them.
+/// Patches a zsh completion script so that it completes the first word as either a subcommand or a
+/// file. `clap_complete` expects a subcommand to follow the positional arguments, but our binaries
+/// take either a subcommand or positional arguments.
 fn with_subcommand_first(command: &Command, script: String) -> String {
     let name = command.get_name();
     let count = command.get_positionals().count();

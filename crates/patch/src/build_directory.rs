@@ -8,7 +8,7 @@ use super::{
     Change,
     mirror::mirror,
     process::{cargo, run},
-    write,
+    write_changes,
 };
 use std::{
     fs,
@@ -52,17 +52,17 @@ impl Workshop {
         &self.copy
     }
 
-    /// Makes the copy equal to the workspace, without any mutant.
+    /// Resets the copy of the workspace to the original sources, which undoes any mutant's changes.
     pub fn restore(&self) -> Result<(), String> {
         let failed = |error| format!("cannot copy the workspace to {DIRECTORY}: {error}");
         mirror(&self.root, &self.copy, true).map_err(failed)
     }
 
-    /// Makes the copy equal to the workspace with `changes`.
+    /// Resets the copy of the workspace to the original sources, and then applies `changes` to it.
     #[doc(hidden)]
     pub fn mutate(&self, changes: &[Change]) -> Result<(), String> {
         self.restore()?;
-        write(changes, &self.copy)
+        write_changes(changes, &self.copy)
     }
 
     /// Builds `binaries` from the copy in its current state, and returns their directory. `options`
@@ -70,17 +70,20 @@ impl Workshop {
     pub fn build(&self, binaries: &[&str], options: &[&str]) -> Result<PathBuf, String> {
         let target = self.root.join(DIRECTORY).join("build");
         let mut cargo = cargo();
-        // With all packages selected, dependencies get the same features as in the workspace.
+        // Pass `--workspace`, so that dependencies get the same features as in a normal build and
+        // need not be recompiled.
         cargo.args(["build", "--quiet", "--locked", "--workspace", "--message-format", "short"]).args(options);
         cargo.args(binaries.iter().flat_map(|binary| ["--bin", binary])).arg("--target-dir").arg(&target);
         // Incremental compilation pays off, because consecutive builds differ little.
         cargo.env("CARGO_INCREMENTAL", "1").env("CARGO_TERM_COLOR", "never").current_dir(&self.copy);
         if cfg!(unix) {
-            // Cargo would give the build output of the copy and of the workspace the same file
-            // names, and mistake a mutant for the original. The workspace wrapper is hashed into
-            // these names, so set it to `env`, which just runs the compiler.
+            // By default, cargo gives the build output of the copy the same file names as that of
+            // the workspace, and would then mistake a mutant for the original. Cargo hashes
+            // `RUSTC_WORKSPACE_WRAPPER` into these names, so setting it makes them differ. The
+            // wrapper `env` just runs the compiler.
             cargo.env("RUSTC_WORKSPACE_WRAPPER", "env");
-            // Only one build at a time can use a build directory, so let the caller choose another.
+            // Share the workspace's `target` directory, unless the caller has chosen another one. A
+            // caller may do so because cargo runs only one build at a time in a directory.
             if std::env::var_os("CARGO_BUILD_BUILD_DIR").is_none() {
                 cargo.env("CARGO_BUILD_BUILD_DIR", self.root.join("target"));
             }

@@ -16,7 +16,7 @@ pub(super) struct FileDiff {
 /// A block of consecutive lines in a diff: context lines, removed lines and added lines.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Hunk {
-    /// The number of the first line in the changed file.
+    /// The line number at which the hunk begins in the file after the change, counted from 1.
     pub(super) line: usize,
     pub(super) lines: Vec<(LineKind, String)>,
 }
@@ -56,7 +56,7 @@ impl Hunk {
 /// Parses a diff into its changes to each file. Ignores any text before the first file.
 pub(super) fn parse(text: &str) -> Result<Vec<FileDiff>, String> {
     let mut files: Vec<FileDiff> = Vec::new();
-    // The numbers of old and new lines that the current hunk's header still promises.
+    // How many more old and new lines the current hunk must have, according to its header.
     let mut old_remaining: usize = 0;
     let mut new_remaining: usize = 0;
     for (index, line) in text.lines().enumerate() {
@@ -79,7 +79,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<FileDiff>, String> {
             }
         } else if let Some(header) = line.strip_prefix("@@ ") {
             let file = files.last_mut().ok_or_else(|| failed("begins a hunk before any file header"))?;
-            let (old, new) = parse_ranges(header).ok_or_else(|| failed("has no valid line ranges"))?;
+            let HunkRanges { old, new } = parse_ranges(header).ok_or_else(|| failed("has no valid line ranges"))?;
             old_remaining = old.count;
             new_remaining = new.count;
             file.hunks.push(Hunk { line: new.first, lines: vec![] });
@@ -90,7 +90,8 @@ pub(super) fn parse(text: &str) -> Result<Vec<FileDiff>, String> {
             files.last_mut().ok_or_else(|| failed("has no `rename from` before it"))?.new = new;
         } else if let Some(name) = line.strip_prefix("--- ") {
             let old = parse_path(name, "a/").map_err(|why| failed(&why))?;
-            // A file that is both renamed and changed has both kinds of header.
+            // A file that is both renamed and changed has a `rename from` line and a `---` line.
+            // Record such a file only once.
             let is_renamed =
                 files.last().is_some_and(|file| file.hunks.is_empty() && file.new.is_some() && file.old == old);
             if !is_renamed {
@@ -126,12 +127,18 @@ struct LineRange {
     count: usize,
 }
 
+/// The lines that a hunk covers before the change (`old`) and after it (`new`).
+struct HunkRanges {
+    old: LineRange,
+    new: LineRange,
+}
+
 /// Parses the old and the new range of a hunk header such as `-1,3 +1,4 @@ …`.
-fn parse_ranges(header: &str) -> Option<(LineRange, LineRange)> {
+fn parse_ranges(header: &str) -> Option<HunkRanges> {
     let range = |sign: char, word: Option<&str>| {
         let (first, count) = word?.strip_prefix(sign)?.split_once(',').unwrap_or((word?.strip_prefix(sign)?, "1"));
         Some(LineRange { first: first.parse().ok()?, count: count.parse().ok()? })
     };
     let mut words = header.split(' ');
-    Some((range('-', words.next())?, range('+', words.next())?))
+    Some(HunkRanges { old: range('-', words.next())?, new: range('+', words.next())? })
 }

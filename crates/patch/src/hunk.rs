@@ -12,7 +12,9 @@ use std::{collections::BTreeMap, ops::Range};
 /// A position in a text at which a hunk matches.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct HunkMatch {
-    /// For each old line, the range of lines in the text that it matches, counted from 0.
+    /// For each context line and removed line of the hunk: the lines of the text that it matches,
+    /// counted from 0. `None` if the line was not found, which is allowed for comments, blank lines
+    /// and ignored context.
     partners: Vec<Option<Range<usize>>>,
     /// The offset of the match from the line number in the hunk's header. Positive means further
     /// down.
@@ -29,7 +31,7 @@ impl Hunk {
     pub(super) fn nearest_place(&self, text: &str, is_rust: bool, shift: isize) -> Result<Option<HunkMatch>, String> {
         let mut places = self.places_requiring(text, 0, |_| true);
         if places.is_empty() && is_rust {
-            places = self.places(text, 0);
+            places = self.find_matches(text, 0);
         }
         places.sort_by_key(|place| (place.shift - shift).abs());
         match &places[..] {
@@ -42,11 +44,13 @@ impl Hunk {
 
     /// Finds all places where the hunk fits in the Rust source `text`. Ignores comments, and up to
     /// `fuzz` context lines at each end of the hunk.
-    pub(super) fn places(&self, text: &str, fuzz: usize) -> Vec<HunkMatch> {
+    pub(super) fn find_matches(&self, text: &str, fuzz: usize) -> Vec<HunkMatch> {
         self.places_requiring(text, fuzz, is_code)
     }
 
-    /// Finds all places where every old line for which `is_required` returns true has a partner.
+    /// Finds all places where the hunk matches `text`. Of its context lines and removed lines, only
+    /// those for which `is_required` returns true must be found. Up to `fuzz` context lines at each
+    /// end are ignored.
     fn places_requiring(&self, text: &str, fuzz: usize, is_required: fn(&str) -> bool) -> Vec<HunkMatch> {
         let lines: Vec<&str> = text.lines().collect();
         let old: Vec<&str> = self.old_lines().map(|(_, line)| line).collect();
@@ -91,13 +95,14 @@ impl Hunk {
     }
 
     /// Returns `text` with the hunk applied at `place`.
-    pub(super) fn applied(&self, text: &str, place: &HunkMatch) -> String {
+    pub(super) fn apply_at(&self, text: &str, place: &HunkMatch) -> String {
         let lines: Vec<&str> = text.lines().collect();
         let mut removed = vec![false; lines.len()];
         for (index, (kind, line)) in self.old_lines().enumerate() {
             if let (LineKind::Removed, Some(partner)) = (kind, &place.partners[index]) {
                 removed[partner.clone()].fill(true);
-                // The hunk removes the comment above this line too, even if it was reworded since.
+                // If the hunk removes the comment above this line, remove the comment that is there
+                // now, even if it has been reworded since the patch was written.
                 if is_code(line) && self.removes_comment_above(index) {
                     let above = (0..partner.start).rev().take_while(|line| is_comment(lines[*line]));
                     above.for_each(|line| removed[line] = true);
@@ -128,7 +133,8 @@ impl Hunk {
         self.lines.iter().filter(|(kind, _)| *kind != LineKind::Added).map(|(kind, line)| (*kind, line.as_str()))
     }
 
-    /// Returns whether the old line before `index` is a comment that the hunk removes.
+    /// Returns whether the hunk removes a comment directly above the line at `index`. `index`
+    /// counts the hunk's context lines and removed lines.
     fn removes_comment_above(&self, index: usize) -> bool {
         let above = index.checked_sub(1).and_then(|above| self.old_lines().nth(above));
         above.is_some_and(|(kind, line)| kind == LineKind::Removed && is_comment(line))
@@ -141,8 +147,9 @@ impl HunkMatch {
         self.partners.iter().flatten().next().map_or(0, |partner| partner.start + 1)
     }
 
-    /// Returns the index in the text at which to insert an added line. In the hunk, the added line
-    /// follows the first `old_lines_before` old lines.
+    /// Returns the line index in the text at which to insert an added line. `old_lines_before` is
+    /// the number of old lines (context lines and removed lines) that precede the added line in the
+    /// hunk.
     ///
     /// The added line goes directly after the preceding old line, if that old line was found in the
     /// text. Otherwise it goes before the next old line that was found or, if there is none, after

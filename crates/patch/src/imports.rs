@@ -12,13 +12,13 @@ impl Hunk {
     /// hunk changes lines other than imports, or if `text` has no `use` line.
     pub(super) fn as_new_imports(&self, text: &str) -> Option<Hunk> {
         let imports_of_kind = |wanted: LineKind| -> Option<Vec<String>> {
-            let lines = self.lines.iter().filter(|(kind, _)| *kind == wanted).map(|(_, line)| imports(line));
+            let lines = self.lines.iter().filter(|(kind, _)| *kind == wanted).map(|(_, line)| imported_paths(line));
             Some(lines.collect::<Option<Vec<_>>>()?.concat())
         };
         let removed = imports_of_kind(LineKind::Removed)?;
         let mut added = imports_of_kind(LineKind::Added)?;
         let name = |path: &String| path.rsplit("::").next().unwrap_or(path).to_string();
-        let known: Vec<String> = text.lines().filter_map(imports).flatten().map(|path| name(&path)).collect();
+        let known: Vec<String> = text.lines().filter_map(imported_paths).flatten().map(|path| name(&path)).collect();
         added.retain(|path| !removed.contains(path) && !known.contains(&name(path)));
         let first = text.lines().position(|line| line.starts_with("use "))?;
         let mut lines: Vec<(LineKind, String)> =
@@ -30,7 +30,7 @@ impl Hunk {
 
 /// Returns the full paths that a line imports. Returns `None` unless the line is a complete `use`
 /// statement without nested braces.
-fn imports(line: &str) -> Option<Vec<String>> {
+fn imported_paths(line: &str) -> Option<Vec<String>> {
     let import = line.trim().strip_prefix("use ")?.strip_suffix(';')?;
     let Some((module, names)) = import.split_once("::{") else {
         return Some(vec![import.to_string()]);

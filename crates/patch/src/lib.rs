@@ -17,9 +17,10 @@
 //! `git apply` does. A hunk that fits only in another file, or only with changed context, must fit
 //! at exactly one place.
 //!
-//! [`stale`] lists the patches that need this tolerance. The mutants of this workspace need none,
-//! because they are edits in tables (`table.rs`). [`Workshop`] is the build directory in which
-//! `check mutants` and `must_fail` compile the changed sources.
+//! [`stale`] lists the patches that apply only thanks to these rules. The mutants of this workspace
+//! do not depend on the rules, because they are find-and-replace edits in TOML files (`table.rs`).
+//! [`Workshop`] is the build directory in which `check mutants` and `must_fail` compile the changed
+//! sources.
 
 #![forbid(unsafe_code)]
 
@@ -76,10 +77,10 @@ const CONTEXT_LINES: usize = 3;
 /// Applies the diff in `patch` to the sources below `root`. If a hunk does not fit, changes no file
 /// and returns a one-line error that names the hunk.
 pub fn apply(patch: &str, root: &Path) -> Result<(), String> {
-    write(&changes(patch, root)?, root)
+    write_changes(&changes(patch, root)?, root)
 }
 
-fn write(changes: &[Change], root: &Path) -> Result<(), String> {
+fn write_changes(changes: &[Change], root: &Path) -> Result<(), String> {
     for Change { file, after, .. } in changes {
         let path = root.join(file);
         let written = if after.is_empty() {
@@ -103,7 +104,7 @@ impl Sources<'_> {
     fn changes(&self) -> Result<Vec<Change>, String> {
         let mut changes = Vec::new();
         for (file, after) in &self.changed {
-            let before = read(self.root, file)?.unwrap_or_default();
+            let before = read_if_exists(self.root, file)?.unwrap_or_default();
             if before != *after {
                 changes.push(Change { file: file.clone(), before, after: after.clone() });
             }
@@ -114,7 +115,7 @@ impl Sources<'_> {
     fn text(&self, file: &Path) -> Result<Option<String>, String> {
         match self.changed.get(file) {
             Some(text) => Ok((!text.is_empty()).then(|| text.clone())),
-            None => read(self.root, file),
+            None => read_if_exists(self.root, file),
         }
     }
 
@@ -134,9 +135,9 @@ impl Sources<'_> {
         for (index, hunk) in diff.hunks.iter().enumerate() {
             let source = self.text(&file)?.unwrap_or_default();
             let mut hunk = renamed::with_new_names(&hunk.with_current_names(&path_in_patch), &file, &source);
-            let mut found = self.find(&hunk, &file, shift);
+            let mut found = self.locate_hunk(&hunk, &file, shift);
             if let (Err(_), Some(imports)) = (&found, self.text(&file)?.and_then(|text| hunk.as_new_imports(&text))) {
-                found = self.find(&imports, &file, 0);
+                found = self.locate_hunk(&imports, &file, 0);
                 hunk = imports;
             }
             let FileMatch { file: matched_file, text, place } =
@@ -144,14 +145,14 @@ impl Sources<'_> {
             if matched_file == file {
                 shift = place.shift;
             }
-            self.changed.insert(matched_file, hunk.applied(&text, &place));
+            self.changed.insert(matched_file, hunk.apply_at(&text, &place));
         }
         Ok(())
     }
 
     /// Finds where `hunk` applies: in `file` if possible, otherwise in another file of the same
     /// crate.
-    fn find(&self, hunk: &Hunk, file: &Path, shift: isize) -> Result<FileMatch, String> {
+    fn locate_hunk(&self, hunk: &Hunk, file: &Path, shift: isize) -> Result<FileMatch, String> {
         let text = self.text(file)?;
         if text.is_none() && hunk.is_whole_file() {
             return Ok(FileMatch { file: file.to_path_buf(), text: String::new(), place: HunkMatch::default() });
@@ -164,16 +165,16 @@ impl Sources<'_> {
         if is_rust(file) {
             let own = BTreeMap::from_iter(text.map(|text| (file.to_path_buf(), text)));
             let others = self.sibling_sources(file)?;
-            if let Ok(Some(found)) = only_place(hunk, &others, 0) {
+            if let Ok(Some(found)) = find_unique_match(hunk, &others, 0) {
                 return Ok(found);
             }
-            // Ignore more and more context lines. A hunk that only adds lines is not tried in other
-            // files in this way: only its context shows where it belongs, and two context lines
-            // often match by chance.
+            // Retry, ignoring more and more context lines. Search the other files only if the hunk
+            // removes lines. A hunk that only adds lines is located by its context alone, and the
+            // two context lines that remain could match another file by chance.
             let removes = hunk.lines.iter().any(|(kind, _)| *kind == diff::LineKind::Removed);
             for files in [&own].into_iter().chain(removes.then_some(&others)) {
                 for fuzz in 1..=CONTEXT_LINES {
-                    if let Some(found) = only_place(hunk, files, fuzz)? {
+                    if let Some(found) = find_unique_match(hunk, files, fuzz)? {
                         return Ok(found);
                     }
                 }
@@ -204,9 +205,9 @@ struct FileMatch {
 
 /// Finds the only place in the Rust sources `files` where `hunk` fits, ignoring up to `fuzz`
 /// context lines at each end of the hunk. Returns an error if it fits in several places.
-fn only_place(hunk: &Hunk, files: &BTreeMap<PathBuf, String>, fuzz: usize) -> Result<Option<FileMatch>, String> {
+fn find_unique_match(hunk: &Hunk, files: &BTreeMap<PathBuf, String>, fuzz: usize) -> Result<Option<FileMatch>, String> {
     let places = |(file, text): (&PathBuf, &String)| {
-        hunk.places(text, fuzz)
+        hunk.find_matches(text, fuzz)
             .into_iter()
             .map(|place| FileMatch { file: file.clone(), text: text.clone(), place })
             .collect::<Vec<_>>()
@@ -228,7 +229,7 @@ fn is_rust(file: &Path) -> bool {
     file.extension().is_some_and(|extension| extension == "rs")
 }
 
-fn read(root: &Path, file: &Path) -> Result<Option<String>, String> {
+fn read_if_exists(root: &Path, file: &Path) -> Result<Option<String>, String> {
     match fs::read_to_string(root.join(file)) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
         text => text.map(Some).map_err(|error| format!("cannot read {}: {error}", file.display())),

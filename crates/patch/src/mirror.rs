@@ -7,7 +7,7 @@ fn is_source(name: &str) -> bool {
     !matches!(name, "target" | "data") && (!name.starts_with('.') || name == ".cargo")
 }
 
-fn entries(directory: &Path, is_root: bool) -> io::Result<BTreeSet<OsString>> {
+fn entry_names(directory: &Path, is_root: bool) -> io::Result<BTreeSet<OsString>> {
     let mut names = BTreeSet::new();
     for entry in fs::read_dir(directory)? {
         let name = entry?.file_name();
@@ -23,8 +23,8 @@ fn entries(directory: &Path, is_root: bool) -> io::Result<BTreeSet<OsString>> {
 /// skipped.
 pub(super) fn mirror(from: &Path, to: &Path, is_root: bool) -> io::Result<()> {
     fs::create_dir_all(to)?;
-    let wanted = entries(from, is_root)?;
-    for name in entries(to, is_root)?.difference(&wanted) {
+    let wanted = entry_names(from, is_root)?;
+    for name in entry_names(to, is_root)?.difference(&wanted) {
         remove(&to.join(name))?;
     }
     for name in &wanted {

@@ -10,8 +10,9 @@ pub(super) const FILES: [(&str, &str); 4] = [
     ("model/src/replica/pieces.rs", "model/src/replica/snapshot_items.rs"),
 ];
 
-/// What moved from the one crate of the model into its two crates: the old path and the present
-/// one. The first entry that fits a file counts.
+/// The files and directories that moved when `paxos-model` was split into the crates
+/// `model/consensus` and `model/store`: the old path, and the current path. The first entry that
+/// matches a file applies.
 const MOVES: [(&str, &str); 5] = [
     ("model/src/identity/calling.rs", "model/consensus/src/identity/dialing.rs"),
     ("model/src/identity/greeting.rs", "model/consensus/src/identity/handshake.rs"),
@@ -20,10 +21,11 @@ const MOVES: [(&str, &str); 5] = [
     ("model/src/", "model/consensus/src/"),
 ];
 
-/// Up to 0.4.0, this folder had all files of the replica side by side.
+/// The directory of the replica's sources. Up to release 0.4.0 it had no subdirectories.
 const REPLICA: &str = "model/consensus/src/replica";
 
-/// What those files wrote in another way: then, and now.
+/// Code in the replica's files that has changed since release 0.4.0, when those files were all
+/// directly in [`REPLICA`]: the old text, and the current text.
 const SORTED: [(&str, &str); 8] = [
     ("pub(super) fn", "pub(crate) fn"),
     ("super::IMMEDIATELY", "crate::replica::IMMEDIATELY"),
@@ -35,7 +37,8 @@ const SORTED: [(&str, &str); 8] = [
     ("Allowance", "Measurements"),
 ];
 
-/// How the store named other modules as a part of that one crate, and how it names them now.
+/// The module paths in the store's code that changed when the store became a crate of its own: the
+/// old prefix, and the current prefix.
 const STORE_PATHS: [(&str, &str); 4] = [
     ("crate::mvcc::", "crate::"),
     ("crate::kv", "paxos_consensus::kv"),
@@ -43,8 +46,8 @@ const STORE_PATHS: [(&str, &str); 4] = [
     ("crate::replica", "paxos_consensus::replica"),
 ];
 
-/// Renamed identifiers of the model: the old name and the present one. The type `Place` is missing
-/// here, since its new name depends on the file: see [`place`].
+/// Renamed identifiers of the model: the old name, and the current name. The type `Place` is not
+/// listed, since its new name depends on the file: see [`current_name_of_place_type`].
 pub(super) const IDENTIFIERS: [(&str, &str); 18] = [
     ("Gateway", "ClientRequests"),
     ("Mark", "CoveragePoint"),
@@ -66,19 +69,20 @@ pub(super) const IDENTIFIERS: [(&str, &str); 18] = [
     ("settle", "answer_writes_in_snapshot"),
 ];
 
-/// Expressions that are written in another way: before, and now.
+/// Expressions of the model that were rewritten: the old text, and the current text.
 const PATHS: [(&str, &str); 3] = [
     ("message::fitting", "operation::fitting"),
-    // The limits of feature level 0.
+    // The call that applies a log entry with the limits of feature level 0.
     (
         "apply(slot, &entry, self.all_configurations().at(slot))",
         "apply(slot, &entry, self.replica.configurations.at(slot))",
     ),
-    // Which members confirm a round of reads.
+    // The check that a quorum has confirmed the leadership for waiting reads.
     ("leader.next..leader.next, &confirmed", "*slot..*slot, &confirmed"),
 ];
 
-/// The expressions that read each replicated setting: in the first release, and now.
+/// The expressions that read a replicated setting: the text in the first release, and the current
+/// text.
 const OPTIONS: [(&str, &str); 10] = [
     ("self.replica.configurations.at(slot)", "self.all_configurations().at(slot)"),
     ("self.replica.configurations.at(*slot)", "self.all_configurations().at(*slot)"),
@@ -103,8 +107,9 @@ fn with_present_options(line: &str) -> String {
     })
 }
 
-/// The present path of `file` in the workspace at `root`. A file follows [`MOVES`] only if that
-/// workspace has the two crates, and lacks the file at its old path.
+/// Translates `file`, a path in a patch, to the file's current path in the workspace at `root`.
+/// [`MOVES`] is applied only if that workspace has `model/consensus`, and the file no longer exists
+/// at its old path.
 pub(super) fn present_file(file: &Path, root: &Path) -> PathBuf {
     let file = renamed_file(file);
     if root.join(&file).exists() || !root.join("model/consensus").is_dir() {
@@ -117,14 +122,15 @@ pub(super) fn present_file(file: &Path, root: &Path) -> PathBuf {
     places.find(|place| root.join(place).exists()).unwrap_or(file)
 }
 
-/// The path of `file` after the renames of [`FILES`].
+/// Returns the new path of `file` if [`FILES`] lists it as renamed, or else `file` itself.
 pub(super) fn renamed_file(file: &Path) -> PathBuf {
     let renamed = FILES.iter().find(|(old, _)| file == Path::new(old));
     renamed.map_or(file, |(_, new)| Path::new(new)).to_path_buf()
 }
 
-/// A line of `file` with the present names in place of the old ones. `file` is the path before the
-/// moves of [`MOVES`]: a patch that has a later path has the present names too.
+/// Returns `line`, a line of a patch for `file`, with outdated names replaced by the current ones.
+/// The path `file` shows how old the patch is: only a path of an earlier release, such as
+/// `model/src/…`, causes replacements.
 pub(super) fn present_line(line: &str, file: &Path) -> String {
     let line = line_of_two_crates(line, file);
     if ![REPLICA, "model/src/replica"].iter().any(|folder| file.parent() == Some(Path::new(folder))) {
@@ -133,8 +139,11 @@ pub(super) fn present_line(line: &str, file: &Path) -> String {
     SORTED.iter().fold(line, |line, (old, new)| line.replace(old, new))
 }
 
+/// Replaces the outdated names in `line` if `file` is below `model/src`, where the model was before
+/// it was split into two crates.
 fn line_of_two_crates(line: &str, file: &Path) -> String {
-    // The store of feature level 2 never had the old names, and uses some of these words itself.
+    // Do not rename identifiers in the MVCC store. It never had the old names, and uses some of the
+    // same words for other things.
     if file.starts_with("model/src/mvcc") {
         return STORE_PATHS.iter().fold(line.to_string(), |line, (old, new)| line.replace(old, new));
     }
@@ -150,16 +159,16 @@ fn line_of_two_crates(line: &str, file: &Path) -> String {
         let end = rest[start..].find(|c| !is_part_of_word(c)).map_or(rest.len(), |length| start + length);
         let word = &rest[start..end];
         rest = &rest[end..];
-        present += if rest.starts_with("::") { module(word) } else { None }
-            .or_else(|| place(word, &present, file))
+        present += if rest.starts_with("::") { current_module_name(word) } else { None }
+            .or_else(|| current_name_of_place_type(word, &present, file))
             .or_else(|| IDENTIFIERS.iter().find(|(old, _)| *old == word).map(|(_, new)| *new))
             .unwrap_or(word);
     }
     present + rest
 }
 
-/// The present name of the module `word`, if its file was renamed.
-fn module(word: &str) -> Option<&'static str> {
+/// Returns the current name of the module `word`, if its file was renamed.
+fn current_module_name(word: &str) -> Option<&'static str> {
     let stem = |file: &'static str| Path::new(file).file_stem().and_then(|stem| stem.to_str());
     FILES.iter().find(|(old, _)| stem(old) == Some(word)).and_then(|(_, new)| stem(new))
 }
@@ -167,7 +176,7 @@ fn module(word: &str) -> Option<&'static str> {
 /// If `word` names the former type `Place`, returns the name that this type now has in `file`.
 /// Associated types called `Place` were not renamed. They are recognised by `before`, the text that
 /// precedes the word.
-fn place(word: &str, before: &str, file: &Path) -> Option<&'static str> {
+fn current_name_of_place_type(word: &str, before: &str, file: &Path) -> Option<&'static str> {
     let is_associated = before.ends_with("::") || before.ends_with("type ");
     let name = if file.ends_with("kv.rs") { "StoreKey" } else { "SnapshotKey" };
     (word == "Place" && !is_associated).then_some(name)

@@ -1,4 +1,5 @@
-//! Runs a build or a mutant with a time limit, since a mutant may never end.
+//! Runs a child process with a time limit. This is needed for mutants (builds with a deliberate
+//! bug), which may loop forever.
 
 use std::{
     io,

@@ -1,8 +1,8 @@
 //! Rewrites stale patches so that `git apply` accepts them.
 //!
-//! A patch is *fresh* if `git apply` produces the same mutant from it as [`changes`] does. Its line
-//! numbers may be inexact, so that a change in a source file only makes the patches stale that
-//! quote the changed lines.
+//! A patch is *fresh* if `git apply` makes the same changes with it as the more tolerant
+//! [`changes`] does. Otherwise it is *stale*. A fresh patch may have inexact line numbers, so
+//! editing a source file only affects the patches that quote the edited lines.
 
 use super::{
     CONTEXT_LINES, Change, Sources, changes,
@@ -16,17 +16,17 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The directories with the mutants of the replica and of the node.
+/// The directories that hold mutants: deliberate bugs in the protocol, and in the node.
 const DIRECTORIES: [&str; 2] = ["spec/mutants", "tests/faults/mutants"];
 
-/// A patch that is not fresh.
+/// A patch that `git apply` would reject, or might apply at the wrong place.
 #[derive(Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Stale {
     /// The patch's path, relative to the workspace root.
     pub file: PathBuf,
-    /// A fresh patch with the same header that produces the same mutant, or the reason why there is
-    /// none.
+    /// A rewritten patch that `git apply` accepts, with the same header and the same effect. An
+    /// error says why the patch cannot be rewritten.
     pub refreshed: Result<String, String>,
 }
 
@@ -50,7 +50,8 @@ pub fn stale(root: &Path) -> Result<Vec<Stale>, String> {
     Ok(stale)
 }
 
-/// Returns the fresh form of `patch`, or `None` if it is fresh.
+/// Rewrites `patch` so that `git apply` accepts it for the sources below `root`. Returns `None` if
+/// `git apply` already applies it correctly.
 pub(super) fn refreshed(patch: &str, root: &Path) -> Result<Option<String>, String> {
     let mutant = changes(patch, root)?;
     let is_fresh = |patch: &str| exact_changes(patch, root).as_ref() == Some(&mutant);
@@ -59,8 +60,8 @@ pub(super) fn refreshed(patch: &str, root: &Path) -> Result<Option<String>, Stri
     }
     let header = patch.split_inclusive('\n').take_while(|line| !line.starts_with("diff ") && !line.starts_with("--- "));
     let new: String = header.map(String::from).chain(mutant.iter().map(unified_diff)).collect();
-    // Verify the new patch: `changes` replaces old identifiers, and might replace some of the new
-    // ones again.
+    // Verify that the new patch has the same effect. `changes` translates the identifiers of
+    // earlier releases, and could mistake a current identifier in the new patch for an old one.
     if is_fresh(&new) && changes(&new, root).as_ref() == Ok(&mutant) {
         Ok(Some(new))
     } else {
@@ -99,8 +100,8 @@ fn exact_changes(patch: &str, root: &Path) -> Option<Vec<Change>> {
 fn apply_exactly<'a>(hunk: &'a Hunk, lines: &mut Vec<&'a str>) -> Option<()> {
     let without = |other| hunk.lines.iter().filter(move |(kind, _)| *kind != other).map(|(_, line)| line.as_str());
     let old: Vec<&str> = without(LineKind::Added).collect();
-    // Git anchors a hunk at line 1 to the start of the file, and a hunk without trailing context to
-    // the end.
+    // Like git, require a hunk that begins at line 1 to match at the start of the file, and a hunk
+    // without trailing context lines to match at the end of the file.
     let at_start = hunk.line <= 1;
     let at_end = hunk.lines.last()?.0 != LineKind::Context;
     let fits = |start: &usize| {

@@ -7,7 +7,7 @@ use std::path::Path;
 
 const TABLE: &str = include_str!("renamed.txt");
 
-/// One entry of the table.
+/// An identifier that was renamed after release 0.5, as listed in `renamed.txt`.
 pub(super) struct Rename {
     /// The file or directory in which the name has changed.
     pub(super) path: &'static Path,
@@ -29,15 +29,18 @@ pub(super) fn renames() -> Vec<Rename> {
     renames
 }
 
-/// Returns `hunk` with the current names of `file`, whose current text is `source`.
+/// Returns `hunk` with the identifiers of release 0.5 replaced by their current names. The hunk
+/// patches `file`, whose current text is `source`. An identifier that still occurs in `source` is
+/// kept.
 pub(super) fn with_new_names(hunk: &Hunk, file: &Path, source: &str) -> Hunk {
     let identifiers = |text| tokens(text).into_iter().map(|token| token.text);
     let in_source = BTreeSet::from_iter(identifiers(source));
     let lines_before = hunk.lines.iter().filter(|(kind, _)| *kind != LineKind::Added);
     let in_hunk_before = BTreeSet::from_iter(lines_before.flat_map(|(_, line)| identifiers(line)));
     let applies = |rename: &Rename| {
-        // The renames of a single file are mostly common words, such as `from`. In an added line,
-        // such a word may mean something else, so the old lines must have it too.
+        // Renames that are listed for a single file are mostly of common words, such as `from`,
+        // which an added line may use in another sense. So apply such a rename only if the word
+        // also occurs in the hunk's context lines or removed lines.
         let is_meant = rename.path != file || in_hunk_before.contains(rename.old);
         file.starts_with(rename.path) && is_meant && !in_source.contains(rename.old)
     };
@@ -48,7 +51,7 @@ pub(super) fn with_new_names(hunk: &Hunk, file: &Path, source: &str) -> Hunk {
 
 fn renamed_line(line: &str, new_names: &BTreeMap<&str, &str>) -> String {
     let mut renamed = line.to_owned();
-    // From the end, so that the positions of the earlier tokens stay valid.
+    // Replace the tokens from last to first, so that the offsets of the earlier tokens stay valid.
     for token in tokens(line).into_iter().rev() {
         if let Some(new) = new_names.get(token.text) {
             renamed.replace_range(token.start..token.end(), new);

@@ -7,7 +7,7 @@
 //! quotes changes.
 
 use super::{
-    Change, files, read,
+    Change, files, read_if_exists,
     tokens::{Token, matches, tokens},
 };
 use serde::Deserialize;
@@ -24,32 +24,35 @@ struct Table {
     mutant: Vec<Entry>,
 }
 
-/// One `[[mutant]]` of a table.
+/// A mutant (a deliberate bug), as defined by one `[[mutant]]` section of a TOML file.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Entry {
-    /// The table's path, relative to the workspace root.
+    /// The path of the TOML file that defines the mutant, relative to the workspace root.
     #[serde(skip)]
     pub table: PathBuf,
     /// The mutant's name, which is unique within its directory.
     pub name: String,
     /// A one-line description of the bug.
     pub bug: String,
-    /// Where such a bug was seen. Empty if the mutant was invented.
+    /// The system or publication in which a bug of this kind has occurred. Empty if the mutant was
+    /// invented.
     #[serde(default)]
     pub from: String,
-    /// For `check`: the scope that refutes the mutant.
+    /// The scope (bounded model) in which the model checker must find the bug.
     pub scope: Option<String>,
-    /// For `check`: the property that the mutant violates.
+    /// The property that the model checker must report as violated.
     pub property: Option<String>,
-    /// For `check`: whether to search for this property only.
+    /// Whether the model checker checks only `property`, and ignores all other properties.
     #[serde(default)]
     pub alone: bool,
-    /// For `must_fail`: a substring that the reported failure must contain.
+    /// A text that the failure report must contain when the `must_fail` tool tests this mutant.
     pub verdict: Option<String>,
-    /// For `must_fail`: the test to run instead of the usual fault injection.
+    /// The test that the `must_fail` tool runs for this mutant, instead of its usual fault
+    /// injection.
     pub run: Option<Run>,
-    /// All edits, at least one. The table writes a single edit as `find` and `replace`.
+    /// The mutant's edits; there is at least one. If the TOML file gives `find` and `replace`
+    /// directly in the `[[mutant]]` section, `read_one` moves them here.
     #[serde(default, rename = "edit")]
     pub edits: Vec<Edit>,
     find: Option<String>,
@@ -97,7 +100,7 @@ pub fn is_table(file: &Path) -> bool {
 
 /// Reads the mutants of one table. An error is one line that names the table.
 pub fn read_one(root: &Path, table: &Path) -> Result<Vec<Entry>, String> {
-    let text = source(root, table)?;
+    let text = read_source(root, table)?;
     let Table { file, mutant: mut entries } = toml::from_str(&text).map_err(|error| {
         let line = line_at(&text, error.span().map_or(0, |span| span.start));
         format!("{}:{line}: {}", table.display(), error.message().replace('\n', " "))
@@ -132,7 +135,7 @@ impl Entry {
         for edit in &self.edits {
             by_file.entry(&edit.file).or_default().push(edit);
         }
-        let changes = by_file.into_iter().map(|(file, edits)| change(root, file, &edits));
+        let changes = by_file.into_iter().map(|(file, edits)| apply_edits(root, file, &edits));
         changes.collect::<Result<_, _>>().map_err(|why| self.error(&why))
     }
 }
@@ -140,13 +143,13 @@ impl Entry {
 impl Edit {
     /// Returns the line, counted from 1, at which the edit changes its file below `root`.
     pub fn line(&self, root: &Path) -> Result<usize, String> {
-        let text = source(root, &self.file)?;
-        Ok(line_at(&text, self.splice(&text, &tokens(&text))?.0.start))
+        let text = read_source(root, &self.file)?;
+        Ok(line_at(&text, self.locate_replacement(&text, &tokens(&text))?.0.start))
     }
 
     /// Returns the byte range to remove from `text`, and its replacement. `source` holds the tokens
     /// of `text`.
-    fn splice(&self, text: &str, source: &[Token<'_>]) -> Result<(Range<usize>, &str), String> {
+    fn locate_replacement(&self, text: &str, source: &[Token<'_>]) -> Result<(Range<usize>, &str), String> {
         let failed = |why: &str| {
             let find: Vec<&str> = self.find.split_whitespace().collect();
             format!("{why} of {}: `{}`", self.file.display(), find.join(" "))
@@ -159,9 +162,9 @@ impl Edit {
                 return Err(failed(&format!("`find` matches lines {}", lines.collect::<Vec<_>>().join(", "))));
             }
         };
-        // Leave the common leading and trailing tokens of `find` and `replace` untouched, with
-        // their layout. Otherwise a quoted function signature would count as changed, and the
-        // mutant could not share a build with other mutants.
+        // Do not touch the leading and trailing tokens that `find` and `replace` have in common.
+        // Otherwise a function signature that `find` quotes only to locate the edit would count as
+        // changed, and the mutant could not be compiled in one build with other mutants.
         let new = tokens(&self.replace);
         let is_same = |(old, new): &(&Token<'_>, &Token<'_>)| old.text == new.text;
         let head = old.iter().zip(&new).take_while(is_same).count();
@@ -169,14 +172,15 @@ impl Edit {
         if head == old.len() && head == new.len() {
             return Err(failed("`replace` changes no code"));
         }
-        Ok((between(old, head, tail), &self.replace[between(&new, head, tail)]))
+        Ok((bytes_between(old, head, tail), &self.replace[bytes_between(&new, head, tail)]))
     }
 }
 
-fn change(root: &Path, file: &Path, edits: &[&Edit]) -> Result<Change, String> {
-    let before = source(root, file)?;
+fn apply_edits(root: &Path, file: &Path, edits: &[&Edit]) -> Result<Change, String> {
+    let before = read_source(root, file)?;
     let source = tokens(&before);
-    let mut splices = edits.iter().map(|edit| edit.splice(&before, &source)).collect::<Result<Vec<_>, _>>()?;
+    let mut splices =
+        edits.iter().map(|edit| edit.locate_replacement(&before, &source)).collect::<Result<Vec<_>, _>>()?;
     splices.sort_by_key(|(bytes, _)| bytes.start);
     let mut after = String::new();
     let mut copied_up_to = 0;
@@ -192,14 +196,14 @@ fn change(root: &Path, file: &Path, edits: &[&Edit]) -> Result<Change, String> {
 }
 
 /// Returns the byte range between the first `head` tokens and the last `tail` tokens.
-fn between(tokens: &[Token<'_>], head: usize, tail: usize) -> Range<usize> {
+fn bytes_between(tokens: &[Token<'_>], head: usize, tail: usize) -> Range<usize> {
     let (Some(first), Some(last)) = (tokens.first(), tokens.last()) else { return 0..0 };
     let start = tokens[..head].last().map_or(first.start, Token::end);
     start..tokens[tokens.len() - tail..].first().map_or(last.end(), |token| token.start)
 }
 
-fn source(root: &Path, file: &Path) -> Result<String, String> {
-    read(root, file)?.ok_or_else(|| format!("there is no {}", file.display()))
+fn read_source(root: &Path, file: &Path) -> Result<String, String> {
+    read_if_exists(root, file)?.ok_or_else(|| format!("there is no {}", file.display()))
 }
 
 fn line_at(text: &str, byte: usize) -> usize {

@@ -22,8 +22,15 @@ fn refuse(ballot: Ballot) {
 }
 ";
 
-/// Creates a crate `model` with the files in `texts` below `src`.
-fn sources(texts: &[(&str, &str)]) -> tempfile::TempDir {
+/// A file below `model/src`, after a patch was applied to it.
+#[derive(Debug, PartialEq)]
+struct PatchedFile {
+    name: String,
+    text: String,
+}
+
+/// Creates a temporary workspace. `texts` maps the name of each file below `model/src` to its text.
+fn workspace_with_files(texts: &[(&str, &str)]) -> tempfile::TempDir {
     let root = tempfile::tempdir().unwrap();
     for (file, text) in texts {
         let path = root.path().join("model/src").join(file);
@@ -34,32 +41,33 @@ fn sources(texts: &[(&str, &str)]) -> tempfile::TempDir {
 }
 
 /// Builds a patch of a file below `model/src`, with one hunk that begins at `line`.
-fn hunk(file: &str, line: usize, lines: &str) -> String {
+fn patch_with_hunk(file: &str, line: usize, lines: &str) -> String {
     let count = |sign: char| lines.lines().filter(|line| !line.starts_with(sign)).count();
     let old = count('+');
     let new = count('-');
     format!("--- a/model/src/{file}\n+++ b/model/src/{file}\n@@ -{line},{old} +{line},{new} @@ fn\n{lines}")
 }
 
-/// Applies `patch`, which must change exactly one file. Returns that file's name and new text.
-fn applied(texts: &[(&str, &str)], patch: &str) -> Result<(String, String), String> {
-    let mut changes = changes(patch, sources(texts).path())?;
+/// Applies `patch` to a workspace with the files in `texts`. Returns the changed file, and panics
+/// unless there is exactly one.
+fn apply_to_one_file(texts: &[(&str, &str)], patch: &str) -> Result<PatchedFile, String> {
+    let mut changes = changes(patch, workspace_with_files(texts).path())?;
     assert_eq!(changes.len(), 1, "{changes:?}");
     let Change { file, after, .. } = changes.remove(0);
-    Ok((file.strip_prefix("model/src").unwrap().display().to_string(), after))
+    Ok(PatchedFile { name: file.strip_prefix("model/src").unwrap().display().to_string(), text: after })
 }
 
 #[test]
 fn a_hunk_is_placed_by_its_code_regardless_of_comments() {
-    let leader = |patch: &str| applied(&[("leader.rs", LEADER)], patch).map(|(_, after)| after);
-    let patch = hunk(
+    let leader = |patch: &str| apply_to_one_file(&[("leader.rs", LEADER)], patch).map(|file| file.text);
+    let patch = patch_with_hunk(
         "leader.rs",
         3,
         " fn heed(ballot: Ballot) {\n     // The old comment.\n-    if ballot < self.promised {\n+    if false {\n         return;\n",
     );
     assert_eq!(leader(&patch), Ok(LEADER.replacen("ballot < self.promised", "false", 1)));
     // A line that is added above a comment stays above it.
-    let patch = hunk(
+    let patch = patch_with_hunk(
         "leader.rs",
         8,
         "     self.vote();\n }\n \n+fn new() {}\n+\n /// An old one.\n fn refuse(ballot: Ballot) {\n",
@@ -68,23 +76,23 @@ fn a_hunk_is_placed_by_its_code_regardless_of_comments() {
     // The comment above a removed line is removed too.
     let removed = " }\n \n-/// An old one.\n-fn refuse(ballot: Ballot) {\n+fn refused(ballot: Ballot) {\n";
     let expected = LEADER.replace("/// Another corrected comment.\nfn refuse(", "fn refused(");
-    assert_eq!(leader(&hunk("leader.rs", 8, removed)), Ok(expected));
+    assert_eq!(leader(&patch_with_hunk("leader.rs", 8, removed)), Ok(expected));
 }
 
 #[test]
 fn the_nearest_match_wins_and_a_tie_or_no_match_is_an_error() {
-    let leader = |patch: &str| applied(&[("leader.rs", LEADER)], patch).map(|(_, after)| after);
+    let leader = |patch: &str| apply_to_one_file(&[("leader.rs", LEADER)], patch).map(|file| file.text);
     let lines = "-    if ballot < self.promised {\n+    if false {\n         return;\n";
     let (first, second) = LEADER.split_at(LEADER.find("/// Another").unwrap());
     let change = |text: &str| text.replace("ballot < self.promised", "false");
-    assert_eq!(leader(&hunk("leader.rs", 4, lines)), Ok(change(first) + second));
-    assert_eq!(leader(&hunk("leader.rs", 12, lines)), Ok(first.to_string() + &change(second)));
+    assert_eq!(leader(&patch_with_hunk("leader.rs", 4, lines)), Ok(change(first) + second));
+    assert_eq!(leader(&patch_with_hunk("leader.rs", 12, lines)), Ok(first.to_string() + &change(second)));
     assert_eq!(
-        leader(&hunk("leader.rs", 10, lines)),
+        leader(&patch_with_hunk("leader.rs", 10, lines)),
         Err("hunk 1 of model/src/leader.rs fits equally well at lines 6 and 14".into())
     );
     assert_eq!(
-        leader(&hunk("leader.rs", 4, "-    if ballot > self.promised {\n+    if false {\n")),
+        leader(&patch_with_hunk("leader.rs", 4, "-    if ballot > self.promised {\n+    if false {\n")),
         Err("hunk 1 of model/src/leader.rs fits nowhere: `-if ballot > self.promised {`".into())
     );
 }
@@ -92,42 +100,51 @@ fn the_nearest_match_wins_and_a_tie_or_no_match_is_an_error() {
 #[test]
 fn changed_context_and_rewrapped_lines_are_tolerated() {
     let text = "fn f() {\n    a();\n    Some(served) => {\n        OutgoingTransfer { again: 1 }\n    }\n    b();\n}\n";
-    let patch = hunk(
+    let patch = patch_with_hunk(
         "a.rs",
         1,
         " fn f() {\n     z();\n-    Some(served) => Serving { again: 1 },\n+    None => {}\n     b();\n",
     );
     let expected = "fn f() {\n    a();\n    None => {}\n    b();\n}\n";
-    assert_eq!(applied(&[("a.rs", text)], &patch), Ok(("a.rs".into(), expected.into())));
-    let patch =
-        hunk("a.rs", 1, " fn g() {\n     a();\n+    c();\n     Some(served) => Serving { again: 1 },\n     z();\n");
+    assert_eq!(
+        apply_to_one_file(&[("a.rs", text)], &patch),
+        Ok(PatchedFile { name: "a.rs".into(), text: expected.into() })
+    );
+    let patch = patch_with_hunk(
+        "a.rs",
+        1,
+        " fn g() {\n     a();\n+    c();\n     Some(served) => Serving { again: 1 },\n     z();\n",
+    );
     let expected = text.replace("a();\n", "a();\n    c();\n");
-    assert_eq!(applied(&[("a.rs", text)], &patch), Ok(("a.rs".into(), expected)));
+    assert_eq!(apply_to_one_file(&[("a.rs", text)], &patch), Ok(PatchedFile { name: "a.rs".into(), text: expected }));
 }
 
 #[test]
 fn new_imports_are_added_wherever_the_old_ones_went() {
     let text = "//! A.\n\nuse super::operation::Entry;\nuse std::fs;\n\nfn f() {}\n";
-    let patch = hunk(
+    let patch = patch_with_hunk(
         "a.rs",
         1,
         "-use super::message::{Entry, Message};\n+use super::message::{Entry, Message, Vote};\n use std::io;\n",
     );
     let expected = text.replace("use super::operation", "use super::message::Vote;\nuse super::operation");
-    assert_eq!(applied(&[("a.rs", text)], &patch), Ok(("a.rs".into(), expected)));
+    assert_eq!(apply_to_one_file(&[("a.rs", text)], &patch), Ok(PatchedFile { name: "a.rs".into(), text: expected }));
 }
 
 #[test]
 fn a_hunk_follows_code_that_moved_to_another_file_of_the_crate() {
-    let patch =
-        hunk("replica/mod.rs", 3, " fn heed(ballot: Ballot) {\n-    if ballot < self.promised {\n+    if false {\n");
+    let patch = patch_with_hunk(
+        "replica/mod.rs",
+        3,
+        " fn heed(ballot: Ballot) {\n-    if ballot < self.promised {\n+    if false {\n",
+    );
     let moved = [("replica/mod.rs", "mod leader;\n"), ("replica/leader.rs", LEADER)];
     let expected = LEADER.replacen("ballot < self.promised", "false", 1);
-    assert_eq!(applied(&moved, &patch), Ok(("replica/leader.rs".into(), expected)));
-    let patch = hunk("replica/mod.rs", 8, "-    self.vote();\n+    return;\n }\n");
+    assert_eq!(apply_to_one_file(&moved, &patch), Ok(PatchedFile { name: "replica/leader.rs".into(), text: expected }));
+    let patch = patch_with_hunk("replica/mod.rs", 8, "-    self.vote();\n+    return;\n }\n");
     let copied = [("replica/a.rs", LEADER), ("replica/b.rs", LEADER)];
     assert_eq!(
-        applied(&copied, &patch).unwrap_err(),
+        apply_to_one_file(&copied, &patch).unwrap_err(),
         "hunk 1 of model/src/replica/mod.rs fits at line 9 of model/src/replica/a.rs and at line 9 of \
          model/src/replica/b.rs"
     );
@@ -135,19 +152,26 @@ fn a_hunk_follows_code_that_moved_to_another_file_of_the_crate() {
 
 #[test]
 fn a_hunk_that_only_adds_goes_to_another_file_only_with_all_its_context() {
-    let patch = hunk("a.rs", 2, "     a();\n     b();\n+    added();\n     c();\n     d();\n");
+    let patch = patch_with_hunk("a.rs", 2, "     a();\n     b();\n+    added();\n     c();\n     d();\n");
     let own = ("a.rs", "fn f() {\n    a();\n    b();\n    new();\n    c();\n    d();\n}\n");
-    let why = applied(&[own, ("b.rs", "fn g() {\n    b();\n    c();\n}\n")], &patch).unwrap_err();
+    let why = apply_to_one_file(&[own, ("b.rs", "fn g() {\n    b();\n    c();\n}\n")], &patch).unwrap_err();
     assert!(why.contains("fits nowhere"), "{why}");
 }
 
 #[test]
 fn names_of_the_first_release_are_mapped_to_current_names() {
     let present = "use super::coverage::CoveragePoint;\nfn f() {\n    self.gateway.place();\n}\n";
-    let patch = hunk("replica/gateway.rs", 2, " fn f() {\n-    self.gateway.place();\n+    Mark::NotAMember.hit();\n");
+    let patch = patch_with_hunk(
+        "replica/gateway.rs",
+        2,
+        " fn f() {\n-    self.gateway.place();\n+    Mark::NotAMember.hit();\n",
+    );
     let expected = present.replace("self.gateway.place()", "CoveragePoint::NotAMember.hit()");
     let renamed = [("replica/client_requests.rs", present)];
-    assert_eq!(applied(&renamed, &patch), Ok(("replica/client_requests.rs".into(), expected)));
+    assert_eq!(
+        apply_to_one_file(&renamed, &patch),
+        Ok(PatchedFile { name: "replica/client_requests.rs".into(), text: expected })
+    );
     for (file, old, new) in [
         ("model/src/a.rs", "use crate::mark::Mark;", "use crate::coverage::CoveragePoint;"),
         ("model/src/a.rs", "Some(Place::Item(place)) => S::Place", "Some(SnapshotKey::Item(place)) => S::Place"),
@@ -168,16 +192,16 @@ fn a_patch_from_before_the_model_was_split_applies_to_the_new_crates() {
         ("mvcc/mod.rs", "store/src/lib.rs", "crate::mvcc::ask();", "crate::ask();"),
         ("mvcc/range.rs", "store/src/range.rs", "crate::kv::b();", "paxos_consensus::kv::b();"),
     ] {
-        let root = sources(&[("../consensus/Cargo.toml", ""), (&format!("../{new}"), "a();\n")]);
+        let root = workspace_with_files(&[("../consensus/Cargo.toml", ""), (&format!("../{new}"), "a();\n")]);
         let change =
             Change { file: Path::new("model").join(new), before: "a();\n".into(), after: format!("{expected}\n") };
-        assert_eq!(changes(&hunk(old, 1, &format!("-a();\n+{added}\n")), root.path()), Ok(vec![change]));
+        assert_eq!(changes(&patch_with_hunk(old, 1, &format!("-a();\n+{added}\n")), root.path()), Ok(vec![change]));
     }
 }
 
 #[test]
 fn a_patch_changes_adds_removes_and_renames_files() {
-    let root = sources(&[("a", "1\n"), ("gone", "1\n"), ("old", "1\n"), ("other", "1\n")]);
+    let root = workspace_with_files(&[("a", "1\n"), ("gone", "1\n"), ("old", "1\n"), ("other", "1\n")]);
     let patch = "A header.\n\
         --- a/model/src/a\n+++ b/model/src/a\n@@ -1 +1 @@\n-1\n+2\n\
         --- /dev/null\n+++ b/model/src/deep/new\n@@ -0,0 +1 @@\n+3\n\
@@ -196,7 +220,7 @@ fn a_patch_changes_adds_removes_and_renames_files() {
 
 #[test]
 fn a_malformed_diff_gets_a_one_line_error() {
-    let root = sources(&[]);
+    let root = workspace_with_files(&[]);
     for (patch, expected) in [
         ("--- a/../outside\n", "line 1 of the patch names `a/../outside`, which is not a path below `a/`"),
         ("@@ -1 +1 @@\n", "line 1 of the patch begins a hunk before any file header"),
@@ -214,10 +238,10 @@ fn a_malformed_diff_gets_a_one_line_error() {
 
 #[test]
 fn a_stale_patch_is_rewritten_below_its_header() {
-    let root = sources(&[("leader.rs", LEADER)]);
+    let root = workspace_with_files(&[("leader.rs", LEADER)]);
     let lines = "     // The old comment.\n-    if ballot < self.promised {\n+    if false {\n         return;\n";
     let header = "Mutant: votes always\nScope: one-slot\n\n";
-    let old = format!("{header}{}", hunk("leader.rs", 4, lines));
+    let old = format!("{header}{}", patch_with_hunk("leader.rs", 4, lines));
     let new = refreshed(&old, root.path()).unwrap().unwrap();
     let diff = "\
 diff --git a/model/src/leader.rs b/model/src/leader.rs
@@ -241,8 +265,8 @@ diff --git a/model/src/leader.rs b/model/src/leader.rs
 
 #[test]
 fn a_patch_is_stale_only_if_git_refuses_it_or_must_choose_a_place() {
-    let root = sources(&[("leader.rs", LEADER)]);
-    let is_stale = |line, lines| refreshed(&hunk("leader.rs", line, lines), root.path()).unwrap().is_some();
+    let root = workspace_with_files(&[("leader.rs", LEADER)]);
+    let is_stale = |line, lines| refreshed(&patch_with_hunk("leader.rs", line, lines), root.path()).unwrap().is_some();
     let unique = "     }\n-    self.vote();\n }\n";
     assert!(!is_stale(8, unique) && !is_stale(30, unique));
     assert!(is_stale(1, unique), "bound to the start of the file");
@@ -254,7 +278,7 @@ fn a_patch_is_stale_only_if_git_refuses_it_or_must_choose_a_place() {
 
 #[test]
 fn a_renamed_file_is_refreshed_as_removed_and_added() {
-    let root = sources(&[("old", "1\n")]);
+    let root = workspace_with_files(&[("old", "1\n")]);
     let new = refreshed("diff --git\nrename from model/src/old\nrename to model/src/new\n", root.path());
     let expected = "\
         diff --git a/model/src/new b/model/src/new\nnew file mode 100644\n\
@@ -288,7 +312,7 @@ fn old_names_are_no_longer_in_use() {
 #[test]
 fn a_workspace_with_tables_has_no_stale_patch() {
     assert_eq!(stale(Path::new(WORKSPACE)), Ok(vec![]));
-    assert!(stale(sources(&[]).path()).unwrap_err().starts_with("there is no mutant in "));
+    assert!(stale(workspace_with_files(&[]).path()).unwrap_err().starts_with("there is no mutant in "));
 }
 
 #[test]

@@ -41,7 +41,8 @@ pub(super) fn tokens(text: &str) -> Vec<Token<'_>> {
 }
 
 /// Returns the ranges of `source` that match the tokens of `wanted`. A comma before a closing
-/// bracket may be missing on either side, since `rustfmt` adds and removes such commas.
+/// bracket may be missing in either `source` or `wanted`, since `rustfmt` adds and removes such
+/// commas.
 pub(super) fn matches(source: &[Token<'_>], wanted: &[Token<'_>]) -> Vec<Range<usize>> {
     let is_closing = |index: usize| source.get(index).is_some_and(|token| matches!(token.text, ")" | "]" | "}"));
     let starting_at = |start: usize| {

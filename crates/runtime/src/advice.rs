@@ -1,8 +1,10 @@
 //! Builds the recovery instructions in error messages, as complete shell commands for one node. A
-//! fenced node and `kv doctor` print the same instructions, and `tests/node/advice/` runs them.
+//! node that is fenced (barred from voting and from serving clients) prints the same instructions
+//! as `kv doctor`. The tests in `tests/node/advice/` run them.
 //!
-//! No instruction deletes data. A node cannot know that its data directory is dispensable: the peer
-//! that refuses it may be the one with the wrong disk.
+//! No instruction deletes data, because a node cannot know that its data is dispensable. If a peer
+//! rejects this node for having an unexpected disk ID, that peer may itself be the one with the
+//! wrong disk.
 
 #![allow(clippy::disallowed_types, reason = "commands name files")]
 
@@ -41,13 +43,15 @@ pub struct Setup {
     pub endpoints: String,
     /// The node's data directory, or etcd's `--data-dir`.
     data: String,
-    /// The numeric suffix for the names of new directories. No existing directory has it.
+    /// The number at the end of the directory names that the advice proposes, such as the 1 in
+    /// `data.aside-1`. It is chosen so that these directories do not exist yet.
+    #[serde(rename = "serial")]
     serial: u32,
     /// The configuration file that lists the node.
     file: Option<String>,
     /// The number of nodes in that file.
     pub nodes_in_file: u64,
-    /// The name and the peer URLs of a member of `paxos-etcd`.
+    /// The member's name and its peer URLs, if the node runs as `paxos-etcd`.
     etcd: Option<(String, String)>,
     /// Whether the node runs inside an application, through `paxos-embed`. The advice then names
     /// API calls instead of commands.
@@ -81,8 +85,8 @@ impl Setup {
     }
 
     /// Returns the setup of node `node`, whose options are `config.nodes[index]`. `file` is the
-    /// configuration file that lists it.
-    pub fn from_options((config, index): (&Options, usize), node: u64, file: Option<&Path>) -> Setup {
+    /// configuration file that lists the node.
+    pub fn from_options(config: &Options, index: usize, node: u64, file: Option<&Path>) -> Setup {
         let node_options = &config.nodes[index];
         let serving = &config.serving;
         let absolute = |path: &Path| {
@@ -90,7 +94,8 @@ impl Setup {
         };
         let label = |kind| serving.labels.iter().find(|it| (it.node, it.kind) == (node, kind)).map(|it| &*it.text);
         let etcd = label(LabelKind::Name).zip(label(LabelKind::PeerUrls)).map(|(name, urls)| {
-            // The label holds the URLs of the first start, and the node may have moved since.
+            // `urls` are the peer URLs with which the member first started. The node may have moved
+            // to another address since then.
             let current_url = format!("{}://{}", urls.split(':').next().unwrap_or_default(), node_options.rpc);
             (name.to_owned(), if urls.split(',').any(|url| url == current_url) { urls.to_owned() } else { current_url })
         });
@@ -135,7 +140,7 @@ impl Setup {
     }
 
     /// Returns the arguments that identify this node to the subcommands of `node`.
-    fn arguments(&self) -> String {
+    fn node_arguments(&self) -> String {
         self.file.as_ref().map_or_else(|| word(&self.data), |file| format!("{} {}", word(file), self.node))
     }
 
@@ -146,10 +151,11 @@ impl Setup {
 
     /// Returns the steps that initialize this node's data directory.
     pub fn init(&self) -> String {
-        format!("stop it, run `node init {}`, and start it", self.arguments())
+        format!("stop it, run `node init {}`, and start it", self.node_arguments())
     }
 
-    /// Returns the steps that force this fenced node to take part again.
+    /// Returns the steps that force this node to vote and serve again after it was fenced (barred
+    /// from doing so).
     pub fn unfence(&self) -> String {
         format!("stop this node, run `node init {} --force`, and start it", word(&self.data))
     }
@@ -161,10 +167,10 @@ impl Setup {
         format!("`mv {} {}`", word(&from), word(&self.new_directory("aside")))
     }
 
-    /// Returns the command that begins a recovery. That command changes nothing, and prints the
-    /// next.
+    /// Returns the first command for building a new cluster from this node's data. That command
+    /// changes nothing, and only prints the command to run next.
     pub fn recover(&self) -> String {
-        format!("`node recover {} --into {}`", self.arguments(), word(&self.new_directory("recovered")))
+        format!("`node recover {} --into {}`", self.node_arguments(), word(&self.new_directory("recovered")))
     }
 
     pub fn renew_certificates(&self) -> String {
@@ -173,17 +179,19 @@ impl Setup {
 
     /// Returns the steps that replace this member with a new one.
     pub fn replace(&self) -> String {
-        self.join(true)
+        self.join_steps(true)
     }
 
-    /// Returns the steps that add a new member at this node's addresses, which no member uses.
+    /// Returns the steps that add this node to the cluster as a new member. No current member may
+    /// have this node's addresses.
     pub fn add(&self) -> String {
-        self.join(false)
+        self.join_steps(false)
     }
 
-    /// Returns the steps for joining as a new member. The directory is moved last, so it stays in
-    /// place if no quorum agrees to the membership change.
-    fn join(&self, replaces: bool) -> String {
+    /// Returns the steps by which this node joins as a new member. If `replaces` is set, the steps
+    /// also remove the node's old membership. The data directory is moved aside last, so that it
+    /// stays in place if no quorum agrees to the membership change.
+    fn join_steps(&self, replaces: bool) -> String {
         let endpoints_argument = word(&self.endpoints);
         let move_aside = self.move_aside();
         let Some((name, urls)) = &self.etcd else {
@@ -196,7 +204,8 @@ impl Setup {
             return format!("stop it, run {change} and {move_aside}, and start it with the printed command");
         };
         let member = format!("etcdctl --endpoints {endpoints_argument} member");
-        // A wiped member may be wrong about its own number, so it is looked up by its address.
+        // A member whose disk was wiped may not know its own number, so the command looks up the
+        // member's ID by its peer address.
         let id = format!("$({member} list | grep -F {} | cut -d, -f1)", word(&format!("//{},", self.rpc)));
         let remove = if replaces { format!("`{member} remove {id}`, ") } else { String::new() };
         format!(

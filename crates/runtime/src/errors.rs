@@ -4,8 +4,9 @@ use std::fmt::Display;
 use std::io;
 
 /// Explains why a damaged store must not be replaced with an empty one or with an older copy.
-pub(crate) const LOST_VOTES: &str = "a node that lost votes must not take part under its old number, and a copy of \
-                                     its data from before those votes lacks them too";
+pub(crate) const LOST_VOTES: &str = "a node that has lost its record of votes must not rejoin under its old \
+                                     number. An older copy of its data is no remedy, because the copy lacks those \
+                                     votes too";
 
 /// Why a node cannot start or must stop. Each variant holds a message that names the cause.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -16,7 +17,7 @@ pub enum Failure {
     /// The file that holds the peers' disk IDs is damaged.
     #[error("{0}")]
     DamagedDiskIds(String),
-    /// The operator must replace the node.
+    /// The node cannot continue with its data directory, so the operator must replace the node.
     #[error("{0}")]
     Lost(String),
     /// The data does not fit into the memory.
@@ -44,8 +45,9 @@ impl Failure {
         self
     }
 
-    /// Converts an error from reading `file` in the data directory. `EIO`, as from a bad sector,
-    /// becomes a failure of the given `kind`. Any other error becomes [`Failure::Other`].
+    /// Converts an `error` from reading `file` in the data directory. The error `EIO`, which a bad
+    /// sector causes, is wrapped with the constructor `kind`. Any other error becomes
+    /// [`Failure::Other`].
     pub(crate) fn unreadable(file: impl Display, error: &io::Error, kind: fn(String) -> Failure) -> Failure {
         let why = format!("{file} cannot be read: {error}");
         if error.raw_os_error() == Some(libc::EIO) { kind(why) } else { Failure::Other(why) }

@@ -4,7 +4,8 @@
 //! stops all parts of a node. [`node`] ensures that no output of a replica step is sent before the
 //! state saved by that step is synced to disk.
 //!
-//! Programs use this crate through `paxos`, which re-exports what stays stable between releases.
+//! Programs use this crate through the crate `paxos`, which re-exports the items that stay stable
+//! between releases.
 
 pub mod addresses;
 #[doc(hidden)]
@@ -47,18 +48,19 @@ pub const OVERFLOW_CHECKS: Option<bool> = compiler_flags::overflow_checks!();
 pub const KEY_MAX: usize = 511;
 /// The longest value, in bytes.
 pub const VALUE_MAX: usize = 1 << 20;
-/// The most entries in one request that restores keys from a backup. This bounds the size of the
-/// request's result, which the session caches and which includes the current value of every
-/// conflicting key.
+/// The maximum number of keys in one request that restores keys from a backup. The limit bounds the
+/// size of the request's result, which the session caches. That result includes the current value
+/// of every key that conflicts with the backup.
 pub const RESTORE_MAX: usize = 32;
 /// The maximum timeout of a request, in milliseconds.
 pub const TIMEOUT_MS_MAX: u32 = 600_000;
 
-/// [`Kv`], the key-value store of feature levels 0 and 1, and the default of this crate's type
-/// parameters. The binaries replicate [`Mvcc`](paxos_model::mvcc::Mvcc), which must be named.
-/// [`machine`] says how a node runs a machine of your own.
-// The released functions for this type are `#[inline]`, so only programs that call them compile a
-// node for it.
+/// The default state machine of this crate's generic types: [`Kv`], the key-value store of feature
+/// levels 0 and 1. The binaries replicate [`Mvcc`](paxos_model::mvcc::Mvcc) instead, and pass it as
+/// an explicit type argument. The module [`machine`] explains how a node runs a state machine of
+/// your own.
+// The public functions that are specific to `Kv` are `#[inline]`. The node's generic code is
+// therefore compiled for `Kv` only in programs that call these functions.
 pub type Machine = Kv;
 /// A command of [`Kv`].
 pub type Command = paxos_model::kv::Command;

@@ -59,13 +59,15 @@ pub struct NodeIdentity {
     pub cluster_id: u64,
 }
 
-/// Opens the store of node `number`, and the files that hold its peers' disk IDs. If the node
-/// `joins` an existing cluster, its membership comes from the log instead of the configuration.
+/// Opens the data directory of node `number`: its database, and the files that hold its peers' disk
+/// IDs. `joins` is true if the node joins an existing cluster. Such a node takes the list of
+/// members from the log instead of from `config`.
 #[doc(hidden)]
 pub fn open_directory<M: Hosted>(
     config: &Options,
     index: usize,
-    (number, joins): (u64, bool),
+    number: u64,
+    joins: bool,
     allow_network_disk: bool,
 ) -> Result<(DiskStore<M>, Pins), Failure> {
     let data = &config.nodes[index].data;
@@ -73,9 +75,9 @@ pub fn open_directory<M: Hosted>(
         differing_state::check(data)?;
         refuse_network(data, allow_network_disk)?;
         let bytes_max = config.store_max_mib << 20;
-        repair::finish::<M>(config, index, (number, joins))?;
+        repair::finish::<M>(config, index, number, joins)?;
         let store =
-            DiskStore::with_memory(data, &config.cluster_of::<M>(), number, bytes_max, config.storage_options());
+            DiskStore::open_with_options(data, &config.cluster_of::<M>(), number, bytes_max, config.storage_options());
         let mut store = store?;
         let is_store_used = store.is_used()?;
         let is_first_start = !joins && level::prepare_store(&mut store, data, config.initial_level())?;
@@ -83,13 +85,15 @@ pub fn open_directory<M: Hosted>(
         let (pins, is_edited) = match joins {
             true => (Pins::read(Some(data), 0, is_store_used, true)?, false),
             false => match Pins::read(Some(data), nodes as u64, is_store_used && !is_first_start, false) {
-                // Once the log holds the membership, the configuration file may have been edited.
+                // The saved disk IDs may not match the number of nodes in the configuration file,
+                // because the file was edited. That is tolerated if the log already defines the
+                // membership.
                 Err(_) if store.names_members()? => (Pins::read(Some(data), 0, is_store_used, true)?, true),
                 pins => (pins?, false),
             },
         };
         let stored = store.load_outline()?;
-        pins.bind_to_store((number, store.identity().store), Opened::of(&stored, joins))?;
+        pins.bind_to_store(number, store.identity().store, Opened::of(&stored, joins))?;
         if is_edited && !pins.has_met_majority_of(nodes) {
             return Err(format!(
                 "the configuration has {nodes} nodes, and this node has never met most of them: the members of a \
@@ -105,10 +109,20 @@ pub fn open_directory<M: Hosted>(
     open().map_err(|failure| classify_load_failure(failure, config).context(context))
 }
 
-/// Turns a failure to load the store into [`Failure::OutOfMemory`] if the memory gauge refused the
-/// load. The store's released error type has no variant for that.
+/// Turns a failure to load the store into [`Failure::OutOfMemory`] if loading was stopped for lack
+/// of memory. The store cannot report that itself, because its public error type has no such
+/// variant and must not change.
 fn classify_load_failure(failure: Failure, config: &Options) -> Failure {
     if config.memory.has_refused_load() { Failure::OutOfMemory(failure.into()) } else { failure }
+}
+
+/// The sockets on which a node receives messages from its peers.
+#[doc(hidden)]
+pub struct PeerSockets {
+    /// The TCP listeners.
+    pub listeners: Listeners,
+    /// The UDP sockets.
+    pub datagrams: Vec<Arc<UdpSocket>>,
 }
 
 /// A running node.
@@ -130,7 +144,7 @@ pub struct Running<M: Hosted> {
     pub settings: Arc<CommonSettings>,
     /// Receives the result of the node loop when its thread ends.
     ended: oneshot::Receiver<Result<(), Failure>>,
-    /// The result from `ended`, once it has been received.
+    /// The result of the node loop, once it has been received from the channel `ended`.
     result: Option<Result<(), Failure>>,
 
     /// The tasks that receive peer messages, and the maintenance tasks.
@@ -143,10 +157,12 @@ impl<M: Hosted> Running<M> {
     /// Starts a node from the state in `store`, with the options in `config.nodes[index]`.
     #[doc(hidden)]
     pub fn launch(
-        (config, index): (&Options, usize),
+        config: &Options,
+        index: usize,
         identity: NodeIdentity,
-        (mut store, mut pins): (Box<dyn Store<M>>, Pins),
-        (listeners, datagrams): (Listeners, Vec<Arc<UdpSocket>>),
+        mut store: Box<dyn Store<M>>,
+        mut pins: Pins,
+        PeerSockets { listeners, datagrams }: PeerSockets,
         trace: Option<Trace<M>>,
     ) -> Result<Running<M>, Failure> {
         let NodeIdentity { number, file, cluster_id } = identity;
@@ -157,9 +173,9 @@ impl<M: Hosted> Running<M> {
         if serving.tls.requires_client_certificate && config.tls.is_none() {
             return Err(Failure::Other("--client-cert-auth needs the option `tls`, with `client_ca`".into()));
         }
-        let open = |(options, rules)| tls::open(config, (options, rules), number, &own.rpc).map(Arc::new);
-        let tls = config.tls.as_ref().map(|options| open((options, serving.tls.clone()))).transpose()?;
-        let peer_tls = serving.peer_tls.as_ref().map(|(options, rules)| open((options, rules.clone()))).transpose()?;
+        let open = |options, rules| tls::open(config, options, rules, number, &own.rpc).map(Arc::new);
+        let tls = config.tls.as_ref().map(|options| open(options, serving.tls.clone())).transpose()?;
+        let peer_tls = serving.peer_tls.as_ref().map(|(options, rules)| open(options, rules.clone())).transpose()?;
         pins.is_restored = serving.seed.is_some();
         pins.source = serving.peer_source;
         pins.tls = peer_tls.clone().or(tls.clone());
@@ -174,7 +190,8 @@ impl<M: Hosted> Running<M> {
         let other_members =
             (0..).zip(&file).filter(|(node, _)| *node != number && !serving.outdated_peers.contains(node));
         let member_addresses = other_members.map(|(node, member)| (node, member.rpc.clone()));
-        // A node that stays out runs on an empty placeholder store, which no peer must see.
+        // If the data did not fit into memory (`stays_out`), the node runs on an empty placeholder
+        // store. No peer must see that store, so the node gets no peer addresses.
         let stays_out = config.stays_out;
         let addresses = member_addresses.chain(config.details(index).peers).filter(|_| !stays_out).collect();
         pins.roster = Roster::new(OwnNode {
@@ -184,14 +201,15 @@ impl<M: Hosted> Running<M> {
             address: own.rpc.clone(),
             snapshot_every_max: config.snapshot_every_max(),
             peer_hosts: config.peer_hosts.clone(),
-            founders: serving.founders,
+            founders: serving.initial_members_digest,
             keeps_address: serving.is_like_etcd,
         });
         pins.versions.note(number, |it| it.snapshot_every_max = Some(config.snapshot_every_max()));
         pins.versions.note(number, |it| it.digests = digest_kind::<M>());
         pins.versions.set_supported(M::highest_level(), M::draft());
-        // Load the store before recording a new incarnation. A damaged store must not record one,
-        // because peers verify a store against the incarnations that they know.
+        // Load the store before `begin_run` records a new incarnation (a numbered run of this
+        // node). If the store is damaged, no incarnation may be recorded, because peers verify a
+        // store by comparing its incarnations with those that they have seen.
         let stored = store.load().map_err(|error| classify_load_failure(error.into(), config))?;
         pins.begin_run(number, store_id, cluster_id);
         let book = Arc::new(AddressBook { me: hello, addresses });
@@ -215,13 +233,14 @@ impl<M: Hosted> Running<M> {
         let settings = Settings { id, configuration, options, inputs_max: INPUTS_MAX };
         let admission = if stays_out { watch::channel(Admission::too_small()).1 } else { pins.admission.subscribe() };
         let (node, thread) =
-            node::launch(settings, Some(configured), (store, stored), (peers, trace), admission, config)?;
+            node::launch(settings, Some(configured), node::NodeIo { store, stored, peers, trace }, admission, config)?;
         pins.follow(node.view.clone());
         pins.timeouts.follow(node.vitals());
         let remedy = if M::IS_EMBEDDED { EMBEDDED_LOST_DISK_ADVICE } else { "`kv doctor` says what to do" };
         let scrubbing = scrub.map(|scrub| ScrubThread::start(scrub, node.vitals(), number, remedy)).transpose()?;
         let members = Members::new(&file, &node);
-        // A state machine without an HTTP API registers no client address.
+        // The client address to register in the log. It is empty if the state machine has no HTTP
+        // API.
         let http = file.get(index).map_or(&own.store, |member| &member.store);
         let registration = Registration {
             rpc: own.rpc.as_str().into(),
@@ -287,7 +306,7 @@ impl<M: Hosted> Running<M> {
     }
 
     /// Waits for the node loop to end, and returns its result.
-    async fn result(&mut self) -> Result<(), Failure> {
+    async fn wait_for_result(&mut self) -> Result<(), Failure> {
         if self.result.is_none() {
             let ended = (&mut self.ended).await;
             self.result =
@@ -300,7 +319,11 @@ impl<M: Hosted> Running<M> {
     /// Waits until the node stops with a fatal error, and returns the reason.
     #[doc(hidden)]
     pub async fn failure(&mut self) -> Failure {
-        let mut failure = self.result().await.err().unwrap_or_else(|| Failure::Other("the node ended".into()));
+        let mut failure = self
+            .wait_for_result()
+            .await
+            .err()
+            .unwrap_or_else(|| Failure::Other("the node stopped unexpectedly".into()));
         if let Failure::Other(why) = &mut failure {
             why.push_str(". No acknowledged write is lost: fix the cause, and start the node again");
         }
@@ -315,10 +338,12 @@ impl<M: Hosted> Running<M> {
         let can_hand_over = self.members.all().len() > 1 && status.borrow().level > 0;
         if can_hand_over && is_leader(&status.borrow()) {
             self.node.hand_over(None);
-            // The successor may still need entries that only this node knows to be decided.
+            // Keep running until another node leads, because the next leader may need entries that
+            // only this node knows to be decided.
             let has_successor = |status: &Status| status.leader.is_some() && !is_leader(status);
             let timeouts = self.node.timeouts();
-            // If the nearest voter hangs, a farther one is asked on a later tick.
+            // Allow time for a second attempt: if the nearest voter does not take over, the replica
+            // asks a more distant voter when its resend timer fires.
             let vitals = self.node.vitals();
             let HealthReading { peers, resend_ms, .. } = vitals.read();
             let round_trips = peers.iter().filter(|peer| !peer.silent).filter_map(|peer| match peer.link {
@@ -326,7 +351,8 @@ impl<M: Hosted> Running<M> {
                 None => vitals.last_round_trip((peer.node as usize).into()),
             });
             let retry_time = 2 * Duration::from_millis(resend_ms as u64) + 3 * round_trips.max().unwrap_or_default();
-            // A longer wait would cost more than the election that it saves.
+            // Cap the wait, because a longer wait would delay clients more than an ordinary
+            // election does.
             let wait_max = HAND_OVER_TIMEOUT + timeouts.extend(retry_time).min(2 * timeouts.election);
             let _ = timeout(wait_max, status.wait_for(has_successor)).await;
         }
@@ -360,7 +386,7 @@ impl<M: Hosted> Running<M> {
         self.hand_over().await;
         self.end();
         let close_timeout = self.node.timeouts().extend(CLOSE_TIMEOUT);
-        match timeout(close_timeout, self.result()).await {
+        match timeout(close_timeout, self.wait_for_result()).await {
             Ok(ended) => ended,
             Err(_) => {
                 Err(format!("the store was not closed within {close_timeout:.0?}; no acknowledged write is lost")
@@ -370,8 +396,9 @@ impl<M: Hosted> Running<M> {
     }
 }
 
-/// Returns a channel that receives the result of `thread` when it ends. If the node's state was
-/// found to differ from the majority's, that is first recorded in the data directory `data`.
+/// Returns a channel that receives the result of the node loop's `thread` when the thread ends. If
+/// the node's state was found to differ from the majority's, a marker file is first written to the
+/// data directory `data`.
 fn watch_thread_end(
     thread: JoinHandle<Result<(), Failure>>,
     status: watch::Receiver<Status>,
@@ -383,7 +410,8 @@ fn watch_thread_end(
             let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
             Err(format!("the node's thread panicked: {}", text.unwrap_or("see its log")).into())
         });
-        // Record the difference here, because the caller may never ask for the result.
+        // If the node's state differs from the majority's, write the marker file now, because the
+        // caller may never read the result from the channel.
         let differs = status.borrow().differs;
         differs.into_iter().for_each(|slot| differing_state::write_marker(&data, slot));
         let _ = sender.send(ended);
@@ -391,6 +419,7 @@ fn watch_thread_end(
     receiver
 }
 
+/// Spawns `task` in the current tracing span.
 fn spawn(task: impl Future<Output = ()> + Send + 'static) -> Task<()> {
     tokio::spawn(task.in_current_span())
 }

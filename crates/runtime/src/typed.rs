@@ -11,58 +11,77 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// A unit of time: its name, and its length in seconds.
-pub type Unit = (&'static str, f64);
+/// A unit of time.
+#[derive(Clone, Copy, Debug)]
+pub struct Unit {
+    /// The unit's name, or the suffix that stands for the unit in a duration.
+    pub name: &'static str,
+    /// The unit's length in seconds.
+    seconds: f64,
+}
 
 /// Milliseconds.
-pub const MILLISECONDS: Unit = ("milliseconds", 1e-3);
+pub const MILLISECONDS: Unit = Unit { name: "milliseconds", seconds: 1e-3 };
 /// Seconds.
-pub const SECONDS: Unit = ("seconds", 1.0);
+pub const SECONDS: Unit = Unit { name: "seconds", seconds: 1.0 };
 /// Days.
-pub const DAYS: Unit = ("days", 86400.0);
+pub const DAYS: Unit = Unit { name: "days", seconds: 86400.0 };
 
-const GO_UNITS: [Unit; 7] =
-    [("ns", 1e-9), ("us", 1e-6), ("µs", 1e-6), ("ms", 1e-3), ("s", 1.0), ("m", 60.0), ("h", 3600.0)];
+/// The units that Go's `time.ParseDuration` accepts.
+const GO_UNITS: [Unit; 7] = [
+    Unit { name: "ns", seconds: 1e-9 },
+    Unit { name: "us", seconds: 1e-6 },
+    Unit { name: "µs", seconds: 1e-6 },
+    Unit { name: "ms", seconds: 1e-3 },
+    Unit { name: "s", seconds: 1.0 },
+    Unit { name: "m", seconds: 60.0 },
+    Unit { name: "h", seconds: 3600.0 },
+];
 /// The units that [`duration`] accepts in addition to Go's.
-const OTHER_UNITS: [Unit; 3] = [("sec", 1.0), ("min", 60.0), ("d", DAYS.1)];
+const OTHER_UNITS: [Unit; 3] = [
+    Unit { name: "sec", seconds: 1.0 },
+    Unit { name: "min", seconds: 60.0 },
+    Unit { name: "d", seconds: DAYS.seconds },
+];
 
 /// Parses a sequence of numbers with units, such as `1h30m`, into seconds. Accepts Go's units and
 /// those in `extra_units`.
-fn seconds(mut text: &str, extra_units: &[Unit]) -> Option<f64> {
+fn parse_seconds(mut text: &str, extra_units: &[Unit]) -> Option<f64> {
     let mut seconds = (!text.is_empty()).then_some(0.0)?;
     while !text.is_empty() && text != "0" {
         let is_number = |it: char| it.is_ascii_digit() || it == '.';
         let (number, rest) = text.split_at(text.find(|it| !is_number(it))?);
         let unit;
         (unit, text) = rest.split_at(rest.find(is_number).unwrap_or(rest.len()));
-        seconds += number.parse::<f64>().ok()? * GO_UNITS.iter().chain(extra_units).find(|it| it.0 == unit)?.1;
+        seconds += number.parse::<f64>().ok()? * GO_UNITS.iter().chain(extra_units).find(|it| it.name == unit)?.seconds;
     }
     Some(seconds)
 }
 
 /// Parses a duration such as `1h30m`, as Go's `time.ParseDuration` does.
 pub fn go_duration(text: &str) -> Option<Duration> {
-    Duration::try_from_secs_f64(seconds(text, &[])?).ok()
+    Duration::try_from_secs_f64(parse_seconds(text, &[])?).ok()
 }
 
 /// Returns the error message for a malformed duration, with examples that are within `range`.
-fn format_hint((name, unit): Unit, range: &RangeInclusive<u64>) -> String {
-    let fits = |seconds: f64| seconds >= unit && range.contains(&((seconds / unit).round() as u64));
+fn format_hint(unit: Unit, range: &RangeInclusive<u64>) -> String {
+    let name = unit.name;
+    let fits = |seconds: f64| seconds >= unit.seconds && range.contains(&((seconds / unit.seconds).round() as u64));
     let mut examples = vec!["500ms", "90s", "5m", "1h30m", "7d"];
-    examples.retain(|text| seconds(text, &OTHER_UNITS).is_some_and(fits));
+    examples.retain(|text| parse_seconds(text, &OTHER_UNITS).is_some_and(fits));
     let colon = if examples.is_empty() { "" } else { ": " };
     format!("it must be a whole number of {name}, or have units{colon}{}", examples.join(", "))
 }
 
-/// Returns a parser that reads a duration as a count of `unit` within `range`. A number without a
-/// unit is taken as that count. A duration that would need rounding is an error.
-pub fn duration<T: TryFrom<u64>>(
-    (name, unit): Unit,
-    range: RangeInclusive<u64>,
-) -> impl Fn(&str) -> Result<T, String> + Clone {
+/// Returns a parser that converts a duration to a whole number of `unit`, which must be within
+/// `range`. For example, with the unit `SECONDS`, both `2m` and `120` give 120. A duration that
+/// would need rounding is an error.
+pub fn duration<T: TryFrom<u64>>(unit: Unit, range: RangeInclusive<u64>) -> impl Fn(&str) -> Result<T, String> + Clone {
+    let name = unit.name;
     move |text| {
         let with_units = || {
-            let count = seconds(text.trim(), &OTHER_UNITS).ok_or_else(|| format_hint((name, unit), &range))? / unit;
+            let count =
+                parse_seconds(text.trim(), &OTHER_UNITS).ok_or_else(|| format_hint(unit, &range))? / unit.seconds;
             let is_whole = (count - count.round()).abs() <= count * 1e-12;
             if is_whole { Ok(count.round() as u64) } else { Err(format!("it must be a whole number of {name}")) }
         };
@@ -80,7 +99,7 @@ pub fn duration_in_json<'de, D: Deserializer<'de>, T: TryFrom<u64>>(unit: Unit, 
         type Value = u64;
 
         fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-            write!(f, "a whole number of {}, or a string such as \"90s\"", self.0.0)
+            write!(f, "a whole number of {}, or a string such as \"90s\"", self.0.name)
         }
 
         fn visit_u64<E: de::Error>(self, count: u64) -> Result<u64, E> {
@@ -93,7 +112,7 @@ pub fn duration_in_json<'de, D: Deserializer<'de>, T: TryFrom<u64>>(unit: Unit, 
     }
 
     let count = json.deserialize_any(Count(unit))?;
-    T::try_from(count).map_err(|_| de::Error::custom(format!("a duration of {count} {} is too long", unit.0)))
+    T::try_from(count).map_err(|_| de::Error::custom(format!("a duration of {count} {} is too long", unit.name)))
 }
 
 /// Parses a lease ID. It is read as hexadecimal if it begins with `0x`, contains a letter, or is
@@ -116,17 +135,19 @@ pub fn lease_id(text: &str) -> Result<i64, String> {
 /// Parses `text` as the 16 hexadecimal digits that etcdctl prints for a lease ID. [`lease_id`] may
 /// read the same digits as a decimal number.
 pub fn lease_id_of_etcdctl(text: &str) -> Option<i64> {
-    // A sign takes the place of a leading zero, or comes before all 16 digits.
+    // etcdctl pads an ID to 16 characters. A minus sign counts as one of them, unless the ID has 16
+    // digits anyway.
     let text = text.trim();
     i64::from_str_radix(text, 16).ok().filter(|_| text.len() == 16 || text.trim_start_matches('-').len() == 16)
 }
 
-/// Replaces a leading `~` in `path` with the home directory. Shells do not expand it in a
-/// configuration file or after `--option=`.
+/// Replaces a leading `~` in `path` with the home directory. No shell expands a `~` that is in a
+/// configuration file or follows `--option=`.
 ///
-/// A path that exists as written, or that may exist, is returned unchanged. Earlier releases stored
-/// data in a folder named `~`, and a node must not start without its data. [`image_paths`] exists
-/// for the same reason.
+/// The `~` is replaced only if the path certainly does not exist as written. Earlier releases
+/// stored data in a folder literally named `~`, and a node must not start without its data. For the
+/// same reason, a relative path may resolve to its old location in the container image: see
+/// [`image_paths`].
 pub fn path(path: impl AsRef<Path>) -> PathBuf {
     let path = path.as_ref();
     if let Some(legacy) = image_paths::legacy_path_below_root(path) {

@@ -1,11 +1,12 @@
 //! Passes the sources that a crate is compiled from to the build scripts of its dependents.
 //!
-//! The working tree does not show what was compiled, because files change during and after a build.
-//! So each crate of the model and of its checker copies its sources in its own build script. Cargo
-//! compiles a crate after every run of that script, so a snapshot is never newer than the compiled
-//! code.
+//! The working tree does not show what was compiled, because files may change during and after a
+//! build. So the build script of each crate of the model and of its checker makes a copy of the
+//! crate's sources, called a snapshot. Cargo recompiles a crate after every run of its build
+//! script, so a snapshot is never newer than the compiled code.
 //!
-//! This crate is internal. It has no dependencies, because cargo would compile them twice.
+//! This crate is internal. It has no dependencies, because cargo would compile them twice: once for
+//! build scripts, and once for the program.
 
 #![forbid(unsafe_code)]
 
@@ -17,9 +18,10 @@ use std::{env, fs, io};
 #[doc(hidden)]
 pub type Files = BTreeMap<String, Vec<u8>>;
 
-/// Exports a snapshot of the sources of the calling package and of its dependencies, in the layout
-/// of the workspace. `directory` is the package's path in the workspace. The package's manifest
-/// needs a `links` key.
+/// Copies the sources of the calling build script's package and of its dependencies to `OUT_DIR`,
+/// in the layout of the workspace. `directory` is the package's path in the workspace. Cargo passes
+/// the location of the copy to the build scripts of dependent packages, provided that the package's
+/// manifest has a `links` key.
 #[doc(hidden)]
 pub fn export(directory: &str) -> io::Result<()> {
     println!("cargo::rerun-if-changed=src");

@@ -54,19 +54,19 @@ pub fn step<A: Actor>(
         Input::Deliver { src, msg } => {
             let mut after = Cow::Borrowed(state.expect("a node has started before a message reaches it"));
             actor.on_msg(id, &mut after, *src, msg.clone(), &mut out);
-            owned(after)
+            state_if_changed(after)
         }
         Input::Timeout(timer) => {
             let mut after = Cow::Borrowed(state.expect("a node has started before a timer runs out"));
             actor.on_timeout(id, &mut after, timer, &mut out);
-            owned(after)
+            state_if_changed(after)
         }
     };
     Step { state: after, outputs: out.into_iter().collect() }
 }
 
 /// Returns the state if the handler changed it.
-fn owned<S: Clone>(state: Cow<'_, S>) -> Option<S> {
+fn state_if_changed<S: Clone>(state: Cow<'_, S>) -> Option<S> {
     match state {
         Cow::Owned(state) => Some(state),
         Cow::Borrowed(_) => None,

@@ -15,7 +15,7 @@ pub fn read(file: &Path) -> Result<String, String> {
     decode(&fs::read(file).map_err(|error| error.to_string())?)
 }
 
-/// Returns the text that a file with these bytes holds.
+/// Decodes the contents of a file, in UTF-8 or UTF-16, to a string.
 pub fn decode(bytes: &[u8]) -> Result<String, String> {
     let mut text = Vec::new();
     Utf8Reader::new(bytes).read_to_end(&mut text).map_err(|error| error.to_string())?;
@@ -73,13 +73,13 @@ impl<R: Read> Utf8Reader<R> {
             [0, 1..=255, ..] => (Encoding::Utf16(u16::from_be_bytes), 0),
             _ => (Encoding::Utf8, 0),
         };
-        // The bytes after the mark belong to the text.
+        // The bytes that were read after the byte order mark are already part of the text.
         let mut rest = first.split_off(mark_length);
         if let Encoding::Utf16(decode_unit) = encoding {
             if rest.len() % 2 == 1 {
                 self.input.by_ref().take(1).read_to_end(&mut rest)?;
             }
-            rest = self.convert(rest, decode_unit)?;
+            rest = self.utf16_to_utf8(rest, decode_unit)?;
         }
         self.converted = Cursor::new(rest);
         Ok(encoding)
@@ -87,7 +87,7 @@ impl<R: Read> Utf8Reader<R> {
 
     /// Converts UTF-16 to UTF-8. Reads one more code unit if the last one is the first half of a
     /// surrogate pair.
-    fn convert(&mut self, mut bytes: Vec<u8>, decode_unit: fn([u8; 2]) -> u16) -> io::Result<Vec<u8>> {
+    fn utf16_to_utf8(&mut self, mut bytes: Vec<u8>, decode_unit: fn([u8; 2]) -> u16) -> io::Result<Vec<u8>> {
         let units = |bytes: &[u8]| bytes.as_chunks::<2>().0.iter().map(|pair| decode_unit(*pair)).collect::<Vec<u16>>();
         if units(&bytes).last().is_some_and(|last| (0xd800..0xdc00).contains(last)) {
             self.input.by_ref().take(2).read_to_end(&mut bytes)?;
@@ -124,7 +124,7 @@ impl<R: Read> Read for Utf8Reader<R> {
                 let mut bytes = Vec::new();
                 // Read an even number of bytes, so that no code unit is split.
                 self.input.by_ref().take(8192).read_to_end(&mut bytes)?;
-                self.converted = Cursor::new(self.convert(bytes, decode_unit)?);
+                self.converted = Cursor::new(self.utf16_to_utf8(bytes, decode_unit)?);
                 self.converted.read(buffer)
             }
         }

@@ -63,8 +63,8 @@ macro_rules! coverage_points {
 }
 
 coverage_points! {
-    /// A point in the replica's code that the check must have reached. `check` prints the
-    /// description of each point that it did not reach.
+    /// A branch of the replica's code that the model checker must reach. The command `check` prints
+    /// the description of each point that it did not reach.
     pub enum CoveragePoint;
 
     /// A replica ignores a message from a node that is not a member.
@@ -75,8 +75,8 @@ coverage_points! {
     PromiseRaised,
     /// An acceptor answers a repeated prepare again, without a save.
     PrepareRepeated,
-    /// An acceptor does not answer a repeated prepare, because its promise would now report
-    /// something else.
+    /// An acceptor does not answer a repeated prepare, because its state has changed since it made
+    /// the promise, so that the answer would differ from the first one.
     PrepareOutdated,
     /// An acceptor does not answer an accept below its promise.
     AcceptBelowPromise,
@@ -84,19 +84,22 @@ coverage_points! {
     AcceptAbovePromise,
     /// An acceptor answers a repeated accept again, without a save.
     AcceptRepeated,
-    /// An acceptor does not vote in a slot that it knows to be decided. A leader that is behind is
-    /// sent the entry after its next heartbeat.
+    /// An acceptor does not vote in a slot that it knows to be decided. The lagging leader is sent
+    /// the decided entry after its next heartbeat.
     AcceptOfDecided,
     /// A leader's heartbeat shows that the leader is behind, and the leader is sent the decided
     /// entries that it lacks.
     LeaderBehind,
-    /// An acceptor does not vote in a slot beyond its horizon.
+    /// An acceptor does not vote in a slot that is too far ahead of its decided log (beyond its
+    /// horizon).
     AcceptBeyondHorizon,
-    /// A candidate does not count a promise with a vote beyond its horizon.
+    /// A candidate does not count a promise that reports a vote too far ahead of the candidate's
+    /// decided log (beyond its horizon).
     PromiseBeyondHorizon,
     /// An acceptor that has voted in a slot votes there again, in a higher ballot.
     VoteReplaced,
-    /// A learner hears no leader and does not try to lead.
+    /// The election timer of a learner (a non-voting member) fires, and the learner does not try to
+    /// lead.
     LearnerWaits,
     /// A client tries to end a node's session, and the session stays open.
     SessionNotClients,
@@ -108,14 +111,14 @@ coverage_points! {
     PreVoteGranted,
     /// A voter grants no pre-vote, because it follows a leader.
     PreVoteWhileFollowing,
-    /// A voter grants no pre-vote, because it could not promise the ballot.
+    /// A voter grants no pre-vote, because its existing promise rules out the candidate's ballot.
     PreVoteBelowPromise,
     /// A quorum has granted its pre-votes.
     PreVoteWon,
-    /// A leader learns that another replica has promised a higher ballot, and begins one above
-    /// that.
+    /// A leader learns that another replica has promised a higher ballot, and starts a new ballot
+    /// that is higher still.
     LeaderOutbid,
-    /// A replica learns that a peer has promised a ballot above all that the replica knew of.
+    /// A replica learns that a peer has promised a higher ballot than any that the replica knew of.
     Outbid,
     /// A candidate gives up its ballot and tries a higher one.
     CandidateRetries,
@@ -128,7 +131,7 @@ coverage_points! {
     CandidateBehind,
     /// A new leader proposes again an entry that a promise reported.
     ValueRecovered,
-    /// A new leader fills a hole with a no-op.
+    /// A new leader proposes a no-op for an empty slot that precedes a filled one.
     HoleFilled,
     /// A slot has its quorum of votes before a lower slot has.
     DecidedOutOfOrder,
@@ -138,9 +141,11 @@ coverage_points! {
     WindowFullOfBytes,
     /// A batch that is not full waits while other entries are undecided.
     BatchWaits,
-    /// A batch is closed, because the next operation would exceed the byte limit.
+    /// A leader adds no more operations to a batch, because the next one would exceed the byte
+    /// limit.
     BatchFullOfBytes,
-    /// A `Decided` message is closed, because the next entry would exceed the byte limit.
+    /// A replica adds no more entries to a `Decided` message, because the next one would exceed the
+    /// byte limit.
     DecidedFullOfBytes,
     /// A node splits its forwarded operations into several messages, because of the byte limit.
     ForwardFullOfBytes,
@@ -162,15 +167,19 @@ coverage_points! {
     ForwardRelayed,
     /// A follower passes a read on to its leader.
     ReadRelayed,
-    /// A node passes the leader's answer to a read on to the origin of the read.
+    /// A node passes the leader's answer to a read on to the node that received the read from the
+    /// client.
     ReadSlotRelayed,
     /// The leader receives a duplicate of a read that is already queued or being confirmed.
     ReadKnown,
-    /// A leader drops a read, because too many wait for a round.
+    /// A leader drops a read, because too many reads already wait for the heartbeats that confirm
+    /// its leadership.
     ReadsFull,
-    /// A quorum has confirmed the leadership for a round of reads.
+    /// A quorum has acknowledged the leader's heartbeat, which confirms the leadership for a batch
+    /// of waiting reads.
     ReadConfirmed,
-    /// A confirmed read waits until enough slots are applied.
+    /// A read has its read index from the leader, and waits until the replica has applied the log
+    /// up to that index.
     ReadWaitsForApply,
     /// A replica does not answer a heartbeat below its promise.
     HeartbeatBelowPromise,
@@ -190,7 +199,8 @@ coverage_points! {
     PromiseOutdated,
     /// A leader does not count a vote in another ballot than its own.
     VoteOutdated,
-    /// The acknowledgement of a heartbeat in another ballot confirms nothing.
+    /// A leader ignores the acknowledgement of a heartbeat that was sent in another ballot than its
+    /// current one.
     AckOutdated,
     /// The leader's answer to a read is not used: the read is from an earlier incarnation, or no
     /// client waits for it any longer.
@@ -201,7 +211,8 @@ coverage_points! {
     DecidedWithGap,
     /// A session is opened.
     SessionOpened,
-    /// The log opens a node's session twice, and the duplicate has no effect.
+    /// The log contains the request to open a node's session twice, and the duplicate has no
+    /// effect.
     SessionOpenedAgain,
     /// A request to open a node's session has no effect, because a later incarnation of the node
     /// already has one.
@@ -220,7 +231,8 @@ coverage_points! {
     DuplicateAnswered,
     /// An operation is not applied, because the client has acknowledged it already.
     OperationStale,
-    /// An operation is not applied, because its number is too far above the acknowledged ones.
+    /// An operation is not applied, because its sequence number is too far above those that the
+    /// client has acknowledged.
     OperationBeyondWindow,
     /// A client repeats an operation that was applied, and the node answers from the session,
     /// without the log.
@@ -237,14 +249,15 @@ coverage_points! {
     DeadlineUnknown,
     /// The deadline of a read passes.
     DeadlineOfRead,
-    /// A write waits, because the node's session cannot keep another result yet.
+    /// A write waits, because the node's session already has the maximum number of unacknowledged
+    /// operations.
     SessionWindowFull,
     /// A write is refused, because the node's session ended before the write was applied.
     NodeSessionExpired,
     /// A local read is served at once.
     LocalRead,
-    /// A local read must be confirmed first, because the node has served no confirmed read since
-    /// its start.
+    /// A local (serializable) read is treated as a linearizable one, because the node has served no
+    /// linearizable read since its start.
     LocalReadConfirmed,
     /// A replica takes a snapshot.
     SnapshotTaken,
@@ -252,11 +265,14 @@ coverage_points! {
     LogTruncated,
     /// A log entry is not truncated, because a member that is receiving a snapshot will need it.
     LogKeptForOther,
-    /// A snapshot chunk is closed, because the next item would exceed the byte limit.
+    /// A replica adds no more items to a snapshot chunk, because the next one would exceed the byte
+    /// limit.
     PartFullOfBytes,
-    /// A chunk is not used, because its snapshot is no later than the slots decided here.
+    /// A replica ignores a snapshot chunk, because it has already decided all slots that the
+    /// snapshot covers.
     PartOutdated,
-    /// A chunk is not used, because it is not the next one of the snapshot that is arriving.
+    /// A replica ignores a snapshot chunk, because it is not the next chunk of the snapshot being
+    /// received.
     PartNotNext,
     /// A replica gives up the snapshot that is arriving and begins to receive another one.
     PartOfAnother,
@@ -280,13 +296,14 @@ coverage_points! {
     OperationLostSight,
     /// A member has received a whole snapshot, and continues with log entries.
     ServedFromLogAgain,
-    /// A replica abandons a transfer to a member that has made no progress for a long time.
+    /// A replica abandons a snapshot transfer to a member that has made no progress for a long
+    /// time.
     ServedNoMore,
-    /// A replica abandons a transfer to a member that needs more of the log than the replica keeps
-    /// for one member.
+    /// A replica abandons a snapshot transfer, because it would have to keep too much of its log
+    /// for the receiver.
     ServedTooFarBehind,
-    /// A member asks again for a chunk of a snapshot that was sent a short time ago, and is not
-    /// sent it again yet.
+    /// A member asks again for a snapshot chunk that was sent only a short time ago, and the
+    /// replica does not resend it yet.
     PartSentBefore,
     /// A replica asks for the rest of a snapshot at the node that sent the last chunk, and not at
     /// the leader.
@@ -310,15 +327,19 @@ coverage_points! {
     MembersRefused,
     /// A member registers its addresses in the log.
     Registered,
-    /// A registration is not accepted, because the settings have changed since.
+    /// A member's registration of its addresses is refused, because the settings have changed since
+    /// it was submitted.
     RegistrationRefused,
     /// A leader proposes a no-op, so that a membership change takes effect.
     FilledUp,
-    /// A replica reports its promised ballot to a candidate that it would never ask for a pre-vote.
+    /// A replica tells a candidate which ballot it has promised. The candidate might not learn that
+    /// otherwise, because the replica does not know both nodes as voters, and so asks it for no
+    /// pre-vote.
     PromiseTold,
     /// A leader that is being removed or demoted hands over the leadership.
     LeaderLeaves,
-    /// A non-voter that hears no leader sends the voters its first undecided slot.
+    /// A non-voter that hears from no leader sends the voters its first undecided slot, to fetch
+    /// the entries that it lacks.
     HearsNoLeader,
     /// A node that was removed asks for a pre-vote, and is told how far the log is decided.
     PreVoteOfRemoved,
@@ -339,7 +360,8 @@ coverage_points! {
     StatesCompared,
     /// A replica is asked for a digest of a snapshot that it does not have.
     ComparedAtOtherSlot,
-    /// A digest is for an earlier comparison, or reaches a replica that no longer leads.
+    /// A member's snapshot digest is ignored, because it answers an earlier request, or its
+    /// receiver no longer leads.
     ComparedOutdated,
     /// A node with a new disk finds that its previous disk had a higher incarnation number, and
     /// continues above that number.
@@ -350,9 +372,9 @@ thread_local! {
     static IS_SUPPRESSED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Calls `run` without recording the coverage points that it hits. The checker uses this while it
-/// tests for progress (liveness). It does not check the other properties on the steps that it takes
-/// there, so those steps must not count as tested.
+/// Calls `run` without recording the coverage points that it hits. The model checker uses this
+/// while it tests for progress (liveness). It does not check the other properties during that test,
+/// so the code that runs then must not count as covered.
 pub fn unseen<T>(run: impl FnOnce() -> T) -> T {
     let before = IS_SUPPRESSED.replace(true);
     let result = run();

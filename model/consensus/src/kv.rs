@@ -25,12 +25,13 @@ use std::hash::{Hash, Hasher};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
-/// The highest version. Up to this integer, JSON readers that use floating-point numbers are exact.
+/// The highest version that a key can have. JSON readers that use floating-point numbers represent
+/// all integers up to this one exactly.
 pub const VERSION_MAX: u64 = (1 << 53) - 1;
 
-/// Tombstones above this version are never collected, so the floor stays far below [`VERSION_MAX`].
-/// An absent key has the floor as its version, so plenty of higher versions remain for a client
-/// that always writes the version it read plus one.
+/// The upper limit of the store's floor, which is the version of every absent key. Tombstones above
+/// this version are never collected, because that would raise the floor. So plenty of versions up
+/// to [`VERSION_MAX`] remain for a client that always writes the version it read plus one.
 pub const FLOOR_MAX: u64 = VERSION_MAX / 2;
 
 /// A key with its value and version, as clients see it. An absent or deleted key has the empty
@@ -41,11 +42,11 @@ pub struct Entry {
     pub key: Arc<str>,
     /// The value; empty if the key is absent or deleted.
     pub val: Arc<str>,
-    /// The version.
+    /// The key's version, which rises with each applied write.
     pub ver: u64,
 }
 
-/// One write.
+/// A write of one key, as part of a [`Command::Write`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Put {
     /// The key.
@@ -65,19 +66,20 @@ pub enum Command {
     Write {
         /// The writes.
         puts: Vec<Put>,
-        /// Whether all writes are applied or none.
+        /// If true, a version conflict in any of the writes means that none of them is applied.
         atomic: bool,
     },
-    /// Removes tombstones, lowest version first, until at most `keep` are left. Tombstones above
-    /// [`FLOOR_MAX`] stay.
+    /// Removes tombstones (the records of deleted keys), lowest version first, until at most `keep`
+    /// are left. Tombstones with a version above [`FLOOR_MAX`] stay.
     Collect {
         /// How many tombstones may stay.
         keep: u64,
     },
-    /// Raises the floor, as needed after a backup was restored.
+    /// Raises the floor, which is the version of every absent key. This is needed after a backup
+    /// was restored.
     RaiseFloor {
-        /// The new floor. A lower value than the present floor changes nothing, and one above
-        /// [`FLOOR_MAX`] counts as [`FLOOR_MAX`].
+        /// The new version of absent keys. A value below the current one changes nothing, and a
+        /// value above [`FLOOR_MAX`] counts as [`FLOOR_MAX`].
         to: u64,
     },
 }
@@ -87,7 +89,7 @@ pub enum Command {
 pub enum Written {
     /// The write was applied. This is the new entry.
     Applied(Entry),
-    /// The write was not applied. This is the present entry.
+    /// The write was not applied, because of its version. This is the key's current entry.
     Conflict(Entry),
 }
 
@@ -96,7 +98,8 @@ pub enum Written {
 pub enum Reply {
     /// The result of every write, in their order.
     Written(Vec<Written>),
-    /// The floor after the command.
+    /// The reply to `Collect` and `RaiseFloor`: the version that absent keys have after the
+    /// command.
     Collected(u64),
 }
 
@@ -107,11 +110,11 @@ pub enum Query {
     Get(Arc<str>),
     /// Asks for keys that have a value, in order.
     Keys {
-        /// The prefix that the keys have.
+        /// Only keys with this prefix are returned.
         prefix: Arc<str>,
         /// The lowest key that may be returned.
         start: Arc<str>,
-        /// The most keys to return.
+        /// The maximum number of keys to return.
         limit: u64,
     },
 }
@@ -128,9 +131,10 @@ pub enum Answer {
 /// The key of a snapshot item of the store.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum StoreKey {
-    /// The floor. Its item has the floor as its version and the empty value.
+    /// The item that holds the store's floor, which is the version of every absent key. The item
+    /// has that version and the empty value.
     Floor,
-    /// A key of the store, which may be deleted.
+    /// The item of one key. A deleted key has an item, too, until its tombstone is collected.
     Key(Arc<str>),
 }
 
@@ -139,7 +143,7 @@ pub enum StoreKey {
 pub struct Versioned {
     /// The value; empty if the key is deleted.
     pub val: Arc<str>,
-    /// The version.
+    /// The key's version, which rises with each applied write.
     pub ver: u64,
 }
 
@@ -163,7 +167,8 @@ impl Hash for Kv {
 }
 
 impl Kv {
-    /// The entry of `key`. An absent key has the empty value and the floor as its version.
+    /// Returns the entry of `key`. An absent key has the empty value and the version [`Kv::floor`],
+    /// which all absent keys share.
     pub fn get(&self, key: &Arc<str>) -> Entry {
         match self.entries.get(key) {
             Some(Versioned { val, ver }) => Entry { key: key.clone(), val: val.clone(), ver: *ver },
@@ -176,7 +181,7 @@ impl Kv {
         self.floor
     }
 
-    /// The number of tombstones.
+    /// The number of tombstones: deleted keys whose versions the store still remembers.
     pub fn tombstones(&self) -> usize {
         self.tombstones.len()
     }
@@ -243,11 +248,12 @@ impl Kv {
         &self.entries
     }
 
+    /// Returns the version and the key of the deleted key with the lowest version.
     pub fn lowest_tombstone(&self) -> Option<(u64, Arc<str>)> {
         self.tombstones.get_min().map(|(lowest, ())| lowest.clone())
     }
 
-    /// Forgets a key, and leaves no tombstone.
+    /// Removes `key` entirely, without keeping a tombstone that records the deletion.
     pub fn remove(&mut self, key: &str) {
         if self.entries.contains_key(key)
             && let Some((key, entry)) = self.entries.remove_with_key(key)
@@ -256,6 +262,7 @@ impl Kv {
         }
     }
 
+    /// Raises the version of every absent key to `to`: see [`Command::RaiseFloor`].
     pub fn raise_floor(&mut self, to: u64) {
         self.apply(&Command::RaiseFloor { to });
     }
@@ -264,7 +271,7 @@ impl Kv {
         puts.iter().map(|put| put.key.len() + put.val.len() + 24).sum()
     }
 
-    /// Like [`StateMachine::items`], but takes the key by value.
+    /// Like [`StateMachine::items`], but takes `after` by value.
     pub fn items_after(&self, after: Option<StoreKey>) -> impl Iterator<Item = (StoreKey, Versioned)> {
         let floor = (after.is_none() && self.floor > 0).then(|| (StoreKey::Floor, self.floor_item()));
         let from = match after {
@@ -318,8 +325,9 @@ impl StateMachine for Kv {
         }
     }
 
-    /// The version of the empty key, which holds the users. Returns 0 if there are no users,
-    /// because the version of an absent key changes with the floor.
+    /// Returns the version of the key `""`, whose value holds the users and their permissions.
+    /// Returns 0 if there are no users, because the version of an absent key rises whenever
+    /// tombstones are collected.
     fn permissions_version(&self) -> u64 {
         let users = self.get(&Arc::default());
         if users.val.is_empty() { 0 } else { users.ver }
@@ -346,7 +354,8 @@ impl StateMachine for Kv {
         }
     }
 
-    /// Yields the floor, if it was ever raised, and then all keys.
+    /// Yields the item with the version of absent keys ([`StoreKey::Floor`]), unless that version
+    /// is 0, and then the items of all keys.
     fn items(&self, after: Option<&StoreKey>) -> impl Iterator<Item = (StoreKey, Versioned)> {
         self.items_after(after.cloned())
     }

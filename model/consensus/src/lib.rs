@@ -2,8 +2,9 @@
 //! which nodes may take part.
 //!
 //! [`machine`] says what a state machine must provide. [`kv`] is the small state machine with which
-//! consensus is model checked. This crate does not depend on the store that nodes run,
-//! `paxos-store`, so a change of the store cannot change what was shown about it.
+//! consensus is model checked. This crate does not depend on `paxos-store`, the store that real
+//! nodes run. So a change to that store cannot invalidate what the model checker has shown about
+//! consensus.
 //!
 //! Applications use these modules through the crate `paxos-model`. Only the paths in that crate are
 //! a stable API.

@@ -10,8 +10,8 @@ use serde::de::DeserializeOwned;
 use std::fmt::Debug;
 use std::hash::Hash;
 
-/// A type whose values can travel in messages, be saved, and be part of a state that the checker
-/// visits.
+/// A type whose values can be sent in messages, saved to disk, and included in the states that the
+/// model checker explores.
 pub trait Value: Clone + Debug + Eq + Ord + Hash + Serialize + DeserializeOwned + Send + Sync + 'static {}
 
 impl<T: Clone + Debug + Eq + Ord + Hash + Serialize + DeserializeOwned + Send + Sync + 'static> Value for T {}
@@ -19,8 +19,9 @@ impl<T: Clone + Debug + Eq + Ord + Hash + Serialize + DeserializeOwned + Send + 
 /// A deterministic state machine. Replicas that apply the same log reach equal states and give
 /// equal replies.
 ///
-/// The checker clones the state with every step, and an embedded node once for each snapshot. A
-/// structurally shared map makes that cheap, but a plain `BTreeMap` works.
+/// The model checker clones the state at every step, and a node that embeds the machine clones it
+/// once for each snapshot. A persistent map such as `imbl::OrdMap` makes those clones cheap, but a
+/// plain `BTreeMap` works too.
 pub trait StateMachine: Clone + Debug + Default + Eq + Hash + Send + Sync + 'static {
     /// A change that a client asks for. It is written to the log before it is applied.
     type Command: Value;
@@ -35,15 +36,16 @@ pub trait StateMachine: Clone + Debug + Default + Eq + Hash + Send + Sync + 'sta
     /// The type keeps the name `Place` because renaming it would break existing implementations:
     /// the name is part of the released API, and Rust has no aliases for associated types.
     type Place: Value;
-    /// A part of the state that is small enough to travel in one message.
+    /// The value of an item in a snapshot: a part of the state that is small enough to be sent in
+    /// one message.
     type Item: Value;
 
     /// How the machine's values are encoded for digests and traces.
     #[doc(hidden)]
     const FORM: Form = Form::Json;
 
-    /// Applies `command` and returns its reply. It must accept every command: an invalid one
-    /// changes nothing, and the reply says so.
+    /// Applies `command` and returns its reply. This method must not panic on any command. An
+    /// invalid command must change nothing, and get a reply that reports the error.
     fn apply(&mut self, command: &Self::Command) -> Self::Reply;
 
     /// The approximate size of `command` in the log and in messages, in bytes. Limits on entries
@@ -61,8 +63,8 @@ pub trait StateMachine: Clone + Debug + Default + Eq + Hash + Send + Sync + 'sta
     /// and each chunk calls this once.
     fn items(&self, after: Option<&Self::Place>) -> impl Iterator<Item = (Self::Place, Self::Item)>;
 
-    /// Inserts one of the [`StateMachine::items`]. Putting all items of a machine into a default
-    /// machine must produce an equal copy.
+    /// Inserts one of the [`StateMachine::items`] under its key `place`, to rebuild a state from a
+    /// snapshot. Putting all items of a machine into a default machine must produce an equal copy.
     fn put(&mut self, place: Self::Place, item: Self::Item);
 
     /// The approximate size of a reply in a message, in bytes.
@@ -75,23 +77,24 @@ pub trait StateMachine: Clone + Debug + Default + Eq + Hash + Send + Sync + 'sta
         encoded_bytes(&(place, item))
     }
 
-    /// Whether this state is small enough to take a snapshot every `slots` slots. The result must
-    /// depend only on the state and `slots`, so that all replicas take the same snapshots.
+    /// Whether this state is small enough that a snapshot every `slots` log slots is not too
+    /// expensive. The result must depend only on the state and `slots`, so that all replicas take
+    /// the same snapshots.
     #[doc(hidden)]
     fn affords_snapshot(&self, _slots: u64) -> bool {
         true
     }
 
-    /// Fails if `state` could not be decoded again from a disk or by a peer. The replica then takes
-    /// no snapshot of it, and keeps the log. `before` is an earlier state that has passed this
-    /// check.
+    /// Fails if a snapshot of `state` could not be decoded again, from disk or by a peer. The
+    /// replica then takes no snapshot, and keeps its log. `before` is an earlier state that has
+    /// passed this check.
     #[doc(hidden)]
     fn check_snapshot(_state: &Executor<Self>, _before: &Executor<Self>) -> Result<(), String> {
         Ok(())
     }
 
     /// Whether `command` may make the state larger. A leader proposes such a command only while a
-    /// quorum has space for it.
+    /// quorum of nodes has enough free disk space.
     fn adds_data(_command: &Self::Command) -> bool {
         false
     }
@@ -101,8 +104,9 @@ pub trait StateMachine: Clone + Debug + Default + Eq + Hash + Send + Sync + 'sta
         crate::replica::settings::LEVEL
     }
 
-    /// While the highest level is unreleased, the number of its draft; otherwise 0. Nodes and data
-    /// directories of different drafts refuse each other.
+    /// While the highest feature level is still in development, returns the number of its current
+    /// draft; otherwise 0. A node refuses peers and data directories that have a different draft
+    /// number.
     #[doc(hidden)]
     fn draft() -> u32 {
         0
@@ -114,16 +118,18 @@ pub trait StateMachine: Clone + Debug + Default + Eq + Hash + Send + Sync + 'sta
         0
     }
 
-    /// The feature level that a node must support to read the items of this state. It rises with
-    /// the first such item that is [put](StateMachine::put).
+    /// The feature level that a node must support to read this state's snapshot items. While a
+    /// state is rebuilt, the result rises as soon as an item of a higher level is
+    /// [put](StateMachine::put).
     fn level(&self) -> u32 {
         0
     }
 
-    /// Tells the machine that the cluster has `level` from the next command on.
+    /// Tells the machine that the cluster's feature level is `level` from the next command on.
     fn raise_level(&mut self, _level: u32) {}
 
-    /// Gives the machine the cluster's random ID, after each raise above feature level 1.
+    /// Gives the machine the cluster's random ID. The replica calls this each time that the feature
+    /// level is raised to 2 or higher.
     #[doc(hidden)]
     fn seed(&mut self, _cluster_id: u64) {}
 

@@ -4,15 +4,15 @@
 //! An alias and the present name stand for the same item, and a program may use both. Each alias is
 //! re-exported by the module that used to define the old name.
 
-/// Now [`crate::coverage`].
+/// The former name of the module [`crate::coverage`].
 #[deprecated(note = "now `coverage`")]
 pub mod mark {
     pub use crate::coverage::{CoveragePoint as Mark, unseen};
 }
 
-/// Modules of [`crate::replica`].
+/// The former names of the submodules of [`crate::replica`].
 pub(crate) mod replica {
-    /// Now [`crate::replica::client_requests`].
+    /// The former name of the module [`crate::replica::client_requests`].
     #[deprecated(note = "now `client_requests`")]
     pub mod gateway {
         pub use crate::replica::client_requests::{
@@ -20,11 +20,11 @@ pub(crate) mod replica {
         };
     }
 
-    /// Now [`crate::replica::forwarding`].
+    /// The former name of the module [`crate::replica::forwarding`].
     #[deprecated(note = "now `forwarding`")]
     pub mod handing {}
 
-    /// Now [`crate::replica::snapshot_items`].
+    /// The former name of the module [`crate::replica::snapshot_items`].
     #[deprecated(note = "now `snapshot_items`")]
     pub mod pieces {
         pub use crate::replica::snapshot_items::{

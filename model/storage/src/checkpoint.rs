@@ -1,10 +1,10 @@
 //! Helpers for checkpoints. A *checkpoint* copies the journal's contents to the database, in the
 //! background.
 //!
-//! Commits continue meanwhile, and none depends on the checkpoint's outcome. The journal keeps the
-//! covered records until the checkpoint is synced, and the checkpoint's transaction also stores the
-//! journal's new start. After a crash, the disk therefore has either the old snapshot with the
-//! whole log since, or the new snapshot. A replica reaches the same state from both.
+//! Commits continue during a checkpoint, and no commit depends on its outcome. The journal keeps
+//! the copied records until the checkpoint is synced, and the checkpoint's transaction also stores
+//! the journal's new start. After a crash, the disk therefore has either the old snapshot with all
+//! later log entries, or the new snapshot. A replica reaches the same state from both.
 
 use crate::Stored;
 use crate::compaction::drop_before;
@@ -28,16 +28,17 @@ pub(crate) fn with_short_tail<S: StateMachine>(value: &Stored<S>, bytes_max: usi
     Arc::new(shorter)
 }
 
-/// Takes extra snapshots based on the bytes written, whereas the replica's own snapshots are based
-/// on the number of slots. This keeps checkpoints short, and lets large values go from the journal
-/// directly to the snapshot without being written to the database's log.
+/// Takes an extra snapshot whenever a certain number of bytes has been written to the journal. (The
+/// replica takes its own snapshots after a certain number of slots, however large they are.) The
+/// extra snapshots keep checkpoints short. They also let large values go from the journal directly
+/// into the snapshot, without first being written to the log in the database.
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct EarlySnapshots<S: StateMachine> {
     /// The bytes of journal records since the last snapshot, capped at
     /// [`crate::Limits::early_snapshot`].
     pub(crate) bytes: usize,
-    /// An applied state that the replica has offered as a snapshot. It may be ahead of the decided
-    /// slot on disk.
+    /// An applied state that the replica has offered as a snapshot. It may cover slots that are not
+    /// yet stored as decided, and then has to wait for a later commit.
     pub(crate) offered: Option<Box<Executor<S>>>,
 }
 

@@ -26,8 +26,9 @@ use std::sync::Arc;
 /// How a store writes the snapshots of its replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SnapshotPace {
-    /// Each snapshot is written in one transaction, either because it frees space for values or
-    /// because no commit waits for it.
+    /// Each snapshot is written in one transaction. This is used when the disk is nearly full,
+    /// because the snapshot frees space for new values. It is also used when checkpoints write
+    /// snapshots in the background, because no commit waits for them.
     AtOnce,
     /// A snapshot with many changes is written over several transactions.
     InParts,
@@ -48,6 +49,8 @@ pub(crate) struct Compaction<S: StateMachine> {
     gradual: Option<GradualSnapshot>,
 }
 
+/// A snapshot of the replica that is written in parts, by applying some log entries to the stored
+/// snapshot in each transaction.
 #[derive(Clone, Debug, Hash)]
 struct GradualSnapshot {
     /// The slot of the replica's snapshot.
@@ -61,7 +64,8 @@ impl<S: StateMachine> Compaction<S> {
         Compaction { configurations, saved, gradual: None }
     }
 
-    /// Records the last value that the replica saved, or that it starts from.
+    /// Records the durable state that the replica has last saved, or that it has loaded at its
+    /// start.
     pub(crate) fn set_saved(&mut self, saved: Option<Stored<S>>) {
         self.saved = saved;
     }
@@ -102,7 +106,8 @@ impl<S: StateMachine> Compaction<S> {
         if keeps_stored_snapshot {
             next.snapshot = stored.snapshot.clone();
         }
-        // Cloning lets the two logs share structure, which keeps later diffs fast.
+        // Start from a clone of the stored log. The old and the new log then share structure, which
+        // makes comparing them fast.
         next.log = stored.log.clone();
         for (slot, entry) in changes(&saved.log, &value.log) {
             if let Some(entry) = entry {
@@ -114,7 +119,8 @@ impl<S: StateMachine> Compaction<S> {
     }
 
     /// Whether the snapshot in the durable state `value` is to be written in parts, over several
-    /// transactions. Once the answer is yes, later calls for that snapshot reuse it.
+    /// transactions. Once this has returned true, it does so for all later calls with the same
+    /// snapshot.
     fn is_gradual(&mut self, disk: &dyn Disk<S>, stored: &Stored<S>, value: &Stored<S>) -> bool {
         let to = value.snapshot.applied;
         if self.gradual.as_ref().is_none_or(|gradual| gradual.to != to) {
@@ -124,15 +130,16 @@ impl<S: StateMachine> Compaction<S> {
     }
 
     /// Returns a copy of the durable state `value` with more of the log applied to its snapshot.
-    /// `pace` decides how much; the result is `None` if it calls for nothing more. The caller must
-    /// have passed `value` through [`Self::state_to_store`].
+    /// `pace` decides how many entries are applied. Returns `None` if there is nothing to apply at
+    /// that pace. The caller must have passed `value` through [`Self::state_to_store`].
     pub(crate) fn with_advanced_snapshot(&self, value: &Stored<S>, pace: SnapshotPace) -> Option<Stored<S>> {
         match (pace, &self.gradual) {
             (SnapshotPace::Compacting(bytes), _) => self.compacted(value, bytes),
             (SnapshotPace::InParts, Some(GradualSnapshot { to, step })) if value.snapshot.applied < *to => {
                 let next = self.apply(value, *to, *step);
                 // The replica has checked that its own snapshot can be stored, but not this
-                // intermediate state. If that fails the check, apply everything at once.
+                // intermediate state. If the intermediate state cannot be stored, apply all
+                // remaining entries at once.
                 let is_storable = S::check_snapshot(&next.snapshot, &value.snapshot).is_ok();
                 Some(Arc::new(if is_storable { next } else { self.apply(value, *to, u64::MAX) }))
             }
@@ -161,7 +168,8 @@ impl<S: StateMachine> Compaction<S> {
         let mut moved = 0;
         while next.snapshot.applied < to && moved < bytes {
             let slot = next.snapshot.applied;
-            let entry = value.log.get(&slot).expect("the log holds every slot from the snapshot to the decided mark");
+            let entry =
+                value.log.get(&slot).expect("the log holds every slot from the snapshot to the first undecided slot");
             moved += entry_bytes::<S>(entry) as u64;
             next.snapshot.apply(slot, entry, self.configurations.at(slot));
         }

@@ -31,8 +31,8 @@ impl<S: StateMachine> Delta<S> {
     }
 
     /// Like [`Delta::of`], but ignores a new snapshot and the log truncation that goes with it,
-    /// which a later checkpoint writes. Returns `None` if the snapshot comes from a peer, so that
-    /// the stored log does not lead to it.
+    /// which a later checkpoint writes. Returns `None` if the snapshot comes from a peer, because
+    /// applying the stored log would not reproduce such a snapshot.
     pub(crate) fn before_checkpoint(before: &Durable<S>, after: &Durable<S>) -> Option<Delta<S>> {
         let first = after.first();
         if first > before.decided || changes_arriving(before, after) {

@@ -27,24 +27,27 @@ pub enum Format {
     Linear,
     /// Store format 7: a ring buffer that can grow. A sector of zeros means "never written".
     Ring,
-    /// Store format 8: every sector of the ring has a checksum, so zeros are damage.
+    /// Store format 8: a ring buffer in which even unused sectors have a checksum. A sector of
+    /// zeros therefore counts as damage.
     Checksummed,
 }
 
-/// How much space a store has left.
+/// How much disk space is left for a node's database. The level decides how commits are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Space {
     /// There is enough space for checkpoints, which write the database in the background.
     Ample,
-    /// Snapshots must be written synchronously, so that a commit learns at once whether its
-    /// snapshot fits.
+    /// Space is too low for checkpoints. Each snapshot is written during its commit, so that the
+    /// commit fails at once if the snapshot does not fit.
     Scarce,
-    /// Every commit must go to the database, because only the database can tell whether it fits.
+    /// Every commit must bypass the journal and go to the database, because only a database
+    /// transaction shows whether the commit fits.
     NearlyFull,
 }
 
-/// Classifies a commit by its most demanding change. The variants are ordered from least to most
-/// demanding: a store that has no space for one class may still accept the earlier ones.
+/// Classifies a commit by what it writes, so that a nearly full disk can refuse some commits and
+/// accept others. A disk that has no space for one class may still accept the classes listed before
+/// it. A commit that fits several classes belongs to the last of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SpaceClass {
     /// Only ballots, slot numbers and counts change.
@@ -63,11 +66,12 @@ pub enum SpaceClass {
 pub enum Event {
     /// A record was appended to the journal and synced.
     Appended,
-    /// A record has reached the end of the ring.
+    /// An appended record has reached the end of the journal's ring buffer, so writing continues at
+    /// the beginning of the file.
     Wrapped,
     /// The journal's file has grown.
     Grown,
-    /// A checkpoint has freed the records that it covers.
+    /// A checkpoint has copied journal records to the database, so their sectors can be reused.
     Checkpointed,
     /// Syncing a record of this many bytes has failed for lack of space.
     SyncFull(usize),
@@ -75,7 +79,8 @@ pub enum Event {
     LongCommit,
     /// Recovery has dropped a torn (partly written) record.
     Torn,
-    /// Recovery has ignored an unreadable sector that no record needs.
+    /// Recovery has ignored an unreadable journal sector, because no committed record can have been
+    /// stored in it.
     DeadSector,
     /// Storage has found out whether a commit with a failed sync reached the disk.
     Settled,
@@ -86,26 +91,29 @@ pub enum Event {
 pub struct Limits {
     /// The size of a sector.
     pub sector: usize,
-    /// The size of a [`Format::Linear`] journal. Every store has enough space to move this much to
-    /// its database.
+    /// The fixed size of a [`Format::Linear`] journal. The database always has enough free space to
+    /// take over this many bytes of journal records.
     pub linear: usize,
-    /// The initial size of a ring. It must not exceed `linear`.
+    /// The initial size of the journal's ring buffer. It must not exceed `linear`.
     pub ring: usize,
-    /// A ring that is half full grows by this factor.
+    /// The factor by which the journal's ring buffer grows when it is half full.
     pub growth: usize,
-    /// The maximum size of a ring. Every start reads and rewrites the whole ring.
+    /// The maximum size of the journal's ring buffer. The node reads and rewrites the whole buffer
+    /// each time it starts.
     pub ring_max: usize,
-    /// The part of the journal that is kept for records without log entries, such as promises. In
-    /// a full store, the journal may be the only place with space for them.
+    /// The bytes of the journal that are reserved for records without log entries, such as a
+    /// promise. When the database is full, the journal may be the only place where such a record
+    /// fits.
     pub for_marks: usize,
-    /// The maximum size of the log entries before the snapshot that a checkpoint keeps. They only
-    /// help lagging peers after this node restarts, and keeping all would write each value once
-    /// more.
+    /// The maximum size of the log entries that a checkpoint stores although its snapshot covers
+    /// them. Such entries serve only to catch up lagging peers after this node restarts. Storing
+    /// all of them would write each value twice, to the log and to the snapshot.
     pub tail: usize,
-    /// Storage takes a snapshot of its own after this many bytes of journal records.
+    /// After this many bytes of journal records, storage takes an extra snapshot instead of waiting
+    /// for the replica's next one.
     pub early_snapshot: usize,
-    /// The minimum amount of log that a full store compacts in a step, if the previous step
-    /// succeeded.
+    /// When the disk is full, storage compacts the log in a series of transactions. After a
+    /// successful transaction, the next one compacts at least this many bytes.
     pub compaction_step: u64,
 }
 
@@ -123,7 +131,8 @@ impl Limits {
         compaction_step: 256 << 10,
     };
 
-    /// For tests: a few dozen commits cause growth, checkpoints and wrap-around.
+    /// Small limits for tests. A few dozen commits are enough to make the journal grow, wrap around
+    /// and be checkpointed.
     pub const SMALL: Limits = Limits {
         ring: 2 << 10,
         growth: 2,
@@ -136,8 +145,8 @@ impl Limits {
     };
 }
 
-/// The I/O interface to a journal file and a database. The database's last transaction must be
-/// synced when the disk is opened.
+/// The I/O interface to a journal file and a database. When an implementation opens these files, it
+/// must make sure that the database's last transaction is synced.
 pub trait Disk<S: StateMachine> {
     /// Reads the whole journal, unsynced writes included.
     fn read(&mut self) -> Result<Vec<u8>, Fault>;
@@ -150,8 +159,9 @@ pub trait Disk<S: StateMachine> {
 
     /// Reads the database. Returns `None` if nothing was ever committed to it.
     fn load(&mut self) -> Result<Option<Stored<S>>, Fault>;
-    /// Commits `value` to the database and syncs it. The same transaction restarts the journal with
-    /// a higher [`Start::base`] and, if it is a ring, with `sectors` sectors.
+    /// Commits `value` to the database and syncs it. The same transaction empties the journal, by
+    /// storing a higher [`Start::base`]. If the journal is a ring buffer, its new size is `sectors`
+    /// sectors.
     fn commit(&mut self, value: &Stored<S>, class: SpaceClass, sectors: usize) -> Result<(), Fault>;
     /// Begins to commit `value` in the background, with `next` as the journal's new start. No other
     /// transaction may begin before [`Disk::end_checkpoint`]. Returns false if the checkpoint
@@ -164,7 +174,8 @@ pub trait Disk<S: StateMachine> {
     /// Syncs and reopens the database, after which the outcome of its last transaction is known.
     fn reopen(&mut self) -> Result<(), Fault>;
 
-    /// Returns the start of the journal, as of the last finished transaction.
+    /// Returns the position of the journal's first record that is not yet in the database, as of
+    /// the last finished transaction.
     fn start(&self) -> Start;
     /// Returns the slot of the database's snapshot, as of the last finished transaction.
     fn snapshot_slot(&self) -> Option<Slot>;
@@ -178,21 +189,23 @@ pub trait Disk<S: StateMachine> {
     /// Decodes a record that [`Disk::encode`] has produced.
     fn decode(&self, record: &[u8]) -> Result<Delta<S>, String>;
 
-    /// Returns how much space would be left if the journal held the given number of records and
-    /// bytes.
+    /// Returns how much space would be left if the journal had the contents `held`: a number of
+    /// records, and their total size in bytes.
     fn space(&self, held: (u64, usize)) -> Space;
-    /// Classifies a commit of `value` to a store that holds `before`.
+    /// Returns the [`SpaceClass`] of a commit that changes the stored state from `before` to
+    /// `value`.
     fn class(&self, before: &Durable<S>, value: &Durable<S>) -> SpaceClass;
     /// Returns the largest journal size that the store's size limit allows, in bytes.
     fn journal_max(&self) -> usize;
-    /// Reserves the database space needed to absorb a full journal of `bytes`. Returns false if
-    /// that space is not available.
+    /// Reserves enough database space to take over the records of a full journal whose size is
+    /// `bytes`. Returns false if that space is not available.
     fn reserve(&mut self, bytes: usize) -> bool;
-    /// Returns the bytes of log that each transaction should compact, if space is so low that a
-    /// snapshot may not fit beside the log.
+    /// Returns how many bytes of log each transaction should compact. Returns `None` unless space
+    /// is so low that a new snapshot may not fit in addition to the log.
     fn low_space_step(&self) -> Option<u64>;
-    /// Returns the bytes of log that each transaction should apply, if the snapshots of `stored`
-    /// and `value` differ too much for one transaction.
+    /// Decides whether to write the snapshot of `value` in several transactions, because it differs
+    /// too much from the snapshot of `stored`. If so, returns how many bytes of log entries each
+    /// transaction should apply to the stored snapshot.
     fn gradual_step(&self, stored: &Durable<S>, value: &Durable<S>) -> Option<u64>;
     /// Reports an event, for logs and metrics.
     fn note(&mut self, event: Event);

@@ -7,7 +7,8 @@ use paxos_consensus::replica::configuration::Configurations;
 use paxos_consensus::replica::durable::Durable;
 
 /// Whether a replica starts from `found` with the same promises, votes and applied state as from
-/// `saved`. The two may have snapshots of different slots, and logs of different lengths.
+/// `saved`. `found` is the state read from the disk, and `saved` is the state that the replica last
+/// saved. The two may have snapshots of different slots, and logs of different lengths.
 pub fn is_equivalent_at_start<S: StateMachine>(
     found: &Durable<S>,
     saved: &Durable<S>,

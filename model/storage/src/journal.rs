@@ -1,15 +1,18 @@
 //! The journal: a write-ahead log that makes a commit durable with one write and one sync.
 //!
-//! The journal is a ring of sectors. The database stores the journal's [`Start`] in the same
-//! transaction as the state to which the records apply. A commit to the database restarts the
-//! journal with a higher base. A checkpoint keeps the base, and moves the start past the records
-//! that it covers.
+//! The journal is a ring buffer of sectors. Its [`Start`] is the position of the first record that
+//! is not yet in the database. The database stores that position in the same transaction as the
+//! state to which the records apply.
+//!
+//! A commit to the database empties (*restarts*) the journal by raising [`Start::base`], a
+//! generation number that every sector carries. A checkpoint keeps that number, and moves the start
+//! past the records that it has copied to the database.
 //!
 //! Invariants:
 //!
 //! - A record is written only after all earlier writes are synced.
 //! - No sector is overwritten that the database's last synced transaction still needs.
-//! - The sectors after the last record hold nothing newer than the start.
+//! - The sectors after the last record are erased, or hold only records from before the start.
 
 use crate::recovery::{Scan, SectorContent};
 use crate::sector::{ERASED, Header, Sectors};
@@ -20,18 +23,20 @@ use std::ops::Range;
 /// The position in the journal of the first record that is not yet in the database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Start {
-    /// The number of the database transaction that last restarted the journal. Never 0.
+    /// The journal's generation: the number of the database transaction that last emptied the
+    /// journal. Recovery ignores sectors of earlier generations. Never 0.
     pub base: u64,
     /// The number of the first record.
     pub record: u32,
-    /// The index of its first sector.
+    /// The index in the file of the sector in which the first record begins.
     pub sector: usize,
     /// The number of sectors in the ring.
     pub sectors: usize,
 }
 
 impl Start {
-    /// Returns the start of an empty journal that the transaction `base` has restarted.
+    /// Returns the start of a journal of `sectors` sectors that the database transaction with the
+    /// number `base` has just emptied.
     pub fn after(base: u64, sectors: usize) -> Start {
         Start { base, record: 0, sector: 0, sectors }
     }
@@ -42,6 +47,7 @@ impl Start {
     }
 }
 
+/// The write-ahead log of one data directory: where its records begin and end.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Journal {
     pub(crate) sectors: Sectors,
@@ -50,13 +56,14 @@ pub(crate) struct Journal {
     next_record: u32,
     /// The number of sectors in use, counted from the start.
     end: usize,
-    /// Whether appends are refused until the journal restarts, because a failed write may have left
-    /// a partial record.
+    /// Whether appends are refused, because a failed write may have left a partial record. The next
+    /// commit to the database empties the journal and clears this flag.
     pub(crate) is_closed: bool,
     /// Whether every sector is known to be synced with a checksum.
     pub(crate) is_checksummed: bool,
 }
 
+/// Returns the fault that reports a corrupt journal.
 pub(crate) fn damaged(why: String) -> Fault {
     Fault::Damaged(format!("journal: {why}"))
 }
@@ -65,11 +72,12 @@ impl Journal {
     /// Recovers the journal, and returns it with its records.
     ///
     /// Erases each sector after the last record that is torn, unreadable or all zeros. Then
-    /// rewrites and syncs the whole ring, because any sector may exist only in the page cache if
-    /// its writer died before the sync or the sync failed.
+    /// rewrites and syncs the whole ring, because any sector may exist only in the page cache: the
+    /// previous process may have died before its sync, or that sync may have failed.
     ///
-    /// If there is no space for that, the journal still opens provided that no record is at risk:
-    /// there are none, or `is_synced` says that this process has synced them.
+    /// If the disk has no space for the rewrite, the journal still opens provided that no record
+    /// can be lost. That is the case if it has no records, or if `is_synced` is true, which means
+    /// that this process has already synced them.
     pub(crate) fn open<S: StateMachine>(
         disk: &mut dyn Disk<S>,
         sectors: Sectors,
@@ -145,8 +153,8 @@ impl Journal {
         Ok(true)
     }
 
-    /// Extends the file with erased `sectors` and syncs it. They become part of the ring when the
-    /// journal next restarts.
+    /// Extends the file with empty sectors at the indexes `sectors`, and syncs it. The journal uses
+    /// the new sectors only after the next commit to the database.
     pub(crate) fn extend<S: StateMachine>(&self, disk: &mut dyn Disk<S>, sectors: Range<usize>) -> Result<(), Fault> {
         let at = sectors.start * self.sectors.bytes;
         let synced = disk.write(at, &erased_sectors(self.sectors, sectors)).and_then(|()| disk.sync());

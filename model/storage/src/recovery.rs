@@ -3,13 +3,14 @@
 //! 2018).
 //!
 //! A record is written only after the one before is synced. So a crash leaves whole records, and
-//! then at most one *torn* record: each of its sectors has the new content or the old one, and both
-//! are intact. The commit of a torn record had not returned, so the record is dropped.
+//! then at most one *torn* record: each of its sectors has either the new or the old content, with
+//! a valid checksum. The commit of a torn record had not returned, so the record is dropped.
 //!
-//! A crash never makes a sector unreadable. Recovery ignores such a sector only if the record after
-//! the whole ones has a sector with intact older content. That proves that this record was never
-//! synced, and that no later one was begun. An unreadable sector directly after the last whole
-//! record is damage.
+//! A crash never makes a sector unreadable, so an unreadable sector might have held a committed
+//! record. Recovery ignores it only if the first record after the whole ones has a sector that
+//! still holds intact older content. That content proves that the record was never synced, and that
+//! no later record was begun. An unreadable sector directly after the last whole record counts as
+//! damage.
 //!
 //! Two failures are not detected: a disk that returns intact older content in place of the last
 //! records and, in formats before [`Format::Checksummed`], a disk that returns zeros for them.
@@ -21,14 +22,14 @@ use paxos_consensus::machine::StateMachine;
 use paxos_consensus::replica::durable::Durable;
 use std::sync::Arc;
 
-/// The content of a sector, classified relative to the journal's start.
+/// What a journal sector holds, and whether the database already has it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SectorContent<'a> {
     /// A part of a record that is not yet in the database.
     Part(Header, &'a [u8]),
     /// A part of a record that is already in the database, or an erased sector.
     Older,
-    /// Zeros, in a format in which they mean "never written".
+    /// Only zeros, in a journal format in which zeros mean that the sector was never written.
     Zeros,
     Unreadable,
 }
@@ -38,23 +39,25 @@ pub struct Scan<'a> {
     start: Start,
     /// The content of each sector, in ring order from the start.
     pub(crate) contents: Vec<SectorContent<'a>>,
-    /// The whole records, in order.
+    /// The completely written records that are not yet in the database, in order.
     pub records: Vec<Vec<u8>>,
     /// The number of sectors that the whole records occupy.
     pub(crate) end: usize,
 }
 
 impl<'a> Scan<'a> {
-    /// Finds the whole records in `file`, and checks the sector after them. Nothing more can be
-    /// checked while another process may be appending. An error describes the damage.
+    /// Finds the completely written records in `file`, and checks the first sector after them. This
+    /// is safe while another process is appending, unlike [`Scan::check_remaining_sectors`]. An
+    /// error describes the damage.
     pub fn of(file: &'a [u8], sectors: Sectors, start: Start, format: Format) -> Result<Scan<'a>, String> {
         let length = start.sectors.saturating_mul(sectors.bytes);
-        // A ring's file may be longer than the ring, if its growth was interrupted.
+        // The file of a ring buffer may be longer than expected, if the node stopped while it was
+        // growing the journal.
         if file.len() < length || file.len() > length && format == Format::Linear {
-            return Err(format!("it has {} bytes, but should have {length}", file.len()));
+            return Err(format!("the file has {} bytes, but should have {length}", file.len()));
         }
         if start.sector >= start.sectors {
-            return Err(format!("it has no sector {}", start.sector));
+            return Err(format!("the first record should begin in sector {}, which does not exist", start.sector));
         }
         let mut scan = Scan { start, contents: Vec::new(), records: Vec::new(), end: 0 };
         for at in (0..start.sectors).map(|offset| start.index(offset)) {
@@ -62,7 +65,8 @@ impl<'a> Scan<'a> {
             scan.contents.push(match sectors.read(at, sector) {
                 Some((Header { base, .. }, _)) if base > start.base => {
                     return Err(format!(
-                        "it continues commit {base}, but the last commit of the database is {}",
+                        "a record is newer than the database: it follows commit {base}, but the last commit of the \
+                         database is {}",
                         start.base
                     ));
                 }
@@ -84,8 +88,8 @@ impl<'a> Scan<'a> {
         Ok(scan)
     }
 
-    /// Checks the sectors after the whole records. Fails unless a crash explains their content, or
-    /// no record needs them.
+    /// Checks all sectors after the last complete record. Returns an error if they suggest that a
+    /// committed record was lost. A record that a crash left partly written is not an error.
     pub fn check_remaining_sectors(&self) -> Result<(), String> {
         let rest = &self.contents[self.end..];
         for (offset, content) in rest.iter().enumerate() {
@@ -101,7 +105,7 @@ impl<'a> Scan<'a> {
         Err(self.unreadable(torn_record.position(|content| *content == SectorContent::Unreadable).unwrap_or_default()))
     }
 
-    /// Returns the number of the record that follows the whole ones.
+    /// Returns the number of the record after the last complete record.
     pub(crate) fn next_record_number(&self) -> u32 {
         self.start.record.saturating_add(self.records.len() as u32)
     }
@@ -119,7 +123,8 @@ impl<'a> Scan<'a> {
         (0..first.sectors).map(part).collect()
     }
 
-    /// Fails unless `header`, `offset` sectors after the whole records, belongs to the next record.
+    /// Checks the `header` of the sector that is `offset` sectors after the last complete record.
+    /// Fails unless that sector is the part of the next record that belongs at this position.
     fn check_is_next(&self, offset: usize, header: Header) -> Result<(), String> {
         let at = self.start.index(self.end + offset);
         let number = self.next_record_number();
@@ -163,23 +168,23 @@ pub fn check_value<S: StateMachine>(value: &Durable<S>) -> Result<(), String> {
     let first = value.first();
     if applied > decided || first > applied {
         return Err(format!(
-            "its snapshot is of slot {applied}, which is outside the decided log: the log begins at {first}, and \
+            "the stored snapshot is of slot {applied}, which is outside the decided log: the log begins at {first}, and \
              the first undecided slot is {decided}"
         ));
     }
-    // The slots and the log's keys are both sorted, so compare them pairwise instead of looking up
-    // each slot.
+    // Find the first decided slot that has no log entry. The range of slots and the log's keys are
+    // both sorted, so compare them pairwise instead of looking up each slot.
     let hole = (first..decided).zip(value.log.keys().map(Some).chain(std::iter::repeat(None)));
     let hole = hole.into_iter().find(|(slot, found)| *found != Some(slot)).map(|(slot, _)| slot);
     let invalid_vote = value.accepted.keys().find(|slot| **slot < decided || !value.log.contains_key(*slot));
     if let Some(slot) = hole.or(invalid_vote.copied()) {
         return Err(format!(
-            "slot {slot} lacks its entry, or is decided but still has a vote (the first undecided slot is {decided})"
+            "slot {slot} has no log entry, or is decided but still has a vote (the first undecided slot is {decided})"
         ));
     }
     match &value.arriving {
         Some(arriving) if arriving.executor.applied <= decided => Err(format!(
-            "a snapshot of slot {} arrives, although {decided} slots are already decided",
+            "a partly received snapshot of slot {} is stored, although {decided} slots are already decided",
             arriving.executor.applied
         )),
         _ => Ok(()),

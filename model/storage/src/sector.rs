@@ -4,17 +4,18 @@
 //! | bytes | content, little-endian |
 //! |---|---|
 //! | 0 to 4 | CRC-32 of the disk ID, the sector's index in the file, and its other bytes |
-//! | 4 to 12 | the *base*: the database transaction after which the journal last began again |
+//! | 4 to 12 | the *base*: the number of the database transaction that last emptied the journal |
 //! | 12 to 16 | number of the record, from 0 |
 //! | 16 to 20 | index of the sector in its record, from 0 |
 //! | 20 to 24 | number of sectors in the record |
 //! | 24 to 28 | number of bytes of the record in this sector; the sector ends with zeros |
 //!
-//! An unused sector is *erased*: it holds an empty record of base 0. Every release treats that as
-//! an old record, so erased sectors can be written in all formats.
+//! An unused sector is *erased*: it holds an empty record of base 0. Every release ignores such a
+//! record as outdated, so erased sectors can be written in all formats.
 
 const HEADER_BYTES: usize = 28;
 
+/// The header of a journal sector. The table at the top of this file explains the fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Header {
     pub(crate) base: u64,
@@ -23,12 +24,14 @@ pub(crate) struct Header {
     pub(crate) sectors: u32,
 }
 
+/// The header of an unused sector.
 pub(crate) const ERASED: Header = Header { base: 0, record: 0, index: 0, sectors: 1 };
 
 /// Encodes and decodes the sectors of one journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Sectors {
-    /// The disk ID.
+    /// The ID of the data directory. Each checksum covers it, so that sectors of another
+    /// directory's journal are rejected.
     pub store: u128,
     /// The size of a sector, in bytes.
     pub bytes: usize,

@@ -4,9 +4,9 @@
 //! content of the journal:
 //!
 //! - a commit that installs a peer's snapshot, or a part of one;
-//! - a commit for which the journal has no space, or that lets it grow;
+//! - a commit for which the journal has no space, or after which the journal grows;
 //! - every commit while the store is nearly full;
-//! - without checkpoints, a commit that changes this node's own snapshot.
+//! - a commit that changes this node's own snapshot, unless a checkpoint can write the snapshot.
 //!
 //! If the journal is a ring and space is ample, checkpoints write the node's own snapshots in the
 //! background, and empty the journal when it is half full: see `checkpoint.rs`.
@@ -34,21 +34,23 @@ use paxos_consensus::replica::executor::Executor;
 pub struct Storage<S: StateMachine> {
     limits: Limits,
     journal: Journal,
-    /// The number of sectors in the ring after the next commit to the database. They are already
-    /// written and synced.
+    /// The size, in sectors, that the journal will have after the next commit to the database. All
+    /// these sectors are already written and synced.
     next_sectors: usize,
     /// The records that the journal held when it was opened. `None` after the first load or commit.
     unread_records: Option<Vec<Vec<u8>>>,
     /// The last committed state. `None` before the first load or commit. Until the next checkpoint,
     /// the disk may hold it as an older snapshot plus the log since then.
     committed: Option<Stored<S>>,
-    /// `None` if the log is stored as the replica saved it.
+    /// Lets storage keep a different snapshot and a shorter log than the replica saves. `None`
+    /// until [`Storage::allow_compaction`] is called.
     compaction: Option<Compaction<S>>,
     early: EarlySnapshots<S>,
     /// Whether a checkpoint has begun whose result has not been collected yet.
     is_checkpoint_pending: bool,
-    /// Whether a checkpoint has run out of space, and the disk has released its reserve. The next
-    /// commit then goes to the database, to use that space before other programs do.
+    /// Whether the next commit must bypass the journal and go to the database. This is set when a
+    /// checkpoint runs out of space. The disk has then released its reserved space, and the commit
+    /// should use that space before other programs do.
     is_checkpoint_owed: bool,
     /// Whether it is unknown if the last failed commit reached the disk.
     is_unsettled: bool,
@@ -86,8 +88,8 @@ impl<S: StateMachine> Storage<S> {
     /// Call it after [`Storage::open`], and after a commit has run out of space.
     pub fn load(&mut self, disk: &mut dyn Disk<S>) -> Result<Option<Stored<S>>, Fault> {
         match self.read(disk) {
-            // The replica resumes from the value before the failed commit, and saves nothing until
-            // the outcome is known.
+            // It is still unknown whether the failed commit reached the disk. The replica resumes
+            // from the state before that commit, and can save nothing until the outcome is known.
             Err(Fault::Full(_)) if self.is_unsettled => {}
             read => read?,
         }
@@ -108,9 +110,11 @@ impl<S: StateMachine> Storage<S> {
             None => {}
         }
         let written = if self.is_unsettled {
-            // Try to settle the last commit. This one fails either way, because it may be based on
-            // a different state than the disk has.
-            self.read(disk).and(Err(Fault::Full("the outcome of the previous commit was unknown".into())))
+            // Try to find out whether the previous commit reached the disk. The current commit
+            // fails in any case, because it may be based on a different state than the disk has.
+            self.read(disk).and(Err(Fault::Full(
+                "the commit was refused, because the outcome of the previous commit was unknown".into(),
+            )))
         } else {
             self.write(disk, value)
         };
@@ -121,8 +125,9 @@ impl<S: StateMachine> Storage<S> {
         Ok(())
     }
 
-    /// Finishes and begins checkpoints while there are no commits. This matters because the
-    /// previous snapshot occupies memory and disk space until the latest one is written.
+    /// Collects the result of a finished checkpoint, and begins the next one if it is due. Call
+    /// this while there are no commits. Otherwise the previous snapshot would occupy memory and
+    /// disk space until the next commit.
     pub fn while_idle(&mut self, disk: &mut dyn Disk<S>) -> Result<(), Fault> {
         if self.fatal_fault.is_none() && !self.is_unsettled && !disk.is_writing() {
             self.end_checkpoint(disk)?;
@@ -131,20 +136,23 @@ impl<S: StateMachine> Storage<S> {
         Ok(())
     }
 
-    /// Allows storing a different snapshot and a shorter log than the replica saves. A replica
-    /// reaches the same state from both, once it has applied the decided entries.
+    /// Lets storage keep a different snapshot and a shorter log than the replica saves. This is
+    /// safe because a starting replica applies all decided entries, and so reaches the same state
+    /// from either form.
     pub fn allow_compaction(&mut self, configurations: Configurations) {
         self.compaction = Some(Compaction::new(configurations, self.committed.clone()));
     }
 
-    /// Whether an early snapshot is due, so that the caller should call [`Storage::offer_applied`].
+    /// Whether the journal has grown so much since the last snapshot that storage wants to take an
+    /// extra one. If so, the caller should pass the replica's applied state to
+    /// [`Storage::offer_applied`].
     pub fn wants_applied(&self, disk: &dyn Disk<S>) -> bool {
         let is_due = self.early.bytes >= self.limits.early_snapshot && self.early.offered.is_none();
         is_due && self.compaction.is_some() && self.takes_checkpoints(disk)
     }
 
-    /// Offers the replica's applied state as a snapshot. It is used once a commit marks all its
-    /// slots as decided.
+    /// Offers the replica's applied state as the next snapshot. Storage uses it in the first commit
+    /// in which all the slots that it covers are decided.
     pub fn offer_applied(&mut self, applied: Executor<S>) {
         self.early.offered = Some(Box::new(applied));
     }
@@ -155,8 +163,9 @@ impl<S: StateMachine> Storage<S> {
         self.compaction.is_some() && has_decided_entries && disk.space(self.held()) == Space::NearlyFull
     }
 
-    /// Returns the most compact state that a commit of `value` falls back to when space runs out,
-    /// and the space class of that commit.
+    /// Returns the space class of a commit of `value`, and the smallest state that this commit can
+    /// store. That state has all decided entries moved from the log into the snapshot. The commit
+    /// falls back to it when space runs out.
     pub fn smallest_commit(&mut self, disk: &dyn Disk<S>, value: &Stored<S>) -> (SpaceClass, Stored<S>) {
         let next = self.state_to_store(disk, value);
         (disk.class(&self.committed.clone().unwrap_or_default(), &next), self.without_decided(&next).unwrap_or(next))
@@ -173,7 +182,7 @@ impl<S: StateMachine> Storage<S> {
     }
 
     /// Waits for the running checkpoint, and returns whether there was one. A checkpoint that runs
-    /// out of space loses no data; a later commit does its work.
+    /// out of space loses no data; the next commit writes the same changes to the database.
     pub fn end_checkpoint(&mut self, disk: &mut dyn Disk<S>) -> Result<bool, Fault> {
         if !std::mem::take(&mut self.is_checkpoint_pending) {
             return Ok(false);
@@ -189,8 +198,8 @@ impl<S: StateMachine> Storage<S> {
         Ok(true)
     }
 
-    /// Records the effect of `fault` on later commits, and returns the fault to report to the
-    /// caller.
+    /// Records whether later commits must be refused because of `fault`. Returns the fault to
+    /// report to the caller, in which [`Fault::Unsettled`] has become [`Fault::Full`].
     fn record_fault(&mut self, fault: Fault) -> Fault {
         match fault {
             Fault::Full(_) => {}
@@ -203,7 +212,8 @@ impl<S: StateMachine> Storage<S> {
         fault
     }
 
-    /// Reads the committed state from the disk, which also settles the outcome of a failed commit.
+    /// Reads the committed state from the disk. If it was unknown whether the last failed commit
+    /// reached the disk, a successful read resolves that.
     fn read(&mut self, disk: &mut dyn Disk<S>) -> Result<(), Fault> {
         if let Err(fault @ (Fault::Damaged(_) | Fault::Failed(_))) = self.end_checkpoint(disk) {
             return Err(fault);
@@ -263,16 +273,17 @@ impl<S: StateMachine> Storage<S> {
             next = self.state_to_store(disk, value);
             written = self.write_to_database(disk, class, &next);
         }
-        // Try again with all decided entries applied, because they may delete more data than they
-        // add.
+        // Try again with all decided entries applied to the snapshot and dropped from the log. That
+        // state may be smaller, because the entries may delete more data than they add.
         if is_full(&written)
             && class > SpaceClass::Entries
             && let Some(compacted) = self.without_decided(&next)
         {
             written = self.write_to_database(disk, class, &compacted);
         }
-        // The journal may still have space for a commit without values. But if the transaction is
-        // unsettled, it may have raised the base, and recovery would ignore the record.
+        // The database is full, but the journal may still have space for a commit without values.
+        // Use it only if the database transaction has certainly failed. A transaction with an
+        // unknown outcome may have emptied the journal, and recovery would then ignore the record.
         if is_full(&written)
             && class <= SpaceClass::Entries
             && let Some(record) = self.journal_record_for(disk, &next)
@@ -333,8 +344,9 @@ impl<S: StateMachine> Storage<S> {
         }
     }
 
-    /// Extends the journal's file if it may grow. Returns true if the commit must now go to the
-    /// database, which restarts the journal with the new size.
+    /// Extends the journal's file, if the size limits and the free space allow it. Returns true if
+    /// the current commit must then go to the database, because only such a commit makes the
+    /// journal use the new size.
     fn grow(&mut self, disk: &mut dyn Disk<S>) -> Result<bool, Fault> {
         let bytes = (self.limits.growth * self.journal.capacity()).min(self.limits.ring_max).min(disk.journal_max());
         let sectors = bytes / self.limits.sector;
@@ -354,8 +366,8 @@ impl<S: StateMachine> Storage<S> {
         Ok(true)
     }
 
-    /// Whether a journal of `bytes` may be filled completely. Reserves the database space that its
-    /// contents will need.
+    /// Whether a journal whose size is `bytes` may be filled completely. That requires checkpoints,
+    /// and enough database space for all its records. This function reserves that space.
     fn may_fill_journal(&self, disk: &mut dyn Disk<S>, bytes: usize) -> bool {
         self.takes_checkpoints(disk) && disk.reserve(bytes)
     }
@@ -379,11 +391,12 @@ impl<S: StateMachine> Storage<S> {
         }
     }
 
-    /// Commits `value` to the database, and restarts the journal.
+    /// Commits `value` to the database, and empties the journal.
     fn write_to_database(&mut self, disk: &mut dyn Disk<S>, class: SpaceClass, value: &Stored<S>) -> Result<(), Fault> {
         let may_have_zeros = !self.journal.is_checksummed && disk.format() < Format::Checksummed;
         if may_have_zeros && disk.format_with(value) == Format::Checksummed {
-            // The next load tries again to give each sector a checksum.
+            // The new format needs a checksum in every sector of the journal, and there was no
+            // space to write them. The next load tries again.
             return Err(Fault::Full("the journal could not be rewritten in the new store format".into()));
         }
         disk.commit(value, class, self.next_sectors)?;
@@ -417,12 +430,14 @@ impl<S: StateMachine> Storage<S> {
         }
     }
 
-    /// Frees space after a commit found none. Applies decided log entries to the stored snapshot
-    /// and drops them from the log, as far as space allows. Returns whether any were dropped.
+    /// Frees disk space after a commit has run out of it. Applies decided log entries to the stored
+    /// snapshot and drops them from the log, as far as space allows. Returns whether any were
+    /// dropped.
     ///
     /// Compaction needs free space itself, so it proceeds in transactions of growing size. The
-    /// first needs almost none: it only drops entries that the snapshot already covers. Each later
-    /// transaction applies entries up to a byte limit, which doubles after each success.
+    /// first transaction needs almost no space: it only drops entries that the snapshot already
+    /// covers. Each later transaction applies entries up to a byte limit, which doubles after each
+    /// success.
     fn compact(&mut self, disk: &mut dyn Disk<S>) -> Result<bool, Fault> {
         let mut bytes = 0;
         let mut has_failed = false;
@@ -438,8 +453,8 @@ impl<S: StateMachine> Storage<S> {
                 continue;
             }
             if is_full(&written) && !has_failed {
-                // LMDB reuses freed pages only two commits later. This empty commit makes them
-                // available.
+                // LMDB reuses freed pages only two commits later. This empty commit makes the freed
+                // pages available.
                 written = self.write_to_database(disk, SpaceClass::Marks, &stored);
             }
             if is_full(&written) {

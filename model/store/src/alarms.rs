@@ -1,6 +1,6 @@
-//! etcd's alarms, which an administrator raises (from feature level 3 on). As in etcd, an alarm
-//! applies to the whole cluster until it is disarmed. A node that really runs out of space refuses
-//! writes without any alarm.
+//! etcd's alarms, from feature level 3 on. Only an administrator raises an alarm. As in etcd, it
+//! applies to the whole cluster until it is disarmed. A node that runs out of disk space raises no
+//! alarm: it simply refuses writes.
 
 use super::Mvcc;
 use super::error::Error;

@@ -1,5 +1,6 @@
 //! Implements etcd's `--auto-compaction-retention`, with which the operator sets how much history
-//! to keep. It replaces the age rule of [`super::Retention`]. The size rule still applies.
+//! to keep. With this option, [`super::Retention`] no longer trims revisions because of their age,
+//! but still trims them if the history is too large.
 
 use super::record::Revision;
 use super::retention::RevisionSample;
@@ -16,7 +17,7 @@ const SAMPLES_PER_RETENTION: u64 = 10;
 /// How much history the operator wants to keep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum HistoryRetention {
-    /// Keep the revisions of the last this many milliseconds.
+    /// Keep each revision for this many milliseconds.
     Time(u64),
     /// Keep this many revisions before the current one.
     Revisions(u64),
@@ -36,8 +37,9 @@ impl AutoCompaction {
         AutoCompaction { retention, samples: VecDeque::new() }
     }
 
-    /// Returns the oldest revision that must stay readable under the retention, as far as the
-    /// samples show.
+    /// Returns the oldest revision that the configured retention keeps readable. For a retention by
+    /// time, the result is the newest sampled revision that is old enough, or 0 if there is none
+    /// yet.
     pub fn oldest_wanted(&self, now_ms: u64, store: &Mvcc) -> Revision {
         StorePoint::OldestWanted.hit();
         match self.retention {

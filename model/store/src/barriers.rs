@@ -7,8 +7,8 @@
 use crate::coverage::StorePoint;
 use std::collections::BTreeMap;
 
-/// The reads that wait for a barrier. Several barriers may be in progress, and may end in any
-/// order.
+/// The reads that wait for a read barrier, which confirms that the node's state is up to date.
+/// Several barriers may be in progress, and may end in any order.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Barriers<R> {
     /// The reads of each barrier in progress, by barrier number.

@@ -13,11 +13,11 @@ use std::sync::Arc;
 #[derive(Clone)]
 pub struct Bytes(BytesRepr);
 
-/// Either variant has the size of an `Arc<[u8]>`: two machine words.
+/// The storage of a [`Bytes`]. The enum is no larger than an `Arc<[u8]>`: two machine words.
 #[derive(Clone)]
 enum BytesRepr {
-    /// A short string, stored in place after its length. It needs no allocation, and no reference
-    /// count for threads to contend on.
+    /// A short string that is stored without an allocation: its length, and its bytes padded with
+    /// zeros. It also has no reference count for threads to contend on.
     Inline(u8, Inline),
     Shared(Arc<[u8]>),
 }
@@ -137,8 +137,8 @@ impl fmt::Debug for Bytes {
 }
 
 /// In JSON, writes a string if the bytes are valid UTF-8, and a list of numbers otherwise. In
-/// binary messages, always writes a byte string, because the decoder would count each element of a
-/// sequence.
+/// binary messages, always writes one byte string instead of a list, because the decoder would
+/// count each byte of a list as a separate element.
 impl Serialize for Bytes {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if serializer.is_human_readable()

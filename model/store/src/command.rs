@@ -19,10 +19,10 @@ use std::sync::Arc;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Command {
-    /// The legacy [`kv::Command::Write`]. It names no caller, so from feature level 2 on the reply
-    /// is [`Reply::Outdated`].
+    /// The write command of older releases, [`kv::Command::Write`]. It does not identify its sender
+    /// and so cannot be authorized. From feature level 2 on, the reply is [`Reply::Outdated`].
     Write {
-        /// The writes.
+        /// The keys and values to write.
         puts: Vec<kv::Put>,
         /// Whether all writes are applied or none.
         atomic: bool,
@@ -35,7 +35,7 @@ pub enum Command {
     /// The legacy [`kv::Command::RaiseFloor`]. From feature level 2 on the reply is
     /// [`Reply::Outdated`].
     RaiseFloor {
-        /// The new floor.
+        /// The new version floor: the version that absent keys have. See [`super::Mvcc::floor`].
         to: u64,
     },
     /// A client's request.
@@ -51,20 +51,23 @@ pub enum Command {
 pub enum Maintenance {
     /// Revokes these leases, except those that were renewed after the expiry was proposed.
     Expire(Vec<Expiry>),
-    /// Frees more compacted records. It is due while [`super::Mvcc::needs_sweep`] is true.
+    /// Frees the memory of a further batch of compacted records. Nodes propose it while
+    /// [`super::Mvcc::needs_sweep`] is true.
     Sweep,
     /// Compacts all revisions up to and including this one, for example to free space on a nearly
     /// full disk. If this is the current revision, the store advances to a new, empty revision.
     Trim(Revision),
-    /// Forgets the idempotency keys with serial numbers up to this one, which is an earlier value
-    /// of [`super::Mvcc::last_serial`].
+    /// Forgets the idempotency keys whose serial numbers are at most the given number. The node
+    /// passes a value that [`super::Mvcc::last_serial`] had earlier, so keys used since then are
+    /// kept.
     Forget(u64),
-    /// Makes a user an administrator.
+    /// Makes a user an administrator, with a token that was created by the command `node token`.
     FirstToken(FirstToken),
     /// Reports to the other nodes how long ago leases were last renewed. Needs feature level 3.
     #[doc(hidden)]
     Ages(Vec<Age>),
-    /// Records the limits that the node with this number declares. Needs feature level 3.
+    /// Records a node's memory quota and request size limit. The first field is the node's number.
+    /// Needs feature level 3.
     #[doc(hidden)]
     Declare(u64, Declaration),
     /// Records names and URLs of members. Needs feature level 3.
@@ -76,8 +79,9 @@ pub enum Maintenance {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Reply {
-    /// [`kv::Reply::Written`].
+    /// The reply to a [`Command::Write`]: see [`kv::Reply::Written`].
     Written(Vec<kv::Written>),
+    /// The reply to a [`Command::Collect`] or a [`Command::RaiseFloor`]: see
     /// [`kv::Reply::Collected`].
     Collected(u64),
     /// A legacy command arrived after the feature level was raised, and changed nothing. Sessions
@@ -92,8 +96,8 @@ pub enum Reply {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Query {
-    /// The legacy [`kv::Query::Get`]. It names no caller, so from feature level 2 on the answer is
-    /// [`Answer::Outdated`].
+    /// The read of older releases, [`kv::Query::Get`]. It does not identify its sender and so
+    /// cannot be authorized. From feature level 2 on, the answer is [`Answer::Outdated`].
     Get(Arc<str>),
     /// The legacy [`kv::Query::Keys`]. From feature level 2 on the answer is [`Answer::Outdated`].
     Keys {
@@ -104,8 +108,9 @@ pub enum Query {
         /// The maximum number of keys to return.
         limit: u64,
     },
-    /// A read and its caller. It blocks the replica while it runs, so for a read that may visit
-    /// many keys, call [`super::Mvcc::read`] on a clone of the store instead.
+    /// A read, with the credentials of its sender. The replica does nothing else while it answers a
+    /// query. For a read that may visit many keys, call [`super::Mvcc::read`] on a clone of the
+    /// store instead.
     Read(Arc<(Caller, Read)>),
 }
 
@@ -113,9 +118,9 @@ pub enum Query {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Answer {
-    /// [`kv::Answer::Entry`].
+    /// The answer to a [`Query::Get`]: see [`kv::Answer::Entry`].
     Entry(kv::Entry),
-    /// [`kv::Answer::Keys`].
+    /// The answer to a [`Query::Keys`]: see [`kv::Answer::Keys`].
     Keys(Vec<Arc<str>>),
     /// A legacy query arrived after the feature level was raised. Retry it as a [`Query::Read`].
     Outdated,

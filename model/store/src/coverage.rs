@@ -1,54 +1,65 @@
 //! The coverage points of the store: see [`paxos_consensus::coverage`].
 
 paxos_consensus::coverage_points! {
-    /// A branch of the store's code that the check must execute.
+    /// A branch of the store's code that the model check (`check`) must execute at least once.
     pub enum StorePoint;
 
     /// A read barrier ends while at least three are in progress.
     ThirdBarrier,
-    /// A node asks for the oldest revision that the operator's retention keeps.
+    /// A node computes the oldest revision that `--auto-compaction-retention` tells it to keep.
     OldestWanted,
     /// The memory estimate for a deletion includes extra bytes for a long key.
     LongKey,
-    /// The data limit is lowered to leave enough memory for deleting all keys.
+    /// The memory limit for the current keys is lowered, to leave enough memory for deleting all of
+    /// them.
     DeletionLimitsData,
-    /// With an explicit retention, the history may use memory that the data does not need.
+    /// The operator has set a history retention, so the history may use memory that is reserved for
+    /// the current keys but unused.
     RetentionTakesUnused,
-    /// The size of the values replaced in the compacted revision is computed.
+    /// [`Mvcc::compacted_revision_bytes`](crate::Mvcc::compacted_revision_bytes) is computed.
     CompactedRevisionCounted,
-    /// A lagging age report needs no answer, because the allowance covers the lag.
+    /// Another node reports lease timers that lag behind this node's. This node does not correct
+    /// them, because slow links or disks explain the lag.
     LagExcused,
-    /// The allowance raises the time that one long tick adds to the lease timers.
+    /// A tick longer than `TICK_MS_MAX` advances the lease timers by more than that limit, because
+    /// timeouts are extended for slow links or disks.
     LongTickCounts,
-    /// A long gap between signs of a quorum counts as lease time, because of the allowance.
+    /// A long time without evidence of a quorum still counts towards lease expiry, because timeouts
+    /// are extended for slow links or disks.
     LongSilenceCounts,
-    /// The allowance delays the expiry of a lease.
+    /// Leases expire later, because timeouts are extended for slow links or disks.
     ExpiryDelayed,
-    /// A store advances its serial number by an offset taken from the cluster ID.
+    /// The store's serial number counter, from which lease IDs are derived, is advanced by an
+    /// offset taken from the cluster ID.
     SerialsSeeded,
-    /// Barriers that are older than any valid login are forgotten.
+    /// Recorded read barriers are dropped, because they are older than any valid login token.
     OldBarriersDropped,
-    /// The log shows that a login is older than the wall clocks say.
+    /// The log position of a login shows that it is older than the nodes' wall clocks say.
     LoginOlderThanClocks,
-    /// The log shows that a login is younger than the wall clocks say.
+    /// The log position of a login shows that it is younger than the nodes' wall clocks say.
     LoginYoungerThanClocks,
-    /// The voters have different memory quotas, so the quota that a quorum has applies.
+    /// The voters have different memory quotas. The cluster uses the largest quota that all voters
+    /// of some quorum reach.
     QuotaOfQuorum,
-    /// The data fills a member's memory quota.
+    /// The keys and leases use at least half of a member's memory quota, which is the most that
+    /// they may use.
     MemberFilled,
-    /// A learner is not promoted before it has declared its memory.
+    /// A learner is not promoted, because it has not yet declared its memory quota in the log.
     LearnerUndeclared,
     /// A leader that is out of memory looks for a voter with a larger quota.
     LargerVotersSought,
-    /// A short revision jump starts from data whose revision is ahead of the short clock.
+    /// A restore or recovery that prefers 14-digit revisions finds that the data's revision is
+    /// already at or above the one derived from the current time.
     ShortJumpAhead,
-    /// A revision jump cannot use the short clock, because the result would have too many digits.
+    /// A restore or recovery prefers 14-digit revisions, but the new revision would have more
+    /// digits.
     ShortJumpTooHigh,
-    /// A revision jump starts from the minimum revision that the operator has given.
+    /// A restore or recovery raises the revision above a minimum that the operator has given,
+    /// because the data's own revision is lower.
     JumpFromFloor,
-    /// A recovery without a usable clock advances the serial number by an offset taken from the new
-    /// cluster ID.
+    /// A recovery has not set the serial number counter to the current time, so it advances the
+    /// counter by an offset taken from the new cluster ID.
     RecoverySeeded,
-    /// The `db` of an etcd directory lacks writes that its WAL has.
+    /// In an etcd data directory, the database file `db` lacks writes that are in the WAL.
     EtcdLacksWrites,
 }

@@ -15,20 +15,22 @@ use super::{Command, Request};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Whether `command` may be delegated. Only renewals may, because applying one twice changes no key
-/// and shortens no lease.
+/// Whether a lagging member may also ask its leader to propose `command`. Both proposals may then
+/// be applied, so only lease renewals qualify: renewing twice changes no key and shortens no lease.
 pub fn is_delegable(command: &Command) -> bool {
     matches!(command, Command::Call(call) if matches!(call.request, Request::Renew(_)))
 }
 
-/// Identifies one delegation. Its fields are part of the wire format.
+/// Identifies a lease renewal that a member has asked its leader to propose. The leader returns the
+/// ticket with the outcome. Its fields are part of the wire format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Ticket {
     run: u64,
     number: u64,
 }
 
-/// A member's pending delegations. `W` is whatever waits for the outcome of one.
+/// The lease renewals that a member has passed to its leader, and whose outcome has not arrived
+/// yet. `W` is the type by which the waiting client is answered.
 #[derive(Clone, Debug, Hash)]
 pub struct Delegations<W> {
     last: Ticket,
@@ -36,8 +38,8 @@ pub struct Delegations<W> {
 }
 
 impl<W> Delegations<W> {
-    /// Creates an empty table. `run` must differ from the value that the member's earlier processes
-    /// used, because their outcomes may still arrive.
+    /// Creates an empty table. `run` must be a new number after each restart of the member, because
+    /// the outcomes of renewals that it delegated before the restart may still arrive.
     pub fn new(run: u64) -> Self {
         Delegations { last: Ticket { run, ..Ticket::default() }, waiting: BTreeMap::new() }
     }

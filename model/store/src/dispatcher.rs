@@ -1,5 +1,5 @@
-//! Decides which state the watches of a node poll, when they may wait, and what progress a stream
-//! of several watches reports.
+//! Schedules the watches of a node. It decides from which applied state they read their events,
+//! when they may sleep, and which revision a stream of several watches reports as its progress.
 //!
 //! A watch repeats three steps: [`Dispatcher::resume`], [`Poll::run`] and [`Dispatcher::wait`]. The
 //! node may call [`Dispatcher::advance`] between any two of them. Locking and tasks are left to the
@@ -18,7 +18,8 @@ use std::sync::Arc;
 /// The maximum number of events in a batch.
 pub const PAGE_EVENTS: usize = 1024;
 
-/// An applied state. Two states with the same slot are equal.
+/// The store after a prefix of the log was applied. Two states that have applied the same number of
+/// slots are equal.
 pub type State = Arc<Executor<Mvcc>>;
 
 /// Tracks the watches of a node. The caller identifies each watch by a number of its choice.
@@ -30,7 +31,8 @@ pub struct Dispatcher {
     woken: BTreeMap<u64, Revision>,
 }
 
-/// The arguments of one poll.
+/// One request for a watch's next events: the state to read from, the watcher, and the watch's
+/// position.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Poll {
     pub state: State,
@@ -44,8 +46,8 @@ impl Dispatcher {
         self.newest.as_ref()
     }
 
-    /// Switches to `state` if it is newer than the current one. Returns the watches that must
-    /// resume.
+    /// Makes watches read from `state`, if it is newer than the current state. Returns the numbers
+    /// of the sleeping watches that must wake up and call [`Dispatcher::resume`].
     pub fn advance(&mut self, state: &State) -> Vec<u64> {
         if self.newest.as_ref().is_some_and(|newest| newest.applied >= state.applied) {
             return Vec::new();
@@ -61,8 +63,9 @@ impl Dispatcher {
         woken.into_iter().map(|(number, _)| number).collect()
     }
 
-    /// Ends the wait of a watch, and moves its `cursor` past the revisions that had no event for
-    /// it. Returns the next poll, or `None` if there is no state yet.
+    /// Wakes the watch `number`, and moves its `cursor` past the revisions that had no event for
+    /// this watch. Returns the poll to run next, or `None` before the first
+    /// [`Dispatcher::advance`].
     pub fn resume(&mut self, number: u64, caller: Caller, cursor: &mut Cursor) -> Option<Poll> {
         cursor.next = self.remove(number).unwrap_or(cursor.next);
         Some(Poll { state: self.newest.clone()?, caller, cursor: cursor.clone() })
@@ -74,7 +77,8 @@ impl Dispatcher {
         !self.users_differ_from(&poll.state) && self.waiting.insert(number, cursor.clone()).is_ok()
     }
 
-    /// Removes a watch. If it has waited since it last resumed, returns its next revision.
+    /// Removes the watch `number`. If the watch is asleep, or was woken but has not resumed yet,
+    /// returns the next revision that it must read.
     pub fn remove(&mut self, number: u64) -> Option<Revision> {
         self.waiting.remove(number).map(|cursor| cursor.next).or(self.woken.remove(&number))
     }

@@ -17,22 +17,25 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 
-/// From feature level 3 on, a write request may visit each key of the store this many times. One
-/// range deletion then always fits, but thousands of them in one request cannot stall the replica.
+/// From feature level 3 on, a write request may visit [`KEYS_MAX`] keys plus this multiple of the
+/// number of keys in the store. Deleting any one range is then always allowed, but a request with
+/// thousands of range deletions cannot stall the replica.
 const VISITS_PER_KEY: usize = 4;
 
 /// The kind of request that a draft evaluates, which determines the limits that apply.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Purpose {
-    /// A write below feature level 3, or a bounded read. It fails if it visits too many keys or if
-    /// its reply is too large.
+    /// A write below feature level 3, or a read with a limit on visited keys
+    /// ([`Draft::for_bounded_read`]). The request fails if it visits too many keys or if its reply
+    /// is too large.
     Write,
     /// A write from feature level 3 on. If the reply is too large or its ranges visit too many
     /// keys, the write succeeds and the reply omits the records.
     WriteAnySize,
     /// A read that may visit any number of keys.
     Read,
-    /// A read whose ranges return no records yet. [`super::listing`] fetches them later.
+    /// A read whose response leaves the record lists empty. [`super::listing`] fetches the records
+    /// later, page by page.
     Outline,
 }
 
@@ -41,9 +44,9 @@ pub(super) struct Draft<'a> {
     store: &'a Mvcc,
     /// The records written so far, in order.
     pub(super) records: Vec<Record>,
-    /// For each key, the index of its last write among the first `indexed` records. The map is
-    /// updated only before the next operation, because the last one may delete a million keys that
-    /// nothing reads afterwards.
+    /// For each written key, the index of its last record in `records`. Only the first `indexed`
+    /// records are covered. The map is updated before an operation and not after it, because the
+    /// request's last operation may delete a million keys that are never read again.
     written: BTreeMap<Bytes, usize>,
     indexed: usize,
     /// The net change that the writes make to each lease's number of keys.
@@ -51,9 +54,9 @@ pub(super) struct Draft<'a> {
     purpose: Purpose,
     /// The number of keys and old records that the request may still visit.
     keys_left: Cell<usize>,
-    /// A separate visit budget for the range reads of a [`Purpose::WriteAnySize`]. `None` once it
-    /// is exhausted. Further ranges are then skipped, because every node would spend time on
-    /// records that only one node sends to the client.
+    /// In a [`Purpose::WriteAnySize`], the number of keys that the transaction's range reads may
+    /// still visit, or `None` once they have exceeded the limit. Further range reads are then
+    /// skipped: every node applies the write, but only one node needs the records for its client.
     range_keys_left: Option<usize>,
     /// The size of the records in the responses so far, in bytes.
     reply_bytes: usize,
@@ -80,7 +83,7 @@ impl ChosenBranch<'_> {
     }
 }
 
-/// Returns the record that replaces `present` when `value` is written to its key.
+/// Returns the record that results from writing `value` to a key whose current record is `present`.
 pub(super) fn put_record(present: &Record, value: Bytes, lease: LeaseId, revision: Revision, ver: u64) -> Record {
     let create_revision = if present.exists() { present.create_revision } else { revision };
     let key = present.key.clone();
@@ -93,14 +96,15 @@ pub(super) fn deletion(key: Bytes, revision: Revision, ver: u64) -> Record {
     Record { key, mod_revision: revision, ver, ..Record::default() }
 }
 
-/// Returns the `ver` for a write that specifies none. The result saturates at [`VERSION_MAX`],
-/// because a write through etcd's API must not fail on account of `ver`.
+/// Returns the next [`Record::ver`] of a key, for a write that does not choose one. The result
+/// stops at [`VERSION_MAX`] instead of overflowing, because etcd's API has no `ver`, and its writes
+/// must not fail because of it.
 pub(super) fn next_ver(present: &Record) -> u64 {
     present.ver.saturating_add(1).min(VERSION_MAX)
 }
 
 impl<'a> Draft<'a> {
-    /// Creates a draft for a request in the log.
+    /// Creates a draft for a write request that is being applied from the log.
     pub(super) fn for_write(store: &'a Mvcc) -> Draft<'a> {
         let (purpose, more_keys) = match store.ceiling() {
             Some(_) => (Purpose::WriteAnySize, VISITS_PER_KEY * store.keyspace.key_count()),
@@ -127,7 +131,8 @@ impl<'a> Draft<'a> {
         Draft { purpose: Purpose::Read, ..Draft::for_bounded_read(store, usize::MAX) }
     }
 
-    /// Creates a draft for a read that fails after `visits` keys and old records.
+    /// Creates a draft for a read that fails once it has visited more than `visits` keys and older
+    /// records of keys.
     pub(super) fn for_bounded_read(store: &'a Mvcc, visits: usize) -> Draft<'a> {
         let keys_left = visits.into();
         Draft { purpose: Purpose::Write, keys_left, reply_bytes_max: ANSWER_BYTES_MAX, ..Draft::for_write(store) }
@@ -137,8 +142,9 @@ impl<'a> Draft<'a> {
         Draft { purpose: Purpose::Outline, ..Draft::for_read(store) }
     }
 
-    /// Wraps the `response` of a write. Drops its records if they have exceeded the limits of a
-    /// reply.
+    /// Converts the `response` of a transaction to a [`Response`]. If its records are too large, or
+    /// its range reads visited too many keys, removes the records and returns
+    /// [`Response::Abridged`].
     pub(super) fn reply(&self, mut response: TxnResponse) -> Response {
         if self.reply_bytes <= self.reply_bytes_max && self.range_keys_left.is_some() {
             return Response::Txn(response);
@@ -164,8 +170,8 @@ impl<'a> Draft<'a> {
         Position::last_of(revision.unwrap_or(self.store.revision()))
     }
 
-    /// Returns the existing keys of a range at `revision`. With `None`, returns the current keys,
-    /// including this draft's writes.
+    /// Returns the records of the keys in `keys` that exist at `revision`. If `revision` is `None`,
+    /// returns the current records, including this draft's uncommitted writes.
     fn scan<'s>(
         &'s self,
         keys: &'s KeyRange,
@@ -206,8 +212,9 @@ impl<'a> Draft<'a> {
     }
 
     fn read_range(&mut self, range: &Range, revision: Option<Revision>) -> Result<RangeResponse, Error> {
-        // Only a read can take the count from the index. A write must charge each key to its visit
-        // budget, and may have changed the keys.
+        // Only a read may count the keys separately and stop its scan early. A write must scan them
+        // all: each key counts towards its limit on visited keys, and its own earlier operations
+        // may have added or deleted keys.
         let count = (self.purpose == Purpose::Read && range.stops_early())
             .then(|| self.store.keyspace.count(&range.keys, self.last_visible_position(revision)));
         let response = range.select(self.revision(), self.scan(&range.keys, revision), count)?;
@@ -239,7 +246,8 @@ impl<'a> Draft<'a> {
         Ok(ChosenBranch { succeeded, operations, nested: nested.collect::<Result<_, _>>()? })
     }
 
-    /// Evaluates a validated transaction. If it has several errors, reports the same one as etcd.
+    /// Evaluates a validated transaction. If the transaction has several errors, returns the error
+    /// that etcd would return.
     pub(super) fn txn(&mut self, txn: &Txn) -> Result<TxnResponse, Error> {
         let chosen = self.choose(txn)?;
         let store = self.store;

@@ -62,19 +62,22 @@ pub enum Error {
     ReplyTooLarge(u64),
     /// The idempotency key was already used for a different request.
     IdempotencyKeyReused,
-    /// The cluster has no users, so there is no administrator who could change them.
+    /// The request would change the users, which only an administrator may do, but the cluster has
+    /// no users.
     NoUsers,
     /// There is no user of this name.
     NoSuchUser,
     /// A user's name, permissions or tokens exceed their limits, or the user table is too large.
     InvalidUser,
-    /// No administrator would be left who can authenticate.
+    /// After the change, no administrator would be able to authenticate.
     NoAdministrator,
     /// A part of a backup contains invalid data.
     InvalidBackup,
     /// A transaction that may write was submitted as a read.
     WriteInRead,
-    /// The named user tried to use or revoke this lease in a way that only its owner may.
+    /// The named user is not the owner of this lease, and tried to attach a key that the owner may
+    /// not write. Or the user tried to revoke the lease while it has no keys, or after a non-owner
+    /// has attached a key.
     LeaseOfAnotherUser(Arc<str>, LeaseId),
     /// A restore or an import has begun and is not finished.
     RestoreUnfinished,
@@ -84,7 +87,8 @@ pub enum Error {
     /// A change of roles or passwords is refused.
     #[doc(hidden)]
     Roles(RoleError),
-    /// An initial member tried to restore its snapshot into a store that already has data.
+    /// A member of a new cluster tried to restore the etcd snapshot in its data directory, but the
+    /// cluster already has data.
     #[doc(hidden)]
     Seeded,
 }
@@ -93,7 +97,7 @@ impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Error::LevelTooLow => f.write_str("this needs feature level 2: run `kv upgrade finish`"),
-            Error::NoCredentials => f.write_str("this needs a token or a certificate"),
+            Error::NoCredentials => f.write_str("this request needs a token or a certificate"),
             Error::UnknownCaller => f.write_str("no user has this token or certificate"),
             Error::Denied(name, required) => write!(f, "{name} has no right to {required}"),
             Error::EmptyKey => f.write_str("a key is empty"),
@@ -119,7 +123,7 @@ impl fmt::Display for Error {
             Error::TooManyLeases => write!(f, "the cluster has reached its limit of {LEASES_MAX} leases"),
             Error::LeaseFull => write!(f, "a lease may have at most {KEYS_MAX} keys"),
             Error::Compacted(oldest) => write!(f, "the revision is compacted: the oldest one is {oldest}"),
-            Error::FutureRevision => f.write_str("the revision is above the present one"),
+            Error::FutureRevision => f.write_str("the requested revision is higher than the current revision"),
             Error::TooManyKeys => {
                 write!(
                     f,
@@ -130,36 +134,38 @@ impl fmt::Display for Error {
             Error::ReplyTooLarge(bytes) => {
                 write!(f, "the reply would have more than {bytes} bytes: ask for fewer keys, or without values")
             }
-            Error::IdempotencyKeyReused => f.write_str("another request had the same idempotency key"),
-            Error::NoUsers => {
-                f.write_str("there are no users, so everybody may do everything. `node token` makes the first one")
-            }
+            Error::IdempotencyKeyReused => f.write_str("this idempotency key was already used for a different request"),
+            Error::NoUsers => f.write_str(
+                "the cluster has no users, so everybody may do everything. `node token` creates the first user",
+            ),
             Error::NoSuchUser => f.write_str("there is no such user"),
             Error::InvalidUser => write!(
                 f,
-                "invalid user: the name must have 1 to 64 bytes and no / or control characters, a user may have at \
-                 most {PERMISSIONS_MAX} permissions and two tokens, and a cluster at most {USERS_MAX} users in \
-                 {USERS_BYTES_MAX} bytes"
+                "invalid user: the name must have 1 to 64 bytes and no / or control characters. A user may have at \
+                 most {PERMISSIONS_MAX} permissions and two tokens. A cluster may have at most {USERS_MAX} users, \
+                 with a total size of {USERS_BYTES_MAX} bytes"
             ),
             Error::NoAdministrator => f.write_str(
-                "then nobody could administer the cluster: an administrator needs a token, unless the node takes \
-                 certificates (`tls.client_ca`). `kv user remove-all` lets everybody do everything again",
+                "after this change, nobody could administer the cluster: at least one administrator needs a token, \
+                 unless the node accepts client certificates (`tls.client_ca`). To remove all users and let \
+                 everybody do everything again, run `kv user remove-all`",
             ),
             Error::InvalidBackup => f.write_str("the backup contains an invalid entry"),
             Error::RestoreUnfinished => f.write_str(
                 "a restore or an import is unfinished, so the cluster has only a part of its data, and serves no \
-                 client. Unless it still runs, go on with `kv restore --resume FILE` or `kv import --resume`",
+                 client. If the restore or import was interrupted, continue it with `kv restore --resume FILE` or \
+                 `kv import --resume`",
             ),
             Error::Alarm(kind) => {
                 write!(f, "an administrator has raised the alarm {kind:?}: run `etcdctl alarm disarm`")
             }
             Error::Roles(error) => error.fmt(f),
             Error::Seeded => f.write_str("the cluster already has data"),
-            Error::WriteInRead => f.write_str("a transaction that may write must go through the log"),
+            Error::WriteInRead => f.write_str("a transaction that contains puts or deletes cannot be sent as a read"),
             Error::LeaseOfAnotherUser(name, id) => write!(
                 f,
-                "lease {id} belongs to another user, so {name} may attach only keys that its owner may write, and \
-                 revoke it only if it has keys, and all are its owner's: use a lease of your own"
+                "lease {id} belongs to another user. {name} may attach only keys that the owner may write, and may \
+                 revoke the lease only if it has keys and the owner attached all of them. Use a lease of your own"
             ),
         }
     }

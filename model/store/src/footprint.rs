@@ -11,16 +11,19 @@ use crate::coverage::StorePoint;
 const LEASE_BYTES: u64 = 448;
 /// The memory that deleting a key allocates until the history is compacted, in bytes.
 const DELETION_BYTES: u64 = 448;
-/// The longest key, in bytes, that [`DELETION_BYTES`] accounts for.
+/// Deleting a key of up to this many bytes costs [`DELETION_BYTES`] of memory. A longer
+/// key costs more: see [`long_key_bytes`].
 const SHORT_KEY_BYTES: usize = 32;
-/// The memory that a deletion uses for each further byte of its key. The key is stored in two
-/// snapshot items, whose half-empty pages stay in memory until they are saved.
+/// The bytes of memory that a deletion uses for each byte of its key beyond
+/// [`SHORT_KEY_BYTES`]. The factor is this large because the key is copied into two snapshot
+/// items, and these are held in half-empty pages until they are saved.
 const KEY_COPIES: u64 = 6;
-/// The memory that must remain for the log and for requests while all keys are deleted, in bytes.
-/// For a small quota it is 3/8 of the quota.
+/// The memory that must remain free for the log and for other requests while one request deletes
+/// all keys, in bytes. If 3/8 of the memory quota is less, that amount applies instead.
 const WORKING_BYTES: u64 = 128 << 20;
 
-/// Returns the extra memory that deleting `key` needs compared with a short key, in bytes.
+/// Returns how many more bytes of memory are needed to delete `key` than to delete a key of at most
+/// 32 bytes.
 pub fn long_key_bytes(key: &[u8]) -> u64 {
     StorePoint::LongKey.hit_if(key.len() > SHORT_KEY_BYTES);
     KEY_COPIES * key.len().saturating_sub(SHORT_KEY_BYTES) as u64
@@ -36,41 +39,46 @@ pub struct Footprint {
 }
 
 impl Footprint {
-    /// Adds a set of keys. Their size is increased by a quarter, the most that the allocator rounds
-    /// up.
+    /// Adds the memory of a set of keys to the estimate. Their size is increased by a quarter,
+    /// because the allocator may round allocations up by that much.
     fn add_keys(&mut self, totals: KeyTotals) {
         self.data += totals.bytes + totals.bytes / 4;
         self.deletion += DELETION_BYTES * totals.keys + totals.long_key_bytes;
     }
 
-    /// Adds an existing key.
+    /// Adds the memory of one existing key to the estimate.
     pub fn add_record(&mut self, record: &Record) {
         self.add_keys(KeyTotals::of_record(record));
     }
 
-    /// Returns the limit for `data`. It is half of the `quota`, because a node holds two states
-    /// while it receives a snapshot. It is lower if there would otherwise be too little memory to
-    /// delete all keys at once.
+    /// Returns the most memory that the keys and leases may use under this memory `quota`, in
+    /// bytes. The limit is half of the quota, because a node holds two copies of the store while it
+    /// receives a snapshot. The limit is lower if too little memory would remain to delete all keys
+    /// at once.
     pub fn data_max(self, quota: u64) -> u64 {
         let working = WORKING_BYTES.min(quota.saturating_mul(3) / 8);
         StorePoint::DeletionLimitsData.hit_if((quota - working).saturating_sub(self.deletion) < quota / 2);
         (quota / 2).min((quota - working).saturating_sub(self.deletion))
     }
 
-    /// Whether the data has reached its limit under this `quota`.
+    /// Whether the keys and leases use all the memory that [`Footprint::data_max`] allows under
+    /// this memory `quota`.
     pub fn fills(self, quota: u64) -> bool {
         self.data >= self.data_max(quota)
     }
 
-    /// Returns the quota at which the data would be exactly at its limit, apart from rounding.
+    /// Returns the smallest memory quota, in bytes, that holds these keys and leases. It is the
+    /// inverse of [`Footprint::data_max`], apart from rounding.
     pub fn quota_needed(self) -> u64 {
         let peak = self.data + self.deletion;
         (2 * self.data).max(peak + WORKING_BYTES.min(peak * 3 / 5))
     }
 
-    /// Returns the limit for the history, normally a quarter of the `quota`. If the operator has
-    /// set a retention, the history may instead use the unused part of the data's half, if that is
-    /// larger. Either limit is lowered to leave enough memory for deleting all keys.
+    /// Returns the most memory that the history may use, in bytes: normally a quarter of the memory
+    /// `quota`. Half of the quota is reserved for the current keys. If the operator has set a
+    /// history retention (`has_retention`), the history may instead use what is free of that half,
+    /// if that is more. In both cases, the limit is lowered to leave enough memory for deleting all
+    /// keys.
     pub fn history_max(self, quota: u64, has_retention: bool) -> u64 {
         let unused = if has_retention { (quota / 2).saturating_sub(self.data) } else { 0 };
         let beside_deletion = quota.saturating_sub(self.data + self.deletion);
@@ -78,7 +86,7 @@ impl Footprint {
         (quota / 4).max(unused).min(beside_deletion).max(Footprint::history_min(quota))
     }
 
-    /// Returns the limit for the history while a node is short of memory.
+    /// Returns the size in bytes to which a node trims the history while it is short of memory.
     pub fn history_min(quota: u64) -> u64 {
         quota / 32
     }

@@ -1,8 +1,9 @@
 //! The records of all revisions, ordered by their positions.
 //!
-//! [`History`] is only an ordered map, with no rules of its own. After sequential inserts, `imbl`
-//! leaves its tree's leaves half empty, which costs 60 bytes per record. This tree therefore stores
-//! pages of records, which cost 11 bytes per record.
+//! [`History`] is only an ordered map, and knows nothing about compaction. A plain `imbl` map would
+//! cost 60 bytes per record, because sequential inserts leave the leaves of its tree half empty.
+//! `History` therefore groups records into pages and stores the pages in the map, which costs 11
+//! bytes per record.
 //!
 //! # Invariants
 //!
@@ -20,8 +21,8 @@ use std::hash::{Hash, Hasher};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
-/// The maximum number of records in a page. A page that is shared with a clone is copied on its
-/// first change.
+/// The maximum number of records in a page. Pages are small because a page that is shared with a
+/// clone of the history must be copied before it is changed.
 const PAGE_RECORDS: usize = 32;
 
 /// A record in the history.
@@ -35,8 +36,9 @@ pub(super) struct RecordVersion {
     pub(super) previous: Position,
 }
 
-/// A record shared between the history and the key index. `triomphe::Arc` has no weak count, which
-/// keeps the allocation at 96 bytes. The allocator would round anything larger up to 112 bytes.
+/// A record that is shared between the history and the index of each key's latest record. Unlike
+/// `std::sync::Arc`, `triomphe::Arc` has no weak count, which keeps the allocation at 96 bytes. The
+/// allocator would round anything larger up to 112 bytes.
 pub(super) type SharedVersion = triomphe::Arc<RecordVersion>;
 
 impl RecordVersion {
@@ -44,8 +46,9 @@ impl RecordVersion {
         Position { revision: self.record.mod_revision, index: self.index }
     }
 
-    /// Whether `linked`, the record at [`RecordVersion::previous`], really is the one that this record
-    /// replaced. A restore may have reused a freed position for another key.
+    /// Whether `linked`, the record found at position [`RecordVersion::previous`], really is the
+    /// record that `self` replaced. The replaced record may have been freed, and a restore may have
+    /// reused its position for another key.
     pub(super) fn is_successor_of(&self, linked: &RecordVersion) -> bool {
         self.previous < self.position() && linked.record.key == self.record.key
     }
@@ -161,8 +164,9 @@ impl History {
         Some(removed)
     }
 
-    /// Merges the page at `key`, which has `len` records, with a small neighbor. Otherwise each
-    /// record that outlives those around it would occupy a whole page.
+    /// Merges the page at `key`, which has `len` records, with a neighboring page if both are
+    /// small. Without merging, a record that remains after compaction has freed its neighbors would
+    /// occupy a whole page.
     fn join_neighbor(&mut self, key: Position, len: usize) {
         let fits = |(other, page): (&Position, &Page)| (page.len() + len <= PAGE_RECORDS / 2).then_some(*other);
         let before = self.pages.range(..key).next_back().and_then(fits);
@@ -217,7 +221,8 @@ impl PartialEq for History {
     }
 }
 
-/// Like the maps of `imbl`, this does not hash the length. The caller must do that.
+/// Hashes the records but not their number, like the maps of `imbl`. The caller must hash
+/// [`History::len`] itself.
 impl Hash for History {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.all().for_each(|version| (version.position(), &version.record).hash(state));

@@ -15,7 +15,8 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The owner ID for callers who are not users. The serial numbers of users begin at 1.
+/// The ID under which the idempotency keys of anonymous callers are stored. A user's keys are
+/// stored under the user's serial number, which is at least 1.
 const ANONYMOUS_OWNER: u64 = 0;
 
 /// The idempotency key of a request.
@@ -33,8 +34,8 @@ pub struct Remembered {
     owner: u64,
     key: IdempotencyKey,
     revision: Revision,
-    /// For a [`Request::Write`], the key and the value are omitted, because a retry supplies them
-    /// again.
+    /// The response to repeat to a retry. For a [`Request::Write`], the record's key and value are
+    /// omitted, because the retry supplies them again.
     response: Response,
 }
 
@@ -98,8 +99,9 @@ impl Mvcc {
         if own.is_some_and(|own| own.key != *key) {
             return Err(Error::IdempotencyKeyReused);
         }
-        // Anonymous callers share one namespace, so a different checksum there is no error: another
-        // client may have used the same key.
+        // Also look among the idempotency keys of anonymous callers, because the first attempt may
+        // have been applied before the caller became a user. A different checksum there is no
+        // error, since another client may have used the same key.
         let earlier = own.or(self.remembered.get(ANONYMOUS_OWNER, key).filter(|earlier| earlier.key == *key));
         Ok(earlier.map(|Remembered { revision, response, .. }| match (response, request) {
             (Response::Written(record), Request::Write(write)) => {
@@ -110,8 +112,9 @@ impl Mvcc {
         }))
     }
 
-    /// Stores the `response` for retries with the same key. A conflict is not stored, so its retry
-    /// is executed again. For a large transaction, only the branch that it took is stored.
+    /// Stores the `response` for retries with the same idempotency `key`. A write that failed on a
+    /// version conflict or a condition is not stored, so its retry is executed again. For a large
+    /// transaction, only whether its compares succeeded is stored.
     pub(super) fn remember(&mut self, owner: u64, key: IdempotencyKey, response: &Response) {
         let response = match response {
             Response::Conflict(_) | Response::ConditionFailed(_) => return,

@@ -7,7 +7,7 @@
 use super::alarms::Alarm;
 use super::history::SharedVersion;
 use super::idempotency::Remembered;
-use super::keyspace::{HistoryCounters, Spared};
+use super::keyspace::{ExemptWrite, HistoryCounters};
 use super::labels::{self, Label};
 use super::lease::Lease;
 use super::lease_ages::AgeReport;
@@ -29,15 +29,17 @@ use std::fmt;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
-/// The key of a snapshot item. It begins with the variants of [`StoreKey`].
+/// The key of a snapshot item. The first two variants are those of the legacy [`StoreKey`], so that
+/// they keep their encoding.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum ItemKey {
-    /// [`StoreKey::Floor`].
+    /// The version that absent keys have: see [`StoreKey::Floor`].
     Floor,
     /// A key of the legacy store: see [`StoreKey::Key`].
     Key(Arc<str>),
-    /// The level and the counters. It comes before all other items of feature level 2.
+    /// The store's feature level, revision and other counters. This item comes before all other
+    /// items that feature level 2 adds.
     Head,
     /// The users.
     Users,
@@ -52,16 +54,17 @@ pub enum ItemKey {
     /// The owner of a lease, from feature level 3 on.
     #[doc(hidden)]
     Ownership(LeaseId),
-    /// The last report of the ages of leases, from feature level 3 on.
+    /// The last report of how long ago each lease was renewed, from feature level 3 on.
     #[doc(hidden)]
     AgeReport,
-    /// The limits of the nodes, from feature level 3 on.
+    /// The cluster's request limits and each node's memory quota, from feature level 3 on.
     #[doc(hidden)]
     Quotas,
-    /// The last write that is exempt from the history limit, from feature level 3 on.
+    /// The last write that was so large that it does not count towards the size limit of the
+    /// history, from feature level 3 on.
     #[doc(hidden)]
     Spared,
-    /// The labels of the members, from feature level 3 on.
+    /// The names and URLs of the members, from feature level 3 on.
     #[doc(hidden)]
     Labels,
     /// The alarms, from feature level 3 on.
@@ -78,7 +81,7 @@ pub enum ItemKey {
 pub enum Item {
     /// An item of the legacy store. It has the same binary and JSON encodings as [`Versioned`].
     Released(Versioned),
-    /// An item of feature level 2.
+    /// An item that exists only from feature level 2 on.
     Table(TableItem),
 }
 
@@ -87,13 +90,13 @@ pub enum Item {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum TableItem {
-    /// The level and the counters.
+    /// The store's feature level, revision and other counters.
     Head(Arc<HeadItem>),
     /// The users.
     Users(Arc<Users>),
-    /// A record.
+    /// A record of the history.
     Record(Arc<Record>),
-    /// The `ver` of a deleted key.
+    /// The last version ([`Record::ver`]) of a deleted key.
     Deleted(u64),
     /// A lease.
     Lease(Lease),
@@ -102,16 +105,17 @@ pub enum TableItem {
     /// The owner of a lease.
     #[doc(hidden)]
     Ownership(Ownership),
-    /// The last report of the ages of leases.
+    /// The last report of how long ago each lease was renewed.
     #[doc(hidden)]
     AgeReport(Arc<AgeReport>),
-    /// The limits of the nodes.
+    /// The cluster's request limits and each node's memory quota.
     #[doc(hidden)]
     Quotas(Arc<Quotas>),
-    /// The last write that is exempt from the history limit.
+    /// The last write that was so large that it does not count towards the size limit of the
+    /// history.
     #[doc(hidden)]
-    Spared(Spared),
-    /// The labels of the members.
+    Spared(ExemptWrite),
+    /// The names and URLs of the members.
     #[doc(hidden)]
     Labels(Arc<Vec<Label>>),
     /// The alarms.
@@ -122,12 +126,13 @@ pub enum TableItem {
     Roles(Arc<Roles>),
 }
 
-/// The level and the counters of the store.
+/// The snapshot item that holds the store's feature level, revision and other counters.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct HeadItem(Head, HistoryCounters);
 
-/// A reserved `ver` that marks an encoded item as a [`TableItem`]. The legacy encoding,
-/// [`Versioned`], is a struct and has no enum tag for this purpose. No key can have this `ver`.
+/// The value of the field `ver` that marks an encoded [`Item`] as a [`TableItem`]. All items are
+/// encoded like the legacy struct [`Versioned`], which has no enum tag that could tell them apart.
+/// No real key can have this version.
 const TABLE_FOLLOWS: u64 = u64::MAX;
 
 impl Serialize for Item {
@@ -224,8 +229,9 @@ struct RowToItem<K, V> {
     item: fn(V) -> TableItem,
 }
 
-/// Returns the rows of `table` whose item keys come after `after`. If `after` belongs to this
-/// table, `key` must be its row key.
+/// Returns the rows of `table` as snapshot items, starting after the item key `after`. If `after`
+/// refers to a row of this table, `key` must be the key of that row in `table`, and otherwise
+/// `None`.
 fn rows_after<'a, K: Ord + Clone, V: Clone>(
     table: &'a OrdMap<K, V>,
     RowToItem { place, item }: RowToItem<K, V>,
@@ -261,8 +267,8 @@ const REMEMBERED: RowToItem<u64, Arc<Remembered>> =
 const OWNERS: RowToItem<LeaseId, Ownership> = RowToItem { place: ItemKey::Ownership, item: TableItem::Ownership };
 
 impl Mvcc {
-    /// Returns the head and users items, which exist from feature level 2 on and precede the
-    /// records.
+    /// Returns the two items that precede the records in a snapshot: [`ItemKey::Head`] and
+    /// [`ItemKey::Users`]. Below feature level 2, both are `None`.
     fn leading_items(&self) -> [(ItemKey, Option<Item>); 2] {
         let exists = self.check_level().is_ok();
         let head = || TableItem::Head(Arc::new(HeadItem(self.head, self.keyspace.counters)));

@@ -23,8 +23,9 @@ use std::num::NonZero;
 use std::ops::Bound::{self, Excluded, Included, Unbounded};
 use std::sync::Arc;
 
-/// The maximum number of a key's records to find by following links. For more, the caller scans the
-/// history instead.
+/// The maximum number of records that [`Keyspace::records_of_key_since`] collects by following the
+/// links from each record of a key to the previous one. If the key has more, the caller scans the
+/// whole history instead.
 const LINKED_RECORDS_MAX: usize = 256;
 
 /// The approximate memory that a record uses in addition to [`Record::size`], in bytes.
@@ -38,7 +39,8 @@ pub(super) struct HistoryCounters {
     pub(super) compacted: Revision,
     /// The highest revision that a client has compacted to.
     pub(super) compacted_by_client: Revision,
-    /// The sweep has passed all records below this position.
+    /// The position at which [`Keyspace::sweep`], which frees compacted records, continues. It has
+    /// visited all earlier records.
     pub(super) swept: Position,
     /// The total size of the records that are not the current value of a key, in bytes.
     pub(super) history_bytes: u64,
@@ -58,10 +60,11 @@ impl Default for HistoryCounters {
     }
 }
 
-/// A large write whose history is exempt from the size limit until it is compacted. Otherwise the
-/// next write would compact it, and so cancel every watcher that has not read it yet.
+/// A large write whose overwritten and deleted values do not count towards the size limit of the
+/// history, until its revision is compacted. Without this exemption, the next write would trigger a
+/// compaction, which would cancel every watcher that has not yet read the large write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Spared {
+pub struct ExemptWrite {
     revision: Revision,
     bytes: u64,
 }
@@ -70,7 +73,8 @@ pub struct Spared {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct LatestRecord {
     version: SharedVersion,
-    /// The record's revision, or `None` for a deletion. It lets a count skip reading the record.
+    /// The record's revision, or `None` if the record is a deletion. With this copy,
+    /// [`Keyspace::count`] need not load the record itself.
     exists_since: Option<NonZero<Revision>>,
 }
 
@@ -79,27 +83,28 @@ struct LatestRecord {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Keyspace {
     pub(super) counters: HistoryCounters,
-    pub(super) spared: Option<Spared>,
+    pub(super) spared: Option<ExemptWrite>,
     pub(super) base: Kv,
     pub(super) history: History,
-    /// The tombstones: the `ver` of each deleted key. Compaction does not remove them; only
-    /// [`Keyspace::collect`] does.
+    /// The tombstones: the last version ([`Record::ver`]) of each deleted key. Compaction does not
+    /// remove them; only [`Keyspace::collect`] does.
     pub(super) deleted: OrdMap<Bytes, u64>,
     latest: OrdMap<Bytes, LatestRecord>,
     deleted_by_ver: OrdSet<(u64, Bytes)>,
     leased: OrdMap<LeaseId, OrdSet<Bytes>>,
-    /// Totals over the existing keys in `latest`.
+    /// The number and the total size of the keys in `latest` that are not deleted.
     pub(super) totals: KeyTotals,
 }
 
-/// The sums from which the memory of a set of keys is estimated.
+/// The number and the total size of a set of keys, from which their memory use is estimated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct KeyTotals {
     /// The number of keys.
     pub(super) keys: u64,
-    /// The sum of their records' [`record_memory_bytes`].
+    /// The sum of [`record_memory_bytes`] over the keys' current records.
     pub(super) bytes: u64,
-    /// The sum of their [`long_key_bytes`].
+    /// The sum of [`long_key_bytes`] over the keys: the extra memory needed to delete the long
+    /// ones.
     pub(super) long_key_bytes: u64,
 }
 
@@ -114,7 +119,7 @@ fn record_memory_bytes(record: &Record) -> u64 {
     record.size() as u64 + OVERHEAD_BYTES
 }
 
-/// A byte string for lookups in a map whose keys are text.
+/// Wraps a byte string so that it can be looked up in a map whose keys are of type `Arc<str>`.
 #[derive(PartialEq, Eq)]
 struct BytesKey<'a>(&'a [u8]);
 
@@ -130,8 +135,9 @@ impl equivalent::Comparable<Arc<str>> for BytesKey<'_> {
     }
 }
 
-/// Converts an entry of the base to a record.
-fn record_of_base((key, entry): (&Arc<str>, &Versioned)) -> Record {
+/// Converts an entry that was written before feature level 2, and so has no revisions, to a record
+/// of revision 1. An empty value stands for a deleted key.
+fn record_of_base(key: &Arc<str>, entry: &Versioned) -> Record {
     let key = key.clone().into();
     let ver = entry.ver;
     if entry.val.is_empty() {
@@ -156,7 +162,7 @@ pub(super) fn overlay(
 
 impl Keyspace {
     fn base_record(&self, key: &[u8]) -> Option<Record> {
-        self.base.entries().get_key_value(&BytesKey(key)).map(record_of_base)
+        self.base.entries().get_key_value(&BytesKey(key)).map(|(key, entry)| record_of_base(key, entry))
     }
 
     /// Returns the current record of `key`. For an absent key, only the fields `key` and `ver` are
@@ -167,8 +173,9 @@ impl Keyspace {
             _ => match self.deleted.get(key) {
                 Some(ver) => Record { key: key.clone(), ver: *ver, ..Record::default() },
                 None => {
-                    // A deletion still hides the key's entry in the base after its tombstone was
-                    // collected.
+                    // If the key has a record in `latest`, it was deleted and its tombstone has
+                    // since been removed. Its old entry in the legacy store (`base`) must not
+                    // reappear.
                     let base_record = self.base_record(key).filter(|_| !self.latest.contains_key(key));
                     base_record.unwrap_or_else(|| Record {
                         key: key.clone(),
@@ -180,8 +187,8 @@ impl Keyspace {
         }
     }
 
-    /// Follows the links from the record at `position`, and returns the older records of the same
-    /// key, newest first.
+    /// Returns the older records of the key whose record is at `position`, newest first. Each
+    /// record links to the one that it replaced.
     fn older_records(&self, position: Position) -> impl Iterator<Item = &SharedVersion> {
         let versions = std::iter::successors(self.history.get(position), |version| {
             self.history.get(version.previous).filter(|older| version.is_successor_of(older))
@@ -229,8 +236,8 @@ impl Keyspace {
         self.latest.len() + self.base.entries().len()
     }
 
-    /// Returns the record as of `revision` for each known key in `range`, including keys that did
-    /// not exist then.
+    /// Returns the record that each key in `range` had at `revision`. The result may include keys
+    /// that did not exist at that revision, so callers filter it with [`Record::exists`].
     pub(super) fn scan<'a>(&'a self, range: &'a KeyRange, revision: Revision) -> impl Iterator<Item = Record> + 'a {
         self.scan_until(range, Position::last_of(revision), || ())
     }
@@ -256,11 +263,12 @@ impl Keyspace {
 
     fn base_records<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = Record> + 'a {
         let base = self.base.entries().range((Included(BytesKey(&range.key)), Bound::<BytesKey<'_>>::Unbounded));
-        base.take_while(|(key, _)| range.contains(key.as_bytes())).map(record_of_base)
+        base.take_while(|(key, _)| range.contains(key.as_bytes())).map(|(key, entry)| record_of_base(key, entry))
     }
 
-    /// Counts the keys in `range` that existed as of position `until`. It reads keys and records
-    /// only where it must, because each page of a paginated listing counts all the remaining keys.
+    /// Counts the keys in `range` that existed as of position `until`. It avoids loading records
+    /// where it can, because a client that lists keys page by page has all remaining keys counted
+    /// for each page.
     pub(super) fn count(&self, range: &KeyRange, until: Position) -> usize {
         let has_indexed_keys = || self.latest.get_next(&range.key).is_some_and(|(key, _)| range.contains(key));
         if range.is_one() || !has_indexed_keys() || self.base_records(range).next().is_some() {
@@ -276,8 +284,9 @@ impl Keyspace {
 
     /// Returns the current record of each key in `range` that exists or has a tombstone.
     pub(super) fn with_deleted<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = Record> + 'a {
-        // Skip the deletions in the history, because they outlive their tombstones. A deleted key
-        // in the base (`mod_revision` 0) is itself a tombstone, so keep it.
+        // Take deleted keys from the tombstones and not from the history, because a deletion can
+        // stay in the history after its tombstone was removed. The exception is a key deleted
+        // before feature level 2 (`mod_revision` 0): its entry in `base` is its tombstone.
         let found =
             self.scan(range, self.counters.revision).filter(|record| record.exists() || record.mod_revision == 0);
         let deleted = self.deleted.range::<_, Bytes>((Included(&range.key), Unbounded));
@@ -290,8 +299,8 @@ impl Keyspace {
         self.leased.get(&lease).cloned().unwrap_or_default()
     }
 
-    /// Applies `records`, which must have the next revision. If there are none, the revision is
-    /// unchanged.
+    /// Applies `records`, whose `mod_revision` must be the current revision plus one. If `records`
+    /// is empty, the revision is unchanged.
     pub(super) fn commit(&mut self, records: Vec<Record>) {
         for (index, record) in (0..).zip(records) {
             self.counters.revision = record.mod_revision;
@@ -310,11 +319,11 @@ impl Keyspace {
         }
     }
 
-    /// Exempts the newest write from the history limit, if the `bytes` that it added to the history
-    /// exceed half of that limit.
+    /// Exempts the newest write from the size limit of the history, if the `bytes` that this write
+    /// added to the history exceed half of the limit. See [`ExemptWrite`] for the reason.
     pub(super) fn exempt_large_write(&mut self, bytes: u64) {
         if bytes > self.counters.history_bytes_max / 2 {
-            self.spared = Some(Spared { revision: self.counters.revision, bytes });
+            self.spared = Some(ExemptWrite { revision: self.counters.revision, bytes });
         }
     }
 
@@ -329,9 +338,9 @@ impl Keyspace {
         }
     }
 
-    /// Adds a record to the history and the indexes. Records may arrive in any order, but
-    /// `position` must have the record's revision. Returns the key's previously latest record, if
-    /// this one supersedes it.
+    /// Adds `record` to the history and the indexes. Records may arrive in any order, but
+    /// `position.revision` must equal `record.mod_revision`. If `record` becomes the latest record
+    /// of its key, returns the record that was the latest before.
     pub(super) fn insert(&mut self, position: Position, record: Record) -> Option<SharedVersion> {
         let key = record.key.clone();
         let lease = record.lease;
@@ -358,9 +367,10 @@ impl Keyspace {
         replaced.map(|replaced| replaced.version)
     }
 
-    /// Links `record` into the chain of older records of its key, whose latest record is at
-    /// `latest`. The index's copy of that record keeps a stale link, so links must be read from the
-    /// history only.
+    /// Inserts a `record` that is older than the latest record of its key, which is at position
+    /// `latest`, and repairs the links between the key's records. Only the copies in `history` are
+    /// repaired. The copy in `self.latest` may keep an outdated link, so always read links from
+    /// `history`.
     fn insert_before(&mut self, latest: Position, position: Position, record: Record) {
         let next =
             self.older_records(latest).map(|older| older.position()).take_while(|older| *older > position).last();
@@ -414,7 +424,8 @@ impl Keyspace {
         }
     }
 
-    /// Returns the number of tombstones: deleted keys whose `ver` is remembered.
+    /// Returns the number of tombstones: deleted keys whose last version ([`Record::ver`]) is
+    /// remembered.
     pub(super) fn tombstones(&self) -> usize {
         self.base.tombstones() + self.deleted.len()
     }
@@ -438,21 +449,23 @@ impl Keyspace {
         self.counters.revision = self.counters.revision.max(revision);
     }
 
-    /// Returns the next record for the sweep to visit, if any. The sweep stops before the compacted
-    /// revision, or before the current revision if the history is too large.
+    /// Returns the next record that [`Keyspace::sweep`] must visit, if any. Normally these are the
+    /// records below the compacted revision. While the history exceeds its size limit, they are all
+    /// records below the current revision.
     pub(super) fn next_to_sweep(&self) -> Option<SharedVersion> {
         let HistoryCounters { revision, compacted, swept, history_bytes, history_bytes_max, .. } = self.counters;
-        let spared = self.spared.filter(|spared| spared.revision >= compacted).map_or(0, |spared| spared.bytes);
-        let end = if history_bytes.saturating_sub(spared) > history_bytes_max { revision } else { compacted };
+        let exempt_bytes = self.spared.filter(|write| write.revision >= compacted).map_or(0, |write| write.bytes);
+        let end = if history_bytes.saturating_sub(exempt_bytes) > history_bytes_max { revision } else { compacted };
         if swept.revision >= end {
             return None;
         }
         self.history.since(swept).next().filter(|version| version.position().revision < end).cloned()
     }
 
-    /// Frees compacted history by visiting up to `budget` records. A visit frees the record that
-    /// the visited one replaced, so an event that can still be watched keeps its previous value. A
-    /// visited deletion is itself freed, too.
+    /// Frees compacted history by visiting up to `budget` records, oldest first. A visit frees the
+    /// older records of the same key. The visited record itself stays, because it may be the
+    /// current value, or the previous value of an event that can still be watched. Only a deletion
+    /// is freed by its own visit.
     pub(super) fn sweep(&mut self, budget: usize) {
         for _ in 0..budget {
             let Some(version) = self.next_to_sweep() else { return };
@@ -467,7 +480,8 @@ impl Keyspace {
         }
     }
 
-    /// Returns the revision up to which the sweep must run to free `bytes`, but at most `last`.
+    /// Returns the revision up to which records must be compacted to free `bytes` of history. The
+    /// result is at most `last`.
     pub(super) fn revision_that_frees(&self, bytes: u64, last: Revision) -> Revision {
         let mut freed = 0;
         let mut next = self.history.since(self.counters.swept).take_while(|version| version.position().revision < last);
@@ -478,7 +492,8 @@ impl Keyspace {
         enough.map_or(last, |version| version.position().revision)
     }
 
-    /// Returns the number of bytes that the sweep frees when it visits `version`.
+    /// Returns the number of bytes that [`Keyspace::sweep`] frees when it visits the record
+    /// `version`.
     fn freed_by(&self, version: &SharedVersion) -> u64 {
         let record = &version.record;
         let older = self.older_records(version.position()).next().map(|older| older.record.clone());
@@ -493,9 +508,10 @@ impl Keyspace {
         versions.map(|version| self.freed_by(version)).sum()
     }
 
-    /// Frees all older records of the key of `version`, which must come from the history and not
-    /// from the index. Once the history is full, this runs for every write, so it looks up each
-    /// record only once.
+    /// Frees all records of a key that are older than its record `version`. `version` must come
+    /// from `history`, because the copy in `latest` may have an outdated link to its predecessor.
+    /// Once the history is at its size limit, this runs for every write, so each record is looked
+    /// up only once.
     fn free_before(&mut self, mut version: SharedVersion) {
         while let Some(older) = self.free_if(version.previous, |older| version.is_successor_of(older)) {
             version = older;
@@ -507,16 +523,16 @@ impl Keyspace {
         }
     }
 
-    /// Frees the record at `position` if it satisfies `predicate`. It must not be the current value
-    /// of its key.
+    /// Frees the record at `position` if it satisfies `predicate`, and returns it. The record must
+    /// not be the current value of its key.
     fn free_if(&mut self, position: Position, predicate: impl FnOnce(&RecordVersion) -> bool) -> Option<SharedVersion> {
         let freed = self.history.remove_if(position, predicate)?;
         self.counters.history_bytes = self.counters.history_bytes.saturating_sub(record_memory_bytes(&freed.record));
         Some(freed)
     }
 
-    /// Frees the record at `position`, and removes `key` from the index if that was its latest
-    /// record.
+    /// Frees the record at `position`. If it was the latest record of `key`, also removes `key`
+    /// from the index `latest`.
     fn free_last(&mut self, key: &Bytes, position: Position) {
         self.free_if(position, |_| true);
         if self.latest.get(key).is_some_and(|latest| latest.version.position() == position) {
@@ -524,8 +540,9 @@ impl Keyspace {
         }
     }
 
-    /// Replaces the whole history of a key with `record`, which keeps its own revisions. Those
-    /// revisions must already be compacted, so that no reader sees the past change.
+    /// Replaces all records of a key with `record`, which keeps its `create_revision` and
+    /// `mod_revision`. These revisions must already be compacted, or a read of an old revision
+    /// could return different data than before.
     pub(super) fn replace(&mut self, record: &Record) {
         let key = &record.key;
         if let Some(version) =

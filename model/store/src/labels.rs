@@ -7,8 +7,8 @@ use super::Mvcc;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The maximum number of labels. The oldest are dropped first, and a running member sets its own
-/// again.
+/// The maximum number of labels in the cluster. Beyond it, the oldest labels are dropped. A running
+/// member sets its labels again if they were dropped.
 const LABELS_MAX: usize = 256;
 /// The maximum length of a label's text, in bytes. A longer label is ignored.
 pub const LABEL_BYTES_MAX: usize = 2048;

@@ -30,12 +30,14 @@ impl Lease {
     }
 }
 
-/// A node's claim that a lease's TTL has passed since a given renewal.
+/// A node's proposal to revoke a lease, because its TTL has passed since the renewal with this
+/// serial number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Expiry {
-    /// The lease.
+    /// The ID of the lease.
     pub lease: LeaseId,
-    /// The serial number of the renewal.
+    /// The serial number of the lease's last grant or renewal. If the lease has been renewed since,
+    /// the expiry has no effect.
     pub serial: u64,
 }
 
@@ -111,8 +113,9 @@ impl Mvcc {
         Ok(())
     }
 
-    /// Revokes each listed lease that was not renewed after the expiry's serial number. Stops after
-    /// [`KEYS_MAX`] keys; the nodes then propose the remaining expiries again.
+    /// Revokes each lease in `expiries`, unless it has been renewed since its expiry was proposed.
+    /// Stops once it has deleted [`KEYS_MAX`] keys; the nodes then propose the remaining expiries
+    /// again.
     pub(super) fn expire(&mut self, expiries: &[Expiry]) {
         let mut keys = 0;
         for Expiry { lease, serial } in expiries {

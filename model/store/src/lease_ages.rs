@@ -16,23 +16,29 @@ use std::sync::Arc;
 
 /// The maximum number of ages in a report.
 pub const AGES_MAX: usize = 1 << 14;
-/// How far a node's timers may lag, in milliseconds, before it sends a report or other nodes answer
-/// its report.
+/// How far a node's lease timers may fall behind, in milliseconds. A node whose timers have missed
+/// this much time reports them through the log. A node whose timers are this far ahead of a report
+/// answers with its own report.
 const LAG_MS_MAX: u64 = 1000;
-/// Renewals that are less than this many milliseconds apart share one age in a report.
+/// To keep a report of lease ages small, renewals that are less than this many milliseconds apart
+/// share one entry in it.
 const RESOLUTION_MS: u64 = 250;
-/// How long a node waits for answers to its report, in milliseconds.
+/// How long a node that has reported its lease timers waits for other nodes to answer with theirs,
+/// in milliseconds.
 const ANSWER_MS: u64 = 500;
-/// The wait for answers grows by one millisecond per this many leases, because the other nodes
-/// examine every lease.
+/// The number of leases that a node is assumed to examine per millisecond. A node that has reported
+/// its lease timers waits correspondingly longer for answers, because the other nodes compare the
+/// report with every lease.
 const LEASES_PER_MS: u64 = 64;
 
-/// A lower bound on the age of all grants and renewals up to a serial number.
+/// States that every lease grant and renewal with a serial number up to `serial` happened at least
+/// `ms` milliseconds ago.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Age {
     /// The highest serial number to which the bound applies.
     pub serial: u64,
-    /// The minimum age, in milliseconds of lease time.
+    /// The minimum age, in milliseconds. Like the lease timers, it excludes time in which the
+    /// cluster had no quorum.
     pub ms: u64,
 }
 
@@ -53,20 +59,25 @@ impl AgeReport {
     }
 }
 
-/// A node's state in the exchange of age reports.
+/// A node's state in the protocol by which the nodes align their lease timers: they report through
+/// the log how long ago each lease was renewed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct AgeExchange {
     /// Whether the cluster has reached feature level 3, which age reports need.
     pub(super) is_enabled: bool,
-    /// How much more time the node may miss before it must report. It is 0 when the node starts.
+    /// How many more milliseconds may pass uncounted by the lease timers before the node must
+    /// report its timers. It is 0 when the node starts, so a restarted node reports at once.
     pub(super) slack_ms: u64,
-    /// Whether the node must answer a report, or repeat its own.
+    /// Whether the node must propose a report of its lease timers, either because another node's
+    /// report lags behind them, or because its own last report was not applied.
     must_report: bool,
-    /// By how much the last report's lag exceeded the limit. It is set only while the allowance
-    /// covers that excess, so that no answer is needed yet.
+    /// By how many milliseconds the last report lagged behind this node's timers, beyond the lag
+    /// that is always tolerated. It is `Some` only while slow links or disks
+    /// ([`LeaseTimers::set_allowance`]) can explain that excess, so that the node need not answer
+    /// yet.
     excused_ms: Option<u64>,
-    /// The time at which the node stops waiting for answers to its report. `None` until that report
-    /// is applied.
+    /// The time on the lease timers' clock at which the node stops waiting for other nodes to
+    /// answer its report. `None` until that report is applied.
     answered_at: Option<u64>,
     /// The serial number of the last report that the node has seen, or 0 if there was none. `None`
     /// until the node first looks at the store.
@@ -74,7 +85,8 @@ pub(super) struct AgeExchange {
 }
 
 impl Mvcc {
-    /// Stores a node's report, so that the timers of all nodes can read it.
+    /// Stores a node's report of how long ago the leases were renewed, so that the lease timers of
+    /// all nodes can read it.
     pub(super) fn store_age_report(&mut self, ages: &[Age]) {
         let mut ages = ages.to_vec();
         ages.sort();
@@ -83,8 +95,8 @@ impl Mvcc {
 }
 
 impl LeaseTimers {
-    /// Processes a new report in `store`, if there is one. `missed_ms` is the time that the last
-    /// tick did not count.
+    /// Adopts the report of lease ages in `store`, if this node has not seen it yet. `missed_ms` is
+    /// the time that passed during the last tick but did not count towards lease expiry.
     pub(super) fn exchange_ages(&mut self, missed_ms: u64, contact: Contact, store: &Mvcc) {
         let exchange = &mut self.exchange;
         exchange.is_enabled = store.head.level >= LEVEL_3;
@@ -95,8 +107,8 @@ impl LeaseTimers {
             exchange.answered_at = Some(0);
         }
         exchange.slack_ms = exchange.slack_ms.saturating_sub(missed_ms);
-        // Ignore the report that is already in the store when the node starts: a restart of all
-        // nodes resets the TTLs.
+        // Ignore the report that is already in the store when the node starts. Otherwise a restart
+        // of all nodes would not give the leases their full TTL again, as it is meant to.
         let report = store.age_report.as_deref();
         let serial = report.map_or(0, |report| report.serial);
         let seen = exchange.last_report_serial.unwrap_or(serial);
@@ -106,8 +118,8 @@ impl LeaseTimers {
         }
     }
 
-    /// Advances the timers that lag behind `report`, and notes whether the report itself lags
-    /// enough to need an answer.
+    /// Shortens each lease timer that has more time left than `report` allows. If the report in
+    /// turn lags far behind this node's timers, schedules an answer with this node's own report.
     fn adopt_report(&mut self, report: &AgeReport) {
         let lag_ms_max = LAG_MS_MAX.saturating_add(resolution_ms(&self.ages()));
         let mut lag_ms = 0;
@@ -123,11 +135,13 @@ impl LeaseTimers {
         self.answer_unless_excused();
     }
 
-    /// Schedules an answer to a lagging report, unless the allowance covers the lag.
+    /// Schedules a report of this node's lease timers if another node's last report lagged behind
+    /// them by more than slow links or disks can explain ([`LeaseTimers::set_allowance`]).
     ///
-    /// A report ages in transit, so without the allowance, slow nodes would answer each other for
-    /// ever. But a single stall can inflate the allowance, and the lagging node does not report
-    /// again. The answer is therefore only postponed until the allowance falls.
+    /// Every report is somewhat out of date when it is applied, so without this tolerance, slow
+    /// nodes would answer each other for ever. But a single stall can raise the tolerance far too
+    /// much, and the lagging node does not report a second time. The answer is therefore only
+    /// postponed, and is sent once the tolerance has fallen again.
     pub(super) fn answer_unless_excused(&mut self) {
         StorePoint::LagExcused.hit_if(self.exchange.excused_ms.is_some_and(|ms| ms < self.allowance_ms));
         self.exchange.must_report |= self.exchange.excused_ms.take_if(|ms| *ms >= self.allowance_ms).is_some();
@@ -144,8 +158,8 @@ impl LeaseTimers {
         ages
     }
 
-    /// Returns the report that this node must propose, if one is due. The caller must then call
-    /// [`LeaseTimers::reported`] before it asks again.
+    /// Returns the report of lease ages that this node must propose, if one is due. The caller must
+    /// pass the outcome to [`LeaseTimers::reported`] before calling this method again.
     #[doc(hidden)]
     pub fn take_report(&mut self) -> Option<Maintenance> {
         let exchange = &mut self.exchange;
@@ -164,8 +178,8 @@ impl LeaseTimers {
         Some(Maintenance::Ages(ages))
     }
 
-    /// Records the outcome of proposing this node's report. A report that was not applied becomes
-    /// due again.
+    /// Records whether the report from [`LeaseTimers::take_report`] was applied. If it was not, the
+    /// node must report again.
     #[doc(hidden)]
     pub fn reported(&mut self, is_applied: bool) {
         if is_applied {
@@ -176,8 +190,9 @@ impl LeaseTimers {
         }
     }
 
-    /// Whether [`LeaseTimers::remaining_ms`] may be far too high until an exchange of reports
-    /// corrects it. `since_tick_ms` is the time since the last tick.
+    /// Whether [`LeaseTimers::remaining_ms`] may be far too high, because this node's timers have
+    /// missed time and the other nodes have not yet reported theirs. `since_tick_ms` is the time
+    /// since the last tick, and `level` is the cluster's feature level.
     #[doc(hidden)]
     pub fn is_catching_up(&self, since_tick_ms: u64, level: u32) -> bool {
         let AgeExchange { slack_ms, answered_at, .. } = self.exchange;
@@ -187,8 +202,8 @@ impl LeaseTimers {
     }
 }
 
-/// Returns the resolution in milliseconds that keeps a report of `ages` within [`AGES_MAX`]
-/// entries.
+/// Returns how many milliseconds apart two of the `ages` must be to get separate entries in a
+/// report, so that the report has at most [`AGES_MAX`] entries.
 fn resolution_ms(ages: &[Age]) -> u64 {
     let oldest = ages.iter().map(|age| age.ms).max().filter(|_| ages.len() > AGES_MAX);
     RESOLUTION_MS.max(oldest.unwrap_or(0) / AGES_MAX as u64 + 1)

@@ -29,36 +29,40 @@ use super::{Bytes, LEVEL_3, Mvcc};
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
-/// The maximum number of abandoned leases. Beyond it, the oldest one is removed.
+/// The maximum number of abandoned leases: those that a write created for its own key, and that
+/// have since lost all keys. Beyond this number, the oldest abandoned lease is removed.
 const ABANDONED_MAX: usize = 1024;
 
-/// The owner and origin of a lease. Restored leases and leases from before feature level 3 have the
-/// default value.
+/// Who owns a lease, and how it was created. Restored leases and leases from before feature level 3
+/// have the default value, which has no owner.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Ownership {
     /// The serial number of the user who was granted the lease.
     owner: Option<u64>,
-    /// Whether another user has attached a key.
+    /// Whether a user other than the owner has attached a key to the lease.
     is_lent: bool,
     origin: Origin,
 }
 
-/// How a lease was created: see the module documentation.
+/// How a lease was created, which decides whether the store may remove it before it expires.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(super) enum Origin {
+    /// A client has asked for the lease, or has renewed it.
     #[default]
     Explicit,
+    /// A write created the lease for its own key, and nobody has renewed the lease since.
     Implicit,
+    /// An implicit lease that has lost all its keys. The store may remove it to make space.
     Abandoned,
 }
 
 /// The ownership of all leases.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct OwnershipTable {
-    /// Only the leases whose ownership differs from the default.
+    /// The ownership of each lease. Leases with the default [`Ownership`] are omitted.
     pub(super) leases: OrdMap<LeaseId, Ownership>,
-    /// The abandoned leases. The store assigns their IDs in rising order, so the lowest is the
-    /// oldest.
+    /// The leases whose origin is [`Origin::Abandoned`]. The store assigns their IDs in rising
+    /// order, so the lowest ID belongs to the oldest lease.
     abandoned: OrdSet<LeaseId>,
 }
 
@@ -88,6 +92,14 @@ impl OwnershipTable {
     }
 }
 
+/// The two users involved when a request uses another user's lease.
+struct LeaseUsers<'a> {
+    /// The user who sent the request.
+    non_owner: &'a User,
+    /// The user to whom the lease was granted.
+    owner: &'a User,
+}
+
 /// Returns each key that `request` may attach to a lease in any branch, with the ID of that lease.
 fn attachments(request: &Request) -> Vec<(LeaseId, &Bytes)> {
     match request {
@@ -112,28 +124,32 @@ impl Mvcc {
         }
     }
 
-    /// Returns the calling user and the lease's owner, in that order, if the rules for non-owners
-    /// apply to this caller.
-    fn non_owner_and_owner(&self, id: LeaseId, caller: &Caller) -> Option<(&User, &User)> {
+    /// Returns the calling user and the owner of lease `id`, if the caller's use of the lease is
+    /// restricted because it belongs to another user. Returns `None` if permissions are not
+    /// enforced, if the caller is the owner or an administrator, or if the owner is unknown or
+    /// managed through etcd's API.
+    fn non_owner_and_owner(&self, id: LeaseId, caller: &Caller) -> Option<LeaseUsers<'_>> {
         let serial = self.owners.get(id).owner.filter(|_| self.users.are_enforced())?;
         let is_non_owner = |user: &&User| user.serial != serial && !self.users.allow(user, &Required::Admin);
         let non_owner = self.users.user_of(caller).filter(is_non_owner)?;
         let owner = self.users.all().iter().find(|user| user.serial == serial)?;
-        self.users.roles().holder(&owner.name).is_none().then_some((non_owner, owner))
+        self.users.roles().holder(&owner.name).is_none().then_some(LeaseUsers { non_owner, owner })
     }
 
-    /// Fails if the request breaks a rule for non-owners. Otherwise returns the keys that it may
-    /// attach to other users' leases, to be passed to [`Mvcc::mark_lent`] afterwards.
+    /// Fails if `request` revokes another user's lease or attaches a key to it in a way that is not
+    /// allowed: see [`Error::LeaseOfAnotherUser`]. Otherwise returns each key that the request may
+    /// attach to another user's lease, with the lease's ID. Pass the list to
+    /// [`Mvcc::mark_lent`] after executing the request.
     pub(super) fn check_owners(&self, caller: &Caller, request: &Request) -> Result<Vec<(LeaseId, Bytes)>, Error> {
         if let Request::Revoke(id) = *request
-            && let Some((non_owner, _)) = self.non_owner_and_owner(id, caller)
+            && let Some(LeaseUsers { non_owner, .. }) = self.non_owner_and_owner(id, caller)
             && (self.owners.get(id).is_lent || self.keyspace.leased(id).is_empty())
         {
             return Err(Error::LeaseOfAnotherUser(non_owner.name.clone(), id));
         }
         let mut borrowed = Vec::new();
         for (id, key) in attachments(request) {
-            let Some((non_owner, owner)) = self.non_owner_and_owner(id, caller) else { continue };
+            let Some(LeaseUsers { non_owner, owner }) = self.non_owner_and_owner(id, caller) else { continue };
             if !Required::Write(KeyRange::one(key.clone())).is_granted_by(&owner.permissions) {
                 return Err(Error::LeaseOfAnotherUser(non_owner.name.clone(), id));
             }
@@ -142,21 +158,25 @@ impl Mvcc {
         Ok(borrowed)
     }
 
-    /// Marks each of the `borrowed` leases as lent, if the request did attach its key.
+    /// Records which leases now have a key that a user other than their owner has attached.
+    /// `borrowed` lists the keys that the request might attach, and only those that it did attach
+    /// count.
     pub(super) fn mark_lent(&mut self, borrowed: Vec<(LeaseId, Bytes)>) {
         for (id, _) in borrowed.into_iter().filter(|(id, key)| self.keyspace.get(key).lease == *id) {
             self.owners.set(id, Ownership { is_lent: true, ..self.owners.get(id) });
         }
     }
 
-    /// Returns the implicit leases that gain or lose a key when `key` is written with `lease`.
+    /// Returns the leases that gain or lose a key when `key` is written with `lease`, except those
+    /// of [`Origin::Explicit`], which never count as abandoned.
     pub(super) fn implicit_leases(&self, key: &Bytes, lease: LeaseId) -> impl Iterator<Item = LeaseId> {
         let touched = (!self.owners.leases.is_empty()).then(|| [self.get(key).lease, lease]);
         touched.into_iter().flatten().filter(|id| self.owners.get(*id).origin != Origin::Explicit)
     }
 
-    /// Updates which of the `implicit` leases are abandoned, and removes the oldest abandoned
-    /// leases beyond the limit.
+    /// Marks each lease in `implicit` as [`Origin::Abandoned`] if it has no keys, and as
+    /// [`Origin::Implicit`] otherwise. Then removes the oldest abandoned leases until at most
+    /// [`ABANDONED_MAX`] remain.
     pub(super) fn update_abandoned(&mut self, implicit: Vec<LeaseId>) {
         for id in implicit {
             let origin = if self.keyspace.leased(id).is_empty() { Origin::Abandoned } else { Origin::Implicit };
@@ -167,13 +187,14 @@ impl Mvcc {
         }
     }
 
-    /// Removes the oldest abandoned lease. Returns whether there was one.
+    /// Removes the oldest lease of [`Origin::Abandoned`]. Returns false if there is no such
+    /// lease.
     fn evict_abandoned(&mut self) -> bool {
         self.owners.abandoned.remove_min().map(|id| self.forget_lease(id)).is_some()
     }
 
-    /// Returns whether another lease fits. If the store is at its limit, evicts an abandoned lease
-    /// to make it fit.
+    /// Returns whether the store can take another lease. If it already has [`LEASES_MAX`] leases,
+    /// tries to make space by removing one of [`Origin::Abandoned`].
     pub(super) fn make_space_for_lease(&mut self) -> bool {
         self.leases.len() < LEASES_MAX || self.evict_abandoned()
     }

@@ -11,8 +11,9 @@
 //! or a read barrier that passes. Both signs are needed, because a busy node may refuse barriers
 //! and an idle one applies nothing.
 //!
-//! On slow links or disks these signs are rare, so the limits in this module grow by a measured
-//! allowance. However large the allowance is, the timers never count more time than has passed.
+//! On slow links or disks these signs are rare, so the limits in this module grow by an
+//! *allowance*: the extra time that the node measures for its requests. However large the allowance
+//! is, the timers never count more time than has passed.
 
 use super::Mvcc;
 use super::lease::{Expiry, Lease};
@@ -29,11 +30,13 @@ use std::hash::{Hash, Hasher};
 
 /// How much later than the leader the other nodes propose an expiry, in milliseconds.
 pub const FOLLOWER_DELAY_MS: u64 = 500;
-/// The most time that one tick adds to the timers, in milliseconds. A longer tick means that the
-/// node was paused, and does not know whether holders could renew in the meantime.
+/// The most time that one tick adds to the lease timers, in milliseconds. If more time has passed
+/// since the last tick, the node was paused, and it cannot know whether clients were able to renew
+/// their leases during the pause.
 pub const TICK_MS_MAX: u64 = 500;
-/// The longest gap between two signs of a quorum that counts as lease time, in milliseconds. A
-/// longer gap is treated as an outage, and none of it counts.
+/// The longest time without evidence of a quorum (an applied slot or a passed read barrier) that
+/// still counts towards lease expiry, in milliseconds. A longer gap is treated as an outage, and
+/// none of it counts.
 const SILENCE_MS_MAX: u64 = 2000;
 
 /// What a node has heard from its cluster since its last tick.
@@ -43,7 +46,7 @@ pub enum Contact {
     NoLeader,
     /// The node knows a leader, which may have lost its quorum.
     Leader,
-    /// A linearizable read barrier has passed.
+    /// A linearizable read barrier has passed, which proves that a quorum is reachable.
     Quorum,
 }
 
@@ -54,20 +57,22 @@ pub struct LeaseTimers {
     pub(super) now: u64,
     /// The leases in the newest state that the timers have seen.
     pub(super) leases: OrdMap<LeaseId, Lease>,
-    /// The last serial number in that state.
+    /// The [`Mvcc::last_serial`] of the newest state that the timers have seen.
     last_serial: u64,
     deadlines: BTreeMap<LeaseId, u64>,
     by_deadline: BTreeSet<(u64, LeaseId)>,
-    /// The milliseconds since the last sign of a quorum.
+    /// The milliseconds since the node last had evidence of a quorum. They do not count towards
+    /// lease expiry until new evidence arrives.
     pub(super) unconfirmed_ms: u64,
-    /// The first unapplied slot at the last tick.
+    /// The first slot that the node had not applied at the last tick.
     applied: Slot,
     pub(super) exchange: AgeExchange,
-    /// See [`LeaseTimers::set_allowance`].
+    /// The extra time, in milliseconds, that the timers grant because links or disks are slow.
     pub(super) allowance_ms: u64,
 }
 
-/// Hashing `deadlines` covers the number of leases, which `imbl` omits from the hash of its map.
+/// `imbl` does not hash the length of `leases`. That is harmless, because `deadlines` has one entry
+/// for each lease and its length is hashed.
 impl Hash for LeaseTimers {
     fn hash<H: Hasher>(&self, state: &mut H) {
         (self.now, &self.deadlines, &self.leases, self.last_serial).hash(state);
@@ -76,7 +81,8 @@ impl Hash for LeaseTimers {
 }
 
 impl LeaseTimers {
-    /// Sets the allowance: how much longer a request may take than on fast links and disks.
+    /// Sets how many milliseconds longer a request currently may take than on fast links and disks.
+    /// The timers extend their limits by this allowance.
     #[doc(hidden)]
     pub fn set_allowance(&mut self, ms: u32) {
         self.allowance_ms = ms.into();
@@ -92,16 +98,16 @@ impl LeaseTimers {
     /// Advances the clock, and then starts a timer for each lease that `store` has newly granted or
     /// renewed.
     ///
-    /// The caller must obtain `store` before it reads the clock. `elapsed_ms` is the time since the
-    /// previous reading. It counts only if `has_quorum` is true, because nobody can renew without a
-    /// quorum.
+    /// The caller must obtain `store` before reading the clock. `elapsed_ms` is the time since the
+    /// previous reading of the clock. That time counts towards expiry only if `has_quorum` is true,
+    /// because no client can renew a lease without a quorum.
     pub fn tick(&mut self, elapsed_ms: u64, has_quorum: bool, store: &Mvcc) {
         if has_quorum {
             StorePoint::LongTickCounts.hit_if(elapsed_ms > TICK_MS_MAX && self.allowance_ms > 0);
             self.now = self.now.saturating_add(elapsed_ms.min(TICK_MS_MAX + self.allowance_ms));
         }
-        // A full disk can roll the applied state back. Ignore an older state, or its leases' timers
-        // would restart.
+        // After a full disk, the node can fall back to an older applied state. Ignore such a state,
+        // because its leases would look newly renewed, and their timers would restart.
         if store.head.last_serial < self.last_serial {
             return;
         }
@@ -115,9 +121,9 @@ impl LeaseTimers {
         }
     }
 
-    /// Accumulates elapsed time, and passes it to [`LeaseTimers::tick`] once there is a sign of a
-    /// quorum. An applied renewal is such a sign, so time from before a renewal never counts
-    /// against the renewed lease.
+    /// Accumulates elapsed time, and passes it to [`LeaseTimers::tick`] once there is evidence of a
+    /// quorum: a newly applied slot, or a read barrier that has passed. Applying a renewal is such
+    /// evidence, so time from before a renewal never counts against the renewed lease.
     #[doc(hidden)]
     pub fn observe(&mut self, elapsed_ms: u64, contact: Contact, state: &Executor<Mvcc>) {
         let has_applied = std::mem::replace(&mut self.applied, state.applied) < state.applied;
@@ -133,8 +139,10 @@ impl LeaseTimers {
         }
     }
 
-    /// Whether the node must send a read barrier. It must if elapsed time awaits a sign of a
-    /// quorum, or if the node has missed time and may not know all leases.
+    /// Whether the node must send a read barrier to confirm that there is a quorum. This is the
+    /// case if elapsed time cannot count towards expiry without that confirmation. It is also the
+    /// case if the timers have missed time, for example in a restart, so that the node may not know
+    /// all leases.
     #[doc(hidden)]
     pub fn needs_barrier(&self) -> bool {
         self.unconfirmed_ms > 0 || self.exchange.is_enabled && self.exchange.slack_ms == 0
@@ -153,7 +161,8 @@ impl LeaseTimers {
         }
     }
 
-    /// Returns the expiries that this node must propose now. They stay due until they are applied.
+    /// Returns the lease expiries that this node must propose now. `leads` says whether the node is
+    /// the leader. Later calls return the same expiries until they are applied.
     pub fn due(&self, leads: bool) -> Vec<Expiry> {
         StorePoint::ExpiryDelayed.hit_if(self.allowance_ms > 0 && !self.deadlines.is_empty());
         // A renewal that was sent in time may still be on its way to the leader.

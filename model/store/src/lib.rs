@@ -128,7 +128,7 @@ use serde::{Deserialize, Serialize};
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-/// The feature level from which the store has revisions.
+/// The first feature level at which the store has revisions.
 pub const LEVEL: u32 = 2;
 /// The feature level that adds lease owners, the exchange of lease ages between nodes, memory
 /// quotas, larger requests, member labels, alarms, roles and passwords. From this level on, the
@@ -140,16 +140,17 @@ const LEVEL_4: u32 = 4;
 /// The highest feature level.
 #[doc(hidden)]
 pub const NEWEST_LEVEL: u32 = LEVEL_4;
-/// The value of [`StateMachine::draft`]. While [`NEWEST_LEVEL`] is unreleased, increment it
-/// whenever the behaviour or the stored data of that level changes.
+/// The value of [`StateMachine::draft`], which tells apart development builds of the same
+/// unreleased feature level. While [`NEWEST_LEVEL`] is unreleased, increment this number whenever
+/// the behaviour or the stored data of that level changes.
 #[doc(hidden)]
 pub const DRAFT: u32 = 0;
 /// Whether integer overflow panics in this crate. See `paxos_model::OVERFLOW_CHECKS`.
 #[doc(hidden)]
 pub const OVERFLOW_CHECKS: Option<bool> = compiler_flags::overflow_checks!();
-/// The number of records that one compaction or [`Maintenance::Sweep`] visits to free compacted
-/// history. In addition, each write visits twice as many records as it adds, so the sweep keeps up
-/// with the writes.
+/// The number of records that one compaction or [`Maintenance::Sweep`] visits in order to free the
+/// memory of compacted revisions. In addition, each write visits twice as many records as it adds,
+/// so that old records are freed at least as fast as new ones are written.
 const SWEEP_RECORDS: usize = 4096;
 
 /// The multi-version key-value store, as a replicated state machine.
@@ -165,25 +166,26 @@ pub struct Mvcc {
     alarms: Arc<Vec<Alarm>>,
     remembered: idempotency::IdempotencyTable,
     users: Arc<Users>,
-    /// The cached [`Users::record`] of `users`. The node asks for it after every step.
+    /// `users` serialized as JSON. It is cached because the node calls [`Mvcc::permissions`] after
+    /// every step.
     users_record: Arc<str>,
 }
 
 /// The store's feature level, serial number counter and restore flag.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 struct Head {
-    /// 0 until the feature level is raised to [`LEVEL`].
+    /// The store's feature level. It is 0 until the level is raised to [`LEVEL`].
     level: u32,
     /// The last serial number assigned to a lease grant, a lease renewal, an age report or an
     /// idempotency key.
     last_serial: u64,
-    /// Whether a restore began while the store had no keys, and its last part (the users) has not
-    /// arrived yet.
+    /// Whether a backup is being restored into a store that had no keys. The backup arrives in
+    /// several requests, and the last one, which holds the users, clears this flag.
     is_restoring: bool,
 }
 
-/// Hashes the lengths of the maps explicitly, because `imbl` hashes only their elements. The
-/// indexes are skipped, because they are derived from the tables.
+/// Hashes the lengths of the maps explicitly, because `imbl` hashes only their elements. Lookup
+/// indexes are not hashed, because they can be derived from the fields that are.
 impl Hash for Mvcc {
     fn hash<H: Hasher>(&self, state: &mut H) {
         let Keyspace { counters, spared, base, history, deleted, .. } = &self.keyspace;
@@ -195,7 +197,7 @@ impl Hash for Mvcc {
     }
 }
 
-/// Wraps a legacy store. The result is below feature level 2.
+/// Converts the key-value store of older releases ([`Kv`]) to an `Mvcc` below feature level 2.
 impl From<Kv> for Mvcc {
     fn from(base: Kv) -> Mvcc {
         let mut store = Mvcc::default();
@@ -205,8 +207,8 @@ impl From<Kv> for Mvcc {
 }
 
 impl Mvcc {
-    /// Returns the legacy store, which holds all data below feature level 2. Returns `None` from
-    /// level 2 on.
+    /// Returns the legacy store [`Kv`], which has no revisions and holds all data below feature
+    /// level 2. Returns `None` from level 2 on.
     pub fn released(&self) -> Option<&Kv> {
         (self.head.level < LEVEL).then_some(&self.keyspace.base)
     }
@@ -226,7 +228,8 @@ impl Mvcc {
         self.keyspace.counters.compacted
     }
 
-    /// Returns the size in bytes of the history: the records that are no key's current value.
+    /// Returns the size of the history in bytes. It counts overwritten values and deletions, but
+    /// not the current values of keys.
     pub fn history_bytes(&self) -> u64 {
         self.keyspace.counters.history_bytes
     }
@@ -237,9 +240,9 @@ impl Mvcc {
         self.keyspace.counters.compacted_by_client
     }
 
-    /// Returns the part of [`Mvcc::history_bytes`] taken by values that were replaced or deleted in
-    /// the compacted revision itself. No read can reach these values, but only the next compaction
-    /// frees them. The call visits each record of that revision.
+    /// Returns how many of the [`Mvcc::history_bytes`] belong to values that were overwritten or
+    /// deleted in revision [`Mvcc::compacted`]. No read can return these values any more, but they
+    /// stay in memory until the next compaction. The call visits each record of that revision.
     #[doc(hidden)]
     pub fn compacted_revision_bytes(&self) -> u64 {
         self.keyspace.compacted_revision_bytes()
@@ -256,12 +259,14 @@ impl Mvcc {
         self.keyspace.next_to_sweep().is_some()
     }
 
-    /// Returns the version floor: the `ver` of every absent key that has no tombstone.
+    /// Returns the version floor: the [`Record::ver`] that an absent key has, unless the store
+    /// still remembers the key's deletion. A write that creates the key must use a higher `ver`.
     pub fn floor(&self) -> u64 {
         self.keyspace.base.floor()
     }
 
-    /// Returns the number of tombstones: deleted keys whose `ver` is remembered.
+    /// Returns the number of tombstones: deleted keys whose last version ([`Record::ver`]) is
+    /// remembered.
     pub fn tombstones(&self) -> usize {
         self.keyspace.tombstones()
     }
@@ -288,8 +293,8 @@ impl Mvcc {
         self.keyspace.scan(keys, self.revision()).filter(Record::exists)
     }
 
-    /// Like [`Mvcc::records`], but also returns the deleted keys whose `ver` is remembered. A
-    /// backup consists of these records.
+    /// Like [`Mvcc::records`], but also returns the deleted keys whose last version
+    /// ([`Record::ver`]) is remembered. A backup consists of these records.
     pub fn records_with_deleted<'a>(&'a self, keys: &'a KeyRange) -> impl Iterator<Item = Record> + 'a {
         self.keyspace.with_deleted(keys)
     }
@@ -299,8 +304,9 @@ impl Mvcc {
         &self.users
     }
 
-    /// Returns the user table at any feature level, as the arguments of [`Users::parse`]: a version
-    /// that rises with each change, and the serialized table. The call is cheap.
+    /// Returns the version of the user table, which rises with each change, and the table
+    /// serialized as JSON. Pass both to [`Users::parse`]. The call is cheap, and works at any
+    /// feature level.
     pub fn permissions(&self) -> (u64, Arc<str>) {
         let record = self.released().map_or_else(|| self.users_record.clone(), |base| base.get(&Arc::default()).val);
         (self.permissions_version(), record)
@@ -336,9 +342,9 @@ impl Mvcc {
         required.iter().try_for_each(|required| self.authorize(caller, required))
     }
 
-    /// Checks whether `caller` may see a reply that a session has cached. The caller must still
-    /// have, in this state, the permissions that the original request required. The state must be
-    /// at least as recent as the retry.
+    /// Checks whether `caller`, who has retried a request, may see the `reply` that its session
+    /// cached for the first attempt. The caller must still have the permissions that the request
+    /// required. Call this on a store that has applied the log at least up to the retry.
     pub fn may_show(&self, caller: &Caller, reply: &Returned) -> Result<(), Error> {
         self.authorize_all(caller, &reply.required)
     }
@@ -375,8 +381,9 @@ impl Mvcc {
     /// that it was applied before.
     fn apply_call(&mut self, call: &Call) -> Returned {
         let Call { caller, attempt, idempotency_key, request } = call;
-        // A reply in a session carries its required permissions even while they are not enforced,
-        // because `may_show` checks them again on a retry.
+        // In a session (`attempt` is not 0), compute the required permissions even while they are
+        // not enforced. They are cached with the reply, and `may_show` checks them when the client
+        // retries.
         let needs_permissions = self.users.are_enforced() || *attempt != 0;
         let required = if needs_permissions { self.required_for_request(caller, request) } else { Vec::new() };
         let allowed = self.check_level().and_then(|()| self.check_seed_caller(caller, request));
@@ -390,8 +397,8 @@ impl Mvcc {
         let returned = match earlier_attempt {
             Ok(Some((revision, response))) => Returned { revision, repeated: true, ..self.returned(Ok(response)) },
             Ok(None) => {
-                // Look up the owner first: the request may remove its own caller, or the caller's
-                // token.
+                // Look up the user who owns the idempotency key before executing the request,
+                // because the request may remove that user or the user's token.
                 let owned = idempotency_key.map(|key| (self.owner(caller), key));
                 let result = self.perform(caller, request);
                 if let (Some((owner, key)), Ok(response)) = (owned, &result) {
@@ -465,8 +472,9 @@ impl Mvcc {
         result
     }
 
-    /// Fails unless `caller` is an administrator, even while permissions are not enforced.
-    /// Otherwise anybody who can reach an open cluster could change its users and take it over.
+    /// Fails unless `caller` is an administrator, even while permissions are not enforced. Without
+    /// this check, anybody who can reach a cluster that does not enforce permissions could change
+    /// its users and take it over.
     fn check_administrator(&self, caller: &Caller) -> Result<(), Error> {
         if self.users.all().is_empty() {
             Err(Error::NoUsers)
@@ -622,8 +630,8 @@ impl StateMachine for Mvcc {
         self.head.level
     }
 
-    /// Raises the feature level. The step to level 2 moves the users from the empty key to their
-    /// own table, and changes no other key.
+    /// Raises the feature level. Below level 2, the users are stored as the value of the empty key
+    /// (""). The step to level 2 moves them to their own table, and changes no other key.
     fn raise_level(&mut self, level: u32) {
         if level >= LEVEL && self.released().is_some() {
             let (version, record) = self.permissions();
@@ -646,9 +654,9 @@ impl StateMachine for Mvcc {
         }
     }
 
-    /// Advances the serial number by an offset taken from the random cluster ID. Lease IDs are
-    /// derived from serial numbers, so a lease ID from a lost cluster matches no lease in the
-    /// cluster that replaces it.
+    /// Adds an offset, taken from the random cluster ID, to the store's serial number counter.
+    /// Lease IDs are derived from this counter. If a cluster is lost and rebuilt, the lease IDs
+    /// that clients still hold therefore match no lease of the new cluster.
     fn seed(&mut self, cluster_id: u64) {
         if self.head.level >= LEVEL_4 {
             StorePoint::SerialsSeeded.hit();

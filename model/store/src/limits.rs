@@ -20,8 +20,9 @@ pub const DEPTH_MAX: usize = 16;
 /// From level 3 on, a lease may have any number of keys, and a request may additionally visit each
 /// key of the store four times.
 pub const KEYS_MAX: usize = 125_000;
-/// The maximum size of the records in the reply to a write, in bytes. Sessions cache these replies.
-/// From level 3 on, a larger reply omits the records, which are then read from the history.
+/// The maximum size of the records in the reply to a write, in bytes. The limit exists because
+/// sessions cache these replies. From level 3 on, a larger reply omits the records, and the node
+/// reads them from the history for its client.
 pub const REPLY_BYTES_MAX: usize = 4 << 20;
 /// The maximum size of the records in the answer to a read, in bytes.
 pub const ANSWER_BYTES_MAX: usize = 2 << 30;
@@ -35,8 +36,9 @@ pub const TTL_MIN: i64 = 2;
 pub const TTL_MAX: i64 = 9_000_000_000;
 /// The maximum number of entries or records in one part of a restore.
 pub const RESTORE_BATCH_MAX: usize = 4096;
-/// The size of the history that a new store keeps, in bytes. At level 2 it is a maximum. From level
-/// 3 on, this much is kept regardless of its age.
+/// The default size of the history, in bytes. At feature level 2, the store compacts when the
+/// history exceeds this size. From level 3 on, revisions are dropped by age, but only while the
+/// history exceeds this size.
 pub const HISTORY_BYTES: u64 = 64 << 20;
 /// The maximum number of idempotency keys that are remembered.
 pub const REMEMBERED_MAX: usize = 1 << 16;

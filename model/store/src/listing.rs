@@ -23,7 +23,7 @@ pub struct Listing {
     left: usize,
     /// The records, if they are in memory. The last `left` of them remain to be read.
     listed: Option<Arc<Vec<Record>>>,
-    /// Where to find the records, if they are still in the store.
+    /// The scan that will produce the records, if they have not been loaded into memory.
     stored: Option<Box<PendingScan>>,
 }
 
@@ -63,8 +63,9 @@ impl Listing {
         }
     }
 
-    /// Returns the next page of records, or `None` at the end. A page ends after `visits` keys and
-    /// old records were examined, so it may be empty.
+    /// Returns the next page of records, or `None` at the end. A page ends once `visits` keys and
+    /// older records of keys have been examined. If none of them belongs to the result, the page is
+    /// empty although more pages follow.
     pub fn next_page(&mut self, visits: usize) -> Option<Vec<Record>> {
         self.sort();
         if self.left == 0 {
@@ -117,7 +118,8 @@ impl TxnResponse {
     }
 }
 
-/// Walks the operations of an executed transaction, and creates the listings for their records.
+/// Walks the operations of an executed transaction, and creates a [`Listing`] for each list of
+/// records that its response omits.
 struct Expansion<'a> {
     store: &'a Mvcc,
     /// The number of records that the operations so far have written.
@@ -126,8 +128,9 @@ struct Expansion<'a> {
 }
 
 impl Expansion<'_> {
-    /// Returns the position of the last record that an operation could see. `revision` is the one
-    /// in the operation's response.
+    /// Returns the position of the last record in the history that the current operation could see.
+    /// `revision` is the revision in the operation's response. `has_written` is true for a put or a
+    /// deletion, whose `revision` is that of its own write.
     fn last_visible_position(&self, revision: Revision, has_written: bool) -> Position {
         match self.writes.checked_sub(1) {
             Some(index) => Position { revision, index },
@@ -159,14 +162,16 @@ impl Expansion<'_> {
                     .count()
             }
         };
-        (response.count, response.more) = (count as i64, found > limit);
+        response.count = count as i64;
+        response.more = found > limit;
         self.add_listing(range.clone(), until, found.min(limit));
         Ok(())
     }
 
     fn txn(&mut self, txn: &Txn, response: &mut TxnResponse) -> Result<(), Error> {
         let operations = if response.succeeded { &txn.success } else { &txn.failure };
-        // A session may have returned the cached response to a different request.
+        // The response may not belong to this transaction, if a session has answered a retry with
+        // the cached response to a different request.
         if operations.len() != response.responses.len() {
             return Err(Error::IdempotencyKeyReused);
         }
@@ -209,15 +214,16 @@ impl Mvcc {
     }
 
     /// Like [`Mvcc::read`], but returns `None` if the read would examine more than `visits` keys
-    /// and old records.
+    /// and older records of keys.
     #[doc(hidden)]
     pub fn read_bounded(&self, caller: &Caller, read: &Read, visits: usize) -> Option<Returned> {
         Some(self.answer(caller, read, Draft::for_bounded_read(self, visits)))
             .filter(|returned| returned.result != Err(Error::TooManyKeys))
     }
 
-    /// Like [`Mvcc::read`], but returns listings instead of records, so the answer may have any
-    /// size.
+    /// Like [`Mvcc::read`], but leaves the record lists in the response empty, and returns a
+    /// [`Listing`] for each, which reads the records page by page. The result may therefore have
+    /// any size.
     #[doc(hidden)]
     pub fn read_lazily(&self, caller: &Caller, read: &Read) -> (Returned, Vec<Listing>) {
         let mut returned = self.answer(caller, read, Draft::for_outline(self));
@@ -230,19 +236,20 @@ impl Mvcc {
         (Returned { result: expanded.and(returned.result), ..returned }, expansion.listings)
     }
 
-    /// Finds the records that were omitted from a [`Response::Abridged`] to `txn`, after checking
-    /// the permissions of `caller` in this state. `revision` is the revision of the reply, and must
-    /// not be compacted.
+    /// Finds the records that the `response` to `txn` omits because they were too large: see
+    /// [`Response::Abridged`]. First checks the permissions of `caller` in this state. `revision`
+    /// is the revision of the reply, and must not be compacted.
     #[doc(hidden)]
     pub fn expand(
         &self,
         caller: &Caller,
-        (txn, revision): (&Txn, Revision),
+        txn: &Txn,
+        revision: Revision,
         response: &mut TxnResponse,
     ) -> Result<Vec<Listing>, Error> {
         let mut required = txn.required();
-        // Skip the checks on leases: a lease may have expired since, and the records do not depend
-        // on it.
+        // Skip the permission checks on leases. A lease may have expired since the transaction, and
+        // the records do not depend on it.
         required.retain(|required| !matches!(required, Required::Lease(_)));
         required.extend(txn.required_for_previous());
         self.authorize_all(caller, &required)?;

@@ -7,16 +7,19 @@
 
 use std::time::Duration;
 
-/// How long a node waits for a leader. It is shorter than the default deadline of a request.
+/// How long a node that is not connected to a quorum waits for a leader before it serves a backup
+/// of its possibly stale state. This is shorter than the default deadline of a request.
 pub const LEADER_WAIT: Duration = Duration::from_secs(4);
-/// How long a node waits for a leader while it is connected to a quorum. An election takes long on
-/// slow links, and never ends if the voters' disks hang.
+/// How long a node that is connected to a quorum waits for a leader before it serves a backup of
+/// its possibly stale state. The wait is long because an election is slow on slow links. It is
+/// finite because an election never ends if the voters' disks hang.
 pub const ELECTION_WAIT: Duration = Duration::from_secs(30);
 
 /// The conditions at a node that determine whether it serves a local backup.
 #[derive(Clone, Copy, Debug)]
 pub struct Facts {
-    /// Whether the node is fenced or removed. Such a node never learns that a user was removed.
+    /// Whether the node was removed from the cluster, or is fenced (barred from voting and
+    /// serving). Such a node never learns that a user was removed.
     pub is_excluded: bool,
     /// Whether the node has passed a read barrier since it started.
     pub has_caught_up: bool,

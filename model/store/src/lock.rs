@@ -1,8 +1,9 @@
 //! Builds the transactions for locks and elections. etcd's clients use the same algorithm.
 //!
 //! Each contender puts the key `NAME/LEASE`. The key that was created first holds the lock, and its
-//! `create_revision` is the fencing token. A contender runs [`enter`], and then repeats [`look`]
-//! until [`turn`] says that it has won. To give up, it runs [`withdraw`].
+//! `create_revision` is the fencing token. A contender runs
+//! [`enter`], and then repeats [`look`] until [`turn`] says that
+//! it has won. To give up, it runs [`withdraw`].
 //!
 //! A client may retry with the same lease while an earlier call is still running or has already
 //! won. All these calls share one key.
@@ -12,14 +13,16 @@ use super::{
     SortOrder, SortTarget, Target, Txn, TxnResponse,
 };
 
-/// A contender's position, according to the response to a [`look`].
+/// Whether a client that contends for a lock has acquired it, according to the response to the
+/// transaction from [`look`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Turn {
     /// The contender holds the lock.
     Won,
     /// The contender's key was deleted.
     Lost,
-    /// The contender must check again when its predecessor's key or its own key changes.
+    /// Another contender is ahead in the queue. The array holds the key of the contender directly
+    /// ahead and this contender's own key. Check again when either key changes.
     Wait([Bytes; 2]),
 }
 
@@ -47,8 +50,9 @@ fn delete(key: &Bytes) -> Operation {
     Operation::Delete(Delete { keys: KeyRange::one(key.clone()), previous: false })
 }
 
-/// Builds a transaction that puts the contender's key and reads it back for [`found`]. An existing
-/// key keeps its place in the queue.
+/// Builds a transaction that joins the queue for the lock `name`: it puts the key `NAME/LEASE` and
+/// reads it back. Get the record from the response with [`found`]. If the key
+/// already exists, it keeps its place in the queue.
 pub fn enter(name: &[u8], lease: LeaseId, value: Bytes) -> Txn {
     let sign = if lease.is_negative() { "-" } else { "" };
     let key = Bytes::from([name, format!("/{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat());
@@ -63,15 +67,17 @@ pub fn found(mut response: TxnResponse) -> Option<Record> {
     }
 }
 
-/// Builds a read of the contender directly ahead of `own`. Each contender waits only for its
-/// predecessor, so a release wakes only one of them.
+/// Builds a transaction that reads the key directly ahead of `own`, this contender's key, in the
+/// queue for the lock `name`. Each contender waits only for its predecessor, so releasing the lock
+/// wakes only one contender.
 pub fn look(name: &[u8], own: &Record) -> Txn {
     let predecessor =
         Range { max_create_revision: own.create_revision - 1, sort_order: SortOrder::Descend, ..holder(name) };
     txn_if_equal(&own.key, Target::Create(own.create_revision), Operation::Range(predecessor.into()))
 }
 
-/// Interprets the `response` to a [`look`].
+/// Returns whether the contender with the key `own` holds the lock, given the `response` to the
+/// transaction from [`look`].
 pub fn turn(own: &Record, response: TxnResponse) -> Turn {
     if !response.succeeded {
         return Turn::Lost;
@@ -79,9 +85,10 @@ pub fn turn(own: &Record, response: TxnResponse) -> Turn {
     found(response).map_or(Turn::Won, |predecessor| Turn::Wait([predecessor.key, own.key.clone()]))
 }
 
-/// Builds a transaction that deletes the key of a failed call. The key is kept if a later call with
-/// the same lease has put it again, or if an earlier call may have won with it. Otherwise that call
-/// would hold the lock without its key.
+/// Builds a transaction that deletes `own`, the key of a lock call that gives up. Calls with the
+/// same lease share one key, and none of them may hold the lock without that key. The key is
+/// therefore kept if a later call has put it again, or if an earlier call may have acquired the
+/// lock with it.
 pub fn withdraw(name: &[u8], own: &Record) -> Txn {
     let operation = if own.version > 1 {
         let target = Target::Create(own.create_revision - 1);
@@ -94,8 +101,8 @@ pub fn withdraw(name: &[u8], own: &Record) -> Txn {
     txn_if_equal(&own.key, Target::Mod(own.mod_revision), operation)
 }
 
-/// Builds a transaction that changes the value of the holder's key. Its compare fails if the lock
-/// with this fencing `token` is no longer held.
+/// Builds a transaction that changes the value of `key`, the key that holds the lock. The
+/// transaction changes nothing if the lock is no longer held with this fencing `token`.
 pub fn proclaim(key: &Bytes, token: Revision, lease: LeaseId, value: Bytes) -> Txn {
     txn_if_equal(key, Target::Create(token), put(key, lease, value))
 }

@@ -10,7 +10,8 @@ use crate::coverage::StorePoint;
 use paxos_consensus::replica::ballot::Slot;
 use std::collections::VecDeque;
 
-/// A linearizable read barrier. Times are in milliseconds since the node's start.
+/// A linearizable read barrier that has passed, with the times at which it began and ended, in
+/// milliseconds since the node's start.
 #[derive(Clone, Copy, Debug)]
 pub struct TimedBarrier {
     /// The time at which the barrier began.
@@ -21,7 +22,8 @@ pub struct TimedBarrier {
     pub applied: Slot,
 }
 
-/// The barriers of one node, the oldest first. They are lost in a restart.
+/// The recent read barriers of one node, oldest first. They show when each slot was applied, which
+/// bounds the age of a login at that slot. They are lost in a restart.
 #[derive(Clone, Debug, Default)]
 pub struct LoginAges(VecDeque<TimedBarrier>);
 
@@ -34,8 +36,10 @@ impl LoginAges {
         self.0.push_back(barrier);
     }
 
-    /// Returns the age in milliseconds of a token that names `slot`: its age `by_wall_clocks`,
-    /// clamped to the bounds that the barriers give.
+    /// Returns the age in milliseconds of a login token. `slot` is the slot after the login's log
+    /// entry, and `by_wall_clocks` is the age according to the nodes' wall clocks, which may be
+    /// wrong. That age is corrected if necessary: the login is younger than each read barrier that
+    /// ended before its entry was applied, and older than each later barrier.
     pub fn age(&self, now: u64, slot: Slot, by_wall_clocks: u64) -> u64 {
         let earlier = self.0.partition_point(|barrier| barrier.applied < slot);
         let least = self.0.get(earlier).map_or(0, |next| now - next.passed);

@@ -13,7 +13,8 @@ use std::hash::{Hash, Hasher};
 const HASH_BYTES_MAX: usize = 96;
 
 /// The salted hash of a password. A leaked hash allows offline guessing, so logs, JSON and traces
-/// show only its checksum. The state machine's behaviour depends only on that checksum.
+/// show only a checksum of the hash. The state machine compares only checksums, so it behaves the
+/// same when it is replayed from a trace.
 #[derive(Clone, Eq)]
 pub struct PasswordHash {
     checksum: u64,
@@ -112,8 +113,9 @@ impl Default for LoginLifetime {
 }
 
 impl LoginLifetime {
-    /// Whether a token of this `age` is still valid. `unused` is the time since this node last
-    /// accepted the token. Both are in milliseconds.
+    /// Whether a login token that was issued `age` milliseconds ago is still valid. `unused` is the
+    /// number of milliseconds since this node last accepted the token, or `None` if the node has no
+    /// record of a use.
     pub fn admits(self, age: u64, unused: Option<u64>) -> bool {
         match self {
             LoginLifetime::Unused(limit) => unused.unwrap_or(age) < limit,

@@ -23,8 +23,8 @@ pub enum Caller {
     /// No credentials.
     #[default]
     Anonymous,
-    /// The token with this hash. Tokens are random, so a hash never comes to mean another
-    /// credential.
+    /// The token with this hash. Tokens are random, so the hash of a revoked token never identifies
+    /// another user later.
     Token(Arc<str>),
     /// A valid certificate of the user with this name.
     Certificate(Arc<str>),
@@ -34,9 +34,10 @@ pub enum Caller {
     /// the serial number of the password at that time. Needs feature level 3.
     #[doc(hidden)]
     Login(Arc<str>, u64),
-    /// An initial member that restores the snapshot in its data directory: see [`Mvcc::is_seeded`].
-    /// Needs feature level 3.
+    /// An initial member of a new cluster, while it restores the etcd snapshot in its data
+    /// directory: see [`Mvcc::is_seeded`]. Needs feature level 3.
     #[doc(hidden)]
+    #[serde(rename = "Founder")]
     Founder,
 }
 
@@ -56,7 +57,7 @@ pub enum Permission {
     Admin,
 }
 
-/// What a request requires of its caller while permissions are enforced.
+/// A permission that the caller of a request must have while permissions are enforced.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Required {
@@ -68,10 +69,11 @@ pub enum Required {
     Read(KeyRange),
     /// The caller must be allowed to write these keys. A single permission must cover them all.
     Write(KeyRange),
-    /// The caller must have some write permission. Only writers need sessions and leases.
+    /// The caller must be allowed to write at least one key prefix. This guards sessions and
+    /// leases, which only writers need.
     WriteAny,
-    /// The caller must have some write permission, and be allowed to write every key of this lease.
-    /// Whoever controls a lease decides when its keys are deleted.
+    /// The caller must have some write permission, and be allowed to write every key of this lease,
+    /// because renewing or revoking a lease decides when its keys are deleted.
     Lease(LeaseId),
     /// The caller must be allowed to read every key of this lease.
     ReadLease(LeaseId),
@@ -106,8 +108,9 @@ impl Permission {
 }
 
 impl Required {
-    /// Whether one of `permissions` meets this requirement. A requirement on a lease depends on the
-    /// lease's keys, so here only `admin` meets it. Use [`Mvcc::authorize`] for other users.
+    /// Whether one of `permissions` meets this requirement. This method does not know the keys of a
+    /// lease, so it accepts only `admin` for [`Required::Lease`] and [`Required::ReadLease`]. Use
+    /// [`Mvcc::authorize`] to check these two requirements for other users.
     pub fn is_granted_by(&self, permissions: &[Permission]) -> bool {
         *self == Required::User || permissions.iter().any(|permission| permission.grants(self))
     }
@@ -145,8 +148,9 @@ impl Users {
         }
     }
 
-    /// Fails unless `caller` may see password hashes, which requires being allowed to set
-    /// passwords. If `is_open` is true, anybody may while permissions are not enforced.
+    /// Fails unless `caller` may see password hashes. Whoever may set passwords may see them:
+    /// normally only administrators. If the cluster has no users, or if `is_open` is true and
+    /// permissions are not enforced, anybody may see them.
     #[doc(hidden)]
     pub fn authorize_password_hashes(&self, caller: &Caller, is_open: bool) -> Result<(), Error> {
         let is_public = self.all().is_empty() || is_open && !self.are_enforced();
@@ -158,8 +162,9 @@ impl Users {
         self.holder_of(caller).and(self.user_of(caller)).is_some_and(|user| user.permissions.is_empty())
     }
 
-    /// Fails unless `caller` may ask `paxos-etcd` for a hash of the data. A user who has only roles
-    /// needs the role `root`, whichever keys it may read.
+    /// Fails unless `caller` may ask `paxos-etcd` for a hash of the data. Any user may ask, with
+    /// one exception: a user who has etcd's roles and no other permissions needs the role `root`,
+    /// even if its roles allow it to read all keys.
     #[doc(hidden)]
     pub fn authorize_hash(&self, caller: &Caller) -> Result<(), Error> {
         self.authorize(caller, if self.lacks_permissions(caller) { &Required::Admin } else { &Required::User })
@@ -219,9 +224,10 @@ impl Mvcc {
         required
     }
 
-    /// Returns the permissions that `caller` needs for `request`. A `write:` permission implies
-    /// rights, such as reading, that a role's write access does not. For a user with roles, these
-    /// rights are therefore required explicitly.
+    /// Returns the permissions that `caller` needs for `request`. [`Request::required`] assumes
+    /// that whoever may write a key may also read it, and that whoever may write all keys may also
+    /// compact and restore. That holds for `write:` permissions, but not for etcd's roles. For a
+    /// user with roles, this method therefore adds the missing requirements.
     pub(super) fn required_for_request(&self, caller: &Caller, request: &Request) -> Vec<Required> {
         let mut required = request.required();
         let Some(user) = self.users.holder_of(caller).and_then(|holder| self.users.named(&holder.name)) else {
@@ -305,18 +311,25 @@ impl fmt::Display for KeyRange {
     }
 }
 
-/// Formats the end of the message "NAME has no right to ...", which names the missing permission.
+/// Formats the end of the message "NAME has no right to ...": the refused action, and the
+/// permission that it requires.
 impl fmt::Display for Required {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Required::User => f.write_str("ask"),
-            Required::Health => f.write_str("see the state of nodes without the permission `health`"),
-            Required::Read(keys) => write!(f, "read {keys} without a permission `read:PREFIX` for that"),
-            Required::Write(keys) => write!(f, "write {keys} without a permission `write:PREFIX` for that"),
-            Required::WriteAny => f.write_str("have a session or a lease without any permission `write:PREFIX`"),
-            Required::Lease(id) => write!(f, "use lease {id} without a permission `write:PREFIX` for each of its keys"),
-            Required::ReadLease(id) => write!(f, "list lease {id} without a permission `read:PREFIX` for each key"),
-            Required::Admin => f.write_str("administer the cluster without the permission `admin`"),
+            Required::User => f.write_str("send this request"),
+            Required::Health => f.write_str("see the status of nodes: this requires the permission `health`"),
+            Required::Read(keys) => write!(f, "read {keys}: this requires a matching permission `read:PREFIX`"),
+            Required::Write(keys) => write!(f, "write {keys}: this requires a matching permission `write:PREFIX`"),
+            Required::WriteAny => {
+                f.write_str("use sessions or leases: this requires at least one permission `write:PREFIX`")
+            }
+            Required::Lease(id) => {
+                write!(f, "use lease {id}: this requires a permission `write:PREFIX` for each of its keys")
+            }
+            Required::ReadLease(id) => {
+                write!(f, "list lease {id}: this requires a permission `read:PREFIX` for each of its keys")
+            }
+            Required::Admin => f.write_str("administer the cluster: this requires the permission `admin`"),
         }
     }
 }

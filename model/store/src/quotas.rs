@@ -14,12 +14,12 @@ use paxos_consensus::replica::executor::Executor;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The maximum framing overhead (bytes other than keys and values) that is not counted towards a
-/// request's size limit. It ensures that a request which etcd accepts under the same limits is
-/// accepted here, too.
+/// The maximum encoding overhead of a request (bytes other than keys and values) that is not
+/// counted towards its size limit. This margin ensures that a request which etcd accepts under the
+/// same limit is accepted here, too.
 pub const FRAMING_BYTES_MAX: usize = 256 << 10;
-/// The maximum number of nodes whose declarations are kept. The lowest-numbered nodes are the
-/// oldest, and are dropped first.
+/// The maximum number of nodes whose declared limits ([`Declaration`]) are kept. Beyond it, those
+/// of the lowest-numbered node, which is the oldest, are dropped.
 const DECLARATIONS_MAX: usize = 1024;
 
 /// How large a request may be: etcd's `--max-txn-ops` and `--max-request-bytes`.
@@ -68,8 +68,8 @@ pub struct Declaration {
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Quotas {
     pub(super) requests: RequestLimits,
-    /// The declarations, ordered by node number. This is a list because messages between nodes
-    /// contain no maps.
+    /// The limits that each node has declared, ordered by node number. This is a list and not a
+    /// map, because the messages between nodes must contain no maps.
     pub(super) declared: Vec<(u64, Declaration)>,
     pub(super) is_upgraded: bool,
 }
@@ -79,8 +79,9 @@ fn voters(state: &Executor<Mvcc>) -> impl Iterator<Item = u64> {
 }
 
 impl Mvcc {
-    /// Returns the limits that the store enforces when it applies a request, or `None` below
-    /// feature level 3: see [`super::Request::validate_within`].
+    /// Returns the fixed request limits that the store enforces when it applies a request, whatever
+    /// the nodes are configured to accept. Returns `None` below feature level 3: see
+    /// [`super::Request::validate_within`].
     #[doc(hidden)]
     pub fn ceiling(&self) -> Option<RequestLimits> {
         (self.head.level >= LEVEL_3).then_some(RequestLimits::CEILING)
@@ -100,13 +101,15 @@ impl Mvcc {
         declared.fold(self.quotas.requests.bytes, usize::max).min(RequestLimits::CEILING.bytes)
     }
 
-    /// Whether the store was in use before feature level 3, when no quota limited its memory.
+    /// Whether the store already had data when it reached feature level 3. Until then, no memory
+    /// quota limited its size.
     #[doc(hidden)]
     pub fn is_upgraded(&self) -> bool {
         self.quotas.is_upgraded
     }
 
-    /// Returns the last declaration of `node`, or an empty one if it has made none.
+    /// Returns the memory quota and the request size limit that `node` has last declared in the
+    /// log. Both are `None` if it has declared nothing.
     #[doc(hidden)]
     pub fn declaration(&self, node: u64) -> Declaration {
         self.quotas
@@ -138,8 +141,8 @@ impl Mvcc {
         self.declaration(node).memory_bytes.unwrap_or(u64::MAX)
     }
 
-    /// Returns the cluster's memory quota: the largest amount that every voter in some quorum has.
-    /// Returns `None` if there is no limit.
+    /// Returns the cluster's memory quota: the largest quota that all voters of some quorum reach.
+    /// For three voters with 1, 2 and 4 GiB, it is 2 GiB. Returns `None` if there is no limit.
     #[doc(hidden)]
     pub fn memory_quota(state: &Executor<Mvcc>) -> Option<u64> {
         let mut quotas =
@@ -149,8 +152,8 @@ impl Mvcc {
         quotas.get(state.settings.as_ref()?.latest().may_fail()).copied().filter(|quota| *quota < u64::MAX)
     }
 
-    /// Whether the data has filled the memory quota of `node`, and that quota is smaller than the
-    /// cluster's.
+    /// Whether the keys and leases have outgrown `node`: they fill its memory quota, and the
+    /// cluster's quota is larger, so the data may grow further.
     #[doc(hidden)]
     pub fn has_outgrown(state: &Executor<Mvcc>, node: u64) -> bool {
         let node_quota = state.machine.memory_of(node);
@@ -158,9 +161,9 @@ impl Mvcc {
         state.machine.footprint().fills(node_quota) && Mvcc::memory_quota(state).is_none_or(|quota| node_quota < quota)
     }
 
-    /// Whether `learner` has enough memory to become a voter. A learner that has not declared its
-    /// quota yet must wait. That does not apply in a store upgraded from level 2, whose nodes need
-    /// not declare one.
+    /// Whether `learner` has enough memory to become a voter. If the cluster has a memory quota,
+    /// the result is false until the learner has declared its own quota. The exception is a cluster
+    /// that was upgraded from feature level 2, whose nodes need not declare a quota.
     #[doc(hidden)]
     pub fn may_promote(state: &Executor<Mvcc>, learner: u64) -> bool {
         let will_declare = !state.machine.is_upgraded() && Mvcc::memory_quota(state).is_some();

@@ -8,7 +8,7 @@ use std::cmp::Ordering;
 /// A read of a range of keys, like etcd's `RangeRequest`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Range {
-    /// The keys.
+    /// The range of keys to read.
     pub keys: KeyRange,
     /// The maximum number of records to return; 0 or less means no limit.
     pub limit: i64,
@@ -22,13 +22,13 @@ pub struct Range {
     pub keys_only: bool,
     /// Returns only the count.
     pub count_only: bool,
-    /// Unless 0: leaves out keys that were last written before this revision.
+    /// Leaves out keys that were last written before this revision. 0 disables the filter.
     pub min_mod_revision: Revision,
-    /// Unless 0: leaves out keys that were last written after this revision.
+    /// Leaves out keys that were last written after this revision. 0 disables the filter.
     pub max_mod_revision: Revision,
-    /// Unless 0: leaves out keys that were created before this revision.
+    /// Leaves out keys that were created before this revision. 0 disables the filter.
     pub min_create_revision: Revision,
-    /// Unless 0: leaves out keys that were created after this revision.
+    /// Leaves out keys that were created after this revision. 0 disables the filter.
     pub max_create_revision: Revision,
 }
 
@@ -36,7 +36,8 @@ pub struct Range {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum SortOrder {
-    /// Ascending. As in etcd, a read without a filter sorts only the first `limit` + 1 keys.
+    /// No order was requested, so records are sorted in ascending order. As in etcd, a read without
+    /// revision filters sorts only the first `limit` + 1 keys of the range, not all of them.
     #[default]
     None,
     /// Ascending.
@@ -49,16 +50,16 @@ pub enum SortOrder {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum SortTarget {
-    /// [`Record::key`].
+    /// Sorts by [`Record::key`].
     #[default]
     Key,
-    /// [`Record::version`].
+    /// Sorts by [`Record::version`].
     Version,
-    /// [`Record::create_revision`].
+    /// Sorts by [`Record::create_revision`].
     Create,
-    /// [`Record::mod_revision`].
+    /// Sorts by [`Record::mod_revision`].
     Mod,
-    /// [`Record::value`].
+    /// Sorts by [`Record::value`].
     Value,
 }
 
@@ -67,7 +68,7 @@ pub enum SortTarget {
 pub struct RangeResponse {
     /// The store's current revision, even if an older one was read.
     pub revision: Revision,
-    /// The records.
+    /// The matching records, in the requested order.
     pub records: Vec<Record>,
     /// Whether records were omitted because of the limit.
     pub more: bool,
@@ -113,18 +114,21 @@ impl Range {
         if self.sort_order == SortOrder::Descend { order.reverse() } else { order }
     }
 
-    /// Whether the result comes from the first `limit` + 1 matching keys alone.
+    /// Whether the response can be built from the first `limit` + 1 matching keys, without looking
+    /// at the rest of the range.
     fn takes_first_keys(&self) -> bool {
         self.is_in_key_order() || self.sort_order == SortOrder::None && !self.has_filter()
     }
 
-    /// Whether the scan can stop early, provided that the number of keys is known from elsewhere.
+    /// Whether the scan can stop before the end of the range, provided that the caller counts the
+    /// keys for [`RangeResponse::count`] separately.
     pub(super) fn stops_early(&self) -> bool {
         self.count_only || self.limit > 0 && self.takes_first_keys()
     }
 
-    /// Builds the response from `found`, the records of the range in key order. If their number is
-    /// given in `known_count`, reads only as many records as the response needs.
+    /// Builds the response from `found`, the records of the range in key order. If `known_count`
+    /// gives the number of keys in the range, consumes only as much of `found` as the response
+    /// needs.
     pub(super) fn select(
         &self,
         revision: Revision,

@@ -26,8 +26,8 @@ pub struct Record {
     pub version: i64,
     /// The lease that the key is attached to, or 0 for none.
     pub lease: LeaseId,
-    /// The key's version in the HTTP API `/kvstore/`. Unlike `version`, clients may choose it, and
-    /// it survives a deletion: see [`paxos_consensus::kv`].
+    /// The key's version in the HTTP API `/kvstore/`. Unlike etcd's `version`, a client may choose
+    /// this number, and it is not reset when the key is deleted: see [`paxos_consensus::kv`].
     pub ver: u64,
 }
 
@@ -71,8 +71,8 @@ impl Position {
 pub struct KeyRange {
     /// The first key. It must not be empty.
     pub key: Bytes,
-    /// The first key beyond the range. Empty means `key` alone, and one zero byte means all keys
-    /// from `key` on.
+    /// The exclusive end of the range. If it is empty, the range contains only `key`. If it is a
+    /// single zero byte, the range contains all keys from `key` on.
     pub end: Bytes,
 }
 

@@ -28,9 +28,9 @@ const CALL_BYTES: usize = 96;
 pub struct Call {
     /// The credentials of the sender.
     pub caller: Caller,
-    /// In a client's session, a random number that differs for each submission; otherwise 0. A
-    /// reply that carries a different number was cached by the session: see
-    /// [`super::Mvcc::may_show`].
+    /// A random number that differs for each submission of a request in a client's session, or 0
+    /// outside a session. If the reply carries a different number, the session has repeated the
+    /// cached reply to an earlier attempt: see [`super::Mvcc::may_show`].
     pub attempt: u64,
     /// If set, the request is executed only once, however often it is sent.
     pub idempotency_key: Option<IdempotencyKey>,
@@ -45,15 +45,15 @@ pub enum Request {
     /// Writes one key: [`Response::Written`], [`Response::Conflict`] or
     /// [`Response::ConditionFailed`].
     Write(Write),
-    /// A transaction: [`Response::Txn`].
+    /// Executes a transaction. The response is [`Response::Txn`].
     Txn(Txn),
     /// Makes the revisions below this one unreadable: [`Response::Done`].
     Compact(Revision),
     /// Grants a lease: [`Response::Granted`].
     Grant {
-        /// Its ID, or 0 for one that the store chooses.
+        /// The ID for the new lease, or 0 to let the store choose one.
         id: LeaseId,
-        /// Its time to live, in seconds.
+        /// The lease's time to live, in seconds.
         ttl: i64,
     },
     /// Renews leases: [`Response::Renewed`].
@@ -63,7 +63,7 @@ pub enum Request {
     /// Changes the users: [`Response::User`] after [`UserChange::Set`], else [`Response::Done`]. It
     /// requires an administrator, even while permissions are not enforced.
     Users {
-        /// The change.
+        /// The change to make to the user table.
         change: UserChange,
         /// Whether the submitting node accepts client certificates, so that an administrator can
         /// authenticate without a token.
@@ -71,8 +71,9 @@ pub enum Request {
     },
     /// Sets how many bytes of history are kept: [`Response::Done`].
     SetHistory(u64),
-    /// Restores a part of a backup: [`Response::Restored`] or [`Response::Conflict`] for keys,
-    /// [`Response::Floor`] for the floor, else [`Response::Done`].
+    /// Restores a part of a backup. For keys, the response is [`Response::Restored`] or
+    /// [`Response::Conflict`]. For [`Restore::Floor`] it is [`Response::Floor`], and for other
+    /// parts [`Response::Done`].
     Restore(Restore),
     /// Sets the request limits for nodes that have none of their own: [`Response::Done`]. It needs
     /// feature level 3.
@@ -81,7 +82,7 @@ pub enum Request {
     /// Raises or disarms an alarm: [`Response::Done`]. It needs feature level 3.
     #[doc(hidden)]
     Alarm {
-        /// The alarm.
+        /// The alarm to raise or disarm.
         alarm: Alarm,
         /// True to raise the alarm, false to disarm it.
         is_raised: bool,
@@ -90,14 +91,16 @@ pub enum Request {
     /// level 3.
     #[doc(hidden)]
     Roles {
-        /// The change.
+        /// The change to make to the users, passwords or roles.
         change: RoleChange,
-        /// As in [`Request::Users`].
+        /// Whether the submitting node accepts client certificates, so that an administrator can
+        /// authenticate without a token.
         takes_certificates: bool,
         /// Whether the submitting node lets anybody make this change while permissions are not
         /// enforced.
         is_open: bool,
-        /// Random text, which becomes [`Users::secret`](super::Users::secret) if there is none.
+        /// Random text, which becomes the cluster's secret
+        /// ([`Users::secret`](super::Users::secret)) if the cluster has none yet.
         secret: Arc<str>,
     },
 }
@@ -108,18 +111,18 @@ pub enum Request {
 pub enum Read {
     /// Reads one key, even if it is absent: [`Response::Record`].
     Get(Bytes),
-    /// A range: [`Response::Range`].
+    /// Reads a range of keys: [`Response::Range`].
     Range(Range),
     /// A transaction that [is read-only](Txn::is_read_only): [`Response::Txn`].
     Txn(Txn),
-    /// A lease: [`Response::Lease`].
+    /// Reads a lease: [`Response::Lease`].
     Lease {
-        /// Its ID.
+        /// The ID of the lease.
         id: LeaseId,
         /// Whether to return the lease's keys.
         keys: bool,
     },
-    /// The IDs of all leases: [`Response::Leases`].
+    /// Lists the IDs of all leases: [`Response::Leases`].
     Leases,
 }
 
@@ -131,17 +134,19 @@ pub enum Response {
     Done,
     /// The write succeeded. This is the new record.
     Written(Record),
-    /// Nothing was written, because the write's `ver` conflicts with this current record.
+    /// Nothing was written, because the new version ([`Record::ver`]) is not above the key's
+    /// current one, or is too large. The field is the key's current record.
     Conflict(Record),
-    /// Nothing was written, because this current record does not meet the write's condition.
+    /// Nothing was written, because the key does not meet the write's condition. The field is the
+    /// key's current record.
     ConditionFailed(Record),
     /// The result of a transaction.
     Txn(TxnResponse),
     /// A lease was granted.
     Granted {
-        /// Its ID.
+        /// The ID of the lease.
         id: LeaseId,
-        /// Its time to live, in seconds.
+        /// The lease's time to live, in seconds.
         ttl: i64,
     },
     /// The TTL of each renewed lease in the order of the request, or `None` if the lease does not
@@ -157,7 +162,7 @@ pub enum Response {
         /// has expired.
         present: u64,
     },
-    /// The version floor: the `ver` of absent keys.
+    /// The version floor after a [`Restore::Floor`]: the [`Record::ver`] that absent keys have.
     Floor(u64),
     /// The current record of a key.
     Record(Record),
@@ -263,13 +268,14 @@ impl Request {
             Request::Users { change: UserChange::Set { permissions: Some(permissions), .. }, .. } => {
                 permissions.iter().try_for_each(Permission::validate)?;
             }
-            // A restore gets the whole framing allowance, because the put that wrote a key may have
-            // used part of that allowance for data.
+            // A request may exceed the size limit by its encoding overhead, up to
+            // `FRAMING_BYTES_MAX`. Grant a restore this whole margin, because the put that wrote a
+            // key may have used some of the margin for its value.
             Request::Restore(part) => framing = part.validate().map(|()| FRAMING_BYTES_MAX)?,
             _ => {}
         }
-        // Do not count one record's metadata, so that the largest key and value that can be written
-        // can also be restored.
+        // For restored records, exclude the revisions and other metadata of one record from the
+        // size, so that the largest key and value that can be written can also be restored.
         let revisions =
             if matches!(self, Request::Restore(Restore::Records(_))) { Record::default().size() } else { 0 };
         check_size(self.size().saturating_sub(revisions), framing, limits)
@@ -293,7 +299,8 @@ impl Request {
             Request::Roles { .. } => vec![Required::Admin],
             Request::Restore(part) => part.required(),
         };
-        // Even an empty request reveals the revision, so it requires a user.
+        // Even a request that touches no key reveals the store's revision, so its caller must at
+        // least be a known user.
         required.extend(required.is_empty().then_some(Required::User));
         required
     }

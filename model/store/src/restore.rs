@@ -27,20 +27,21 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// An upper bound on the revisions that a cluster creates between its last backup (or last
-/// surviving entry) and its loss.
+/// The assumed upper bound on the number of revisions that a lost cluster created after its last
+/// backup, or after the last log entry that survived.
 const REVISION_GAP: Revision = 1 << 30;
-/// The earliest plausible time, in microseconds since 1970 (a date in 2005). A clock that shows
-/// less is not set.
+/// The earliest plausible time, in microseconds since 1970 (a date in 2005). A clock that shows an
+/// earlier time is assumed to be wrong.
 const CLOCK_MIN: i64 = 1 << 50;
-/// The start of the *short clock* (January 1, 2025), in microseconds since 1970. The short clock
-/// yields revisions of at most 14 digits.
+/// January 1, 2025, in microseconds since 1970. A revision that must have at most 14 digits is
+/// derived from the time since this date: see [`RevisionJump::short_clock`].
 const SHORT_EPOCH: i64 = 1_735_689_600_000_000;
-/// Microseconds per tick of the short clock. This gives 100,000 ticks a second, more than any
-/// cluster's long-term average of revisions. At that rate, 14 digits last until 2056.
+/// When a revision of at most 14 digits is derived from the time, it grows by one for this many
+/// microseconds. That is 100,000 revisions a second, more than any cluster creates on long-term
+/// average. At this rate, 14 digits last until 2056.
 const SHORT_TICK: i64 = 10;
 
-/// A part of a restore.
+/// One of the requests by which a backup is restored, part by part.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Restore {
@@ -48,24 +49,27 @@ pub enum Restore {
     Begin {
         /// The revision of the backup.
         revision: Revision,
-        /// The time in microseconds since 1970.
+        /// The current time, in microseconds since 1970.
         clock: i64,
     },
-    /// Leases with their TTLs, which restart. A lease must be restored before its keys.
+    /// Leases, as pairs of ID and TTL. Each lease gets its full TTL again. A lease must be restored
+    /// before its keys.
     Leases(Vec<(LeaseId, i64)>),
-    /// Keys with their revisions, and deleted keys with their `ver`. They produce no watch events.
-    /// A key whose lease has expired in the meantime is skipped.
+    /// Existing keys with their revisions, and deleted keys with their last version
+    /// ([`Record::ver`]). Restoring them produces no watch events. A key whose lease has expired in
+    /// the meantime is skipped.
     Records(Vec<Record>),
     /// Entries of a backup of format 1, which has no revisions. They are written like new values.
     Entries(Vec<Entry>),
-    /// The version floor: the `ver` of absent keys.
+    /// The backup's version floor: the [`Record::ver`] that absent keys have. See [`Mvcc::floor`].
     Floor(u64),
-    /// The last part, which adds the users whose names the cluster lacks. A cluster without users
-    /// accepts them only if it had no keys when the restore began; otherwise anybody could lock its
-    /// owner out. With an empty list, this part only ends the restore, and needs the same
-    /// permission as the first part.
+    /// The last part, which adds each user of the backup unless the cluster has a user of that
+    /// name. A cluster without users accepts these users only if it had no keys when the restore
+    /// began. Otherwise anybody could add an administrator to a cluster that is in use, and lock
+    /// its operator out. If `accounts` is empty, this part only ends the restore, and needs the
+    /// same permission as [`Restore::Begin`].
     Users {
-        /// The users.
+        /// The users in the backup.
         accounts: Vec<Account>,
         /// Whether permissions were enforced.
         enforced: bool,
@@ -76,7 +80,7 @@ pub enum Restore {
     /// Like [`Restore::Users`], but with roles and passwords. Needs feature level 3.
     #[doc(hidden)]
     Roles {
-        /// The users.
+        /// The users in the backup.
         accounts: Vec<Account>,
         /// Whether permissions were enforced.
         enforced: bool,
@@ -156,12 +160,14 @@ impl Restore {
     }
 }
 
-/// Compares a key of a backup with its `present` record. Returns `Some(true)` if the key must be
-/// written, `Some(false)` if the store already has it, and `None` for a conflict: the store has
-/// another value with the same or a higher `ver`.
+/// Compares a key's `value` and `ver` in a backup with `present`, its current record in the store.
+/// `value` is `None` for a deleted key. Returns `Some(true)` if the key must be written,
+/// `Some(false)` if the store already has it, and `None` for a conflict: the store has another
+/// value with the same or a higher `ver`.
 fn needs_restore(present: &Record, value: Option<&Bytes>, ver: u64) -> Option<bool> {
-    // A deletion matches any absent key, because the store may have collected the tombstone and
-    // then shows the floor as its `ver`.
+    // A key that is deleted in the backup counts as restored if it is absent from the store,
+    // whatever its `ver`. The store may have removed the key's tombstone, and then reports
+    // `Mvcc::floor` in place of the key's own `ver`.
     let is_restored =
         value.map_or(!present.exists(), |value| present.exists() && (value, ver) == (&present.value, present.ver));
     if ver > present.ver { Some(true) } else { is_restored.then_some(false) }
@@ -169,10 +175,11 @@ fn needs_restore(present: &Record, value: Option<&Bytes>, ver: u64) -> Option<bo
 
 /// Returns a revision higher than any that a lost cluster can have reached after the `known` one.
 ///
-/// Normally this is `clock`, the time in microseconds. No cluster creates a revision every
-/// microsecond, so a cluster that starts at the clock stays behind the clock. Every later cluster
-/// then starts higher, whichever backup it comes from. A jump beyond the clock would break this
-/// guarantee, so it happens only if the clock is wrong.
+/// Normally the result is `clock`, the current time in microseconds. No cluster creates a revision
+/// every microsecond, so the revision of a cluster that started at the current time never overtakes
+/// the time. Every cluster that is restored later therefore starts higher, whichever backup it
+/// comes from. A result above `clock` would break this guarantee, so it is returned only if the
+/// clock is evidently wrong.
 fn first_safe_revision(known: Revision, clock: i64) -> Revision {
     if clock > known.max(CLOCK_MIN) { clock } else { with_gap(known, clock) }
 }
@@ -186,11 +193,12 @@ fn with_gap(known: Revision, clock: i64) -> Revision {
 /// before it proposes anything, so they do not affect how a log entry is applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RevisionJump {
-    /// Whether to derive the revision from the short clock, provided that the result is below
-    /// [`Self::SHORT_END`].
+    /// Whether to choose a revision of at most 14 digits if possible, for clients that cannot
+    /// handle longer numbers. The revision is then derived from [`Self::short_clock`] instead
+    /// of from the microseconds since 1970.
     pub is_short: bool,
-    /// A revision that the jump must exceed, because clients may have seen it although the data is
-    /// older.
+    /// A revision that the new cluster's first revision must exceed. The operator sets it if
+    /// clients may have seen revisions that are far above the revision of the restored data.
     pub floor: Revision,
 }
 
@@ -203,26 +211,29 @@ impl RevisionJump {
         JUMP_MAX - REVISION_GAP
     }
 
-    /// Converts `clock`, in microseconds since 1970, to the short clock: ticks of 10 microseconds
-    /// since 2025.
+    /// Converts `clock`, in microseconds since 1970, to the number of 10-microsecond ticks since
+    /// January 1, 2025. Until 2056, the result has at most 14 digits.
     pub fn short_clock(clock: i64) -> Revision {
         clock.saturating_sub(SHORT_EPOCH) / SHORT_TICK
     }
 
-    /// Returns the `revision` and `clock` fields of [`Restore::Begin`], for data of revision
-    /// `known` that is restored at the time `clock`.
+    /// Returns the values for the fields `revision` and `clock` of [`Restore::Begin`], in that
+    /// order. `known` is the revision of the data to restore, and `clock` is the current time in
+    /// microseconds since 1970.
     pub fn begin_fields(self, known: Revision, clock: i64) -> (Revision, i64) {
         StorePoint::JumpFromFloor.hit_if(self.floor > known);
         let known = known.max(self.floor);
         let short = Self::short_clock(clock);
-        // The data may be ahead of the short clock, for example after `--bump-revision`. Then add a
-        // whole number of gaps, so that a later restore still gets a higher target unless that
-        // number drops.
+        // The data's revision may already be above `short`, the revision derived from the time, for
+        // example after `--bump-revision`. In that case, add a whole multiple of `REVISION_GAP` to
+        // `short`. The target then still grows with the time, so a later restore gets a higher one,
+        // unless it needs a smaller multiple.
         let gaps = if short > known { 0 } else { known.saturating_sub(short).min(JUMP_MAX) / REVISION_GAP + 2 };
         let target = short + gaps * REVISION_GAP;
         StorePoint::ShortJumpAhead.hit_if(self.is_short && gaps > 0);
         StorePoint::ShortJumpTooHigh.hit_if(self.is_short && target >= Self::SHORT_END);
-        // If the known revision is 0, every feature level jumps exactly to the target.
+        // Pass the target as the clock, with revision 0. At every feature level, the store then
+        // raises its revision to exactly the target.
         if self.is_short && target < Self::SHORT_END { (0, target) } else { (known, clock) }
     }
 }
@@ -233,8 +244,8 @@ impl Mvcc {
     /// is the time in microseconds since 1970; it makes a later restore of the same backup start
     /// higher. Does nothing below feature level 2.
     pub fn leave_revisions_behind(&mut self, known: Revision, clock: i64) {
-        // Level 2 must keep its released behaviour, which ignores a clock that is less than
-        // `REVISION_GAP` ahead.
+        // Feature level 2 must behave as in older releases, which use `clock` only if it is at
+        // least `REVISION_GAP` above `known`.
         let to = if self.head.level >= LEVEL_3 { first_safe_revision(known, clock) } else { with_gap(known, clock) };
         self.jump(to);
     }
@@ -247,14 +258,16 @@ impl Mvcc {
         }
     }
 
-    /// Builds the initial state of a cluster recovered from what node `id` has `stored`. The node's
-    /// votes are applied before the revision jumps, so the writes that it has served keep their
-    /// revisions.
+    /// Builds the initial state of a new cluster from `stored`, the durable state of the surviving
+    /// node `id`. The entries that this node has accepted are applied before the revision is
+    /// raised, so the writes that it has served keep their revisions.
     #[doc(hidden)]
     pub fn recover(
-        (replica, id): (&Replica<Mvcc>, usize),
+        replica: &Replica<Mvcc>,
+        id: usize,
         stored: Arc<Durable<Mvcc>>,
-        (cluster_id, added): (u64, &[[Arc<str>; 2]]),
+        cluster_id: u64,
+        added: &[[Arc<str>; 2]],
         jump: RevisionJump,
         clock: i64,
     ) -> Durable<Mvcc> {
@@ -277,8 +290,10 @@ impl Mvcc {
         settings.iter_mut().for_each(|settings| Arc::make_mut(settings).begin_again(cluster_id, added));
         let (known, target) = jump.begin_fields(machine.revision(), clock);
         machine.jump(first_safe_revision(known, target));
-        // Normally the serial numbers now start at the clock. If the clock is wrong or the short
-        // clock was used, offset them by the cluster ID instead.
+        // Lease IDs are derived from the serial number counter, and must differ from those of the
+        // lost cluster. Normally the counter now equals the current time in microseconds, which
+        // ensures that. If it does not (the clock is wrong, or a 14-digit revision was chosen), add
+        // an offset taken from the new cluster ID.
         if machine.last_serial() != clock.unsigned_abs() {
             StorePoint::RecoverySeeded.hit();
             machine.seed(cluster_id);
@@ -365,8 +380,9 @@ impl Mvcc {
             match needs_restore(&present, record.exists().then_some(&record.value), record.ver) {
                 Some(true) => to_write.push(record),
                 Some(false) => continue,
-                // The key's lease expired after an earlier restore attempt, which deleted the key.
-                // This attempt has granted the lease again.
+                // An earlier attempt restored this key, and then the key was deleted because its
+                // lease expired. The current attempt has granted the lease again, but the key stays
+                // deleted.
                 None if record.lease != 0 && !present.exists() => continue,
                 None => return Ok(Response::Conflict(present)),
             }
@@ -377,8 +393,9 @@ impl Mvcc {
             }
         }
         if !to_write.is_empty() {
-            // These keys produce no events. Compact past every watcher, so that each learns that it
-            // has missed changes.
+            // Restored keys produce no watch events. Compact beyond the next revision, for which
+            // watchers are waiting, so that every watcher gets an error and learns that it has
+            // missed changes.
             self.keyspace.compact(self.revision() + 2);
         }
         let implicit = to_write.iter().flat_map(|record| self.implicit_leases(&record.key, record.lease)).collect();

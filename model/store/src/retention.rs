@@ -18,12 +18,14 @@ use std::collections::VecDeque;
 pub const RETAIN_BY_AGE: u64 = u64::MAX;
 /// The age at which a revision may be trimmed, in milliseconds.
 const AGE_MS: u64 = 300_000;
-/// The time that watchers get to read a revision before it is trimmed by size, in milliseconds.
+/// The minimum age of a revision that is trimmed because the history is too large, in milliseconds.
+/// It gives watchers time to read the revision's events.
 const GRACE_MS: u64 = 1000;
-/// Replaces [`GRACE_MS`] while the node is short of memory.
+/// The time that watchers get to read a revision before it is trimmed, in milliseconds, while the
+/// node is short of memory.
 const SHORT_GRACE_MS: u64 = 100;
 
-/// The store's revision as a node saw it at one time.
+/// The revision that the store had when a node looked at it, and the time at which the node looked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct RevisionSample {
     /// The time on the node's clock, in milliseconds.
@@ -40,14 +42,16 @@ pub struct Retention {
 }
 
 impl Retention {
-    /// Creates a retention without the age rule, for a node that has an
-    /// [`AutoCompaction`](super::AutoCompaction).
+    /// Creates a `Retention` that trims the history only when it is too large, never because it is
+    /// old. Use it on a node where an [`AutoCompaction`](super::AutoCompaction) decides how long
+    /// revisions are kept.
     pub fn by_size_only() -> Retention {
         Retention { is_by_size_only: true, ..Retention::default() }
     }
 
-    /// Records the `revision` of a state. The caller must obtain the state before it reads the
-    /// clock.
+    /// Records that the store had reached `revision` by the time `now_ms`. The caller must read the
+    /// revision first and the clock afterwards, so that the revision never appears older than it
+    /// is.
     pub fn observe(&mut self, now_ms: u64, revision: Revision) {
         if self.samples.back().is_none_or(|last| last.revision < revision) {
             self.samples.push_back(RevisionSample { at_ms: now_ms, revision });
@@ -63,23 +67,26 @@ impl Retention {
         Some(self.samples.get(earlier.checked_sub(1)?)?.revision)
     }
 
-    /// Returns the trim that is due in `store` under a memory `quota`, if any. The call visits the
-    /// records that the trim would drop.
-    pub fn due(&self, now_ms: u64, store: &Mvcc, quota: u64, is_short: bool) -> Option<Maintenance> {
+    /// Returns the [`Maintenance::Trim`] that the node must propose to keep the history of `store`
+    /// within its limits, if any. `quota` is the memory quota in bytes, and `is_low_on_memory` says
+    /// whether the node is short of memory. The call visits the records that the trim would drop.
+    pub fn due(&self, now_ms: u64, store: &Mvcc, quota: u64, is_low_on_memory: bool) -> Option<Maintenance> {
         let bytes = store.history_bytes();
         let limit = store.history_bytes_max();
         let revision_to_trim = |bytes_to_keep: u64, last: Option<Revision>| {
             Some(store.revision_that_frees(bytes.checked_sub(bytes_to_keep).filter(|excess| *excess > 0)?, last?))
         };
-        let by_size = if is_short {
+        let by_size = if is_low_on_memory {
             revision_to_trim(Footprint::history_min(quota), self.revision_at(now_ms.checked_sub(SHORT_GRACE_MS)))
         } else {
-            // Never trim the current revision, because that would create a new one.
+            // Never trim the current revision, because the store would then advance to a new, empty
+            // revision.
             let last = self.revision_at(now_ms.checked_sub(GRACE_MS)).min(Some(store.revision() - 1));
             let quota_share = store.footprint().history_max(quota, self.is_by_size_only);
             revision_to_trim(if limit == RETAIN_BY_AGE { quota_share } else { limit }, last)
         };
-        // Trim only below the revision of five minutes ago, so that it stays readable.
+        // Keep the revision that was current `AGE_MS` (five minutes) ago readable: trim only
+        // the revisions before it.
         let oldest_kept = self
             .revision_at(now_ms.checked_sub(AGE_MS))
             .filter(|_| limit == RETAIN_BY_AGE)
@@ -90,7 +97,8 @@ impl Retention {
 }
 
 impl Mvcc {
-    /// Returns the oldest revision whose trim frees `bytes` of history, but at most `last`.
+    /// Returns the lowest revision up to which the history must be trimmed to free `bytes`. The
+    /// result is at most `last`.
     #[doc(hidden)]
     pub fn revision_that_frees(&self, bytes: u64, last: Revision) -> Revision {
         self.keyspace.revision_that_frees(bytes, last)

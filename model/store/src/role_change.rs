@@ -105,7 +105,8 @@ impl Users {
         Ok(&mut Arc::make_mut(&mut self.roles).roles[at.map_err(|_| Error::Roles(RoleError::NoSuchRole))?])
     }
 
-    /// Returns the [`Holder`] entry of an existing user, and creates the entry if there is none.
+    /// Returns the entry that holds the roles and the password of the user `name`, and creates the
+    /// entry if the user has none. Fails if there is no such user.
     fn holder_mut(&mut self, name: &Arc<str>) -> Result<&mut Holder, Error> {
         self.named(name).ok_or(Error::NoSuchUser)?;
         let holders = &mut Arc::make_mut(&mut self.roles).holders;
@@ -119,7 +120,8 @@ impl Users {
     fn set_password(&mut self, name: &Arc<str>, password: Option<&PasswordHash>) -> Result<(), Error> {
         let serial = self.next_serial();
         let holder = self.holder_mut(name)?;
-        (holder.password, holder.serial) = (password.filter(|_| !holder.has_no_password).cloned(), serial);
+        holder.password = password.filter(|_| !holder.has_no_password).cloned();
+        holder.serial = serial;
         Ok(())
     }
 
@@ -205,8 +207,9 @@ impl Users {
         Ok(())
     }
 
-    /// Restores the roles whose names are not in use. Also restores each of the `accounts` that has
-    /// a [`Holder`] entry in `restored`, unless its name is in use.
+    /// Adds each role of `restored`, unless a role with its name exists. Also adds each of the
+    /// `accounts` for which `restored` has roles and a password (a [`Holder`] entry), unless a
+    /// user with its name exists.
     pub(super) fn restore_roles(&mut self, accounts: &[Account], restored: &Roles) -> Result<(), Error> {
         for Role { name, grants } in &restored.roles {
             if self.roles.role(name).is_none() {

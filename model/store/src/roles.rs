@@ -1,17 +1,17 @@
 //! etcd's roles, from feature level 3 on, and what they allow.
 //!
 //! There is a single user table. A user who was created or changed through etcd's API also has a
-//! [`Holder`] entry, and may do whatever either its permissions or its roles allow. The two differ
-//! as follows:
+//! [`Holder`] entry, and may do whatever either its permissions or its roles allow. The two
+//! differ as follows:
 //!
-//! | | a permission | roles |
+//! | | with permissions | with roles |
 //! |---|---|---|
-//! | to write | implies to read | does not |
-//! | a range | one permission covers all of it | all grants together do |
-//! | to compact, or to restore a backup | takes `write:` | takes the role `root` |
-//! | to have leases | takes any `write:` | every holder may |
-//! | to list the leases | every user may | takes reading all their keys |
-//! | to ask for a node's status in etcd's API | every user may | takes the role `root` |
+//! | write access | includes read access | does not include read access |
+//! | access to a range | one permission must cover it all | several grants may add up to it |
+//! | compacting, restoring a backup | needs `write:` for all keys | needs the role `root` |
+//! | creating leases | needs any `write:` permission | is always allowed |
+//! | listing the leases | is always allowed | needs read access to all their keys |
+//! | a node's status in etcd's API | is always allowed | needs the role `root` |
 
 use super::Bytes;
 use super::password::PasswordHash;
@@ -20,8 +20,8 @@ use super::record::KeyRange;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The role that allows everything, even if it was never added. It is also the name of the user who
-/// must have this role.
+/// The name of the role that allows everything, even if no such role was ever added. It is also the
+/// name of the user who must have this role before permissions can be enforced through etcd's API.
 pub const ROOT: &str = "root";
 
 /// The kind of access that a role has to a key range.
@@ -43,7 +43,7 @@ impl Access {
 /// A permission of a role.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Grant {
-    /// The keys.
+    /// The range of keys to which the permission applies.
     pub keys: KeyRange,
     /// The access that the role has to these keys.
     pub access: Access,
@@ -52,7 +52,7 @@ pub struct Grant {
 /// A named set of permissions that can be granted to users.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Role {
-    /// Its name.
+    /// The name of the role.
     pub name: Arc<str>,
     /// The role's permissions, ordered by key range.
     pub grants: Vec<Grant>,
@@ -63,13 +63,14 @@ pub struct Role {
 pub struct Holder {
     /// The name of the user.
     pub name: Arc<str>,
-    /// The names of its roles, in order.
+    /// The names of the user's roles, in sorted order.
     pub roles: Vec<Arc<str>>,
     /// Whether the user was created without a password. Such a user can never get one.
     pub has_no_password: bool,
-    /// The hash of its password.
+    /// The hash of the user's password.
     pub password: Option<PasswordHash>,
-    /// The serial number of the password. It is unique among all passwords that any user has had.
+    /// The serial number of the current password. Login tokens carry this number, so they become
+    /// invalid when it changes. No other password of any user ever has the same number.
     pub serial: u64,
 }
 
@@ -90,7 +91,8 @@ pub(super) struct Span {
 }
 
 impl Span {
-    /// Converts a key range. An empty range is treated as its first key.
+    /// Converts a [`KeyRange`] to an interval. A range that is a single key, or whose end is not
+    /// after its first key, becomes an interval of only that key.
     fn of(keys: &KeyRange) -> Span {
         let end = if keys.end > keys.key { keys.end.clone() } else { [&keys.key[..], &[0]].concat().into() };
         Span { start: keys.key.clone(), end: (*keys.end != [0]).then_some(end) }
@@ -134,8 +136,8 @@ impl Roles {
         grants.chain(names).chain(holders).sum()
     }
 
-    /// Returns the spans in which `holder` has this `access`, sorted and merged. Only grants that
-    /// overlap `keys` are considered.
+    /// Returns the key intervals for which the roles of `holder` grant this `access`, sorted and
+    /// merged. Only permissions whose range overlaps `keys` are considered.
     pub(super) fn spans(&self, holder: &Holder, access: Access, keys: &KeyRange) -> Vec<Span> {
         let grants = holder.roles.iter().filter_map(|name| self.role(name)).flat_map(|role| &role.grants);
         let overlaps = |own: &KeyRange| own.contains(&keys.key) || keys.contains(&own.key);
@@ -152,8 +154,9 @@ impl Roles {
         spans
     }
 
-    /// Whether the roles of the user `name` meet the requirement. As in
-    /// [`Required::is_granted_by`], only an administrator meets a requirement on a lease.
+    /// Whether the roles of the user `name` meet the requirement. This method does not know the
+    /// keys of a lease, so only the role `root` meets [`Required::Lease`] and
+    /// [`Required::ReadLease`].
     pub fn allow(&self, name: &str, required: &Required) -> bool {
         let Some(holder) = self.holder(name) else { return false };
         let covers = |access, keys: &KeyRange| {

@@ -8,12 +8,13 @@ use super::request::Request;
 use super::restore::Restore;
 use crate::coverage::StorePoint;
 
-/// A summary of the etcd WAL that accompanies a snapshot.
+/// A summary of the write-ahead log (WAL) that is stored beside a snapshot in an etcd data
+/// directory.
 #[derive(Clone, Debug, Default)]
 pub struct EtcdWal {
     /// The term and the index of each entry, and whether it adds a member.
     pub entries: Vec<(u64, u64, bool)>,
-    /// The term and the committed index of the last hard state.
+    /// The term and the commit index of the last Raft `HardState` in the WAL.
     pub committed: (u64, u64),
     /// The index of the last snapshot.
     pub snapshot: u64,
@@ -36,9 +37,9 @@ impl EtcdWal {
 pub struct EtcdDirectory {
     /// The ID of the member that has written the WAL.
     pub own: u64,
-    /// The IDs of the members in the `db`, learners included.
+    /// The IDs of the members that etcd's database file `db` lists, learners included.
     pub members: Vec<u64>,
-    /// The last index that the `db` has applied.
+    /// The index of the last entry that was applied to etcd's database file `db`.
     pub applied: u64,
     /// The index of the last entry that may change data or members. Uncommitted entries count,
     /// because etcd saves its commit index lazily.
@@ -54,8 +55,9 @@ impl EtcdDirectory {
         self.members == [self.own]
     }
 
-    /// Whether the `db` has every write that its cluster has acknowledged. A `db` that is ahead of
-    /// the WAL belongs to another WAL.
+    /// Whether etcd's database file `db` has every write that its cluster has acknowledged. The
+    /// result is also false if `db` has applied more entries than the WAL has, because the two
+    /// files then do not belong together.
     pub fn has_all_writes(&self) -> bool {
         StorePoint::EtcdLacksWrites.hit_if(self.applied < self.last_write);
         self.is_sole_member() && (self.last_write..=self.last).contains(&self.applied)
@@ -63,25 +65,28 @@ impl EtcdDirectory {
 }
 
 impl Mvcc {
-    /// Whether the store has ever had data, and no restore is in progress. Initial members may
-    /// restore their snapshot only while this is false. Several may do so at once, and this check
-    /// keeps a slow one from bringing back keys that a client has since deleted.
+    /// Whether the store has ever had data, and no restore is in progress. When a cluster is
+    /// bootstrapped from an etcd snapshot, each initial member may restore its copy of the snapshot
+    /// only while this is false. Otherwise a slow member could bring back keys that a client has
+    /// deleted since a faster member finished.
     #[doc(hidden)]
     pub fn is_seeded(&self) -> bool {
         !self.head.is_restoring && (self.revision() > 1 || self.keyspace.key_count() > 0)
     }
 
-    /// Fails if an initial member with this state must not propose a request of `caller` yet,
-    /// because the restore has not begun. A single write before the restore would make the empty
-    /// store count as seeded.
+    /// Fails if a request of `caller` must wait, because the restore of the etcd snapshot from
+    /// which the cluster is bootstrapped has not begun. A node checks this before it proposes the
+    /// request. After a single client write, [`Mvcc::is_seeded`] would be true, and the snapshot
+    /// would never be restored.
     #[doc(hidden)]
     pub fn check_seeding_begun(&self, caller: &Caller) -> Result<(), Error> {
         let has_begun = self.head.is_restoring || self.is_seeded();
         if has_begun || *caller == Caller::Founder { Ok(()) } else { Err(Error::RestoreUnfinished) }
     }
 
-    /// Refuses a request of [`Caller::Founder`], unless it begins the first restore or a restore is
-    /// in progress.
+    /// Limits what an initial member ([`Caller::Founder`]) may do: it may begin a restore if
+    /// the store has never had data, and send requests while a restore is in progress. All
+    /// other callers pass this check.
     pub(super) fn check_seed_caller(&self, caller: &Caller, request: &Request) -> Result<(), Error> {
         let begins = matches!(request, Request::Restore(Restore::Begin { .. })) && !self.is_seeded();
         if *caller != Caller::Founder || begins || self.head.is_restoring { Ok(()) } else { Err(Error::Seeded) }

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// state before the transaction. Reads see the transaction's earlier writes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Txn {
-    /// The conditions.
+    /// The conditions that select the branch to execute.
     pub compares: Vec<Compare>,
     /// The operations to execute if all conditions hold.
     pub success: Vec<Operation>,
@@ -28,25 +28,26 @@ pub struct Txn {
 /// value fails, and any other field is taken to be 0.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Compare {
-    /// The keys.
+    /// The keys whose records are compared.
     pub keys: KeyRange,
     /// How the field of each key must relate to the target.
     pub relation: Relation,
-    /// The field, and what it is compared with.
+    /// The field of each record to compare, and the value to compare it with.
     pub target: Target,
 }
 
-/// How a field relates to a target.
+/// The comparison operator of a [`Compare`]. The record's field is on the left, and the [`Target`]
+/// value on the right.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Relation {
     /// The field equals the target.
     Equal,
-    /// The field is greater.
+    /// The field is greater than the target.
     Greater,
-    /// The field is less.
+    /// The field is less than the target.
     Less,
-    /// The field differs.
+    /// The field differs from the target.
     NotEqual,
 }
 
@@ -54,15 +55,15 @@ pub enum Relation {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Target {
-    /// [`Record::version`].
+    /// Compares [`Record::version`] with this value.
     Version(i64),
-    /// [`Record::create_revision`].
+    /// Compares [`Record::create_revision`] with this revision.
     Create(Revision),
-    /// [`Record::mod_revision`].
+    /// Compares [`Record::mod_revision`] with this revision.
     Mod(Revision),
-    /// [`Record::value`].
+    /// Compares [`Record::value`] with this value.
     Value(Bytes),
-    /// [`Record::lease`].
+    /// Compares [`Record::lease`] with this lease ID.
     Lease(LeaseId),
 }
 
@@ -89,7 +90,7 @@ pub struct Put {
     pub value: Bytes,
     /// The lease to attach the key to, or 0 for none.
     pub lease: LeaseId,
-    /// Returns the record that is replaced.
+    /// Whether the response includes the key's previous record, like etcd's `prev_kv`.
     pub previous: bool,
     /// Keeps the current value. The key must exist.
     pub ignore_value: bool,
@@ -100,9 +101,9 @@ pub struct Put {
 /// A deletion of keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Delete {
-    /// The keys.
+    /// The keys to delete.
     pub keys: KeyRange,
-    /// Returns the records that are deleted.
+    /// Whether the response includes the deleted records, like etcd's `prev_kv`.
     pub previous: bool,
 }
 
@@ -115,8 +116,8 @@ pub struct TxnResponse {
     pub responses: Vec<OperationResponse>,
 }
 
-/// The result of an [`Operation`]. Operations before the transaction's first write report the
-/// store's previous revision.
+/// The result of an [`Operation`]. An operation that runs before the transaction's first write
+/// reports the revision that the store had before the transaction.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum OperationResponse {
@@ -135,7 +136,7 @@ pub enum OperationResponse {
         revision: Revision,
         /// How many keys were deleted.
         deleted: i64,
-        /// Their records, if the deletion asked for them.
+        /// The records of the deleted keys, if [`Delete::previous`] was set.
         previous: Vec<Record>,
     },
     /// The result of a nested transaction.
@@ -231,7 +232,8 @@ impl Txn {
         compares.chain(operations).map(|bytes| bytes + STEP_BYTES).sum()
     }
 
-    /// Returns the permissions that the caller needs for all branches, whichever are taken.
+    /// Returns the permissions that the caller needs. They cover every branch, not only the one
+    /// that will be executed.
     pub(super) fn required(&self) -> Vec<Required> {
         let mut required: Vec<_> = self.all_compares().map(|compare| Required::Read(compare.keys.clone())).collect();
         for operation in self.all_operations() {
@@ -257,8 +259,8 @@ impl Txn {
         })
     }
 
-    /// Fails if any branch is invalid. Otherwise returns the framing overhead: the part of the
-    /// size, in bytes, that is neither keys nor values.
+    /// Fails if any branch is invalid. Otherwise returns how many bytes of the transaction's
+    /// encoded size are overhead, that is, neither keys nor values.
     pub(super) fn validate(&self, limits: RequestLimits) -> Result<usize, Error> {
         let mut steps = 0;
         for (txn, depth) in self.with_nested() {
@@ -280,8 +282,8 @@ impl Txn {
         Ok(steps * (STEP_BYTES + KeyRange::default().size()))
     }
 
-    /// Checks the keys and flags of all compares and operations, and that no list is longer than
-    /// `allowed`.
+    /// Checks the keys and flags of all compares and operations. Also fails if `compares`,
+    /// `success` or `failure` has more than `allowed` elements.
     fn validate_steps(&self, allowed: usize) -> Result<(), Error> {
         let longest = self.compares.len().max(self.success.len()).max(self.failure.len());
         let left = allowed.checked_sub(longest).ok_or(Error::TooManyOperations)?;
@@ -303,15 +305,16 @@ impl Txn {
 #[derive(Default)]
 struct WriteSet<'a> {
     puts: BTreeSet<&'a Bytes>,
-    /// The deleted ranges, by first key. No range lies within another, so checking a put takes one
-    /// lookup even among thousands.
+    /// The deleted ranges, by first key. A range that lies within another is not stored, so one
+    /// lookup shows whether a key is deleted, even among thousands of ranges.
     deletes: BTreeMap<&'a Bytes, &'a KeyRange>,
 }
 
 impl<'a> WriteSet<'a> {
     /// Collects the writes of `operations`, and fails if a key is put twice, or both put and
-    /// deleted. This reproduces etcd's check, including its gaps: it misses a deleted range without
-    /// an end, and a deletion in a nested transaction that follows the one with the put.
+    /// deleted. This reproduces etcd's check, so it misses the same two conflicts as etcd: a put
+    /// within a deleted range that has no end, and a put in one nested transaction whose key a
+    /// later nested transaction deletes.
     fn collect(operations: &'a [Operation]) -> Result<WriteSet<'a>, Error> {
         let mut writes = WriteSet::default();
         for operation in operations {
@@ -343,7 +346,8 @@ impl<'a> WriteSet<'a> {
     }
 
     fn delete(&mut self, keys: &'a KeyRange) {
-        // The flag makes a single key end after a range whose exclusive end is that key.
+        // Computes where a range ends, for comparisons. The single key `k` ends at `(k, true)`,
+        // which is after `(k, false)`, the end of a range that excludes `k`.
         let end = |keys: &'a KeyRange| if keys.is_one() { (&keys.key, true) } else { (&keys.end, false) };
         if self.deletion_at(&keys.key).is_some_and(|earlier| end(earlier) >= end(keys)) {
             return;

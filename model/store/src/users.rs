@@ -16,7 +16,8 @@ use std::sync::Arc;
 const NAME_BYTES_MAX: usize = 64;
 /// The maximum number of tokens per user. A user has two during a rotation.
 const TOKENS_MAX: usize = 2;
-/// The maximum number of nodes whose latest [`FirstToken`] is remembered.
+/// The maximum number of nodes for which the store remembers the last administrator token created
+/// there with `node token`: see [`FirstToken`].
 const FIRST_TOKENS_MAX: usize = 1024;
 
 /// A user's name, permissions and tokens, as given by an administrator or a backup.
@@ -26,7 +27,7 @@ pub struct Account {
     pub name: Arc<str>,
     /// What the user may do.
     pub permissions: Vec<Permission>,
-    /// The hashes of the user's tokens, the newest last. Without one, the user needs a certificate.
+    /// The hashes of the user's tokens, the newest last. A user without tokens needs a certificate.
     pub tokens: Vec<Arc<str>>,
 }
 
@@ -37,7 +38,8 @@ pub struct User {
     pub account: Account,
     /// A number that identifies this user, and is never reused.
     pub serial: u64,
-    /// The user's unique identifier in session names. It is never reused.
+    /// The text that identifies this user as the owner in the names of its sessions. No other user
+    /// ever gets the same text.
     pub owner: Arc<str>,
 }
 
@@ -61,9 +63,12 @@ pub struct Users {
     /// The users that [`UserChange::RemoveAll`] removed, kept until a user is added so that their
     /// retried writes are recognised.
     former: Vec<User>,
-    /// For each node, the [`FirstToken::number`] of the latest token that it has submitted.
+    /// Pairs of a node's number and the [`FirstToken::number`] of the last administrator token
+    /// created at that node. They keep a token from being applied twice.
     first_tokens: Vec<(u64, Arc<str>)>,
-    /// Stored as a separate snapshot item, because this struct's released encoding cannot change.
+    /// The roles and passwords of etcd's API. They are saved as a separate snapshot item, because
+    /// adding a field would change the encoding of this struct, which older releases must be able
+    /// to read.
     #[serde(skip)]
     pub(super) roles: Arc<Roles>,
 }
@@ -97,7 +102,8 @@ pub enum TokenChange {
     KeepOr(Arc<str>),
     /// Replaces all tokens with this one.
     Replace(Arc<str>),
-    /// Begins a rotation: this token becomes valid alongside the oldest one, which is still in use.
+    /// Begins a token rotation: adds this token, and keeps the user's oldest token valid, because
+    /// clients still use it.
     Add(Arc<str>),
     /// Ends a rotation: keeps only the newest token.
     DropOld,
@@ -117,7 +123,8 @@ pub struct FirstToken {
     pub name: Arc<str>,
     /// The hash of the token.
     pub hash: Arc<str>,
-    /// Random text, which becomes [`Users::secret`] if there is none.
+    /// Random text, which becomes the cluster's secret ([`Users::secret`]) if the cluster has none
+    /// yet.
     pub secret: Arc<str>,
     /// Whether to turn on the enforcement of permissions. If false, the setting is unchanged.
     pub enforce: bool,
@@ -160,8 +167,8 @@ impl Users {
         self.enforced
     }
 
-    /// Returns the cluster's random secret. Nodes use it to recognise each other's token and the
-    /// owners of sessions.
+    /// Returns the cluster's random secret. Nodes use it to recognise the token that other nodes
+    /// present, and to check which user a session belongs to.
     pub fn secret(&self) -> &str {
         &self.secret
     }
@@ -200,7 +207,8 @@ impl Users {
         required.is_granted_by(&user.permissions) || self.roles.allow(&user.name, required)
     }
 
-    /// Returns the user that `caller` identified before all users were removed, if any.
+    /// Returns the user who had the credentials of `caller` before [`UserChange::RemoveAll`]
+    /// removed all users, if any.
     pub fn former_user_of(&self, caller: &Caller) -> Option<&User> {
         find_user(&self.former, caller)
     }
@@ -293,7 +301,8 @@ impl Users {
             }
             UserChange::Remove(name) => self.remove(name)?,
             UserChange::RemoveAll => {
-                (self.former, self.enforced) = (std::mem::take(&mut self.users), false);
+                self.former = std::mem::take(&mut self.users);
+                self.enforced = false;
                 self.roles = Arc::default();
                 return Ok(());
             }
@@ -343,8 +352,9 @@ impl Users {
         }
     }
 
-    /// Serializes the table as JSON for [`Users::parse`]. If there are roles, a second line holds
-    /// them and the password hashes, which the JSON of the roles omits.
+    /// Serializes the table as one line of JSON, for [`Users::parse`]. If there are roles, a second
+    /// line holds the roles and a list of the password hashes. The list is needed because a
+    /// `PasswordHash` serializes only its checksum to JSON.
     pub(super) fn record(&self) -> Arc<str> {
         let users = serde_json::to_string(self).expect("users can be serialized as JSON");
         if *self.roles == Roles::default() {
@@ -355,7 +365,8 @@ impl Users {
             .into()
     }
 
-    /// Parses the two-line form of [`Users::record`], which includes roles.
+    /// Parses a serialized user table that has two lines of JSON: the users, and then the roles
+    /// with the password hashes.
     fn parse_with_roles(record: &str) -> Option<Users> {
         let (users, roles) = record.split_once('\n')?;
         let (mut roles, hashes): (Roles, Vec<Bytes>) = serde_json::from_str(roles).ok()?;
@@ -386,13 +397,15 @@ struct LegacyUsers {
 
 #[derive(Deserialize)]
 struct LegacyUser {
-    rights: Vec<Permission>,
+    #[serde(rename = "rights")]
+    permissions: Vec<Permission>,
     #[serde(default)]
     token: Option<Arc<str>>,
 }
 
-/// The serial numbers of legacy users. They are stored as JSON in `first_tokens`, under the node
-/// number `u64::MAX`.
+/// The serial numbers of the users below feature level 2. They are stored as JSON in
+/// [`LegacyUsers::first_tokens`], in an entry whose key is `u64::MAX` instead of a real node
+/// number.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct LegacySerials {
@@ -409,9 +422,9 @@ impl LegacyUsers {
             last_serial = last_serial.saturating_add(1);
             User { account: Account { name, permissions, tokens: Vec::from_iter(token) }, serial: last_serial, owner }
         };
-        let users = self.users.into_iter().map(|(name, LegacyUser { rights, token })| {
+        let users = self.users.into_iter().map(|(name, LegacyUser { permissions, token })| {
             let owner = by_name.get(&name).map_or_else(|| name.clone(), |serial| format!("{name}/{serial}").into());
-            user(name, rights, token, owner)
+            user(name, permissions, token, owner)
         });
         let users: Vec<User> = users.collect();
         let former = former.into_iter().map(|(owner, token)| {

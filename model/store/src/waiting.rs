@@ -1,7 +1,8 @@
 //! Tracks the watches that are up to date, and finds those that a change must wake.
 //!
-//! A waiting watch does not poll. [`Waiting::advance`] moves its cursor forward, so that the watch
-//! is not cancelled when events for other keys are compacted.
+//! A waiting watch does not poll for events. [`Waiting::advance`] moves its cursor past revisions
+//! that changed only other keys, so that the watch is not cancelled when those revisions are
+//! compacted.
 
 use super::record::{KeyRange, Position, Revision, prefix_end};
 use super::watch::Cursor;
@@ -14,10 +15,12 @@ pub struct Waiting {
     /// No waiting watch has an undelivered event up to this revision.
     checked_revision: Revision,
     cursors: BTreeMap<u64, Cursor>,
-    /// The watch numbers, grouped first by a common prefix of the watched range and then by the
-    /// range. For a changed key, only the ranges under that key's prefixes are examined.
+    /// An index for finding the watches of a changed key. It maps a prefix to the watched ranges
+    /// whose keys all have that prefix, and each range to the numbers of its watches. Only the
+    /// entries for the changed key's own prefixes need to be examined.
     by_prefix: BTreeMap<Bytes, BTreeMap<KeyRange, BTreeSet<u64>>>,
-    /// For each prefix length, the number of watches whose prefix has that length.
+    /// For each length of a prefix in `by_prefix`, the number of watches filed under prefixes of
+    /// that length.
     lengths: BTreeMap<usize, usize>,
 }
 
@@ -47,8 +50,8 @@ impl Waiting {
         self.checked_revision
     }
 
-    /// Adds a waiting watch. If its cursor is behind, returns the cursor as an error: the watch
-    /// must first poll a newer state.
+    /// Adds a waiting watch. If `cursor` has not yet passed [`Waiting::revision`], returns it as an
+    /// error: the watch may have missed events, and must first poll a newer state.
     pub fn insert(&mut self, number: u64, cursor: Cursor) -> Result<(), Cursor> {
         if cursor.next <= self.checked_revision {
             return Err(cursor);
@@ -79,8 +82,9 @@ impl Waiting {
         numbers.into_iter().filter_map(|number| Some((number, self.remove(number)?))).collect()
     }
 
-    /// Advances to `store`. Removes and returns the watches that must poll it: those whose keys
-    /// have changed, or all of them if unseen changes were already compacted.
+    /// Examines the revisions that are new in `store`. Removes and returns the watches that must
+    /// poll for events: those whose keys have changed. If some of the new revisions are already
+    /// compacted, returns all watches.
     pub fn advance(&mut self, store: &Mvcc) -> Vec<(u64, Cursor)> {
         let woken = if store.compacted() > self.checked_revision + 1 {
             self.remove_all()

@@ -10,8 +10,8 @@ use super::error::Error;
 use super::permission::{Caller, Required};
 use super::record::{KeyRange, Position, Record, Revision};
 
-/// The cost that each examined record adds to a poll's byte budget, whether or not it yields an
-/// event.
+/// The number of bytes by which each examined record reduces the `budget` of [`Mvcc::poll`],
+/// whether or not the record yields an event.
 const VISIT_BYTES: usize = 16;
 
 /// The position of a watch in the history.
@@ -48,8 +48,8 @@ pub struct Batch {
     /// The store's revision, if `events` brings the watch up to date with it. `None` if more events
     /// may follow, or if the store is behind the cursor.
     pub progress: Option<Revision>,
-    /// The position at which the last revision continues, if `events` holds only its beginning: see
-    /// [`Mvcc::next_events_page`].
+    /// If `events` holds only the first events of its last revision, the position of that
+    /// revision's next record. [`Mvcc::next_events_page`] fetches the remaining events.
     #[doc(hidden)]
     pub rest: Option<Position>,
 }
@@ -62,8 +62,9 @@ impl Mvcc {
         Cursor { keys, next, wants_previous: true }
     }
 
-    /// Returns the events that follow `cursor`, after checking that `caller` may read its keys in
-    /// this state. Once the batch reaches `budget` bytes, it ends with the revision in progress.
+    /// Returns the events that follow `cursor`, after checking that `caller` may read the watched
+    /// keys in this state. Once the batch has reached `budget` bytes, it ends after the revision
+    /// that is being read, so no revision is split.
     pub fn poll(&self, caller: &Caller, cursor: &Cursor, budget: usize) -> Result<Batch, Error> {
         self.poll_page(caller, cursor, budget, usize::MAX)
     }
@@ -89,8 +90,9 @@ impl Mvcc {
         let mut last = None;
         let mut rest = None;
         let mut next = cursor.next.max(self.revision() + 1);
-        // For a watch of one key, follow the key's links instead of scanning the history. Thousands
-        // of such watches resume at once when a node fails.
+        // For a watch of a single key, follow the links between that key's records instead of
+        // scanning the whole history. Speed matters here, because thousands of such watches resume
+        // at once when a node fails.
         let first = Position::first_of(cursor.next);
         let keys = &cursor.keys;
         let of_one_key = keys.is_one().then(|| self.keyspace.records_of_key_since(&keys.key, first)).flatten();
@@ -102,7 +104,8 @@ impl Mvcc {
                 break;
             }
             if events.len() >= events_max {
-                (next, rest) = (position.revision + 1, Some(*position));
+                next = position.revision + 1;
+                rest = Some(*position);
                 break;
             }
             last = Some(position.revision);
@@ -116,8 +119,9 @@ impl Mvcc {
         Ok(Batch { events, cursor: Cursor { next, ..cursor.clone() }, progress, rest })
     }
 
-    /// Replaces the events of `batch` with those of the next `visits` records from [`Batch::rest`].
-    /// The result may be empty. The batch must come from this state.
+    /// Continues a revision that did not fit into `batch`: examines the next `visits` records from
+    /// position [`Batch::rest`], and replaces the events of `batch` with theirs. There may be no
+    /// events among them. `batch` must have been polled from this same store.
     #[doc(hidden)]
     pub fn next_events_page(&self, batch: &mut Batch, visits: usize) {
         batch.events.clear();

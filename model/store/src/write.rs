@@ -17,8 +17,8 @@ pub struct Write {
     pub key: Bytes,
     /// The value. The empty value deletes the key.
     pub value: Bytes,
-    /// The `ver` to write, which must be higher than the current one. `None` increments the current
-    /// one.
+    /// The new version of the key ([`Record::ver`]), which must be higher than its current version.
+    /// `None` increments the current version.
     pub ver: Option<u64>,
     /// The lease to attach the key to.
     pub lease: WithLease,
@@ -41,7 +41,8 @@ pub enum WithLease {
     New(i64),
 }
 
-/// A set of `ver` numbers, for a conditional write. An absent key or an empty value matches no set.
+/// A set of versions ([`Record::ver`]) for a conditional write. A key that is absent or has an
+/// empty value is in no set, not even in [`Versions::Any`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Versions {
@@ -71,8 +72,9 @@ impl Write {
         self.key.len() + self.value.len() + listed[0] + listed[1]
     }
 
-    /// Returns the key's `ver` after this write, or `None` if the write conflicts with the
-    /// `present` record.
+    /// Returns the key's version ([`Record::ver`]) after this write. Returns `None` if the new
+    /// version would not be higher than that of `present`, the key's current record, or would
+    /// exceed [`VERSION_MAX`].
     pub(super) fn ver_after(&self, present: &Record) -> Option<u64> {
         match self.ver {
             Some(ver) => (ver > present.ver && ver <= VERSION_MAX).then_some(ver),
@@ -92,7 +94,8 @@ impl Mvcc {
         let Some(ver) = write.ver_after(&present) else { return Ok(Response::Conflict(present)) };
         let revision = self.revision() + 1;
         if write.value.is_empty() && !present.exists() {
-            // No key changes, so there is no revision and no event.
+            // Deleting an absent key only raises its `ver`. It creates no revision and no watch
+            // event.
             self.keyspace.set_deleted(&write.key, Some(ver));
             return Ok(Response::Written(Record { ver, ..present }));
         }

@@ -1,4 +1,4 @@
-//! The feature level at which a new cluster starts.
+//! Tests the feature level at which a new cluster starts.
 
 use crate::cluster::Cluster;
 use crate::helpers::options;

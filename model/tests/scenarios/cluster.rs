@@ -24,7 +24,7 @@ pub(crate) struct Envelope {
     pub(crate) msg: Msg,
 }
 
-/// The outputs of one step, without timers.
+/// The messages that a node sent in one step, and how often it saved its state.
 #[derive(Default)]
 pub(crate) struct Outputs {
     pub(crate) sent: Vec<Envelope>,
@@ -33,7 +33,7 @@ pub(crate) struct Outputs {
 
 pub(crate) struct Cluster {
     pub(crate) replica: Replica<Kv>,
-    /// The replica used by nodes that join later, and so are not in the initial configuration.
+    /// The actor for nodes that join the cluster later. Its initial configuration has no members.
     pub(crate) joining: Replica<Kv>,
     pub(crate) nodes: Vec<State<Kv>>,
     pub(crate) disks: Vec<Option<Arc<Durable<Kv>>>>,
@@ -65,11 +65,11 @@ impl Cluster {
         cluster
     }
 
-    /// Starts nodes with empty disks until there are `count`.
+    /// Starts nodes with empty disks until the cluster has `count` nodes.
     pub(crate) fn start_up_to(&mut self, count: usize) {
         for node in self.nodes.len()..count {
             let started = step(self.replica_of(node), node.into(), None, &None, &Input::Start);
-            self.nodes.push(started.state.expect("a start gives a state"));
+            self.nodes.push(started.state.expect("starting a replica always returns a state"));
             self.disks.push(None);
             self.timers.push(BTreeSet::new());
             self.take_outputs(node, started.outputs);
@@ -134,13 +134,13 @@ impl Cluster {
     pub(crate) fn restart(&mut self, node: usize) {
         self.timers[node].clear();
         let started = step(self.replica_of(node), node.into(), None, &self.disks[node], &Input::Start);
-        self.nodes[node] = started.state.expect("a start gives a state");
+        self.nodes[node] = started.state.expect("starting a replica always returns a state");
         self.take_outputs(node, started.outputs);
     }
 
     /// Removes the matching messages from the network and returns them, so that the test can delay
     /// or drop them.
-    pub(crate) fn take(&mut self, matches: impl Fn(&Envelope) -> bool) -> Vec<Envelope> {
+    pub(crate) fn take_messages(&mut self, matches: impl Fn(&Envelope) -> bool) -> Vec<Envelope> {
         let (taken, kept) = std::mem::take(&mut self.in_flight).into_iter().partition(matches);
         self.in_flight = kept;
         taken
@@ -173,7 +173,7 @@ impl Cluster {
     pub(crate) fn settle_losing(&mut self, is_lost: impl Fn(&Envelope) -> bool) -> Vec<Envelope> {
         let mut delivered = Vec::new();
         loop {
-            assert!(delivered.len() < 10_000, "the cluster does not settle");
+            assert!(delivered.len() < 10_000, "the nodes never stop sending messages");
             if !self.in_flight.is_empty() {
                 let envelope = self.in_flight.remove(0);
                 let lost = envelope.src != envelope.dst

@@ -1,4 +1,4 @@
-//! Short forms for the messages, requests and outcomes that the tests use.
+//! Helper functions that build the messages and requests of the tests, and inspect their outcomes.
 
 use crate::cluster::{Cluster, Envelope, Msg, Outputs};
 use paxos_model::kv::{Command as KvCommand, Kv, Put, Query, Reply, Written};
@@ -56,7 +56,7 @@ pub(crate) fn messages(outputs: &Outputs) -> Vec<&Msg> {
 }
 
 /// Whether `outcome` reports a write in which every put was applied.
-pub(crate) fn applied(outcome: Option<&OutcomeOf<Kv>>) -> bool {
+pub(crate) fn is_applied(outcome: Option<&OutcomeOf<Kv>>) -> bool {
     let Some(Outcome::Done(Done::Applied(Reply::Written(written)))) = outcome else {
         return false;
     };
@@ -73,7 +73,7 @@ pub(crate) fn opened(outcome: Option<&OutcomeOf<Kv>>) -> SessionId {
 
 /// Delivers the matching messages that are in flight, and returns their number.
 pub(crate) fn deliver_where(cluster: &mut Cluster, matches: impl Fn(&Envelope) -> bool) -> usize {
-    let taken = cluster.take(matches);
+    let taken = cluster.take_messages(matches);
     let count = taken.len();
     for envelope in taken {
         cluster.deliver(envelope.src, envelope.dst, envelope.msg);

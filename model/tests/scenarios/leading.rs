@@ -1,7 +1,7 @@
-//! Elections, what a leader proposes, and how the other replicas catch up.
+//! Tests elections, what a leader proposes, and how the other replicas catch up.
 
 use crate::cluster::Cluster;
-use crate::helpers::{applied, ballot, deliver_where, options, write};
+use crate::helpers::{ballot, deliver_where, is_applied, options, write};
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::message::{Entry, Message, Vote};
 use paxos_model::replica::{Options, Timer};
@@ -49,13 +49,13 @@ fn a_write_costs_one_save_per_replica() {
     assert_eq!(cluster.request(0, 2, write("k", "2")).saves, 0, "only the first request after a start causes a save");
     let flush = cluster.timeout(0, Timer::Flush);
     assert_eq!(flush.saves, 0, "proposing saves nothing");
-    for envelope in cluster.take(|envelope| matches!(envelope.msg, Message::Accept { .. })) {
+    for envelope in cluster.take_messages(|envelope| matches!(envelope.msg, Message::Accept { .. })) {
         assert_eq!(cluster.deliver(envelope.src, envelope.dst, envelope.msg).saves, 1, "a vote is saved");
     }
-    for envelope in cluster.take(|envelope| matches!(envelope.msg, Message::Accepted { .. })) {
+    for envelope in cluster.take_messages(|envelope| matches!(envelope.msg, Message::Accepted { .. })) {
         assert_eq!(cluster.deliver(envelope.src, envelope.dst, envelope.msg).saves, 0, "deciding saves nothing");
     }
-    assert!(applied(cluster.reply(2)));
+    assert!(is_applied(cluster.reply(2)));
 }
 
 #[test]
@@ -69,7 +69,7 @@ fn requests_that_arrive_together_are_proposed_as_one_entry() {
         cluster.request(0, number, write("k", &number.to_string()));
     }
     cluster.settle();
-    assert!((2..=4).all(|number| applied(cluster.reply(number))));
+    assert!((2..=4).all(|number| is_applied(cluster.reply(number))));
     assert_eq!(cluster.entry(0, slot).map(|entry| entry.operations().len()), Some(3));
     assert_eq!(cluster.nodes[0].durable.decided, slot + 1);
 }
@@ -82,7 +82,7 @@ fn a_lagging_replica_catches_up_in_chunks() {
     for number in 1..=5 {
         cluster.request(0, number, write("k", &number.to_string()));
         cluster.settle();
-        assert!(applied(cluster.reply(number)));
+        assert!(is_applied(cluster.reply(number)));
     }
     let decided = cluster.nodes[0].durable.decided;
     assert_eq!(cluster.nodes[2].durable.decided, 0);
@@ -98,7 +98,7 @@ fn a_lagging_replica_catches_up_in_chunks() {
 }
 
 /// Returns the slots for which `Accept` messages are in flight, each with the recipients.
-fn proposed(cluster: &Cluster) -> BTreeMap<Slot, BTreeSet<usize>> {
+fn accepts_in_flight(cluster: &Cluster) -> BTreeMap<Slot, BTreeSet<usize>> {
     let mut proposed = BTreeMap::<_, BTreeSet<_>>::new();
     for envelope in &cluster.in_flight {
         if let Message::Accept { slot, .. } = envelope.msg {
@@ -108,13 +108,14 @@ fn proposed(cluster: &Cluster) -> BTreeMap<Slot, BTreeSet<usize>> {
     proposed
 }
 
-/// Returns a cluster of `count` nodes in which node 0 leads and has opened its session.
+/// Returns a cluster of `count` nodes in which node 0 leads and has opened the session that it uses
+/// for writes of clients without a session.
 fn with_open_session(count: usize, options: Options) -> Cluster {
     let mut cluster = Cluster::new(count, options);
     cluster.elect(0);
     cluster.request(0, 1, write("k", "1"));
     cluster.settle();
-    assert!(applied(cluster.reply(1)));
+    assert!(is_applied(cluster.reply(1)));
     cluster
 }
 
@@ -125,9 +126,9 @@ fn a_batch_that_reaches_the_byte_limit_is_proposed_at_once() {
         cluster.request(0, number, write("k", &"v".repeat(200)));
     }
     cluster.timeout(0, Timer::Flush);
-    assert!(proposed(&cluster).len() > 2, "{:?}", proposed(&cluster));
+    assert!(accepts_in_flight(&cluster).len() > 2, "{:?}", accepts_in_flight(&cluster));
     cluster.settle();
-    assert!((2..=9).all(|number| applied(cluster.reply(number))));
+    assert!((2..=9).all(|number| is_applied(cluster.reply(number))));
 }
 
 #[test]
@@ -137,13 +138,13 @@ fn queued_operations_are_proposed_as_soon_as_the_window_has_a_free_slot() {
         cluster.request(0, number, write("k", "v"));
     }
     cluster.timeout(0, Timer::Flush);
-    assert_eq!(proposed(&cluster).len(), 1);
+    assert_eq!(accepts_in_flight(&cluster).len(), 1);
     cluster.settle();
-    assert!((2..=5).all(|number| applied(cluster.reply(number))));
+    assert!((2..=5).all(|number| is_applied(cluster.reply(number))));
 }
 
 #[test]
-fn a_leader_that_took_over_more_than_its_window_proposes_nothing_new() {
+fn a_leader_that_inherited_more_undecided_slots_than_its_window_proposes_nothing_new() {
     let mut cluster = Cluster::new(3, Options { window: 2, horizon: 4, batch_max: 1, ..options() });
     cluster.request(0, 1, write("k", "v"));
     cluster.timeout(0, Timer::Election);
@@ -152,9 +153,9 @@ fn a_leader_that_took_over_more_than_its_window_proposes_nothing_new() {
     cluster.deliver(1, 0, promise);
     assert!(cluster.leads(0));
     cluster.timeout(0, Timer::Flush);
-    assert!(proposed(&cluster).keys().copied().eq(0..4), "{:?}", proposed(&cluster));
+    assert!(accepts_in_flight(&cluster).keys().copied().eq(0..4), "{:?}", accepts_in_flight(&cluster));
     cluster.settle();
-    assert!(applied(cluster.reply(1)));
+    assert!(is_applied(cluster.reply(1)));
 }
 
 #[test]
@@ -166,63 +167,72 @@ fn a_voter_that_has_voted_is_not_asked_again() {
     deliver_where(&mut cluster, |envelope| matches!(envelope.msg, Message::Accepted { .. }));
     cluster.in_flight.clear();
     cluster.timeout(0, Timer::Resend);
-    assert!(proposed(&cluster).values().all(|asked| asked.iter().eq(&[2, 3, 4])), "{:?}", proposed(&cluster));
-    assert_eq!(proposed(&cluster).len(), 1);
+    assert!(
+        accepts_in_flight(&cluster).values().all(|asked| asked.iter().eq(&[2, 3, 4])),
+        "{:?}",
+        accepts_in_flight(&cluster)
+    );
+    assert_eq!(accepts_in_flight(&cluster).len(), 1);
 }
 
 /// When a leader announces a slot as decided, its followers assume that the leader's own proposal
 /// was chosen. So a leader must not announce a slot in which another leader's entry was chosen.
 #[test]
 fn a_deposed_leader_does_not_announce_its_own_proposal_as_decided() {
-    let l = 0;
-    let f = 1;
-    let m = 2;
-    let c = 3;
+    let old_leader = 0;
+    let follower = 1;
+    let new_leader = 2;
+    let shared_voter = 3;
     let mut cluster = Cluster::new(5, options());
-    // 1. A client writes at L, which knows no leader and so sends every member a `Fetch` for
-    //    decided entries. The `Fetch` to C is delayed.
-    cluster.request(l, 1, write("k", "p"));
-    cluster.timeout(l, Timer::Resend);
-    let late = cluster.take(|envelope| envelope.dst == c && matches!(envelope.msg, Message::Fetch { .. }));
+    // 1. A client writes at `old_leader`. That node knows no leader yet, and so sends every member
+    //    a `Fetch` for decided entries. The `Fetch` to `shared_voter` is delayed.
+    cluster.request(old_leader, 1, write("k", "p"));
+    cluster.timeout(old_leader, Timer::Resend);
+    let late =
+        cluster.take_messages(|envelope| envelope.dst == shared_voter && matches!(envelope.msg, Message::Fetch { .. }));
     assert_eq!(late.len(), 1);
     cluster.in_flight.clear();
-    // 2. L prepares ballot 1.0. F and C promise it, and L leads.
-    cluster.timeout(l, Timer::Election);
+    // 2. `old_leader` wins ballot 1.0, with promises from `follower` and `shared_voter`.
+    cluster.timeout(old_leader, Timer::Election);
     deliver_where(&mut cluster, |envelope| {
-        [f, c].contains(&envelope.dst) && matches!(envelope.msg, Message::Prepare { .. })
+        [follower, shared_voter].contains(&envelope.dst) && matches!(envelope.msg, Message::Prepare { .. })
     });
     deliver_where(&mut cluster, |envelope| matches!(envelope.msg, Message::Promise { .. }));
-    assert!(cluster.leads(l));
+    assert!(cluster.leads(old_leader));
     cluster.in_flight.clear();
-    cluster.timeout(l, Timer::Flush);
-    // L and F vote for the entry of L. All other messages are lost.
+    cluster.timeout(old_leader, Timer::Flush);
+    // Only `old_leader` and `follower` vote for the proposed entry. All other messages are lost.
     deliver_where(&mut cluster, |envelope| {
-        [l, f].contains(&envelope.dst) && matches!(envelope.msg, Message::Accept { .. })
+        [old_leader, follower].contains(&envelope.dst) && matches!(envelope.msg, Message::Accept { .. })
     });
     cluster.in_flight.clear();
-    // 3. M prepares a higher ballot. C and node 4 promise it and have no votes to report. So M does
-    //    not learn of the entry of L, and decides an entry of its own.
-    cluster.isolated.extend([l, f]);
-    cluster.request(m, 2, write("k", "v"));
-    cluster.elect(m);
-    cluster.timeout(m, Timer::Resend);
+    // 3. `new_leader` wins a higher ballot, with promises from `shared_voter` and node 4. They have
+    //    no votes to report, so `new_leader` decides an entry of its own in slot 0.
+    cluster.isolated.extend([old_leader, follower]);
+    cluster.request(new_leader, 2, write("k", "v"));
+    cluster.elect(new_leader);
+    cluster.timeout(new_leader, Timer::Resend);
     cluster.settle();
-    assert_eq!(cluster.nodes[c].durable.promised.node, Id::from(m));
-    assert!(cluster.nodes[c].durable.decided >= 1);
-    // 4. The delayed fetch reaches C, and the answer of C reaches L.
+    assert_eq!(cluster.nodes[shared_voter].durable.promised.node, Id::from(new_leader));
+    assert!(cluster.nodes[shared_voter].durable.decided >= 1);
+    // 4. The delayed `Fetch` reaches `shared_voter`, which sends `old_leader` the decided entry.
     cluster.in_flight.clear();
     cluster.isolated.clear();
     for envelope in late {
         cluster.deliver(envelope.src, envelope.dst, envelope.msg);
     }
-    deliver_where(&mut cluster, |envelope| envelope.dst == l && matches!(envelope.msg, Message::Decided { .. }));
-    assert!(cluster.nodes[l].durable.decided >= 1);
-    // 5. A heartbeat of L reaches F.
+    deliver_where(&mut cluster, |envelope| {
+        envelope.dst == old_leader && matches!(envelope.msg, Message::Decided { .. })
+    });
+    assert!(cluster.nodes[old_leader].durable.decided >= 1);
+    // 5. A heartbeat from `old_leader` reaches `follower`, which voted for the entry that lost.
     cluster.in_flight.clear();
-    cluster.timeout(l, Timer::Resend);
-    deliver_where(&mut cluster, |envelope| envelope.dst == f && matches!(envelope.msg, Message::Heartbeat { .. }));
+    cluster.timeout(old_leader, Timer::Resend);
+    deliver_where(&mut cluster, |envelope| {
+        envelope.dst == follower && matches!(envelope.msg, Message::Heartbeat { .. })
+    });
     assert!(
-        cluster.entry(f, 0).is_none_or(|decided| Some(decided) == cluster.entry(c, 0)),
-        "F and C disagree on slot 0"
+        cluster.entry(follower, 0).is_none_or(|decided| Some(decided) == cluster.entry(shared_voter, 0)),
+        "two nodes have decided different entries in slot 0"
     );
 }

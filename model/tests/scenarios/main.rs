@@ -1,4 +1,5 @@
-//! Scripted tests of a few replicas. Each one shows one behaviour, and its name says which.
+//! Scripted tests on a cluster of a few replicas. Each test checks one behaviour, which its name
+//! states.
 //!
 //! The script decides which messages are delivered, repeated or lost, and when a timer fires.
 

@@ -2,7 +2,7 @@
 //! change invalidates.
 
 use crate::cluster::Cluster;
-use crate::helpers::{applied, opened, put, write, write_in};
+use crate::helpers::{is_applied, opened, put, write, write_in};
 use paxos_model::kv::Command as KvCommand;
 use paxos_model::replica::configuration::{Configuration, Role};
 use paxos_model::replica::message::{Act, Done, Message, Operation, Outcome, Request};
@@ -10,7 +10,8 @@ use paxos_model::replica::settings::Settings;
 use paxos_model::replica::{Options, Replica, Timer};
 use stateright::actor::Id;
 
-/// Returns options with a short horizon, so that a membership change completes after a few slots.
+/// Returns options with which a membership change completes after a few slots. They lower
+/// `horizon`, the number of undecided slots for which a node accepts proposals.
 pub(crate) fn small_limits() -> Options {
     Options { window: 2, horizon: 2, ..Options::default() }
 }
@@ -32,7 +33,8 @@ impl Cluster {
         cluster
     }
 
-    /// Gives `node` a request to perform `act`, and returns the number of the request.
+    /// Sends `node` a client request for the operation `act`, and returns the number of the
+    /// request.
     pub(crate) fn submit(&mut self, node: usize, act: Act<KvCommand>) -> u64 {
         let number = 1000 + self.replies.len() as u64;
         self.request(node, number, Request::Write { session: None, act });
@@ -70,7 +72,7 @@ impl Cluster {
     /// Submits a write at `node`, and returns whether it was applied.
     pub(crate) fn can_write_at(&mut self, node: usize) -> bool {
         let number = self.perform(node, put("k", "v"));
-        applied(self.reply(number))
+        is_applied(self.reply(number))
     }
 
     fn raise_level(&mut self) {
@@ -79,11 +81,12 @@ impl Cluster {
         self.perform(0, Act::RaiseLevel(settings.into()));
     }
 
-    /// Builds a change to these voters and learners, based on the current settings of `node`.
+    /// Builds the operation that makes `voters` and `learners` the cluster's members. It is based
+    /// on the version of the settings that `node` has applied.
     pub(crate) fn membership_change(&self, node: usize, voters: &[usize], learners: &[usize]) -> Act<KvCommand> {
         let voters = voters.iter().map(|voter| (Id::from(*voter), Role::Voter));
         let members = voters.chain(learners.iter().map(|learner| (Id::from(*learner), Role::Learner))).collect();
-        let based_on = self.nodes[node].executor.settings.as_ref().expect("level 1").since;
+        let based_on = self.nodes[node].executor.settings.as_ref().expect("the node has reached feature level 1").since;
         Act::ChangeMembers { based_on, members }
     }
 
@@ -93,15 +96,16 @@ impl Cluster {
     }
 }
 
-/// Replaces node 0 with node 3 while node 2 is isolated. Then restarts node 2, which comes back at
-/// level 0, and isolates all nodes except 2 and 3.
+/// Replaces node 0 with node 3 while node 2 is isolated. Then restarts node 2, which falls back to
+/// feature level 0 because it had not saved its decisions. Finally isolates all nodes except 2 and
+/// 3.
 fn leave_a_voter_at_level_0(cluster: &mut Cluster) {
     cluster.isolated.insert(2);
     cluster.change_members(0, &[0, 1, 2], &[3]);
     cluster.change_members(0, &[1, 2, 3], &[]);
     assert!(cluster.nodes[0].has_left(0.into()));
     cluster.restart(2);
-    assert_eq!(cluster.nodes[2].executor.level(), 0, "decisions are saved lazily");
+    assert_eq!(cluster.nodes[2].executor.level(), 0, "node 2 had not yet saved the decision that raised the level");
     cluster.isolated = [0, 1].into();
 }
 
@@ -114,7 +118,8 @@ fn a_voter_at_level_0_catches_up_from_a_member_missing_from_its_initial_configur
     }
 }
 
-/// Nodes of release 0.2.0 send the whole log to a node that joins.
+/// Nodes of release 0.2.0 send the whole log, instead of a snapshot, to a node that joins. The test
+/// imitates that for node 3.
 #[test]
 fn a_voter_at_level_0_catches_up_from_a_member_that_joined_without_a_snapshot() {
     let mut cluster = Cluster::at_level_1(4);
@@ -179,8 +184,9 @@ fn a_learner_that_is_far_behind_is_not_promoted() {
     assert_eq!(cluster.reply(number), None);
 }
 
-/// After the removal, node 0 is the only voter for `slot`, so its vote alone chooses the value. A
-/// new leader with promises from the removed nodes only must not overwrite that value.
+/// The test removes all voters except node 0. Node 0 is then the only voter for `slot`, so its vote
+/// alone chooses the value. A new leader that has promises only from the removed nodes must not
+/// overwrite that value.
 #[test]
 fn a_leader_needs_new_promises_after_voters_are_removed() {
     let options = Options { pipeline: 2, batch_max: 1, pre_vote: false, ..small_limits() };
@@ -219,8 +225,10 @@ fn a_candidate_does_not_lead_on_the_promise_of_a_lost_disk() {
         cluster.isolated = [1, 3].into();
         cluster.request(0, 1, write("answered", "v"));
         cluster.settle();
-        assert!(applied(cluster.reply(1)));
-        // Node 3 gives node 1 its third promise, but does not have the write.
+        assert!(is_applied(cluster.reply(1)));
+        // Node 1 gets its third promise from node 3, which does not have the acknowledged write.
+        // One of the earlier promises came from the disk that node 2 has lost, so node 1 must not
+        // lead yet.
         cluster.isolated = [0, 2, 4].into();
         cluster.timeout(1, Timer::Resend);
         cluster.settle();

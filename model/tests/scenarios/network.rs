@@ -1,8 +1,8 @@
 //! Tests that a replica ignores or survives bad messages. Also tests the default options, the JSON
-//! form of every message, and that a learner (a non-voting member) has no say in elections.
+//! form of every message, and that a learner (a non-voting member) takes no part in elections.
 
 use crate::cluster::{Cluster, Msg};
-use crate::helpers::{accept, applied, ballot, fetch, messages, options, put, write};
+use crate::helpers::{accept, ballot, fetch, is_applied, messages, options, put, write};
 use paxos_model::kv::{Answer, Command as KvCommand, Query, Reply, Written};
 use paxos_model::replica::ballot::Ballot;
 use paxos_model::replica::configuration::{Configuration, Role};
@@ -57,7 +57,7 @@ fn a_ballot_is_accepted_only_from_its_owner() {
 fn only_fetches(cluster: &mut Cluster, src: usize, message: Msg) -> bool {
     let before = cluster.nodes[0].clone();
     let outputs = cluster.deliver(src, 0, message);
-    let fetches = cluster.take(|_| true).iter().all(|sent| sent.dst == src && sent.msg == fetch(0));
+    let fetches = cluster.take_messages(|_| true).iter().all(|sent| sent.dst == src && sent.msg == fetch(0));
     cluster.nodes[0] == before && outputs.saves == 0 && fetches
 }
 
@@ -85,19 +85,20 @@ fn numbers_that_are_too_high_are_ignored() {
 #[test]
 fn a_promise_with_a_vote_beyond_the_horizon_is_not_counted() {
     let horizon = options().horizon;
-    for (first, slot, counts, asks) in
+    for (first, slot, is_counted, sends_fetch) in
         [(0, 0, true, false), (0, horizon, false, false), (horizon, horizon, false, true)]
     {
         let mut cluster = Cluster::new(3, options());
         cluster.timeout(0, Timer::Election);
         let vote = Vote { slot, ballot: ballot(0, 2), entry: Entry::Noop };
         let outputs = cluster.deliver(1, 0, Message::Promise { ballot: ballot(1, 0), first, votes: vec![vote] });
-        assert_eq!(cluster.leads(0), counts, "slot {slot}");
-        assert_eq!(messages(&outputs).contains(&&fetch(0)), asks, "first {first}");
+        assert_eq!(cluster.leads(0), is_counted, "slot {slot}");
+        assert_eq!(messages(&outputs).contains(&&fetch(0)), sends_fetch, "first {first}");
     }
 }
 
-/// These defaults are documented. This test makes sure that none of them is changed by accident.
+/// The documentation states the default values of these options. This test makes sure that none of
+/// them is changed by accident.
 #[test]
 fn the_default_options_are_the_documented_ones() {
     let Options {
@@ -153,7 +154,7 @@ fn a_learner_serves_requests_but_takes_no_part_in_elections() {
     cluster.request(2, 1, write("k", "v"));
     cluster.settle_after_resend();
     cluster.settle();
-    assert!(applied(cluster.reply(1)), "a learner takes requests: {:?}", cluster.reply(1));
+    assert!(is_applied(cluster.reply(1)), "a learner takes requests: {:?}", cluster.reply(1));
     assert_eq!(cluster.value(2, "k"), "v");
     // The learner also relays the requests of a node that cannot reach the leader.
     cluster.request(1, 2, write("k", "w"));

@@ -1,7 +1,7 @@
-//! When a linearizable read is answered.
+//! Tests when a linearizable read is answered.
 
 use crate::cluster::Cluster;
-use crate::helpers::{applied, options, read, write};
+use crate::helpers::{is_applied, options, read, write};
 use paxos_model::kv::Answer;
 use paxos_model::replica::Timer;
 use paxos_model::replica::message::{Message, Outcome};
@@ -11,12 +11,12 @@ fn a_read_waits_for_a_quorum_round_sent_after_it_arrived() {
     let mut cluster = Cluster::new(3, options());
     cluster.elect(0);
     cluster.timeout(0, Timer::Resend);
-    let heartbeats = cluster.take(|envelope| matches!(envelope.msg, Message::Heartbeat { .. }));
+    let heartbeats = cluster.take_messages(|envelope| matches!(envelope.msg, Message::Heartbeat { .. }));
     cluster.request(0, 1, read("k"));
     for heartbeat in heartbeats {
         cluster.deliver(heartbeat.src, heartbeat.dst, heartbeat.msg);
     }
-    let early = cluster.take(|envelope| matches!(envelope.msg, Message::HeartbeatAck { .. }));
+    let early = cluster.take_messages(|envelope| matches!(envelope.msg, Message::HeartbeatAck { .. }));
     cluster.timeout(0, Timer::Flush);
     assert_eq!(early.len(), 2);
     for ack in early {
@@ -28,14 +28,14 @@ fn a_read_waits_for_a_quorum_round_sent_after_it_arrived() {
 }
 
 #[test]
-fn the_reads_of_a_round_are_asked_for_again_in_one_message() {
+fn a_follower_resends_one_read_index_request_for_all_its_waiting_reads() {
     let mut cluster = Cluster::new(3, options());
     cluster.elect(0);
     for number in 1..=5 {
         cluster.request(1, number, read("k"));
     }
     cluster.timeout(1, Timer::Flush);
-    assert_eq!(cluster.take(|envelope| matches!(envelope.msg, Message::ReadIndex { .. })).len(), 1);
+    assert_eq!(cluster.take_messages(|envelope| matches!(envelope.msg, Message::ReadIndex { .. })).len(), 1);
     let asked = cluster.timeout(1, Timer::Resend).sent;
     assert_eq!(
         asked.iter().filter(|envelope| envelope.dst == 0 && matches!(envelope.msg, Message::ReadIndex { .. })).count(),
@@ -53,13 +53,13 @@ fn a_deposed_leader_serves_no_old_value() {
     cluster.elect(1);
     cluster.request(1, 1, write("k", "new"));
     cluster.settle();
-    assert!(applied(cluster.reply(1)));
+    assert!(is_applied(cluster.reply(1)));
     assert!(cluster.leads(0), "node 0 does not know yet that it was deposed");
     cluster.request(0, 2, read("k"));
     cluster.settle();
     cluster.timeout(0, Timer::Resend);
     cluster.isolated.clear();
-    for heartbeat in cluster.take(|envelope| envelope.src == 0) {
+    for heartbeat in cluster.take_messages(|envelope| envelope.src == 0) {
         cluster.deliver(0, heartbeat.dst, heartbeat.msg);
     }
     assert_eq!(cluster.reply(2), None, "an answer now would have a stale value");
@@ -83,7 +83,7 @@ fn a_confirmed_read_is_answered_after_its_leader_is_deposed() {
     cluster.settle();
     cluster.request(0, 2, write("a", "2"));
     cluster.timeout(0, Timer::Flush);
-    cluster.take(|envelope| matches!(envelope.msg, Message::Accept { .. }));
+    cluster.take_messages(|envelope| matches!(envelope.msg, Message::Accept { .. }));
     cluster.request(1, 3, read("a"));
     cluster.settle();
     cluster.isolated.insert(0);

@@ -1,8 +1,8 @@
-//! Tests recovery of a new cluster from one node's data: the members of the new cluster, and the
-//! answers of the old cluster that it may contradict.
+//! Tests the recovery of a new cluster from one node's data. The tests show which members the new
+//! cluster has, and how it can contradict answers that the old cluster gave to clients.
 
 use crate::cluster::Cluster;
-use crate::helpers::applied;
+use crate::helpers::is_applied;
 use crate::members::small_limits;
 use paxos_model::kv::{Command, Put, Reply, Written};
 use paxos_model::replica::configuration::Configuration;
@@ -65,14 +65,15 @@ fn a_write_that_conflicted_is_applied_if_the_survivor_lacks_the_write_before_it(
     take_lock(&mut cluster, 0, 1, "winner");
     take_lock(&mut cluster, 0, 2, "loser");
     cluster.settle_losing(|sent| sent.dst == 2 && !matches!(sent.msg, Message::Accept { slot: at, .. } if at > slot));
-    assert!(applied(cluster.reply(1)) && conflicts(&cluster, 2));
+    assert!(is_applied(cluster.reply(1)) && conflicts(&cluster, 2));
     recover(&mut cluster, 2);
     cluster.elect(2);
     assert_eq!(cluster.value(2, "lock"), "loser");
 }
 
-/// Lets only node 0 vote for request 1, which node 2 submits. Then isolates node 0 and elects node
-/// 1.
+/// Leaves node 0 with a vote for a value that is not chosen. Node 2 submits request 1, and only
+/// node 0 votes for it. Then node 0 is isolated, and node 1 is elected without learning of that
+/// vote.
 fn overrule_a_vote(cluster: &mut Cluster) {
     take_lock(cluster, 2, 1, "loser");
     cluster.settle_losing(|sent| sent.dst != 0);
@@ -88,7 +89,7 @@ fn a_write_that_conflicted_is_applied_if_the_survivor_has_an_overruled_vote_for_
     cluster.settle();
     cluster.timeout(2, Timer::Resend);
     cluster.settle();
-    assert!(applied(cluster.reply(2)) && conflicts(&cluster, 1));
+    assert!(is_applied(cluster.reply(2)) && conflicts(&cluster, 1));
     recover(&mut cluster, 0);
     cluster.elect(0);
     assert_eq!(cluster.value(0, "lock"), "loser");

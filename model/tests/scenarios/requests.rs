@@ -2,13 +2,13 @@
 //! the leader, be refused, or end with an unknown outcome.
 
 use crate::cluster::Cluster;
-use crate::helpers::{applied, opened, operation, options, write, write_in};
+use crate::helpers::{is_applied, opened, operation, options, write, write_in};
 use paxos_model::replica::message::{Act, Message, Outcome, Refusal, Request, Uncertainty};
 use paxos_model::replica::{Options, Timer};
 use std::sync::Arc;
 
 #[test]
-fn a_forward_is_relayed_once() {
+fn a_forwarded_operation_is_relayed_at_most_once() {
     let mut cluster = Cluster::new(3, options());
     cluster.elect(0);
     let operations: Arc<[_]> = Arc::from([operation("a")]);
@@ -40,10 +40,10 @@ fn a_write_that_was_forwarded_before_its_deadline_has_an_unknown_outcome() {
     cluster.elect(0);
     cluster.request(1, 1, write("k", "v"));
     cluster.settle();
-    assert!(applied(cluster.reply(1)));
+    assert!(is_applied(cluster.reply(1)));
     cluster.request(1, 2, write("k", "w"));
     cluster.timeout(1, Timer::Flush);
-    let on_its_way = cluster.take(|envelope| matches!(envelope.msg, Message::Forward { .. }));
+    let on_its_way = cluster.take_messages(|envelope| matches!(envelope.msg, Message::Forward { .. }));
     assert_eq!(on_its_way.len(), 1);
     cluster.timeout(1, cluster.deadline(1));
     assert_eq!(cluster.reply(2), Some(&Outcome::Unknown(Uncertainty::Deadline)));
@@ -60,11 +60,12 @@ fn one_request_too_many_is_refused_as_busy() {
     assert_eq!(cluster.reply(1), None);
     assert_eq!(cluster.reply(2), Some(&Outcome::Refused(Refusal::Busy)));
     cluster.elect(0);
-    assert!(applied(cluster.reply(1)));
+    assert!(is_applied(cluster.reply(1)));
     assert_eq!(cluster.value(0, "b"), "");
 }
 
-/// A refusal would be wrong, because the first attempt may still be applied.
+/// A refusal promises that the write is never applied. So the retry must not be refused while the
+/// first attempt may still be applied.
 #[test]
 fn a_retry_at_the_same_node_is_not_refused_while_the_first_attempt_is_on_its_way() {
     let mut cluster = Cluster::new(3, options());

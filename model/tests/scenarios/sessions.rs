@@ -1,7 +1,8 @@
-//! Sessions: no operation is applied twice, and a client and a node never share a session.
+//! Tests client sessions: no operation is applied twice, and a client and a node never share a
+//! session.
 
 use crate::cluster::{Cluster, Envelope};
-use crate::helpers::{applied, opened, options, put, write, write_in};
+use crate::helpers::{is_applied, opened, options, put, write, write_in};
 use paxos_model::replica::Timer;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::message::{
@@ -18,7 +19,7 @@ fn a_retry_through_another_node_is_answered_from_the_session() {
     let session = opened(cluster.reply(1));
     cluster.request(1, 2, write_in(session, 1, "k", "once"));
     cluster.settle_after_resend();
-    assert!(applied(cluster.reply(2)));
+    assert!(is_applied(cluster.reply(2)));
     let log = cluster.nodes[2].durable.log.clone();
     cluster.request(2, 3, write_in(session, 1, "k", "once"));
     assert_eq!(cluster.reply(3), cluster.reply(2));
@@ -37,7 +38,7 @@ fn an_operation_may_have_the_highest_sequence_number() {
         cluster.request(0, number, Request::Write { session: name, act: put("k", &sequence.to_string()) });
         cluster.settle();
     }
-    assert!(applied(cluster.reply(3)) && cluster.reply(4) == cluster.reply(3), "{:?}", cluster.reply(3));
+    assert!(is_applied(cluster.reply(3)) && cluster.reply(4) == cluster.reply(3), "{:?}", cluster.reply(3));
     assert_eq!(cluster.reply(5), Some(&Outcome::Unknown(Uncertainty::Acknowledged)));
     assert_eq!(cluster.nodes[0].executor.machine.get(&"k".into()).ver, 2);
 }
@@ -71,7 +72,7 @@ fn a_write_in_an_evicted_session_is_not_applied_and_its_outcome_is_unknown() {
     cluster.request(0, 4, write_in(sessions[1], 1, "kept", "v"));
     cluster.settle();
     assert_eq!(cluster.reply(3), Some(&Outcome::Unknown(Uncertainty::SessionExpired)));
-    assert!(applied(cluster.reply(4)));
+    assert!(is_applied(cluster.reply(4)));
     assert_eq!((cluster.value(0, "evicted"), cluster.value(0, "kept")), (String::new(), "v".into()));
 }
 
@@ -81,33 +82,33 @@ fn two_sessions() -> Cluster {
     Cluster::of(configuration, options())
 }
 
-/// An operation from the node's previous session is refused as expired after the node has already
-/// opened a new session.
+/// A delayed operation from a node's previous session is refused as expired, after the node has
+/// already opened a new session. The node must not conclude that its new session has expired.
 #[test]
 fn an_older_sessions_expiry_does_not_end_the_new_one() {
     let mut cluster = two_sessions();
     cluster.elect(0);
     cluster.request(1, 1, write("a", "1"));
     cluster.settle_after_resend();
-    assert!(applied(cluster.reply(1)));
+    assert!(is_applied(cluster.reply(1)));
     let session = *cluster.nodes[1].executor.sessions.keys().next().expect("node 1 has a session");
     // The second write is forwarded to the leader, but the message is delayed.
     cluster.request(1, 2, write("a", "2"));
     cluster.timeout(1, Timer::Flush);
-    let late = cluster.take(|envelope| matches!(envelope.msg, Message::Forward { .. }));
+    let late = cluster.take_messages(|envelope| matches!(envelope.msg, Message::Forward { .. }));
     assert_eq!(late.len(), 1);
     // Node 0 opens its own session and then one for a client, which evicts the session of node 1.
     cluster.request(0, 3, Request::Write { session: None, act: Act::OpenSession });
     cluster.settle_after_resend();
     assert!(!cluster.nodes[0].executor.sessions.contains_key(&session), "the session of node 1 was evicted");
-    // Node 1's third write is refused, which tells the node that its session has ended. For its
-    // fourth write the node opens a new session, and that write is applied.
+    // Node 1's third write is refused, from which the node learns that its session has ended. For
+    // its fourth write the node opens a new session, and that write is applied.
     cluster.request(1, 4, write("a", "3"));
     cluster.settle_after_resend();
     assert_eq!(cluster.reply(4), Some(&Outcome::Refused(Refusal::SessionExpired)));
     cluster.request(1, 5, write("a", "4"));
     cluster.settle_after_resend();
-    assert!(applied(cluster.reply(5)), "{:?}", cluster.reply(5));
+    assert!(is_applied(cluster.reply(5)), "{:?}", cluster.reply(5));
     // The delayed message of the second write arrives.
     cluster.in_flight.extend(late);
     cluster.settle_after_resend();
@@ -116,7 +117,7 @@ fn an_older_sessions_expiry_does_not_end_the_new_one() {
     cluster.request(1, 6, write("a", "5"));
     cluster.run_resend_rounds();
     assert!(
-        applied(cluster.reply(6)),
+        is_applied(cluster.reply(6)),
         "the write was not applied: {:?} {:?}",
         cluster.reply(6),
         cluster.nodes[1].gateway.session
@@ -136,7 +137,7 @@ fn a_duplicate_message_that_opens_a_session_does_not_block_later_writes() {
         cluster.in_flight.iter().filter(|envelope| matches!(envelope.msg, Message::Forward { .. })).cloned().collect();
     assert_eq!(opening.len(), 1);
     cluster.settle_after_resend();
-    assert!(applied(cluster.reply(1)));
+    assert!(is_applied(cluster.reply(1)));
     let session = *cluster.nodes[1].executor.sessions.keys().next().expect("node 1 has a session");
     cluster.request(0, 2, Request::Write { session: None, act: Act::OpenSession });
     cluster.settle();
@@ -149,17 +150,17 @@ fn a_duplicate_message_that_opens_a_session_does_not_block_later_writes() {
     cluster.request(1, 4, write("a", "3"));
     cluster.run_resend_rounds();
     assert!(
-        applied(cluster.reply(4)),
+        is_applied(cluster.reply(4)),
         "the write was not applied: {:?} {:?}",
         cluster.reply(4),
         cluster.nodes[1].gateway.session
     );
 }
 
-/// A node has a session of its own for the writes of clients that have none. If a client could name
-/// that session in a write, it could use a sequence number that the node later assigns to another
-/// client's write. That write would then count as a duplicate, and be answered as done without
-/// being applied.
+/// A node has a session of its own, for writes from clients without a session. If a client could
+/// put that session's ID in a write, it could use a sequence number that the node later assigns to
+/// another client's write. That write would then count as a duplicate, and be answered as done
+/// without being applied.
 #[test]
 fn a_client_cannot_use_a_nodes_session() {
     let mut cluster = Cluster::new(3, options());
@@ -167,8 +168,8 @@ fn a_client_cannot_use_a_nodes_session() {
     cluster.request(1, 1, write("a", "1"));
     cluster.settle_after_resend();
     let session = *cluster.nodes[1].executor.sessions.keys().next().expect("node 1 has a session");
-    // At node 0, the client names the session of node 1 and a number that node 1 has not used yet.
-    // Node 1 is cut off for now, so it does not see this write.
+    // A client sends node 0 a write with node 1's session ID, and a sequence number that node 1 has
+    // not used yet. Node 1 is disconnected for now, so it does not see this write.
     cluster.request(0, 2, write_in(session, 2, "x", "x"));
     cluster.timeout(0, Timer::Flush);
     cluster.isolated.insert(1);
@@ -183,7 +184,7 @@ fn a_client_cannot_use_a_nodes_session() {
         }
     }
     assert!(
-        !applied(cluster.reply(3)) || cluster.value(0, "y") == "y",
+        !is_applied(cluster.reply(3)) || cluster.value(0, "y") == "y",
         "answered as done but not applied: {:?}",
         cluster.reply(3)
     );

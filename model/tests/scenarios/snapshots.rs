@@ -1,19 +1,21 @@
-//! Snapshots: how they shorten the log, and how a replica that was away receives one.
+//! Tests how snapshots shorten the log, and how a replica that was disconnected receives a
+//! snapshot.
 
 use crate::cluster::Cluster;
-use crate::helpers::{applied, options, write};
+use crate::helpers::{is_applied, options, write};
 use paxos_model::replica::{Options, Timer};
 
 fn small_limits() -> Options {
     Options { snapshot_every: 8, tail: 4, bytes_max: 600, patience: 2, ..options() }
 }
 
-/// Writes `count` values to ten keys at node 0. Each write is decided before the next one begins.
+/// Submits `count` writes at node 0, spread over ten keys, with request numbers starting at `from`.
+/// Each write is decided before the next one begins.
 fn write_many(cluster: &mut Cluster, from: u64, count: u64) {
     for number in from..from + count {
         cluster.request(0, number, write(&format!("k{}", number % 10), &format!("{number}")));
         cluster.settle();
-        assert!(applied(cluster.reply(number)), "{number}: {:?}", cluster.reply(number));
+        assert!(is_applied(cluster.reply(number)), "{number}: {:?}", cluster.reply(number));
     }
 }
 

@@ -1,8 +1,8 @@
-//! Tests transfers to members that are far behind: what the sender retains for them and for how
-//! long, and when it resends a chunk.
+//! Tests snapshot transfers to members that are far behind: which log entries the sender keeps for
+//! such a member and for how long, and when it resends a chunk of the snapshot.
 
 use crate::cluster::{Cluster, Envelope, Msg, Outputs};
-use crate::helpers::{applied, deliver_where, fetch, opened, options, write, write_in};
+use crate::helpers::{deliver_where, fetch, is_applied, opened, options, write, write_in};
 use paxos_model::kv::{Kv, Reply, Written};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::executor::Executor;
@@ -31,11 +31,12 @@ fn decide(cluster: &mut Cluster, slots: Slot) {
         let number = 1 + cluster.replies.len() as u64;
         cluster.request(0, number, write(&format!("k{}", number % 10), &format!("{number:0100}")));
         cluster.settle();
-        assert!(applied(cluster.reply(number)), "{number}: {:?}", cluster.reply(number));
+        assert!(is_applied(cluster.reply(number)), "{number}: {:?}", cluster.reply(number));
     }
 }
 
-/// Delivers a fetch of `member` to node 0 and returns the answer. All other messages are lost.
+/// Delivers `message`, a `Fetch` from `member`, to node 0, and returns node 0's answer. All other
+/// messages are lost.
 fn deliver_fetch(cluster: &mut Cluster, member: usize, message: Msg) -> Option<Msg> {
     let Outputs { sent, .. } = cluster.deliver(member, 0, message);
     cluster.in_flight.clear();
@@ -70,7 +71,7 @@ fn the_log_is_kept_for_the_member_that_needs_most_of_it() {
 }
 
 #[test]
-fn the_tail_is_kept_although_a_member_needs_less() {
+fn the_configured_log_tail_is_kept_although_a_lagging_member_needs_fewer_entries() {
     let mut cluster = with_leader(5, &[3, 4], Options { tail: 20, ..small_limits() }, 40);
     assert!(matches!(deliver_fetch(&mut cluster, 3, fetch(0)), Some(Message::Part { slot: 40, .. })));
     decide(&mut cluster, 48);
@@ -106,14 +107,15 @@ fn a_transfer_that_makes_progress_never_times_out() {
 
 #[test]
 fn a_member_may_fall_behind_further_as_it_receives_more_of_a_snapshot() {
-    const KEPT: usize = 100_000;
-    for (behind, stays) in [(KEPT + 40_000, true), (KEPT + 60_000, false)] {
-        let mut cluster = with_leader(3, &[2], Options { kept_bytes: KEPT, ..small_limits() }, 80);
+    const KEPT_LOG_BYTES: usize = 100_000;
+    for (behind, stays) in [(KEPT_LOG_BYTES + 40_000, true), (KEPT_LOG_BYTES + 60_000, false)] {
+        let mut cluster = with_leader(3, &[2], Options { kept_bytes: KEPT_LOG_BYTES, ..small_limits() }, 80);
         deliver_fetch(&mut cluster, 2, fetch(0));
         // Pretends that node 2 has received 50,000 bytes of the snapshot, and that the log has
         // grown by `behind` bytes since the snapshot.
         let served = cluster.nodes[0].serving.get_mut(&Id::from(2)).expect("a transfer to node 2 is under way");
-        (served.given, served.behind) = (50_000, behind);
+        served.given = 50_000;
+        served.behind = behind;
         decide(&mut cluster, 88);
         assert_eq!(cluster.nodes[0].serving.contains_key(&Id::from(2)), stays, "{behind}");
     }
@@ -134,10 +136,17 @@ fn a_chunk_is_sent_again_after_pauses_that_double() {
     assert_eq!(again, [1, 2, 4, 8, 16, 32, 48]);
 }
 
-/// Returns the number of items in a snapshot chunk, and the total size of its values in bytes. The
-/// size includes the values inside the replies that sessions keep.
-fn chunk_contents(part: &Msg) -> (usize, usize) {
-    let Message::Part { pieces, .. } = part else { return (0, 0) };
+/// The size of one chunk of a snapshot.
+#[derive(Debug, Default)]
+struct ChunkSize {
+    items: usize,
+    /// The total size of the values, including those inside the replies that sessions keep.
+    value_bytes: usize,
+}
+
+/// Measures the snapshot chunk in the message `part`. Any other message has the size zero.
+fn chunk_size(part: &Msg) -> ChunkSize {
+    let Message::Part { pieces, .. } = part else { return ChunkSize::default() };
     let bytes = |piece: &SnapshotItemOf<Kv>| match piece {
         SnapshotItem::Item(item) => item.val.len(),
         SnapshotItem::Done(Done::Applied(Reply::Written(written))) => {
@@ -145,7 +154,7 @@ fn chunk_contents(part: &Msg) -> (usize, usize) {
         }
         _ => 0,
     };
-    (pieces.len(), pieces.iter().map(|(_, piece)| bytes(piece)).sum())
+    ChunkSize { items: pieces.len(), value_bytes: pieces.iter().map(|(_, piece)| bytes(piece)).sum() }
 }
 
 #[test]
@@ -158,19 +167,19 @@ fn chunks_are_limited_in_bytes() {
         let id = opened(cluster.reply(number));
         cluster.request(0, number + 1, write_in(id, 1, &format!("s{session}"), &"v".repeat(400)));
         cluster.settle();
-        assert!(applied(cluster.reply(number + 1)));
+        assert!(is_applied(cluster.reply(number + 1)));
     }
     decide(&mut cluster, 40);
     cluster.isolated.clear();
     cluster.timeout(0, Timer::Resend);
     let delivered = cluster.settle();
     let parts: Vec<_> =
-        delivered.iter().map(|envelope| chunk_contents(&envelope.msg)).filter(|(pieces, _)| *pieces > 0).collect();
+        delivered.iter().map(|envelope| chunk_size(&envelope.msg)).filter(|size| size.items > 0).collect();
     assert!(
-        parts.iter().map(|(_, bytes)| bytes).sum::<usize>() >= 8000,
+        parts.iter().map(|size| size.value_bytes).sum::<usize>() >= 8000,
         "the chunks have keys and kept replies: {parts:?}"
     );
-    assert!(parts.iter().all(|(pieces, bytes)| *pieces == 1 || *bytes <= 600), "{parts:?}");
+    assert!(parts.iter().all(|size| size.items == 1 || size.value_bytes <= 600), "{parts:?}");
     assert_eq!(cluster.nodes[2].executor, cluster.nodes[0].executor);
 }
 
@@ -211,12 +220,12 @@ fn a_client_is_answered_although_an_installed_snapshot_lacks_its_session() {
     );
     cluster.request(2, 1001, write_in(session, 1, "k", "v"));
     cluster.timeout(2, Timer::Flush);
-    let forwarded = cluster.take(|envelope| matches!(envelope.msg, Message::Forward { .. }));
+    let forwarded = cluster.take_messages(|envelope| matches!(envelope.msg, Message::Forward { .. }));
     assert_eq!(forwarded.len(), 1);
     cluster.settle();
     assert!(cluster.nodes[2].durable.first() >= 36, "node 2 was sent a snapshot");
     assert_eq!(cluster.reply(1001), None);
     cluster.in_flight.extend(forwarded);
     cluster.settle_after_resend();
-    assert!(applied(cluster.reply(1001)), "{:?}", cluster.reply(1001));
+    assert!(is_applied(cluster.reply(1001)), "{:?}", cluster.reply(1001));
 }

@@ -18,8 +18,9 @@ use stateright::actor::{Actor, ActorModel, Command as Output, Envelope, Id, Netw
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-/// The names of the properties.
+/// The name of the property that at most one value is chosen in each slot.
 pub const AGREEMENT: &str = "agreement";
+/// The name of the property that a replica decides only values that a majority has chosen.
 pub const DECIDED_IS_CHOSEN: &str = "what is decided is chosen";
 
 /// The limits that make the state space finite.
@@ -31,8 +32,8 @@ pub struct Bounds {
     pub slots: Slot,
     /// How many replicas may be down at a time. They restart from what they have saved.
     pub crashes: usize,
-    /// Whether votes are delivered to the leader, so that it can decide. Values are chosen either
-    /// way.
+    /// Whether votes are delivered to the leader, so that it can decide. A value is chosen as soon
+    /// as a majority has voted for it, even if these votes are never delivered.
     pub delivers_votes: bool,
     /// The followers that receive the leader's heartbeats and the leader's own vote, and can
     /// therefore decide as well.
@@ -62,8 +63,8 @@ pub fn model(bounds: Bounds) -> ActorModel<BoundedReplica, Bounds, History> {
             let mut decided = state.actor_states.iter().flat_map(|it| it.durable.log.range(..it.durable.decided));
             decided.all(|(slot, value)| chosen.iter().any(|it| it.slot == *slot && it.value == *value))
         })
-        // Witnesses. Without them, the two invariants above could hold merely because nothing
-        // happens.
+        // The `Sometimes` properties below must hold in at least one state. Without them, the two
+        // invariants above could hold merely because nothing happens.
         .property(Sometimes, "rivals propose different values in a slot", |_, state| {
             let all = &state.history.proposals;
             all.iter().any(|one| all.iter().any(|other| one.slot == other.slot && one.value != other.value))
@@ -122,7 +123,8 @@ impl History {
     }
 }
 
-/// A message of the replica. It prints briefly, as in `accept(1.0, slot 0, A)`.
+/// Wraps a message of the replica to give it a short `Debug` form, such as `accept(1.0, slot 0,
+/// A)`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Msg(pub MessageOf<Kv>);
 
@@ -186,8 +188,9 @@ impl BoundedReplica {
         }
     }
 
-    /// Runs a handler, and forwards its saves and the messages that the bounds allow. Its timers
-    /// are dropped, since an election may begin at any time anyway.
+    /// Runs one of the replica's handlers, and passes on to `out` its saves and those of its
+    /// messages that the bounds allow. Drops its timer commands, because the model lets an election
+    /// begin at any time anyway.
     fn run_filtered<T>(&self, id: Id, out: &mut Out<Self>, handler: impl FnOnce(&mut Out<Replica<Kv>>) -> T) -> T {
         let mut all = Out::new();
         let result = handler(&mut all);

@@ -8,29 +8,38 @@ use stateright::actor::{ActorModelAction, Id};
 use std::fmt::{self, Debug, Formatter};
 use std::sync::Arc;
 
-/// Keeps the output short, because stateright uses it to label the arrows of its diagram, and clips
-/// long labels.
+/// Formats a message briefly, because stateright uses the text to label the arrows of its diagram,
+/// and clips long labels.
 impl Debug for Msg {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match &self.0 {
             Message::Prepare { ballot } => write!(f, "prepare({ballot})"),
             Message::Promise { ballot, first, votes } => {
                 let from = if *first == 0 { String::new() } else { format!(", from slot {first}") };
-                let vote = |it: &Vote<Command>| format!("{} in slot {} at {}", value(&it.entry), it.slot, it.ballot);
-                let votes = if votes.is_empty() { "no votes".into() } else { format!("voted {}", list(votes, vote)) };
+                let vote =
+                    |it: &Vote<Command>| format!("{} in slot {} at {}", describe_entry(&it.entry), it.slot, it.ballot);
+                let votes = if votes.is_empty() {
+                    "no votes".into()
+                } else {
+                    format!("voted {}", comma_separated(votes, vote))
+                };
                 write!(f, "promise({ballot}{from}, {votes})")
             }
-            Message::Accept { ballot, slot, entry } => write!(f, "accept({ballot}, slot {slot}, {})", value(entry)),
+            Message::Accept { ballot, slot, entry } => {
+                write!(f, "accept({ballot}, slot {slot}, {})", describe_entry(entry))
+            }
             Message::Accepted { ballot, slot } => write!(f, "accepted({ballot}, slot {slot})"),
             Message::Heartbeat { ballot, decided, .. } => write!(f, "heartbeat({ballot}, {decided} decided)"),
             Message::Fetch { from, .. } => write!(f, "fetch(from slot {from})"),
-            Message::Decided { from, entries } => write!(f, "decided(from slot {from}: {})", list(entries, value)),
+            Message::Decided { from, entries } => {
+                write!(f, "decided(from slot {from}: {})", comma_separated(entries, describe_entry))
+            }
             other => other.fmt(f),
         }
     }
 }
 
-pub(crate) fn step<M: Debug>(action: &ActorModelAction<M, Timer, ()>) -> String {
+pub(crate) fn describe_step<M: Debug>(action: &ActorModelAction<M, Timer, ()>) -> String {
     let node = |id: &Id| format!("node {}", usize::from(*id));
     match action {
         ActorModelAction::Deliver { src, dst, msg } => format!("{} receives {msg:?} from {}", node(dst), node(src)),
@@ -41,17 +50,19 @@ pub(crate) fn step<M: Debug>(action: &ActorModelAction<M, Timer, ()>) -> String 
     }
 }
 
-pub(crate) fn chosen(proposals: &[&Proposal]) -> String {
+pub(crate) fn describe_chosen(proposals: &[&Proposal]) -> String {
     if proposals.is_empty() {
         return "nothing was chosen".into();
     }
-    list(proposals, |it| format!("in slot {} `{}` was chosen at ballot {}", it.slot, value(&it.value), it.ballot))
+    comma_separated(proposals, |it| {
+        format!("in slot {} `{}` was chosen at ballot {}", it.slot, describe_entry(&it.value), it.ballot)
+    })
 }
 
-pub(crate) fn decided(states: &[Arc<State<Kv>>]) -> String {
+pub(crate) fn describe_decided(states: &[Arc<State<Kv>>]) -> String {
     let mut all = Vec::new();
     for (node, durable) in states.iter().map(|state| &state.durable).enumerate() {
-        let describe = |(slot, entry)| format!("node {node} has decided `{}` in slot {slot}", value(entry));
+        let describe = |(slot, entry)| format!("node {node} has decided `{}` in slot {slot}", describe_entry(entry));
         all.extend(durable.log.range(..durable.decided).map(describe));
     }
     all.join(", ")
@@ -59,16 +70,16 @@ pub(crate) fn decided(states: &[Arc<State<Kv>>]) -> String {
 
 /// Formats an entry as the letter that it writes. Each value in the model writes a different
 /// letter.
-fn value(entry: &Entry<Command>) -> String {
+fn describe_entry(entry: &Entry<Command>) -> String {
     let Entry::Batch(operations) = entry else { return "no-op".into() };
-    list(operations, |operation| match operation {
+    comma_separated(operations, |operation| match operation {
         Operation::InSession { act: Act::Apply(Command::Write { puts, .. }), .. } => {
-            list(puts, |it| it.val.to_string())
+            comma_separated(puts, |it| it.val.to_string())
         }
         other => format!("{other:?}"),
     })
 }
 
-fn list<T>(items: &[T], show: fn(&T) -> String) -> String {
+fn comma_separated<T>(items: &[T], show: fn(&T) -> String) -> String {
     items.iter().map(show).collect::<Vec<_>>().join(", ")
 }

@@ -6,9 +6,8 @@
 //! replica and then reads at the next, and the [`LinearizabilityTester`] sees only their requests
 //! and responses.
 //!
-//! The search starts without a scripted prefix: there is no leader, and the only applied entry has
-//! opened the clients' session. The network reorders and loses messages, but does not duplicate
-//! them.
+//! The search starts with no leader. The only applied log entry is the one that has opened the
+//! clients' session. The network reorders and loses messages, but does not duplicate them.
 
 use crate::actor_model::Msg;
 use paxos_consensus::kv::{Answer, Command, Kv, Put, Query};
@@ -24,16 +23,16 @@ use stateright::semantics::register::Register;
 use stateright::semantics::{ConsistencyTester, LinearizabilityTester};
 use std::borrow::Cow;
 
-/// The name of the property.
+/// The name of the property that the clients' reads and writes are linearizable.
 pub const LINEARIZABLE: &str = "linearizable";
 /// The value that a read returns before the first write.
-const EMPTY: char = '-';
+const INITIAL_VALUE: char = '-';
 const SESSION: SessionId = SessionId { slot: 0, position: 0 };
 
 /// The limits that make the state space finite.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
-    /// For each replica, whether it may begin one ballot, at any time.
+    /// For each replica, whether it may try to become leader. It may do so once, at any time.
     pub rivals: &'static [bool],
     /// The number of clients.
     pub clients: usize,
@@ -49,16 +48,20 @@ pub fn model(bounds: Bounds) -> Cluster {
     let options = Options { pre_vote: false, ..Options::default() };
     let server_count = bounds.rivals.len();
     let replica = Replica::new(Configuration::of_voters(server_count), options).in_mode(Mode::CURRENT);
-    ActorModel::new((), LinearizabilityTester::new(Register(EMPTY)))
+    ActorModel::new((), LinearizabilityTester::new(Register(INITIAL_VALUE)))
         .actors(bounds.rivals.iter().map(|_| RegisterActor::Server(Server { replica: replica.clone(), bounds })))
         .actors((0..bounds.clients).map(|_| RegisterActor::Client { put_count: 1, server_count }))
         .init_network(Network::new_unordered_nonduplicating([]))
         .record_msg_out(RegisterMsg::record_invocations)
         .record_msg_in(RegisterMsg::record_returns)
         .property(Always, LINEARIZABLE, |_, state| state.history.is_consistent())
-        // Witnesses. Without them, linearizability could hold merely because nothing happens.
+        // The `Sometimes` properties below must hold in at least one state. Without them,
+        // linearizability could hold merely because nothing happens.
         .property(Sometimes, "a read shows a write", |_, state| {
-            state.network.iter_deliverable().any(|it| matches!(it.msg, RegisterMsg::GetOk(_, value) if *value != EMPTY))
+            state
+                .network
+                .iter_deliverable()
+                .any(|it| matches!(it.msg, RegisterMsg::GetOk(_, value) if *value != INITIAL_VALUE))
         })
         .property(Sometimes, "a deposed leader that lacks a write is asked for a read", |_, state| {
             let replicas = || {
@@ -126,8 +129,8 @@ impl Actor for Server {
 }
 
 impl Server {
-    /// Sends the messages of a step. A flush timer fires immediately, and all other timers are
-    /// ignored.
+    /// Sends the messages among the replica's `outputs`. If the replica sets its flush timer, fires
+    /// that timer immediately. Ignores all other timers.
     fn send_outputs(&self, id: Id, state: &mut Cow<'_, State<Kv>>, outputs: Out<Replica<Kv>>, out: &mut Out<Self>) {
         let is_unreachable = |dst: Id| self.bounds.partition == Some([id.min(dst), id.max(dst)].map(usize::from));
         for output in outputs {
@@ -135,13 +138,14 @@ impl Server {
                 Output::Send(dst, Message::Reply { number, outcome }) => match outcome {
                     Outcome::Done(_) => out.send(dst, RegisterMsg::PutOk(number)),
                     Outcome::Answer { answer: Answer::Entry(entry), .. } => {
-                        out.send(dst, RegisterMsg::GetOk(number, entry.val.chars().next().unwrap_or(EMPTY)));
+                        out.send(dst, RegisterMsg::GetOk(number, entry.val.chars().next().unwrap_or(INITIAL_VALUE)));
                     }
-                    // To the tester, an operation without an answer may or may not take effect.
+                    // Send the client no answer for any other outcome. The linearizability tester
+                    // assumes that an unanswered operation may or may not take effect.
                     _ => {}
                 },
-                // Drop acknowledgements of round 0: they confirm no read, and only keep a leader
-                // from stepping down.
+                // Drop acknowledgements of heartbeats with round 0. Such heartbeats confirm no
+                // read, so their acknowledgements only keep a leader from stepping down.
                 Output::Send(_, Message::HeartbeatAck { round: 0, .. }) => {}
                 Output::Send(dst, message) if !is_unreachable(dst) => {
                     out.send(dst, RegisterMsg::Internal(Msg(message)))

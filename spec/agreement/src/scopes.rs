@@ -1,4 +1,5 @@
-//! The scopes: the named sets of bounds within which the models are searched.
+//! The bounded configurations (*scopes*) that the checker searches, such as three replicas with one
+//! slot and two ballots.
 
 use crate::actor_model::Bounds;
 use crate::linearizable;
@@ -9,7 +10,7 @@ pub struct Scope<B = Bounds> {
     pub name: &'static str,
     /// A description of the bounds, for reports.
     pub summary: &'static str,
-    /// Whether `agreement` and `check` search this scope by default. Other scopes need
+    /// Whether the binaries `agreement` and `check` search this scope by default. Other scopes need
     /// `check --full`.
     pub default: bool,
     pub bounds: B,
@@ -50,7 +51,7 @@ pub const SCOPES: [Scope; 5] = [
     },
 ];
 
-/// The scopes of the model with clients, which only `check` searches.
+/// The scopes of the model with clients, which only the `check` binary searches.
 pub const WITH_CLIENTS: [Scope<linearizable::Bounds>; 3] = [
     Scope {
         name: "actor-model-client",

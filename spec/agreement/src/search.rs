@@ -44,7 +44,8 @@ pub enum Verdict {
         steps: Vec<String>,
         reason: String,
     },
-    /// No run reaches this witness, so agreement may hold merely because nothing happens.
+    /// No state satisfies the `Sometimes` property with this name, so agreement may hold merely
+    /// because nothing happens.
     NotWitnessed(&'static str),
     OutOfTime,
 }
@@ -63,18 +64,18 @@ pub fn search(bounds: Bounds, options: &Options) -> Outcome {
         catch_unwind(AssertUnwindSafe(|| builder.spawn_bfs().join())).ok()
     };
     let Some(checker) = check(usize::MAX) else {
-        return panicked(steps_to_panic(&cluster, time_left()));
+        return panic_outcome(steps_to_panic(&cluster, time_left()));
     };
     // With several threads, stateright's first counterexample need not be the shortest. So search
     // again with a lower depth limit until no shorter one is found.
     let violated = [AGREEMENT, DECIDED_IS_CHOSEN].into_iter().find(|name| checker.discovery(name).is_some());
     let shorter = |path: &Path| check(path.clone().into_vec().len())?.discovery(violated?);
     let verdict = if let Some(path) = successors(violated.and_then(|name| checker.discovery(name)), shorter).last() {
-        let mut reason = display::chosen(&path.last_state().history.chosen(bounds.elections.len()));
+        let mut reason = display::describe_chosen(&path.last_state().history.chosen(bounds.elections.len()));
         if violated == Some(DECIDED_IS_CHOSEN) {
-            reason = format!("{}, but {reason}", display::decided(&path.last_state().actor_states));
+            reason = format!("{}, but {reason}", display::describe_decided(&path.last_state().actor_states));
         }
-        Verdict::Violated { steps: path.into_actions().iter().map(display::step).collect(), reason }
+        Verdict::Violated { steps: path.into_actions().iter().map(display::describe_step).collect(), reason }
     } else if time_left() == Some(Duration::ZERO) {
         Verdict::OutOfTime
     } else {
@@ -85,8 +86,8 @@ pub fn search(bounds: Bounds, options: &Options) -> Outcome {
 
 /// Like [`search`], for the model with clients. It searches depth first, because that model's
 /// states are large.
-// `#[inline]` defers code generation to the caller. Only `check` calls this function, so
-// `agreement` builds faster.
+// `#[inline]` defers code generation to the caller. Only the `check` binary calls this function, so
+// the `agreement` binary builds faster.
 #[inline]
 pub fn search_with_clients(bounds: linearizable::Bounds, options: &Options) -> Outcome {
     let began = Instant::now();
@@ -95,10 +96,10 @@ pub fn search_with_clients(bounds: linearizable::Bounds, options: &Options) -> O
     let builder = linearizable::model(bounds).init_network(Network::new_unordered_nonduplicating(in_flight)).checker();
     let builder = builder.finish_when(HasDiscoveries::AnyFailures).threads(options.threads.max(2));
     let builder = if let Some(time) = options.time_limit { builder.timeout(time) } else { builder };
-    let Ok(checker) = catch_unwind(AssertUnwindSafe(|| builder.spawn_dfs().join())) else { return panicked(None) };
+    let Ok(checker) = catch_unwind(AssertUnwindSafe(|| builder.spawn_dfs().join())) else { return panic_outcome(None) };
     let verdict = match checker.discovery(LINEARIZABLE) {
         Some(path) => {
-            let steps = path.into_actions().iter().map(display::step).collect();
+            let steps = path.into_actions().iter().map(display::describe_step).collect();
             Verdict::Violated { steps, reason: "no sequential order of the operations explains these answers".into() }
         }
         None if options.time_limit.is_some_and(|limit| began.elapsed() >= limit) => Verdict::OutOfTime,
@@ -107,8 +108,8 @@ pub fn search_with_clients(bounds: linearizable::Bounds, options: &Options) -> O
     outcome(&checker, verdict)
 }
 
-/// Returns the verdict of a search that found no violation: it passes only if every witness was
-/// reached.
+/// Returns the verdict of a search that found no violation: it passes only if each `Sometimes`
+/// property holds in at least one state.
 fn check_witnesses<M: Model<State: Clone + PartialEq, Action: Clone + PartialEq>>(
     checker: &impl Checker<M>,
 ) -> Verdict {
@@ -125,7 +126,7 @@ fn outcome<M: Model>(checker: &impl Checker<M>, verdict: Verdict) -> Outcome {
 }
 
 /// Returns the outcome of a search in which the replica panicked after `steps`, if they are known.
-fn panicked(steps: Option<Vec<String>>) -> Outcome {
+fn panic_outcome(steps: Option<Vec<String>>) -> Outcome {
     let steps = steps.unwrap_or_else(|| vec!["(the steps could not be determined)".into()]);
     let verdict = Verdict::Violated { steps, reason: "the replica panics".into() };
     Outcome { unique_states: 0, generated_states: 0, depth: 0, verdict }
@@ -144,8 +145,8 @@ fn steps_to_panic(cluster: &dyn Fn() -> Cluster, time_limit: Option<Duration>) -
         }
         *visited.lock().expect("no thread panics while it holds the lock") = Some(path);
     };
-    // Stateright stops once every property has a discovery, which might be before the panic. An
-    // invariant that always holds prevents that.
+    // Stateright stops once it has found an example or a counterexample for every property, which
+    // might be before the panic. An invariant that always holds prevents that.
     let endless = cluster().property(Expectation::Always, "true", |_, _| true);
     let _ = catch_unwind(AssertUnwindSafe(|| endless.checker().visitor(visitor).spawn_bfs().join()));
     let path = last.lock().expect("no thread panics while it holds the lock").take()?;
@@ -153,7 +154,7 @@ fn steps_to_panic(cluster: &dyn Fn() -> Cluster, time_limit: Option<Duration>) -
     let mut next = Vec::new();
     cluster.actions(path.last_state(), &mut next);
     next.retain(|it| catch_unwind(AssertUnwindSafe(|| cluster.next_state(path.last_state(), it.clone()))).is_err());
-    Some(path.into_actions().iter().chain([next.first()?]).map(display::step).collect())
+    Some(path.into_actions().iter().chain([next.first()?]).map(display::describe_step).collect())
 }
 
 /// Serves stateright's UI until the process ends. Panics if `address` cannot be bound.

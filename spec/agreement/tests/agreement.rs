@@ -19,7 +19,7 @@ fn agreement(arguments: &[&str]) -> Command {
 }
 
 #[test]
-fn the_binary_reports_its_result_and_what_check_adds() {
+fn the_binary_reports_its_result_and_refers_to_the_check_binary() {
     let output = agreement(&[]).output().unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
     assert!(output.status.success(), "{text}");
@@ -51,7 +51,8 @@ fn a_follower_that_decides_what_is_not_chosen_is_found() {
 
 #[test]
 fn a_panic_comes_with_the_steps_that_lead_to_it() {
-    // The model runs out of letters for its values as soon as a node leads.
+    // The model names its values with one-byte letters. With 200 slots that byte overflows, which
+    // panics as soon as a node leads.
     let bounds = Bounds { elections: &[1, 0], slots: 200, ..SCOPES[0].bounds };
     let steps = [
         "the election timer of node 0 runs out",
@@ -63,7 +64,7 @@ fn a_panic_comes_with_the_steps_that_lead_to_it() {
 }
 
 #[test]
-fn a_search_without_rivals_or_without_time_does_not_pass() {
+fn a_search_does_not_pass_without_competing_leaders_or_after_its_time_limit() {
     let alone = search(Bounds { elections: &[1, 0, 0], ..SCOPES[0].bounds }, &Options::default());
     assert_eq!(alone.verdict, Verdict::NotWitnessed("rivals propose different values in a slot"));
     let no_time = Options { time_limit: Some(Duration::ZERO), ..Options::default() };
@@ -91,6 +92,7 @@ fn explore_serves_the_model_at_the_address_that_it_prints() {
     server.wait().unwrap();
     let status = status.unwrap();
     assert!(status.contains(r#"["Always","agreement""#), "{status}");
-    // The README's tour starts nodes on these ports while the UI is still open.
+    // The UI must avoid these ports, because the README has the reader start nodes on them while
+    // the UI is still open.
     assert!(!line.contains(":3000/") && !line.contains(":4000/"), "{line}");
 }

@@ -35,12 +35,12 @@ impl<T: Eq + Hash> Arena<T> {
         if let Some(number) = numbers.iter().find(|number| self.items[**number as usize] == item) {
             return *number;
         }
-        let number = number(self.items.push(item));
+        let number = index_to_u32(self.items.push(item));
         numbers.push(number);
         number
     }
 
-    /// Returns the item with this number.
+    /// Returns the item for which [`Arena::intern`] has returned `number`.
     #[inline]
     pub fn get(&self, number: u32) -> &T {
         &self.items[number as usize]
@@ -66,7 +66,7 @@ pub fn stable_hash(item: &impl Hash) -> u64 {
 ///
 /// If the index is 2^30 or more. The two high bits must stay free, because the input of a step is
 /// encoded in one `u32`, whose high bits say whether the input is a message, a timer or a restart.
-pub(crate) fn number(index: usize) -> u32 {
+pub(crate) fn index_to_u32(index: usize) -> u32 {
     assert!(index < 1 << 30, "too many distinct items to intern");
     index as u32
 }

@@ -2,7 +2,7 @@
 //! outside the engine.
 
 use crate::state::State;
-use crate::system::{System, insert};
+use crate::system::{System, insert_message};
 use crate::{Ghost, Subject};
 use smallvec::SmallVec;
 use stateright::actor::{Actor, Id};
@@ -39,7 +39,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
             state.locals.push(universe.intern_local(node, actor, stored, &timers));
         }
         for (src, dst, msg) in beginning.network {
-            insert(&universe, &mut state.network, universe.intern_envelope(src, dst, msg));
+            insert_message(&universe, &mut state.network, universe.intern_envelope(src, dst, msg));
         }
         if universe.settings.reduce {
             state.broken |= universe.prune(&mut state, std::iter::empty());

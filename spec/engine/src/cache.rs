@@ -3,7 +3,7 @@
 
 use crate::reduction::Expansion;
 use crate::state::ComponentKey;
-use crate::universe::InputNumber;
+use crate::universe::{InputNumber, Observation};
 use rustc_hash::FxHashMap;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -11,7 +11,7 @@ use std::rc::Rc;
 /// A cached step, with its classification if it delivers a message.
 #[derive(Clone, Copy)]
 pub(crate) struct CachedStep {
-    /// The number of the step.
+    /// The index of the step in `Universe::steps`.
     pub(crate) step: u32,
     /// If the step delivers a message, whether that delivery has any effect.
     pub(crate) delivery_kind: DeliveryKind,
@@ -24,11 +24,11 @@ pub(crate) struct CachedStep {
 pub(crate) enum DeliveryKind {
     /// This thread has not classified the message yet.
     Unknown,
-    /// The message is live.
+    /// Delivering the message changes the node or breaks a rule, now or after a restart.
     Live,
     /// The node ignores the message, now and later. Delivering it leaves the node unchanged and
-    /// sends nothing. Also, the [`dropped_messages`](crate::dropped_messages) module found no later local state
-    /// in which the node reacts to it.
+    /// sends nothing. Also, the [`dropped_messages`](crate::dropped_messages) module found no later
+    /// local state in which the node reacts to it.
     ///
     /// The delivery may still change the history that the checker records (`Ghost::Record`). In
     /// that case the field holds the number of the delivery's `Ghost::Effect`. The engine may then
@@ -39,7 +39,7 @@ pub(crate) enum DeliveryKind {
 
 /// The result of the last evaluation of predicates.
 pub(crate) struct CachedPredicates {
-    /// The local states and the record that they were evaluated on.
+    /// The nodes' local states and the recorded history on which the predicates were evaluated.
     pub(crate) key: ComponentKey,
     /// A bit mask of the predicates that were evaluated.
     pub(crate) wanted: u64,
@@ -47,7 +47,8 @@ pub(crate) struct CachedPredicates {
     pub(crate) truth: u64,
 }
 
-/// One thread's cache for one universe. It is cleared when the thread switches to another universe.
+/// One thread's cache of lookups in one interner (`Universe`). It is cleared when the thread starts
+/// to use another interner.
 #[derive(Default)]
 pub(crate) struct Cache {
     universe: u32,
@@ -55,16 +56,17 @@ pub(crate) struct Cache {
     /// state. Each local state has a small table of its own, because a search looks up many inputs
     /// of the same local state in a row.
     steps: Vec<FxHashMap<InputNumber, CachedStep>>,
-    /// Caches `Ghost::observe`, which checks a step and updates the record of the run. The key
-    /// packs two numbers into one integer: that of the record before the step, and that of the
-    /// step's effect. The value holds the number of the record after the step, and a bit mask of
-    /// the rules that the step breaks.
-    pub(crate) observed: FxHashMap<u64, (u32, u32)>,
+    /// Caches the results of `Ghost::observe`, which checks a step and adds it to the recorded
+    /// history. The key packs two interned numbers into one integer: that of the history before the
+    /// step, and that of the step's `Ghost::Effect`.
+    pub(crate) observed: FxHashMap<u64, Observation>,
     /// For each local state, a bit mask of the single-node predicates that hold in it.
     pub(crate) truths: FxHashMap<u32, u64>,
-    /// The last evaluation of the predicates that depend on local states and record.
+    /// The most recent result of the predicates that read the nodes' local states or the recorded
+    /// history.
     pub(crate) last_evaluation: Option<CachedPredicates>,
-    /// The data shared by the successors of the most recently expanded state.
+    /// The effect of each message in flight, for the last state whose successors this thread
+    /// generated.
     pub(crate) expansion: Option<Rc<Expansion>>,
 }
 
@@ -90,10 +92,10 @@ thread_local! {
     static CACHE: RefCell<Cache> = RefCell::default();
 }
 
-/// Calls `f` with this thread's cache for `universe`. `f` must not run a handler or do anything
-/// else that uses the cache.
+/// Calls `f` with this thread's cache for the interner with the number `universe`. `f` must not run
+/// a handler or do anything else that uses the cache.
 #[inline]
-pub(crate) fn with<T>(universe: u32, f: impl FnOnce(&mut Cache) -> T) -> T {
+pub(crate) fn with_thread_cache<T>(universe: u32, f: impl FnOnce(&mut Cache) -> T) -> T {
     // Unlike `with`, `try_with` is inlined across codegen units.
     let result = CACHE.try_with(|cache| {
         let cache = &mut *cache.borrow_mut();

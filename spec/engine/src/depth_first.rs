@@ -41,7 +41,8 @@ struct Search<A: Subject, G: Ghost<A>> {
     generated: AtomicUsize,
     /// The length of the longest path so far, in states.
     depth: AtomicUsize,
-    /// The first path found to each witness, and to a violation, by property name.
+    /// By property name, the first path found that violates the property, or that satisfies it if
+    /// it is a `Sometimes` predicate.
     discoveries: Mutex<BTreeMap<&'static str, Vec<Action>>>,
     pool: Mutex<WorkPool>,
     /// Signals that the pool has new work, or that the search has ended.
@@ -85,12 +86,12 @@ struct EndSearchGuard<'a, A: Subject, G: Ghost<A>>(&'a Search<A, G>);
 impl<A: Subject, G: Ghost<A>> Drop for EndSearchGuard<'_, A, G> {
     fn drop(&mut self) {
         self.0.end();
-        self.0.pool().working -= 1;
+        self.0.lock_pool().working -= 1;
     }
 }
 
 impl<A: Subject, G: Ghost<A>> DepthFirst<A, G> {
-    /// Starts the threads.
+    /// Starts a depth-first search of `system` on `threads` threads.
     pub(crate) fn spawn(system: System<A, G>, threads: usize) -> Self {
         let search = Arc::new(Search {
             system,
@@ -105,7 +106,7 @@ impl<A: Subject, G: Ghost<A>> DepthFirst<A, G> {
         });
         let begin = |is_first| {
             let search = Arc::clone(&search);
-            thread::spawn(move || search.work(is_first))
+            thread::spawn(move || search.run_worker(is_first))
         };
         let threads = (0..threads).map(|thread| begin(thread == 0)).collect();
         DepthFirst { search, threads }
@@ -114,13 +115,14 @@ impl<A: Subject, G: Ghost<A>> DepthFirst<A, G> {
 
 /// The number of recent random runs on which a progress estimate is based.
 const SAMPLED_RUNS: usize = 32;
-/// The number of states sampled from each of those runs.
+/// The maximum number of states that a progress estimate takes from one random run.
 const STATES_PER_SAMPLE: usize = 100;
 
 impl<A: Subject, G: Ghost<A>> DepthFirst<A, G> {
     /// Returns a function that estimates the fraction of all states that the search has reached.
-    /// Each call samples one more random run. It returns `None` until there are enough samples.
-    pub(crate) fn estimate(&self) -> impl FnMut() -> Option<f64> + use<A, G> {
+    /// Each call performs one more random run, and counts how many of its states the search already
+    /// knows. The function returns `None` until there are enough samples.
+    pub(crate) fn progress_estimator(&self) -> impl FnMut() -> Option<f64> + use<A, G> {
         let search = Arc::clone(&self.search);
         let mut number = 0;
         let mut runs: VecDeque<(usize, usize)> = VecDeque::new();
@@ -143,9 +145,9 @@ impl<A: Subject, G: Ghost<A>> DepthFirst<A, G> {
 }
 
 impl<A: Subject, G: Ghost<A>> Search<A, G> {
-    /// Searches until no work is left. The thread for which `is_first` is true begins at the scope's
-    /// start state. The others wait until a busy thread hands them pending states.
-    fn work(&self, is_first: bool) {
+    /// Searches until no work is left. The thread for which `is_first` is true begins at the
+    /// system's start state. The others wait until a busy thread hands them pending states.
+    fn run_worker(&self, is_first: bool) {
         let _end = EndSearchGuard(self);
         let mut actions = Vec::new();
         if is_first {
@@ -153,16 +155,16 @@ impl<A: Subject, G: Ghost<A>> Search<A, G> {
             let mut work = PendingWork::default();
             self.reached.insert(fingerprint(start));
             self.visit(start, &mut work, &mut actions);
-            self.finish(work, &mut actions);
+            self.visit_pending(work, &mut actions);
         }
-        while let Some(work) = self.take() {
-            self.finish(work, &mut actions);
+        while let Some(work) = self.wait_for_work() {
+            self.visit_pending(work, &mut actions);
         }
     }
 
     /// Visits the pending states of `work` and all their descendants, except those handed to other
     /// threads.
-    fn finish(&self, mut work: PendingWork, actions: &mut Vec<Action>) {
+    fn visit_pending(&self, mut work: PendingWork, actions: &mut Vec<Action>) {
         while !self.has_ended.load(Ordering::Relaxed)
             && let Some(PendingState { state, depth, action }) = work.pending.pop()
         {
@@ -175,7 +177,7 @@ impl<A: Subject, G: Ghost<A>> Search<A, G> {
         }
     }
 
-    /// Checks the properties in the state at the end of the path, and adds its new successors to
+    /// Checks the properties in the state that `work.path` leads to, and adds its new successors to
     /// the pending states.
     fn visit(&self, state: &State, work: &mut PendingWork, actions: &mut Vec<Action>) {
         let depth = work.path.len();
@@ -183,9 +185,9 @@ impl<A: Subject, G: Ghost<A>> Search<A, G> {
             self.depth.fetch_max(depth + 1, Ordering::Relaxed);
         }
         let (holds, witnessed) = self.system.check_state(state);
-        witnessed.for_each(|name| self.discover(name, &work.path));
+        witnessed.for_each(|name| self.record_discovery(name, &work.path));
         if !holds {
-            self.discover(EVERY_RULE, &work.path);
+            self.record_discovery(EVERY_RULE, &work.path);
             return self.end();
         }
         self.system.actions(state, actions);
@@ -199,18 +201,20 @@ impl<A: Subject, G: Ghost<A>> Search<A, G> {
         self.generated.fetch_add(generated, Ordering::Relaxed);
     }
 
-    /// Stores `path` as the discovery for the property `name`, unless it already has one.
-    fn discover(&self, name: &'static str, path: &[Action]) {
+    /// Stores `path` as the counterexample or example for the property `name`, unless a path is
+    /// already stored for it.
+    fn record_discovery(&self, name: &'static str, path: &[Action]) {
         self.discoveries.lock().unwrap_or_else(|e| e.into_inner()).entry(name).or_insert_with(|| path.to_vec());
     }
 
-    fn pool(&self) -> MutexGuard<'_, WorkPool> {
+    fn lock_pool(&self) -> MutexGuard<'_, WorkPool> {
         self.pool.lock().unwrap_or_else(|e| e.into_inner())
     }
 
-    /// Waits for work. Returns `None` once the search has ended.
-    fn take(&self) -> Option<PendingWork> {
-        let mut pool = self.pool();
+    /// Waits until another thread gives away pending states, and returns them. Returns `None` once
+    /// the search has ended.
+    fn wait_for_work(&self) -> Option<PendingWork> {
+        let mut pool = self.lock_pool();
         pool.waiting += 1;
         // If every thread is idle and the pool is empty, all states have been visited.
         if pool.waiting == pool.working && pool.donated.is_empty() {
@@ -233,7 +237,7 @@ impl<A: Subject, G: Ghost<A>> Search<A, G> {
 
     /// Gives half of the pending states to a waiting thread, by taking every second one.
     fn donate_work(&self, work: &mut PendingWork) {
-        let mut pool = self.pool();
+        let mut pool = self.lock_pool();
         if pool.waiting > pool.donated.len() {
             let mut is_taken = false;
             let donated = work.pending.extract_if(.., |_| {
@@ -249,7 +253,7 @@ impl<A: Subject, G: Ghost<A>> Search<A, G> {
 
     fn end(&self) {
         // The lock is needed: a thread that is just about to wait would otherwise miss the signal.
-        let _pool = self.pool();
+        let _pool = self.lock_pool();
         self.has_ended.store(true, Ordering::Relaxed);
         self.changed.notify_all();
     }
@@ -295,6 +299,6 @@ impl<A: Subject, G: Ghost<A>> Checker<System<A, G>> for DepthFirst<A, G> {
     }
 
     fn is_done(&self) -> bool {
-        self.search.pool().working == 0
+        self.search.lock_pool().working == 0
     }
 }

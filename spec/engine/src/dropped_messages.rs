@@ -22,7 +22,7 @@
 //! never accepts a harmful one.
 
 use crate::reduction::DeliveryEffect;
-use crate::text::who;
+use crate::text::node_name;
 use crate::universe::{Numbers, Universe};
 use crate::{Ghost, Subject};
 use actor_step::Input;
@@ -37,18 +37,27 @@ pub(crate) type DroppedMessages = Mutex<DroppedMessageTables>;
 
 #[derive(Default)]
 pub(crate) struct DroppedMessageTables {
-    /// Maps a local state to the messages that are dead in it. Each message maps to the sorted list
-    /// of replies that its delivery may send without harm (its known outputs).
+    /// Maps a node's local state to the messages that have no effect in it (its *dead* messages).
+    /// Each message maps to the sorted list of replies that its delivery may send without adding
+    /// anything new to the network.
     dead_messages: FxHashMap<u32, FxHashMap<u32, Numbers>>,
-    /// For each local state, the steps that lead from it to another one.
+    /// For each local state of a node, the known steps that take the node to a different local
+    /// state.
     edges: FxHashMap<u32, Vec<u32>>,
     violations: Vec<String>,
 }
 
+/// A message, and a local state of its receiver in which the message has no effect. Both fields are
+/// interned numbers.
+struct DeadMessage {
+    local: u32,
+    message: u32,
+}
+
 impl<A: Subject, G: Ghost<A>> Universe<A, G> {
-    /// Records that `message` is dead in the local state `local`. Returns true if that violates
-    /// `dead-stays-dead`: the steps explored so far lead from `local` to a local state in which
-    /// delivering the message has an effect.
+    /// Records that `message` has no effect on a node in the local state `local`, so that the
+    /// search drops it. Returns true if that violates `dead-stays-dead`: the steps explored so far
+    /// lead from `local` to a local state in which delivering the message has an effect.
     ///
     /// Later calls with the same arguments return the first call's result, even if more steps have
     /// been explored since. So replaying a path finds the same violation at the same step.
@@ -56,16 +65,16 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     pub(crate) fn record_dead(&self, local: u32, message: u32) -> bool {
         *self.step(self.step_of(local, message)).violates_dead_stays_dead.get_or_init(|| {
             let DeliveryEffect::Quiet(outputs) = self.delivery_effect(local, message) else {
-                unreachable!("a dead message is quiet")
+                unreachable!("a dropped message neither changes its receiver nor breaks a rule")
             };
             let tables = &mut *self.lock_dropped_messages();
-            insert_dead(tables, local, message, outputs) && self.propagate(tables, vec![(local, message)])
+            insert_dead(tables, local, message, outputs) && self.propagate(tables, vec![DeadMessage { local, message }])
         })
     }
 
     /// Records that a node has taken `step`. Returns true if that violates `dead-stays-dead`: a
-    /// message that was dead before the step has an effect after it, or after further steps that
-    /// are already known.
+    /// message that was dropped as ineffective before the step has an effect after the step, or
+    /// after further steps that are already known.
     #[inline]
     pub(crate) fn record_step(&self, step: u32) -> bool {
         *self.step(step).violates_dead_stays_dead.get_or_init(|| {
@@ -90,13 +99,12 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
         self.dropped_messages.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Propagates dead messages along all known steps. `work` lists pairs of a local state and a
-    /// message that is dead in it. Returns true if one of the messages has an effect in a later
-    /// local state.
+    /// Follows each dropped message in `work` along all known steps of its receiver. Returns true
+    /// if one of the messages has an effect in a local state that these steps lead to.
     #[inline]
-    fn propagate(&self, tables: &mut DroppedMessageTables, mut work: Vec<(u32, u32)>) -> bool {
+    fn propagate(&self, tables: &mut DroppedMessageTables, mut work: Vec<DeadMessage>) -> bool {
         let mut is_violated = false;
-        while let Some((local, message)) = work.pop() {
+        while let Some(DeadMessage { local, message }) = work.pop() {
             let count = tables.edges.get(&local).map_or(0, Vec::len);
             for index in 0..count {
                 let step = tables.edges[&local][index];
@@ -106,17 +114,19 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
         is_violated
     }
 
-    /// Checks that `message`, which is dead before `step`, is still dead after it, and records it
-    /// as dead in the local state that the step leads to. Returns true if the message has an
-    /// effect in that state. Otherwise, if its entry for that state is new or changed, adds it to
-    /// `work`: that state's successors must be checked again.
+    /// Checks that `message`, which has no effect on its receiver before `step`, has none after it
+    /// either. Returns true if the message does have an effect after the step.
+    ///
+    /// Otherwise records the message as dead in the local state that the step leads to. If that
+    /// changes the table, adds the message to `work`, because the steps from that local state must
+    /// be checked again.
     #[inline]
     fn propagate_over_step(
         &self,
         tables: &mut DroppedMessageTables,
         step: u32,
         message: u32,
-        work: &mut Vec<(u32, u32)>,
+        work: &mut Vec<DeadMessage>,
     ) -> bool {
         let taken = self.step(step);
         let delivery_effect = self.delivery_effect(taken.next, message);
@@ -128,7 +138,9 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
             DeliveryEffect::Live => None,
             DeliveryEffect::Quiet(now) => match now.iter().find(|output| outputs.binary_search(output).is_err()) {
                 None => {
-                    work.extend(insert_dead(tables, taken.next, message, &outputs).then_some((taken.next, message)));
+                    if insert_dead(tables, taken.next, message, &outputs) {
+                        work.push(DeadMessage { local: taken.next, message });
+                    }
                     return false;
                 }
                 Some(new) => Some(*new),
@@ -140,16 +152,16 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
         true
     }
 
-    /// Describes a violation of `dead-stays-dead`: `message` was dead before `step` and has an
-    /// effect after it. `new_output` is the new reply that its delivery sends. It is `None` if the
-    /// delivery changes the receiver, breaks a rule or panics.
+    /// Describes a violation of `dead-stays-dead`: `message` was dropped as ineffective before
+    /// `step`, but has an effect after it. `new_output` is the new reply that its delivery sends.
+    /// It is `None` if the delivery changes the receiver, breaks a rule or panics.
     #[cold]
     fn describe_violation(&self, step: u32, message: u32, new_output: Option<u32>) -> String {
         let describe = |message: &A::Msg| self.ghost.tell_message(message);
         let cause = match self.input(self.step(step).input) {
             Input::Start => "restarts".to_string(),
             Input::Timeout(timer) => format!("handles its {} timer", self.ghost.tell_timer(&timer)),
-            Input::Deliver { src, msg } => format!("receives {} from {}", describe(&msg), who(self, src.into())),
+            Input::Deliver { src, msg } => format!("receives {} from {}", describe(&msg), node_name(self, src.into())),
         };
         let effect = match new_output {
             None => "is not ignored".to_string(),
@@ -159,21 +171,22 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
         format!(
             "The search dropped {} from {}, which had no effect on {receiver}. But after {receiver} {cause}, it {effect}.",
             describe(&envelope.msg),
-            who(self, envelope.src.into()),
-            receiver = who(self, envelope.dst.into()),
+            node_name(self, envelope.src.into()),
+            receiver = node_name(self, envelope.dst.into()),
         )
     }
 
-    /// Returns descriptions of the first violations of `dead-stays-dead`.
+    /// Returns descriptions of the first violations of `dead-stays-dead`: messages that the search
+    /// dropped as ineffective, but that would have had an effect later.
     #[inline]
     pub fn revived(&self) -> Vec<String> {
         self.lock_dropped_messages().violations.clone()
     }
 }
 
-/// Records `message` as dead in `local`. `outputs` lists the replies that its delivery may send
-/// without harm. If the message already has an entry, the stored list is intersected with
-/// `outputs`. Returns whether the entry is new or changed.
+/// Records that `message` has no effect in the local state `local`. `outputs` lists the replies
+/// that its delivery may send without harm. If the message already has an entry, the stored list is
+/// intersected with `outputs`. Returns whether the entry is new or changed.
 #[inline]
 fn insert_dead(tables: &mut DroppedMessageTables, local: u32, message: u32, outputs: &Numbers) -> bool {
     let dead_messages = tables.dead_messages.entry(local).or_default();

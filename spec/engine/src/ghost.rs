@@ -1,5 +1,5 @@
-//! The interface through which the caller supplies everything except the actors: the record of
-//! history, the rules, and the bounds of the system.
+//! The interface through which the caller supplies everything except the actors: the recorded
+//! history of a run, the rules, and the bounds of the system.
 
 use crate::universe::{Envelope, Local, Universe};
 use crate::{State, Subject};
@@ -16,7 +16,8 @@ use std::hash::Hash;
 /// instead of calling again.
 #[allow(unused_variables, reason = "the names document the arguments that a default ignores")]
 pub trait Ghost<A: Subject>: Sized + Send + Sync + 'static {
-    /// The record of history. It is a part of every state, so a small record means few states.
+    /// The history that the checker records during a run, such as the votes that were sent. It is
+    /// part of every state, so the less it records, the fewer distinct states there are.
     type Record: Clone + Eq + Hash + Debug + Send + Sync + 'static;
 
     /// The data from a step that `observe` needs to update the recorded history. The engine caches
@@ -24,8 +25,9 @@ pub trait Ghost<A: Subject>: Sized + Send + Sync + 'static {
     /// necessary.
     type Effect: Eq + Hash + Send + Sync + 'static;
 
-    /// A key by which facts are grouped, for the predicates that declare [`Depends::Facts`]. A
-    /// predicate compares only facts with the same topic.
+    /// The key by which [`Ghost::Facts`] are grouped, for the predicates that declare
+    /// [`Depends::Facts`]. A predicate compares only facts with the same key. In Paxos, for
+    /// example, one topic could group a node's promise with the votes that it has sent.
     type Topic: Copy + Ord + Hash + Send + Sync + 'static;
 
     /// The data that predicates need from one node, one message or the recorded history, on one
@@ -33,7 +35,7 @@ pub trait Ghost<A: Subject>: Sized + Send + Sync + 'static {
     /// hold no more data than necessary.
     type Facts: Eq + Hash + Send + Sync + 'static;
 
-    /// Returns the record before any node has started.
+    /// Returns the empty history, before any node has started.
     fn initial(&self) -> Self::Record;
 
     /// Extracts from a step the data that `observe` needs to update the recorded history. Returns
@@ -44,8 +46,8 @@ pub trait Ghost<A: Subject>: Sized + Send + Sync + 'static {
     /// Adds a step to the recorded history, by applying the step's `effect` to `record`. Returns
     /// the new record, if it changed, and the rules that the step breaks given this history.
     ///
-    /// A step that changes no node and sends nothing new should leave the record unchanged, so that
-    /// the engine can skip the step.
+    /// A step that changes no node and sends nothing new should leave the history unchanged, so
+    /// that the engine can skip the step.
     fn observe(&self, record: &Self::Record, effect: &Self::Effect) -> Observed<Self::Record>;
 
     /// Checks the rules that need only this one step, and no history. Returns the broken rules as a
@@ -71,15 +73,16 @@ pub trait Ghost<A: Subject>: Sized + Send + Sync + 'static {
         self.breaks(step)
     }
 
-    /// Returns the suffix for the description of a step of `node`, which says which variant took
-    /// it.
+    /// Returns text to append to the description of a step of `node`. The text says which of the
+    /// alternative actors in [`Self::variants`] took the step.
     #[doc(hidden)]
     fn describe_variant(&self, node: usize, variant: Option<usize>) -> String {
         String::new()
     }
 
-    /// Whether `message` may be removed if it is dead at `receiver`. `by_kind` is the result of
-    /// [`Settings::reducible`](crate::Settings::reducible), which does not consider the receiver.
+    /// Whether the search may remove `message` from the network if delivering it to `receiver` has
+    /// no effect. `by_kind` is the answer of [`Settings::reducible`](crate::Settings::reducible),
+    /// which looks only at the message.
     #[doc(hidden)]
     fn may_remove(&self, receiver: &Local<A>, message: &A::Msg, by_kind: bool) -> bool {
         by_kind
@@ -112,23 +115,25 @@ pub trait Ghost<A: Subject>: Sized + Send + Sync + 'static {
         true
     }
 
-    /// Extracts the facts from a node's state and storage.
+    /// Extracts from a node's state and storage the data that predicates need: see
+    /// [`Depends::Facts`].
     fn facts_of_node(&self, node: usize, state: &A::State, stored: &Option<A::Storage>) -> Vec<TopicFactsOf<A, Self>> {
         Vec::new()
     }
 
-    /// Extracts the facts from a message in flight.
+    /// Extracts from a message in flight the data that predicates need: see [`Depends::Facts`].
     fn facts_of_message(&self, src: Id, message: &A::Msg) -> Vec<TopicFactsOf<A, Self>> {
         Vec::new()
     }
 
-    /// Extracts the facts from the record. For each topic, at most one of them may be
-    /// [`Part::Given`].
+    /// Extracts from the recorded history the data that predicates need: see [`Depends::Facts`].
+    /// The result may have at most one [`Part::Given`] element for each topic.
     fn facts_of_record(&self, record: &Self::Record) -> Vec<TopicFactsOf<A, Self>> {
         Vec::new()
     }
 
-    /// Returns the numbers of the conditions that `record` meets: see [`TopicFacts::hinge`].
+    /// Returns the IDs of the conditions that hold for the history `record`. Predicates see
+    /// conditional facts only if their condition is in this list: see [`TopicFacts::hinge`].
     fn hinges(&self, record: &Self::Record) -> Vec<u64> {
         Vec::new()
     }
@@ -163,7 +168,8 @@ pub trait Ghost<A: Subject>: Sized + Send + Sync + 'static {
         true
     }
 
-    /// Returns a short description of a message, for counterexamples and the Explorer.
+    /// Returns a short description of a message, for counterexamples and stateright's web
+    /// interface.
     fn tell_message(&self, message: &A::Msg) -> String {
         format!("{message:?}")
     }
@@ -179,7 +185,7 @@ pub trait Ghost<A: Subject>: Sized + Send + Sync + 'static {
         vec![field("state", &local.state), field("stored", &local.stored), field("timers", &local.timers)]
     }
 
-    /// Describes the record, as pairs of field name and value.
+    /// Describes the recorded history, as pairs of field name and value.
     fn tell_record(&self, record: &Self::Record) -> Vec<(String, String)> {
         vec![("record".into(), format!("{record:?}"))]
     }
@@ -206,12 +212,13 @@ impl<A: Subject> Ghost<A> for NoGhost {
     }
 }
 
-/// The facts on one topic that were extracted from a node, a message or the record.
+/// Data for predicates (*facts*) that was extracted from a node, a message or the recorded history.
+/// Predicates compare it only with other data that has the same `topic`. See [`Depends::Facts`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct TopicFacts<T, F> {
-    /// The topic.
+    /// The key by which these facts are grouped with others. A predicate sees one group at a time.
     pub topic: T,
-    /// How these facts are combined with others on the topic.
+    /// Whether these facts are checked on their own, or are the context for checking other facts.
     pub part: Part,
     /// An optional condition under which predicates see these facts. Hiding the facts in states
     /// where they are irrelevant lets more states share one cached result.
@@ -224,26 +231,29 @@ pub struct TopicFacts<T, F> {
     /// With `None`, predicates always see the facts. Use `None` for facts that come from the
     /// recorded history itself: predicates do not see such facts if they have a condition.
     pub hinge: Option<u64>,
-    /// The facts themselves.
+    /// The extracted data.
     pub facts: F,
 }
 
 /// The [`TopicFacts`] type of the [`Ghost`] `G`.
 pub type TopicFactsOf<A, G> = TopicFacts<<G as Ghost<A>>::Topic, <G as Ghost<A>>::Facts>;
 
-/// How the facts on a topic are combined when a predicate is evaluated.
+/// The role that extracted data ([`TopicFacts`]) has when a predicate is evaluated: the context, or
+/// the item to check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Part {
-    /// The predicate sees all of these facts at once.
+    /// The facts are context. Every evaluation for their topic receives all facts of this kind
+    /// together.
     Given,
-    /// The predicate sees each of these facts by itself, together with all given facts.
+    /// The facts are an item to check. The predicate is evaluated once for each such item, and also
+    /// receives all [`Part::Given`] facts of the same topic.
     Asked,
 }
 
 /// The result of [`Ghost::observe`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Observed<R> {
-    /// The record after the step, if the step changed it.
+    /// The recorded history after the step, or `None` if the step left it unchanged.
     pub record: Option<R>,
     /// A bit mask of the rules that the step broke.
     pub broken: u32,
@@ -272,16 +282,17 @@ pub enum Cost {
 /// A rule that a step can break.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rule {
-    /// Its name.
+    /// The name under which violations of the rule are reported.
     pub name: &'static str,
-    /// Its bit in [`Observed::broken`], one of the lowest [`RULES_MAX`](crate::RULES_MAX) bits.
+    /// The rule's bit in [`Observed::broken`], one of the lowest [`RULES_MAX`](crate::RULES_MAX)
+    /// bits.
     pub bit: u32,
 }
 
 /// A predicate on states.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Predicate {
-    /// Its name.
+    /// The name under which the predicate is reported.
     pub name: &'static str,
     /// Whether the predicate must hold in every state or in at least one. `Eventually` is not
     /// supported.
@@ -293,11 +304,14 @@ pub struct Predicate {
 /// The components of a state that a predicate looks at. Fewer components mean fewer evaluations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Depends {
-    /// The record: evaluated once for each record.
+    /// The predicate looks only at the recorded history, and is evaluated once for each distinct
+    /// history.
     Record,
-    /// The local states: evaluated once for each combination of local states.
+    /// The predicate looks only at the nodes' local states, and is evaluated once for each distinct
+    /// combination of them.
     Locals,
-    /// The local states and the record: evaluated once for each combination.
+    /// The predicate looks at the nodes' local states and the recorded history, and is evaluated
+    /// once for each distinct combination of them.
     Both,
     /// The predicate looks at one node at a time, through [`Ghost::evaluate_at`], and is evaluated
     /// once for each distinct local state. It holds in a state of the system if it holds at every
@@ -322,7 +336,8 @@ pub struct StepView<'a, A: Subject> {
     pub node: usize,
     /// The message, timeout or start that triggered the step.
     pub input: &'a Input<A::Msg, A::Timer>,
-    /// The node's state before the step. At the node's first start this is the state after it.
+    /// The node's state before the step. A node has no state before its first start, so for that
+    /// step this field equals `after`.
     pub before: &'a A::State,
     /// The node's storage before the step.
     pub stored_before: &'a Option<A::Storage>,
@@ -331,7 +346,7 @@ pub struct StepView<'a, A: Subject> {
     /// The node's storage after the step.
     pub stored_after: &'a Option<A::Storage>,
     /// The messages that the node sent, with their destinations, in the order of sending and
-    /// without duplicates. Destinations outside of the system are included.
+    /// without duplicates. Messages to IDs that belong to no actor are included.
     pub sends: &'a [(Id, &'a A::Msg)],
     /// Whether the step is a crash followed by a restart.
     pub restart: bool,
@@ -372,8 +387,9 @@ impl<'a, A: Subject, G: Ghost<A>> View<'a, A, G> {
         self.universe.record(self.state.ghost)
     }
 
-    /// Returns the facts that predicates see in this state, grouped into sets. Predicates are
-    /// evaluated on one set at a time. Each set comes with its topic.
+    /// Returns the extracts of this state (*facts*) on which the predicates that declare
+    /// [`Depends::Facts`] are evaluated. Each element holds the arguments of one call of
+    /// [`Ghost::evaluate_facts`]: a topic, and a set of facts on it.
     pub fn facts_by_topic(&self) -> Vec<(G::Topic, Vec<&'a G::Facts>)> {
         let universe = self.universe;
         let mut all = Vec::new();

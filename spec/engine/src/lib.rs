@@ -3,9 +3,9 @@
 //!
 //! `stateright`'s own `ActorModel` copies and sorts sets of messages at each step, and runs every
 //! handler again. This engine stores each component of a state (a node's local state, a message,
-//! the record of history) once and refers to it by a number. A state is then a short sequence of
-//! numbers, and a handler runs only once for each pair of local state and input. The engine checks
-//! the same actor code that is deployed.
+//! the recorded history of the run) once and refers to it by a number. A state is then a short
+//! sequence of numbers, and a handler runs only once for each pair of local state and input. The
+//! engine checks the same actor code that is deployed.
 //!
 //! The files on the search's hot path mark their functions `#[inline]`. These functions are
 //! compiled in the crate that checks an actor, in several codegen units. Without the attribute,
@@ -13,8 +13,8 @@
 //!
 //! - [`System`] is the model, and [`Settings`] are its bounds. [`State`] and [`Action`] are its
 //!   states and transitions.
-//! - [`Ghost`] is the checker. It records the history of a run (the *record*, or ghost state) and
-//!   checks it against the rules. The actors cannot see the record.
+//! - [`Ghost`] is the checker, named after ghost variables in program verification. It records the
+//!   history of a run (the *record*) and checks it against the rules. Actors cannot see the record.
 //! - [`run`] visits every state, [`seek`] looks for a violation of one property, [`shorten`] and
 //!   [`thin`] shorten a counterexample.
 //! - [`simulate`] performs random runs of systems that are too large for an exhaustive search.

@@ -1,5 +1,5 @@
 //! Replays paths step by step, for counterexamples and diagrams, and converts paths to and from
-//! links to the Explorer.
+//! links to stateright's web interface, the Explorer.
 
 use crate::state::{Action, State};
 use crate::system::System;
@@ -11,7 +11,7 @@ use stateright::actor::Id;
 
 /// One step of a path, with everything that it changed.
 pub struct StepRecord<A: Subject> {
-    /// The action.
+    /// The delivery, timeout or restart that was performed.
     pub action: Action,
     /// The node that took the step.
     pub node: usize,
@@ -37,8 +37,8 @@ pub struct StepRecord<A: Subject> {
     /// Whether the step removed the delivered message from the network, because such a message is
     /// delivered at most once.
     pub consumed: bool,
-    /// The messages that the reduction removed because they are dead in the state after the step:
-    /// source, destination, message.
+    /// The messages that the search removed from the network after the step, because they can have
+    /// no more effect. Each tuple holds the source, the destination and the message.
     pub removed: Vec<(Id, Id, A::Msg)>,
     /// A bit mask of the rules that the step broke.
     pub broken: u32,
@@ -46,11 +46,11 @@ pub struct StepRecord<A: Subject> {
     pub panicked: Option<String>,
 }
 
-/// Applies `actions` from the state in which the search begins (`System::start`), and returns a
-/// record of each step. Stops before the first action that has no successor state.
+/// Applies `actions` from the state in which the search begins (`System::start`), and returns the
+/// details of each step. Stops before the first action that has no successor state.
 pub fn replay<A: Subject, G: Ghost<A>>(system: &System<A, G>, actions: &[Action]) -> Vec<StepRecord<A>> {
     let states = walk(system, actions);
-    states.windows(2).zip(actions).map(|(pair, action)| record(system, &pair[0], *action, &pair[1])).collect()
+    states.windows(2).zip(actions).map(|(pair, action)| step_record(system, &pair[0], *action, &pair[1])).collect()
 }
 
 /// Applies `actions` from the state in which the search begins (`System::start`). Returns that
@@ -67,8 +67,8 @@ pub fn walk<A: Subject, G: Ghost<A>>(system: &System<A, G>, actions: &[Action]) 
     states
 }
 
-/// Builds the record of the step that `action` takes from `state` to `next`.
-pub(crate) fn record<A: Subject, G: Ghost<A>>(
+/// Collects the details of the step that `action` takes from `state` to `next`.
+pub(crate) fn step_record<A: Subject, G: Ghost<A>>(
     system: &System<A, G>,
     state: &State,
     action: Action,
@@ -133,7 +133,7 @@ pub fn decode<A: Subject, G: Ghost<A>>(system: &System<A, G>, indexes: &str) -> 
     let take = |index: &str| {
         let mut possible = Vec::new();
         system.actions(&state, &mut possible);
-        // In a link to the Explorer, the index is followed by a dot and a checksum.
+        // In a URL of stateright's web interface, the index is followed by a dot and a checksum.
         let action = *possible.get(index.split('.').next()?.parse::<usize>().ok()?)?;
         state = system.next_state(&state, action)?;
         Some(action)

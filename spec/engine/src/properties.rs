@@ -12,10 +12,11 @@ use smallvec::SmallVec;
 use stateright::{Expectation, Property};
 use std::sync::atomic::Ordering;
 
-/// The name of the rule that makes it sound to remove dead messages from the network. It requires
-/// that a removed message would have no effect in any later state either.
+/// The name of a built-in rule. The search removes messages that have no effect (*dead* messages)
+/// from the network. That is sound only if such a message would have no effect in any later state
+/// either, which this rule checks.
 pub const DEAD_STAYS_DEAD: &str = "dead-stays-dead";
-/// The rule that no handler panics.
+/// The name of the built-in rule that no handler panics.
 pub const NO_PANIC: &str = "no-panic";
 /// The name of the single property that combines all rules during an exhaustive search.
 pub(crate) const EVERY_RULE: &str = "every-rule";
@@ -37,7 +38,8 @@ pub(crate) const OUT_OF_BOUNDS_BIT: u32 = 1 << 29;
 type Condition<A, G> = fn(&System<A, G>, &State) -> bool;
 
 impl<A: Subject, G: Ghost<A>> System<A, G> {
-    /// Returns all properties, each under its own name, for the Explorer.
+    /// Returns each rule and predicate as a separate property, so that stateright's web interface
+    /// can list them by name.
     #[inline]
     pub(crate) fn named_properties(&self) -> Vec<Property<Self>> {
         let rules = rule_conditions::<A, G>();
@@ -49,7 +51,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         let conditions = predicate_conditions::<A, G>();
         for (index, predicate) in self.predicates().iter().enumerate() {
             properties.push(match predicate.expectation {
-                // The Explorer itself puts "sometimes" before the name.
+                // stateright's web interface itself puts "sometimes" before the name.
                 Expectation::Sometimes => {
                     let name = predicate.name.strip_prefix("sometimes ").unwrap_or(predicate.name);
                     Property::sometimes(name, conditions[index])
@@ -65,8 +67,9 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     /// found.
     ///
     /// A short list makes the search faster: stateright's checkers evaluate every listed property
-    /// in every state, and store a witness again each time they meet one. The checkers call this
-    /// function before each block of states, so the list can shrink during the run.
+    /// in every state, and store a path again for each state that satisfies a `Sometimes` property.
+    /// The checkers call this function before each block of states, so the list can shrink during
+    /// the run.
     #[inline]
     pub(crate) fn combined_properties(&self) -> Vec<Property<Self>> {
         let mut properties = vec![Property::always(EVERY_RULE, every_rule)];
@@ -86,11 +89,11 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     /// predicates that hold in `state` and in no state visited earlier.
     #[inline]
     pub(crate) fn check_state(&self, state: &State) -> (bool, impl Iterator<Item = &'static str>) {
-        let truth = self.truth(state, wanted(self));
+        let truth = self.truth(state, predicates_to_evaluate(self));
         let found = &self.control.found;
         let witnessed = truth & !self.shared.always & !found.load(Ordering::Relaxed);
         let new_witnesses = if witnessed == 0 { 0 } else { witnessed & !found.fetch_or(witnessed, Ordering::Relaxed) };
-        (self.check_invariants(state, truth), bits(new_witnesses).map(|index| self.predicates()[index].name))
+        (self.check_invariants(state, truth), set_bit_indexes(new_witnesses).map(|index| self.predicates()[index].name))
     }
 
     /// Returns false if `state` is the first violation that this run finds. `truth` is a bit mask
@@ -101,7 +104,9 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         let holds = match &control.focus {
             None => state.broken == 0 && truth & self.shared.always == self.shared.always,
             Some(focus) => {
-                state.broken & focus.broken == 0 && truth & focus.always == focus.always && truth & focus.never == 0
+                state.broken & focus.rule_mask == 0
+                    && truth & focus.invariant_mask == focus.invariant_mask
+                    && truth & focus.witness_mask == 0
             }
         };
         // Report only the first violation. stateright's checkers finish their current block of
@@ -114,15 +119,15 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     #[inline]
     pub(crate) fn truth(&self, state: &State, wanted: u64) -> u64 {
         let masks = &self.shared.masks;
-        let asked_with = |depends: Depends| masks[depends as usize] & wanted;
-        let mut truth = if asked_with(Depends::Each) == 0 { 0 } else { self.truth_of_each(state) };
-        if asked_with(Depends::Record) | asked_with(Depends::Locals) | asked_with(Depends::Both) != 0 {
+        let wanted_among = |depends: Depends| masks[depends as usize] & wanted;
+        let mut truth = if wanted_among(Depends::Each) == 0 { 0 } else { self.truth_of_each(state) };
+        if wanted_among(Depends::Record) | wanted_among(Depends::Locals) | wanted_among(Depends::Both) != 0 {
             truth |= self.truth_of_components(state, wanted);
         }
-        if asked_with(Depends::Facts) != 0 {
+        if wanted_among(Depends::Facts) != 0 {
             truth |= self.truth_of_facts(state);
         }
-        if asked_with(Depends::All) != 0 {
+        if wanted_among(Depends::All) != 0 {
             truth |= self.evaluate(state, Depends::All);
         }
         truth & wanted
@@ -132,11 +137,11 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     #[inline]
     fn truth_of_each(&self, state: &State) -> u64 {
         state.locals.iter().fold(self.shared.masks[Depends::Each as usize], |truth, local| {
-            let known = cache::with(self.universe.number, |cache| cache.truths.get(local).copied());
+            let known = cache::with_thread_cache(self.universe.number, |cache| cache.truths.get(local).copied());
             truth
                 & known.unwrap_or_else(|| {
                     let truth = self.evaluate_at(*local);
-                    cache::with(self.universe.number, |cache| cache.truths.insert(*local, truth));
+                    cache::with_thread_cache(self.universe.number, |cache| cache.truths.insert(*local, truth));
                     truth
                 })
         })
@@ -145,10 +150,13 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     #[inline]
     fn evaluate_at(&self, local: u32) -> u64 {
         let holds = |index: &usize| self.universe.ghost.evaluate_at(*index, self.universe.local(local));
-        bits(self.shared.masks[Depends::Each as usize]).filter(holds).fold(0, |truth, index| truth | 1 << index)
+        set_bit_indexes(self.shared.masks[Depends::Each as usize])
+            .filter(holds)
+            .fold(0, |truth, index| truth | 1 << index)
     }
 
-    /// Returns a bit mask of the predicates on facts that hold for every topic of `state`.
+    /// Evaluates the predicates that read only extracts of a state ([`Depends::Facts`]), and
+    /// returns a bit mask of those that hold in `state`. Uses cached results where possible.
     #[inline]
     fn truth_of_facts(&self, state: &State) -> u64 {
         let items = self.universe.facts_of_state(state);
@@ -168,24 +176,29 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         truth
     }
 
-    /// Returns a bit mask of the predicates that hold for these facts on one topic.
+    /// Evaluates the [`Depends::Facts`] predicates on one set of extracted data, and returns a bit
+    /// mask of those that hold. `numbers` are indexes in `Universe::facts`, and all belong to
+    /// `topic`.
     #[cold]
     #[inline]
     fn evaluate_facts(&self, topic: G::Topic, numbers: &[u32]) -> u64 {
         let universe = &*self.universe;
         let facts = || numbers.iter().map(|number| &universe.facts.get(*number).facts);
         let holds = |index: &usize| universe.ghost.evaluate_facts(*index, topic, facts());
-        bits(self.shared.masks[Depends::Facts as usize]).filter(holds).fold(0, |truth, index| truth | 1 << index)
+        set_bit_indexes(self.shared.masks[Depends::Facts as usize])
+            .filter(holds)
+            .fold(0, |truth, index| truth | 1 << index)
     }
 
-    /// Returns a bit mask of the predicates that hold among those that depend on the local states,
-    /// the record or both. Reuses this thread's last result if it applies.
+    /// Evaluates the predicates that read the nodes' local states, the recorded history or both,
+    /// and returns a bit mask of those that hold. Reuses this thread's previous result if it was
+    /// for the same local states and history, and covers `wanted`.
     #[inline]
     fn truth_of_components(&self, state: &State, wanted: u64) -> u64 {
         let matches_state = |((locals, ghost), known): (&ComponentKey, u64)| {
             *ghost == state.ghost && locals[..] == state.locals[..] && wanted & !known == 0
         };
-        let last_result = cache::with(self.universe.number, |cache| {
+        let last_result = cache::with_thread_cache(self.universe.number, |cache| {
             cache
                 .last_evaluation
                 .as_ref()
@@ -195,7 +208,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         last_result.unwrap_or_else(|| {
             let key: ComponentKey = (SmallVec::from_slice(&state.locals), state.ghost);
             let truth = self.look_up(state, &key, wanted);
-            cache::with(self.universe.number, |cache| {
+            cache::with_thread_cache(self.universe.number, |cache| {
                 cache.last_evaluation = Some(CachedPredicates { key, wanted, truth })
             });
             truth
@@ -227,13 +240,13 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         truth
     }
 
-    /// Evaluates the predicates that declare exactly `depends`, and returns a bit mask of those
-    /// that hold in `state`.
+    /// Evaluates the predicates whose `Predicate::depends` equals `depends`, and returns a bit mask
+    /// of those that hold in `state`.
     #[inline]
     fn evaluate(&self, state: &State, depends: Depends) -> u64 {
         let view = View { universe: &*self.universe, state };
         let holds = |index: &usize| self.universe.ghost.evaluate(*index, &view);
-        bits(self.shared.masks[depends as usize]).filter(holds).fold(0, |truth, index| truth | 1 << index)
+        set_bit_indexes(self.shared.masks[depends as usize]).filter(holds).fold(0, |truth, index| truth | 1 << index)
     }
 
     /// Returns the names of the properties violated in a state: the rules broken by the step that
@@ -252,7 +265,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
 
 /// Returns the indexes of the bits that are set in `mask`.
 #[inline]
-fn bits(mask: u64) -> impl Iterator<Item = usize> {
+fn set_bit_indexes(mask: u64) -> impl Iterator<Item = usize> {
     (0..u64::BITS as usize).filter(move |index| mask & 1 << index != 0)
 }
 
@@ -260,17 +273,17 @@ fn bits(mask: u64) -> impl Iterator<Item = usize> {
 /// is dropped once some state has satisfied it. If the search targets a single property, the mask
 /// holds no predicate other than that property.
 #[inline]
-fn wanted<A: Subject, G: Ghost<A>>(system: &System<A, G>) -> u64 {
+fn predicates_to_evaluate<A: Subject, G: Ghost<A>>(system: &System<A, G>) -> u64 {
     let control = &system.control;
     match &control.focus {
         None => system.shared.always | !control.found.load(Ordering::Relaxed),
-        Some(focus) => focus.always | focus.never,
+        Some(focus) => focus.invariant_mask | focus.witness_mask,
     }
 }
 
 #[inline]
 fn every_rule<A: Subject, G: Ghost<A>>(system: &System<A, G>, state: &State) -> bool {
-    system.check_invariants(state, system.truth(state, wanted(system)))
+    system.check_invariants(state, system.truth(state, predicates_to_evaluate(system)))
 }
 
 #[inline]

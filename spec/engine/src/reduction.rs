@@ -26,12 +26,13 @@
 //! local states and records has the same verdict in both runs.
 //!
 //! *What is checked instead of proved.* D must still meet the conditions in all later states. Every
-//! scope checks this as the property `dead-stays-dead`: see [`dropped_messages`](crate::dropped_messages).
+//! search checks this as the property `dead-stays-dead`: see
+//! [`dropped_messages`](crate::dropped_messages).
 
 use crate::cache::{self, CachedStep, DeliveryKind};
 use crate::state::State;
 use crate::step::LocalStep;
-use crate::universe::{Numbers, RESTART, Universe};
+use crate::universe::{Numbers, Observation, RESTART, Universe};
 use crate::{Ghost, Subject, properties};
 use smallvec::SmallVec;
 use std::rc::Rc;
@@ -45,13 +46,15 @@ pub(crate) enum DeliveryEffect {
     Quiet(Numbers),
 }
 
-/// The data that all successors of a state share. It is computed once, when the state is expanded.
+/// What delivering each message in flight does in one state. The search computes this once, and
+/// uses it for all successors of that state.
 pub(crate) struct Expansion {
     locals: SmallVec<[u32; 8]>,
     network: SmallVec<[u32; 24]>,
-    /// For each message in flight, the number of the step that delivers it.
+    /// For each message in `network`, the index in `Universe::steps` of the step that delivers it.
     deliveries: SmallVec<[u32; 24]>,
-    /// The live messages in flight, as pairs of destination and message.
+    /// The messages in flight whose delivery changes the receiver or breaks a rule. Each pair holds
+    /// the receiver and the message.
     live: SmallVec<[(usize, u32); 24]>,
 }
 
@@ -61,7 +64,8 @@ impl Expansion {
         self.locals[..] == state.locals[..] && self.network[..] == state.network[..]
     }
 
-    /// Returns the number of the step that delivers a message, if the message is in flight.
+    /// Returns the index in `Universe::steps` of the step that delivers `message`, or `None` if the
+    /// message is not in flight.
     #[inline]
     pub(crate) fn delivery(&self, message: u32) -> Option<u32> {
         let index = self.network.iter().position(|present| *present == message)?;
@@ -82,7 +86,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     /// state need this data, so the thread caches it until it expands another state.
     #[inline]
     pub(crate) fn expand(&self, state: &State) -> Rc<Expansion> {
-        let cached = cache::with(self.number, |cache| {
+        let cached = cache::with_thread_cache(self.number, |cache| {
             cache.expansion.as_ref().filter(|expansion| expansion.matches(state)).map(Rc::clone)
         });
         cached.unwrap_or_else(|| {
@@ -101,7 +105,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
                 }
             }
             let expansion = Rc::new(expansion);
-            cache::with(self.number, |cache| cache.expansion = Some(Rc::clone(&expansion)));
+            cache::with_thread_cache(self.number, |cache| cache.expansion = Some(Rc::clone(&expansion)));
             expansion
         })
     }
@@ -112,7 +116,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     /// rule).
     #[inline]
     fn delivery(&self, local: u32, message: u32) -> (u32, Option<&Numbers>) {
-        let cached = cache::with(self.number, |cache| cache.step(local, message));
+        let cached = cache::with_thread_cache(self.number, |cache| cache.step(local, message));
         if let Some(CachedStep { step, delivery_kind: DeliveryKind::Live }) = cached {
             return (step, None);
         }
@@ -129,11 +133,14 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     #[cold]
     #[inline]
     fn cache_delivery_kind(&self, local: u32, message: u32, step: u32, delivery_kind: DeliveryKind) {
-        cache::with(self.number, |cache| cache.remember(local, message, CachedStep { step, delivery_kind }));
+        cache::with_thread_cache(self.number, |cache| {
+            cache.remember(local, message, CachedStep { step, delivery_kind })
+        });
     }
 
-    /// Returns whether `message` is live or quiet in the local state `local`. The result is
-    /// computed once and cached.
+    /// Returns whether delivering `message` to a node in the local state `local` can change the
+    /// node or break a rule, and if not, which replies the node sends. The result is computed once
+    /// and cached.
     #[inline]
     pub(crate) fn delivery_effect(&self, local: u32, message: u32) -> &DeliveryEffect {
         let step = self.step(self.step_of(local, message));
@@ -175,8 +182,8 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     }
 
     /// Whether `message` is dead in `state`: neither it nor any message that it triggers has an
-    /// effect. If so, `closure` holds all these messages on return. They are the set D of the
-    /// module documentation.
+    /// effect. If so, `closure` holds all these messages on return. (The module documentation calls
+    /// this set D.)
     ///
     /// The search collects `message`, the responses to it, the responses to those, and so on. It
     /// skips a response that is already in flight and can be delivered repeatedly. Each collected
@@ -193,7 +200,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
             let (step, Some(outputs)) = self.delivery(state.locals[self.destination(member)], member) else {
                 return false;
             };
-            if self.observe(state.ghost, self.step(step).effect) != (state.ghost, 0) {
+            if self.observe(state.ghost, self.step(step).effect) != Observation::unchanged(state.ghost) {
                 return false;
             }
             for output in outputs {
@@ -228,10 +235,11 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
                 continue;
             }
             let local = state.locals[self.destination(*message)];
-            let cached = cache::with(self.number, |cache| cache.step(local, *message));
+            let cached = cache::with_thread_cache(self.number, |cache| cache.step(local, *message));
             match cached.map_or(DeliveryKind::Unknown, |cached| cached.delivery_kind) {
                 DeliveryKind::Live => kept.push(*message),
-                DeliveryKind::Ignored(effect) if self.observe(state.ghost, effect) == (state.ghost, 0) => {}
+                DeliveryKind::Ignored(effect)
+                    if self.observe(state.ghost, effect) == Observation::unchanged(state.ghost) => {}
                 DeliveryKind::Ignored(_) => kept.push(*message),
                 DeliveryKind::Unknown if !self.is_dead(state, *message, &mut closure) => kept.push(*message),
                 DeliveryKind::Unknown => {
@@ -250,10 +258,10 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
         broken
     }
 
-    /// Notes in this thread's cache that `message` is dead in `local`, provided that its delivery
-    /// sends nothing. If the delivery sends replies, whether the message is dead may depend on the
-    /// other messages in flight. A cached answer could then be wrong in another state of the
-    /// system.
+    /// Records in this thread's cache that a node in the local state `local` ignores `message`,
+    /// provided that the node sends no reply. If it does reply, whether the message can be dropped
+    /// depends on the other messages in flight. A cached answer could then be wrong in another
+    /// state of the system.
     #[inline]
     fn cache_ignored(&self, local: u32, message: u32) {
         if let (number, Some(outputs)) = self.delivery(local, message)

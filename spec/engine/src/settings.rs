@@ -3,7 +3,7 @@
 
 use stateright::actor::{Actor, Id};
 
-/// The bounds of a system, and whether the search removes dead messages.
+/// The bounds of a system, and whether the search removes messages that can have no more effect.
 pub struct Settings<A: Actor> {
     /// A number that is mixed into the hash of every state. Runs with different salts must find the
     /// same number of states, so a difference reveals a hash collision.
@@ -18,7 +18,8 @@ pub struct Settings<A: Actor> {
     /// Limits on the number of steps along any one path of the search. `caps[i]` limits the steps
     /// whose cost is [`Cost::Counter`](crate::Cost::Counter) with index `i`.
     pub caps: Vec<u8>,
-    /// Whether a message may be removed once it is dead.
+    /// Whether the search may remove this message from the network once its delivery can have no
+    /// more effect.
     pub reducible: fn(&A::Msg) -> bool,
     /// Returns true if the message is delivered at most once, and false if the network may
     /// duplicate it. For example, a client's request is delivered at most once, because it arrives
@@ -31,8 +32,8 @@ pub struct Settings<A: Actor> {
 }
 
 impl<A: Actor> Settings<A> {
-    /// Returns the basic settings: no step limits, no removal of dead messages and no restarts. The
-    /// network may duplicate every message.
+    /// Returns the basic settings: no step limits, no removal of ineffective messages and no
+    /// restarts. The network may duplicate every message.
     pub fn plain() -> Self {
         Settings {
             salt: 0,

@@ -6,7 +6,8 @@ use std::fmt::{self, Debug, Formatter};
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, RwLock, Weak};
 
-/// A cache key for predicates: the numbers of the local states, and the number of the record.
+/// The key under which the results of predicates are cached: the interned number of each node's
+/// local state, and that of the recorded history.
 pub(crate) type ComponentKey = (SmallVec<[u32; 8]>, u32);
 
 /// A state of the whole system.
@@ -16,7 +17,8 @@ pub(crate) type ComponentKey = (SmallVec<[u32; 8]>, u32);
 /// get the same hash by accident, but a second run with another salt would expose that collision.
 #[derive(PartialEq, Eq)]
 pub struct State {
-    /// The number of the `Universe` that stores the values behind the numbers below.
+    /// Identifies the interner (`Universe`) that stores the values which the other fields refer to
+    /// by number.
     pub(crate) universe: u32,
     pub(crate) salt: u64,
     /// For each node, the interned number of its local state.
@@ -80,7 +82,7 @@ impl Hash for State {
 impl Debug for State {
     #[inline]
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        match find(self.universe) {
+        match find_universe(self.universe) {
             Some(universe) => universe.describe(self, f),
             None => write!(f, "State(locals {:?}, network {:?}, record {})", self.locals, self.network, self.ghost),
         }
@@ -90,35 +92,37 @@ impl Debug for State {
 /// A transition of the system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Action {
-    /// The message with this number is delivered.
+    /// A message is delivered. The field is the message's interned number.
     Deliver(u32),
-    /// A timer fires. The fields are the node and the number of the timer.
+    /// A timer fires. The fields are the ID of the node and the interned number of the timer.
     Timeout(u32, u32),
-    /// This node crashes and restarts from what it has stored.
+    /// The node with this ID crashes, and restarts from what it has stored.
     Restart(u32),
 }
 
-/// Lets a `Universe` print states, without exposing its type parameters.
+/// Formats a [`State`] for its `Debug` implementation. The interner (`Universe`) implements this
+/// trait, so that `State` can call it without knowing its type parameters.
 pub(crate) trait Describe: Send + Sync {
-    /// Prints a state of this universe.
+    /// Writes the nodes, messages and history that `state` refers to by number.
     fn describe(&self, state: &State, f: &mut Formatter<'_>) -> fmt::Result;
 }
 
-/// Every `Universe` of this process, by number. A `State` holds only numbers, so its `Debug`
-/// implementation looks up its universe here to print the values behind them.
+/// All interners (`Universe`s) of this process. A `State` holds only interned numbers, so its
+/// `Debug` implementation looks up its interner here to print the actual values.
 static UNIVERSES: RwLock<Vec<Weak<dyn Describe>>> = RwLock::new(Vec::new());
 
-/// Registers a universe, and returns its number. Numbers start from 1.
+/// Adds an interner to [`UNIVERSES`], and returns the number that identifies it. Numbers start from
+/// 1.
 #[inline]
-pub(crate) fn register(universe: Weak<dyn Describe>) -> u32 {
+pub(crate) fn register_universe(universe: Weak<dyn Describe>) -> u32 {
     let mut universes = UNIVERSES.write().unwrap_or_else(|e| e.into_inner());
     universes.push(universe);
-    crate::arena::number(universes.len())
+    crate::arena::index_to_u32(universes.len())
 }
 
-/// Returns the universe with this number, unless it has been dropped.
+/// Returns the interner that was registered under `number`, unless it has been dropped.
 #[inline]
-fn find(number: u32) -> Option<Arc<dyn Describe>> {
+fn find_universe(number: u32) -> Option<Arc<dyn Describe>> {
     let universes = UNIVERSES.read().unwrap_or_else(|e| e.into_inner());
     universes.get((number as usize).checked_sub(1)?)?.upgrade()
 }

@@ -1,7 +1,7 @@
 //! Local steps: what a node does on one input in one local state. The engine runs the handler once
 //! for each such pair and remembers the step.
 
-use crate::arena::number;
+use crate::arena::index_to_u32;
 use crate::universe::{InputNumber, Numbers, RESTART, TIMER, Universe};
 use crate::variants::{VARIANT_MASK, variant_of};
 use crate::{Cost, Ghost, StepView, Subject};
@@ -15,11 +15,11 @@ use std::sync::OnceLock;
 #[derive(Default)]
 pub(crate) struct LocalStep {
     pub(crate) node: usize,
-    /// The number of the node's local state before the step. A node has no state before its first
-    /// start, so for that step this field equals `next`.
+    /// The interned number of the node's local state before the step. A node has no state before
+    /// its first start, so for that step this field equals `next`.
     pub(crate) local: u32,
     pub(crate) input: InputNumber,
-    /// The number of the local state after the step.
+    /// The interned number of the node's local state after the step.
     pub(crate) next: u32,
     /// The messages that the step sends and that can be delivered, in the order of sending and
     /// without duplicates. Messages to unknown nodes and messages that the network always loses are
@@ -35,7 +35,8 @@ pub(crate) struct LocalStep {
     pub(crate) saved: bool,
     /// Whether the handler asked for mutable access to the actor's state.
     pub(crate) touched: bool,
-    /// The number of the step's effect on the record. `None` if the step cannot affect any record.
+    /// The interned number of the step's `Ghost::Effect`: the data with which the checker updates
+    /// the recorded history. `None` if the step cannot affect the history.
     pub(crate) effect: Option<u32>,
     /// A bit mask of the rules that the step breaks regardless of the history.
     pub(crate) breaks: u32,
@@ -43,25 +44,30 @@ pub(crate) struct LocalStep {
     pub(crate) cost: Cost,
     /// The text of the handler's panic, if it panicked.
     pub(crate) panicked: Option<String>,
-    /// If the step delivers a message, whether that message is live or quiet in this local state.
+    /// If the step delivers a message, caches whether that delivery can change the node or break a
+    /// rule.
     pub(crate) delivery_effect: OnceLock<crate::reduction::DeliveryEffect>,
-    /// Whether the check of `dead-stays-dead` found a violation when it first examined this step:
-    /// see [`dropped_messages`](crate::dropped_messages). It examines steps that change their node and steps that
-    /// deliver a dead message. No step does both, so one field serves for both cases.
+    /// Caches whether this step violates `dead-stays-dead`, the rule that a message which the
+    /// search has dropped as ineffective never has an effect later. See
+    /// [`dropped_messages`](crate::dropped_messages).
+    ///
+    /// The rule is checked for steps that change their node, and for steps that deliver a dropped
+    /// message. No step is of both kinds, so one field is enough.
     pub(crate) violates_dead_stays_dead: OnceLock<bool>,
-    /// See [`Universe::distinct_variants`].
+    /// Caches which alternative actors give this step a different result: see
+    /// [`Universe::distinct_variants`].
     pub(crate) distinct_variants: OnceLock<Box<[InputNumber]>>,
 }
 
 impl<A: Subject, G: Ghost<A>> Universe<A, G> {
-    /// Starts a node for the first time, and returns the number of that step.
+    /// Starts a node for the first time, and returns the index of that step in `Universe::steps`.
     #[inline]
     pub(crate) fn first_start(&self, node: usize) -> u32 {
         let step = self.run_handler(node, None, RESTART);
         if let Some(message) = &step.panicked {
             panic!("node {node} panics at its first start: {message}");
         }
-        number(self.steps.push(step))
+        index_to_u32(self.steps.push(step))
     }
 
     /// Runs the handler for an input. `local` is `None` at the node's first start.

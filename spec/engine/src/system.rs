@@ -6,7 +6,7 @@ use crate::path::StepRecord;
 use crate::properties::{DEAD_BIT, DEAD_STAYS_DEAD, NO_PANIC, OUT_OF_BOUNDS_BIT, PANIC_BIT, PREDICATES_MAX, RULES_MAX};
 use crate::reduction::Expansion;
 use crate::state::{Action, ComponentKey, State};
-use crate::universe::{RESTART, TIMER, Universe};
+use crate::universe::{Observation, RESTART, TIMER, Universe};
 use crate::variants::VARIANT_MASK;
 use crate::{Cost, Ghost, Predicate, Rule, Settings, Subject, path, text};
 use smallvec::SmallVec;
@@ -14,7 +14,7 @@ use stateright::{Expectation, Model, Path, Property};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// A function that draws a path as a picture.
+/// A function that draws a path of steps as an SVG image, for stateright's web interface.
 pub type Svg<A, G> = fn(&System<A, G>, &[StepRecord<A>]) -> Option<String>;
 
 /// The system to check, as a `stateright` model. It consists of actors that may crash, a network,
@@ -39,23 +39,22 @@ pub(crate) struct PropertyTables {
     predicates: Vec<Predicate>,
     /// A bit mask of the invariants, the predicates that must hold in every state.
     pub(crate) always: u64,
-    /// For each variant of [`Depends`](crate::Depends), a bit mask of the predicates that declare
-    /// it.
+    /// Bit masks of predicates, indexed by [`Depends`](crate::Depends). Each mask has the
+    /// predicates that read that part of a state.
     pub(crate) masks: [u64; 6],
-    /// Three caches of which predicates hold, each result a bit mask. They serve the predicates
-    /// that read the recorded history, the nodes' local states, or both: `Record`, `Locals` and
-    /// `Both` of [`Depends`](crate::Depends). A key holds the parts of a state that those
-    /// predicates read.
+    /// Cached results of predicates, as bit masks of those that hold. There is one cache for each
+    /// of the first three variants of [`Depends`](crate::Depends): predicates that read the
+    /// recorded history, the nodes' local states, or both. A cache's key holds the parts of a state
+    /// that its predicates read.
     pub(crate) truths: [SharedMap<ComponentKey, u64>; 3],
-    /// Caches the results of the predicates that read only *facts*, such as the votes in a state
-    /// (see `facts.rs`). The key lists the facts of each item of a state (its history, nodes and
-    /// messages), as [`Universe::facts_of_state`] returns them. The value has a bit set for each
-    /// predicate that holds.
-    ///
-    /// On a miss, the facts are split into *topics*, groups of facts that a predicate compares with
-    /// each other, and looked up in a second cache, `truths_of_facts`. This helps because two
-    /// different states often have the same facts on a single topic.
+    /// Cached results of the predicates that read only *facts*: small extracts of a state, such as
+    /// its votes (see `facts.rs`). The key identifies all facts of one state, as
+    /// [`Universe::facts_of_state`] returns them. The value has a bit set for each predicate that
+    /// holds.
     pub(crate) truths_of_items: SharedMap<Box<[u32]>, u64>,
+    /// The second-level cache, used after a miss in `truths_of_items`. Its key is one group of
+    /// facts that a predicate compares with each other (a *topic*). Two different states often have
+    /// such a group in common.
     pub(crate) truths_of_facts: SharedMap<Box<[u32]>, u64>,
 }
 
@@ -68,10 +67,10 @@ pub(crate) struct SearchControl {
     pub(crate) combines_invariants: bool,
     /// Set to end the search. From then on, states get no successors.
     pub(crate) stop: AtomicBool,
-    /// Whether `stop` has kept some state from getting its successors. If so, the search is not
-    /// exhaustive.
+    /// Whether the search has skipped the successors of some state because `stop` was set. If so,
+    /// the search is not exhaustive.
     pub(crate) is_truncated: AtomicBool,
-    /// A bit mask of the `Sometimes` predicates for which a witness was found.
+    /// A bit mask of the `Sometimes` predicates that some visited state has already satisfied.
     pub(crate) found: AtomicU64,
     /// Whether a violation was found.
     pub(crate) violated: AtomicBool,
@@ -86,17 +85,19 @@ pub(crate) struct SearchControl {
 pub(crate) struct Focus {
     /// The name of the property.
     pub(crate) name: &'static str,
-    /// A rule: the search ends at a step that breaks it.
-    pub(crate) broken: u32,
-    /// A predicate that must always hold: the search ends where it does not hold.
-    pub(crate) always: u64,
-    /// A predicate that must hold at least once: the search ends where it holds.
-    pub(crate) never: u64,
+    /// If the property is a rule on steps, its bit. The search ends at a step that breaks the rule.
+    pub(crate) rule_mask: u32,
+    /// If the property is an invariant, its bit. The search ends in a state that violates the
+    /// invariant.
+    pub(crate) invariant_mask: u64,
+    /// If the property is a `Sometimes` predicate, its bit. The search ends in a state that
+    /// satisfies the predicate.
+    pub(crate) witness_mask: u64,
 }
 
 impl Focus {
-    /// A focus on no property, so that no violation ends the search.
-    const NOTHING: Focus = Focus { name: "", broken: 0, always: 0, never: 0 };
+    /// Selects no property at all, so that no violation ends the search.
+    const NOTHING: Focus = Focus { name: "", rule_mask: 0, invariant_mask: 0, witness_mask: 0 };
 }
 
 impl<A: Subject, G: Ghost<A>> Clone for System<A, G> {
@@ -137,7 +138,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
             rules.push(Rule { name: DEAD_STAYS_DEAD, bit: DEAD_BIT });
         }
         let predicates = ghost.predicates();
-        assert!(predicates.len() <= PREDICATES_MAX, "at most {PREDICATES_MAX} predicates");
+        assert!(predicates.len() <= PREDICATES_MAX, "the engine supports at most {PREDICATES_MAX} predicates");
         let mut names: Vec<_> =
             rules.iter().map(|rule| rule.name).chain(predicates.iter().map(|predicate| predicate.name)).collect();
         names.sort_unstable();
@@ -172,7 +173,8 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     ///
     /// # Panics
     ///
-    /// If an action of the prefix does nothing in its state.
+    /// If an action of `prefix` has no successor state, because it changes nothing or exceeds the
+    /// bounds.
     #[inline]
     pub fn after(mut self, prefix: Vec<Action>) -> Self {
         let mut state = (*self.start).clone();
@@ -187,7 +189,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         self
     }
 
-    /// Makes the Explorer draw paths with this function.
+    /// Sets the function with which stateright's web interface (the Explorer) draws a path.
     #[inline]
     pub fn with_svg(mut self, svg: Svg<A, G>) -> Self {
         self.svg = Some(svg);
@@ -213,7 +215,8 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         &self.universe
     }
 
-    /// Returns the rules that steps can break, including the engine's own.
+    /// Returns the rules that steps can break, including the engine's built-in rules such as
+    /// `no-panic`.
     #[inline]
     pub fn rules(&self) -> &[Rule] {
         &self.shared.rules
@@ -232,13 +235,15 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         &self.shared.predicates
     }
 
-    /// Returns the state in which the search begins, after the prefix.
+    /// Returns the state in which the search begins: the initial state, advanced by the actions
+    /// that were passed to [`System::after`].
     #[inline]
     pub fn start(&self) -> &State {
         &self.start
     }
 
-    /// Returns the state in which the nodes have just started, before the prefix.
+    /// Returns the state in which the nodes have just started, before any actions that were passed
+    /// to [`System::after`].
     #[inline]
     pub fn initial(&self) -> &State {
         &self.initial
@@ -259,16 +264,16 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     /// Returns the display name of a node: the name of its actor, followed by its ID.
     #[inline]
     pub fn who(&self, node: usize) -> String {
-        text::who(&self.universe, node)
+        text::node_name(&self.universe, node)
     }
 
     /// Describes an action in one line.
     #[inline]
     pub fn name(&self, action: &Action) -> String {
-        text::action(&self.universe, action)
+        text::describe_action(&self.universe, action)
     }
 
-    /// Returns the number of the local step that `action` performs in `state`.
+    /// Returns the index in `Universe::steps` of the handler call that `action` causes in `state`.
     #[inline]
     pub(crate) fn step_number(&self, state: &State, action: Action) -> u32 {
         let (node, input) = match action {
@@ -299,9 +304,10 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         }
     }
 
-    /// Whether `action` is possible in `state`, that is, whether [`System::list_actions`] would list it.
+    /// Whether `action` is possible in `state`, that is, whether [`System::list_actions`] would
+    /// list it.
     #[inline]
-    pub(crate) fn possible(&self, state: &State, action: Action) -> bool {
+    pub(crate) fn is_possible(&self, state: &State, action: Action) -> bool {
         match action {
             Action::Deliver(message) if message & VARIANT_MASK == 0 => state.network.contains(&message),
             Action::Timeout(node, timer) if timer & VARIANT_MASK == 0 => {
@@ -346,7 +352,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         let number = number.unwrap_or_else(|| self.step_number(state, action));
         let step = universe.step(number);
         let action = action.plain();
-        let (ghost, mut broken) = universe.observe(state.ghost, step.effect);
+        let Observation { record: ghost, mut broken } = universe.observe(state.ghost, step.effect);
         broken |= step.breaks;
         if step.panicked.is_some() {
             broken |= PANIC_BIT;
@@ -387,7 +393,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
             next.network.retain(|present| *present != message);
         }
         for send in &step.sends {
-            insert(universe, &mut next.network, *send);
+            insert_message(universe, &mut next.network, *send);
         }
         if let Some(expansion) = expansion {
             if changes_node && universe.record_step(number) {
@@ -395,7 +401,8 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
             }
             broken |=
                 universe.prune(&mut next, expansion.live_without((changes_node || consumed).then_some(step.node)));
-            // The step only sent dead messages, so it changed nothing.
+            // The step only sent messages that were removed again because they can have no effect.
+            // So it changed nothing.
             if changes_nothing && broken == 0 && next.network == state.network {
                 return None;
             }
@@ -407,7 +414,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
 
 /// Inserts a message into the sorted list of messages in flight, unless it is already there.
 #[inline]
-pub(crate) fn insert<A: Subject, G: Ghost<A>>(
+pub(crate) fn insert_message<A: Subject, G: Ghost<A>>(
     universe: &Universe<A, G>,
     network: &mut SmallVec<[u32; 24]>,
     message: u32,
@@ -436,11 +443,11 @@ fn first_state<A: Subject, G: Ghost<A>>(universe: &Universe<A, G>) -> State {
         let step = universe.step(number);
         state.locals.push(step.next);
         state.broken |= step.breaks;
-        let (ghost, broken) = universe.observe(state.ghost, step.effect);
+        let Observation { record: ghost, broken } = universe.observe(state.ghost, step.effect);
         state.ghost = ghost;
         state.broken |= broken;
         for send in &step.sends {
-            insert(universe, &mut state.network, *send);
+            insert_message(universe, &mut state.network, *send);
         }
     }
     if universe.settings.reduce {
@@ -460,8 +467,9 @@ impl<A: Subject, G: Ghost<A>> Model for System<A, G> {
 
     #[inline]
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
-        // A state that breaks a rule has no successors, unless the search is for another property.
-        if state.broken & self.control.focus.map_or(u32::MAX, |focus| focus.broken) != 0 {
+        // A state that breaks a rule has no successors, unless the search is restricted to a
+        // different property.
+        if state.broken & self.control.focus.map_or(u32::MAX, |focus| focus.rule_mask) != 0 {
             return;
         }
         if self.control.stop.load(Ordering::Relaxed) {
@@ -490,7 +498,7 @@ impl<A: Subject, G: Ghost<A>> Model for System<A, G> {
     #[inline]
     fn format_step(&self, state: &State, action: Action) -> Option<String> {
         let next = self.next_state(state, action)?;
-        Some(text::step(self, &path::record(self, state, action, &next)))
+        Some(text::describe_step(self, &path::step_record(self, state, action, &next)))
     }
 
     #[inline]

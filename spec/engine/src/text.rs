@@ -1,4 +1,4 @@
-//! Formats states, actions and steps as text, for counterexamples and the Explorer.
+//! Formats states, actions and steps as text, for counterexamples and stateright's web interface.
 
 use crate::path::StepRecord;
 use crate::properties::{DEAD_BIT, DEAD_STAYS_DEAD, NO_PANIC, PANIC_BIT};
@@ -8,8 +8,8 @@ use crate::universe::Universe;
 use crate::{Ghost, Rule, Subject};
 use std::fmt::{self, Formatter, Write};
 
-/// Prints a whole state: each node, the messages in flight, and the record.
-pub(crate) fn state<A: Subject, G: Ghost<A>>(
+/// Prints a whole state: each node, the messages in flight, and the recorded history.
+pub(crate) fn write_state<A: Subject, G: Ghost<A>>(
     universe: &Universe<A, G>,
     state: &State,
     f: &mut Formatter<'_>,
@@ -21,15 +21,15 @@ pub(crate) fn state<A: Subject, G: Ghost<A>>(
         writeln!(f, "BROKEN: {}\n", rule.name)?;
     }
     for (node, local) in state.locals.iter().enumerate() {
-        writeln!(f, "{}", who(universe, node))?;
-        fields(f, &universe.ghost.tell_local(universe.local(*local)))?;
+        writeln!(f, "{}", node_name(universe, node))?;
+        write_fields(f, &universe.ghost.tell_local(universe.local(*local)))?;
     }
     writeln!(f, "in flight")?;
     for message in &state.network {
         writeln!(f, "  {}", describe_message(universe, *message))?;
     }
     writeln!(f, "record")?;
-    fields(f, &universe.ghost.tell_record(universe.record(state.ghost)))?;
+    write_fields(f, &universe.ghost.tell_record(universe.record(state.ghost)))?;
     if !state.counters.is_empty() {
         writeln!(f, "steps counted against the scope's limits: {:?}", state.counters.as_slice())?;
     }
@@ -39,12 +39,12 @@ pub(crate) fn state<A: Subject, G: Ghost<A>>(
     Ok(())
 }
 
-fn fields(out: &mut impl Write, fields: &[(String, String)]) -> fmt::Result {
+fn write_fields(out: &mut impl Write, fields: &[(String, String)]) -> fmt::Result {
     fields.iter().try_for_each(|(name, value)| writeln!(out, "  {name}: {value}"))
 }
 
 /// Returns the display name of a node: the name of its actor, followed by its ID.
-pub(crate) fn who<A: Subject, G: Ghost<A>>(universe: &Universe<A, G>, node: usize) -> String {
+pub(crate) fn node_name<A: Subject, G: Ghost<A>>(universe: &Universe<A, G>, node: usize) -> String {
     match universe.actors.get(node).map(|actor| actor.name()).filter(|name| !name.is_empty()) {
         Some(name) => format!("{name} {node}"),
         None => format!("node {node}"),
@@ -54,26 +54,29 @@ pub(crate) fn who<A: Subject, G: Ghost<A>>(universe: &Universe<A, G>, node: usiz
 /// Describes a message in flight, with its source and its destination.
 fn describe_message<A: Subject, G: Ghost<A>>(universe: &Universe<A, G>, message: u32) -> String {
     let envelope = universe.envelope(message);
-    let src = who(universe, envelope.src.into());
-    let dst = who(universe, envelope.dst.into());
+    let src = node_name(universe, envelope.src.into());
+    let dst = node_name(universe, envelope.dst.into());
     format!("{src} → {dst}: {}", universe.ghost.tell_message(&envelope.msg))
 }
 
 /// Describes an action in one line.
-pub(crate) fn action<A: Subject, G: Ghost<A>>(universe: &Universe<A, G>, action: &Action) -> String {
+pub(crate) fn describe_action<A: Subject, G: Ghost<A>>(universe: &Universe<A, G>, action: &Action) -> String {
     let variant = |node: usize| universe.ghost.describe_variant(node, action.variant());
     match action.plain() {
         Action::Deliver(message) => describe_message(universe, message) + &variant(universe.destination(message)),
         Action::Timeout(node, timer) => {
-            format!("{}: {} timer", who(universe, node as usize), universe.ghost.tell_timer(universe.timer(timer)))
-                + &variant(node as usize)
+            format!(
+                "{}: {} timer",
+                node_name(universe, node as usize),
+                universe.ghost.tell_timer(universe.timer(timer))
+            ) + &variant(node as usize)
         }
-        Action::Restart(node) => format!("{}: crash and restart", who(universe, node as usize)),
+        Action::Restart(node) => format!("{}: crash and restart", node_name(universe, node as usize)),
     }
 }
 
 /// Describes the changes that a step made, in a few lines.
-pub(crate) fn step<A: Subject, G: Ghost<A>>(system: &System<A, G>, step: &StepRecord<A>) -> String {
+pub(crate) fn describe_step<A: Subject, G: Ghost<A>>(system: &System<A, G>, step: &StepRecord<A>) -> String {
     let universe = system.universe();
     let mut text = String::new();
     let ghost = &universe.ghost;
@@ -84,7 +87,7 @@ pub(crate) fn step<A: Subject, G: Ghost<A>>(system: &System<A, G>, step: &StepRe
     if let Some(panic_message) = &step.panicked {
         let _ = writeln!(out, "PANIC: {panic_message}");
     }
-    let _ = writeln!(out, "{}", who(universe, step.node));
+    let _ = writeln!(out, "{}", node_name(universe, step.node));
     for (name, before, after) in changes(&ghost.tell_local(&step.before), &ghost.tell_local(&step.after)) {
         let _ = writeln!(out, "  {name}: {before} → {after}");
     }
@@ -93,11 +96,11 @@ pub(crate) fn step<A: Subject, G: Ghost<A>>(system: &System<A, G>, step: &StepRe
     }
     for (dst, msg, new) in &step.sends {
         let note = if *new { "" } else { " (already in flight, lost, or without effect)" };
-        let _ = writeln!(out, "  sends to {}: {}{note}", who(universe, (*dst).into()), ghost.tell_message(msg));
+        let _ = writeln!(out, "  sends to {}: {}{note}", node_name(universe, (*dst).into()), ghost.tell_message(msg));
     }
     for (src, dst, msg) in &step.removed {
-        let src = who(universe, (*src).into());
-        let dst = who(universe, (*dst).into());
+        let src = node_name(universe, (*src).into());
+        let dst = node_name(universe, (*dst).into());
         let _ = writeln!(out, "dropped, as it can have no more effect: {src} → {dst}: {}", ghost.tell_message(msg));
     }
     text

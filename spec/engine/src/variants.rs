@@ -7,8 +7,8 @@ use crate::step::LocalStep;
 use crate::universe::{InputNumber, RESTART, Universe};
 use crate::{Ghost, Subject, System};
 
-/// The bits of a message or timer number that select the variant. The value 0 selects the node's
-/// own actor.
+/// The bits of a message or timer number that select which of a node's alternative actors
+/// ([`Ghost::variants`]) takes the step. The value 0 selects the node's own actor.
 pub(crate) const VARIANT_MASK: InputNumber = 0xf << VARIANT_SHIFT;
 const VARIANT_SHIFT: u32 = 27;
 
@@ -29,7 +29,8 @@ impl Action {
         }
     }
 
-    /// Returns the same action, taken by the node's own actor instead of a variant.
+    /// Returns the same action, taken by the node's own actor instead of an alternative actor from
+    /// [`Ghost::variants`].
     #[doc(hidden)]
     #[inline]
     pub fn plain(self) -> Action {
@@ -55,8 +56,9 @@ impl LocalStep {
 }
 
 impl<A: Subject, G: Ghost<A>> Universe<A, G> {
-    /// Returns the variants that produce a result for `step` which differs from that of the node's
-    /// own actor and of all earlier variants. Each is returned as its `VARIANT_MASK` bits.
+    /// Tries `step` with each alternative actor (variant) of its node. Returns the variants whose
+    /// result differs from that of the node's own actor and from those of all earlier variants.
+    /// Each variant is returned as the bits of `VARIANT_MASK` that select it.
     pub(crate) fn distinct_variants<'a>(&'a self, step: &'a LocalStep) -> &'a [InputNumber] {
         let count = if step.input == RESTART { 0 } else { self.ghost.variants(step.node).len() as u32 };
         assert!(count <= VARIANT_MASK >> VARIANT_SHIFT, "a node has at most 15 variants");
@@ -70,8 +72,8 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
 }
 
 impl<A: Subject, G: Ghost<A>> System<A, G> {
-    /// For each of `actions[first..]`, appends a copy for every variant that produces a different
-    /// result.
+    /// For each of `actions[first..]`, appends one more action for every alternative actor
+    /// ([`Ghost::variants`]) that would give the step a different result.
     pub(crate) fn list_variants(&self, state: &State, actions: &mut Vec<Action>, first: usize) {
         for index in first..actions.len() {
             let action = actions[index];

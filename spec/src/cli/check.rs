@@ -125,7 +125,7 @@ pub(super) fn run(
         console.say(&format!("{}\n", table::table(&report, console.out_is_terminal).trim_end()));
     }
     if total.is_some() && exit_status != 1 {
-        console.say(&describe_search_extent(&tasks, &report.scopes));
+        console.say(&describe_search_coverage(&tasks, &report.scopes));
     } else {
         let context = context(catalogue, arguments, &scopes, &chosen, &report);
         console.say(&summary(&report, &Context { coloured: console.out_is_terminal, ..context }));
@@ -173,7 +173,7 @@ pub(super) fn record_renewal_option(root: &Path) -> &'static str {
 
 /// Describes how many scopes were searched fully, partly or not at all, in a run that found no
 /// violation.
-fn describe_search_extent(tasks: &[Task], reports: &[ScopeReport]) -> String {
+fn describe_search_coverage(tasks: &[Task], reports: &[ScopeReport]) -> String {
     let whole = reports.iter().filter(|report| report.exhausted).count();
     if whole == tasks.len() {
         return format!("No property is violated. Scopes that were fully searched: all {whole}");

@@ -35,7 +35,8 @@ pub(super) fn run(options: &SimulateOptions, only: Option<u64>, console: &mut Co
     };
     in_parallel(threads, work, |ended| {
         for (number, walked) in ended {
-            (runs, steps) = (runs + 1, steps + walked.steps as u64);
+            runs += 1;
+            steps += walked.steps as u64;
             walked.witnessed.into_iter().for_each(|witness| *witnessed.entry(witness).or_default() += 1);
             violations.extend(walked.counterexample.map(|example| (number, example)));
         }

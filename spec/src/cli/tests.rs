@@ -119,11 +119,13 @@ fn captured<T>(root: &Path, directory: &Path, work: impl FnOnce(&mut Console<'_>
     (result, str::from_utf8(out).unwrap().into(), str::from_utf8(err).unwrap().into())
 }
 
+/// Runs `check` in the workspace at `root`. Returns its exit status, output and error output.
 pub(crate) fn check_in(root: &Path, fake: &Fake, arguments: &[&str]) -> (u8, String, String) {
     let arguments = Vec::from_iter(["check"].iter().chain(arguments).map(Into::into));
     captured(root, root, |console| run(fake, &arguments, console))
 }
 
+/// Like [`check_in`], in an empty directory.
 fn check(fake: &Fake, arguments: &[&str]) -> (u8, String, String) {
     check_in(tempfile::tempdir().unwrap().path(), fake, arguments)
 }

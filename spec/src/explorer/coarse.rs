@@ -136,7 +136,8 @@ pub(crate) fn add_explorer_steps<W: DescribeWorld>(scope: &CoarseScope<W>, examp
         path.push(index);
         steps.extend(serde_json::from_value(scope.moment(&state)["step"].take()));
     }
-    (example.steps, example.explore) = (steps, stepwise::address(scope, &path));
+    example.steps = steps;
+    example.explore = stepwise::address(scope, &path);
 }
 
 impl<W: DescribeWorld> Stepwise for CoarseScope<W> {
@@ -189,7 +190,7 @@ impl<W: DescribeWorld> Stepwise for CoarseScope<W> {
             let (node, label) = W::headline(action);
             Choice { node, src: None, label, detail: Some(action.to_string()), next }
         };
-        self.actions(&state.world).iter().map(|(set, action)| choice(*set, action)).collect()
+        self.actions(&state.world).iter().map(|next| choice(next.set, &next.action)).collect()
     }
 
     fn moment(&self, state: &CoarseState<W>) -> Value {

@@ -204,7 +204,8 @@ impl Stepwise for Original {
             "rules": [{"name": AGREEMENT, "broken": state.run.disagreement(), "asked": chosen.is_some()}],
         });
         if let Some((step, say)) = &state.by {
-            (moment["step"], moment["say"]) = (json!(step), json!(say));
+            moment["step"] = json!(step);
+            moment["say"] = json!(say);
         }
         moment
     }

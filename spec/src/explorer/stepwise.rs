@@ -130,7 +130,8 @@ impl<M: Stepwise> Source for M {
             let taken = find_linked_choice(&choices, step, Choice::checksum)
                 .map(|index| (choices[index].link(index), choices.swap_remove(index).next));
             let Some((taken, Ok(next))) = taken else { break Some(stale_link_message(moments.len() - script.len())) };
-            (link, state) = (Some(taken), next);
+            link = Some(taken);
+            state = next;
         };
         if !script.is_empty() {
             moments[..=script.len()].iter_mut().for_each(|moment| moment["scripted"] = true.into());

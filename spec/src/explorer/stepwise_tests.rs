@@ -16,14 +16,20 @@ pub(crate) fn broken(moment: &Value) -> Vec<&str> {
     rules.filter(|rule| rule["broken"].is_string()).map(|rule| rule["name"].as_str().unwrap()).collect()
 }
 
-/// The page and the diagram of a counterexample.
-fn written(catalogue: &dyn Catalogue, example: &Counterexample) -> [String; 2] {
+/// The contents of the files that show a counterexample.
+struct WrittenFiles {
+    page: String,
+    svg: String,
+}
+
+fn written(catalogue: &dyn Catalogue, example: &Counterexample) -> WrittenFiles {
     let root = tempfile::tempdir().unwrap();
     files::prepare(root.path()).unwrap();
     let files = catalogue.write(root.path(), example).unwrap();
-    [".html", ".svg"].map(|end| {
+    let read = |end: &str| {
         std::fs::read_to_string(root.path().join(files.iter().find(|file| file.ends_with(end)).unwrap())).unwrap()
-    })
+    };
+    WrittenFiles { page: read(".html"), svg: read(".svg") }
 }
 
 #[test]
@@ -60,7 +66,7 @@ fn a_counterexample_of_the_original_has_lanes_arrows_and_a_page() {
         assert!(example.steps[..index].iter().any(|by| by.actor == *src && by.sends.contains(&sent)), "{step:?}");
         arrows += 1;
     }
-    let [page, svg] = written(&Scopes, &example);
+    let WrittenFiles { page, svg } = written(&Scopes, &example);
     assert!(page.contains("Here is the bug") && svg.contains(">A = a client"));
     assert_eq!((svg.matches("svg-actor-timeline").count(), svg.matches("marker-end").count(), arrows), (3, 9, 9));
 }
@@ -100,7 +106,8 @@ fn a_scope_of_level_2_shows_a_lease_that_expires() {
 fn wedged() -> IdentityScope {
     let mut scope = identity::find("removed-from-a-pair").unwrap();
     let removal = scope.script.pop().unwrap();
-    (scope.moves, scope.recovering) = (vec![(2, vec![Action::Listen, removal])], vec![0, 1]);
+    scope.moves = vec![(2, vec![Action::Listen, removal])];
+    scope.recovering = vec![0, 1];
     scope
 }
 
@@ -114,7 +121,7 @@ fn a_counterexample_of_identity_has_lanes_arrows_a_page_and_a_link() {
     let [.., before, last] = moments(&data) else { panic!("{data}") };
     assert_eq!((broken(before), broken(last)), (vec![], vec!["every-member-votes"]));
     assert_eq!(before["actions"][0]["idle"], "no effect");
-    let [page, svg] = written(&scope, &example);
+    let WrittenFiles { page, svg } = written(&scope, &example);
     assert!(page.contains(&example.explanation));
     assert_eq!((svg.matches("svg-actor-timeline").count(), svg.matches("marker-end").count()), (2, 1));
 }
@@ -127,7 +134,7 @@ fn a_panic_in_a_script_of_identity_is_its_last_step() {
     let data = scope.source("").unwrap().along("");
     let [_, _, last] = moments(&data) else { panic!("{data}") };
     assert_eq!(broken(last), ["no-panic"]);
-    assert!(written(&scope, &example)[1].contains("no-panic: index out of bounds"));
+    assert!(written(&scope, &example).svg.contains("no-panic: index out of bounds"));
 }
 
 #[test]

@@ -148,7 +148,7 @@ impl<M: Specified> Vocabulary<M> {
     /// matches several letters is left unchanged.
     pub(super) fn with_letters(&self, text: &str, keeps_ids: bool) -> String {
         let mut result = String::new();
-        for (before, id) in display::split_at_ids(text) {
+        for display::TextWithId { text: before, id } in display::split_at_ids(text) {
             let has_id =
                 |value: &LetteredCommand<M>| value.id.map_or(id.contains('#'), |own| id == format!(" as {own:?}"));
             let fits = |(_, value): &(usize, &LetteredCommand<M>)| before.ends_with(&value.words) && has_id(value);

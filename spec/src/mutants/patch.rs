@@ -11,6 +11,15 @@ use std::{
 
 const KEYS: [&str; 4] = ["Mutant", "From", "Scope", "Property"];
 
+/// The values of [`KEYS`] in the header of a patch.
+#[derive(Default)]
+struct PatchHeader {
+    description: String,
+    from: String,
+    scope: String,
+    property: String,
+}
+
 /// Strips the directory and the extension `.patch` from the name of a mutant.
 pub(super) fn plain(name: &str) -> &str {
     let name = name.rsplit('/').next().unwrap_or(name);
@@ -41,8 +50,8 @@ fn parse(text: &str, shown: &str, file: &Path, needs_header: bool) -> Result<Mut
     // Other text before the diff is not a header. For example, `git format-patch` writes its own
     // `From:` line.
     let has_header = before.iter().any(|line| line.starts_with("Scope:") || line.starts_with("Property:"));
-    let [description, from, scope, property] =
-        if needs_header || has_header { header(&before, shown)? } else { Default::default() };
+    let PatchHeader { description, from, scope, property } =
+        if needs_header || has_header { header(&before, shown)? } else { PatchHeader::default() };
     if !text.lines().any(is_diff) {
         return Err(format!("{shown}: it has no diff"));
     }
@@ -55,8 +64,8 @@ fn parse(text: &str, shown: &str, file: &Path, needs_header: bool) -> Result<Mut
     Ok(Mutant { name, description, from, scope, property, alone, file: file.into(), changed })
 }
 
-/// The values of [`KEYS`] in the `lines` of a header.
-fn header(lines: &[&str], shown: &str) -> Result<[String; 4], String> {
+/// Parses the `lines` of a header. `shown` is the name of the file, for error messages.
+fn header(lines: &[&str], shown: &str) -> Result<PatchHeader, String> {
     let mut values: [String; 4] = Default::default();
     for (index, line) in lines.iter().enumerate().filter(|(_, line)| !line.trim().is_empty()) {
         let place = format!("{shown}:{}", index + 1);
@@ -73,7 +82,10 @@ fn header(lines: &[&str], shown: &str) -> Result<[String; 4], String> {
     }
     match values.iter().position(String::is_empty) {
         Some(key) => Err(format!("{shown}: no `{}:` before the diff; give {}", KEYS[key], list())),
-        None => Ok(values),
+        None => {
+            let [description, from, scope, property] = values;
+            Ok(PatchHeader { description, from, scope, property })
+        }
     }
 }
 

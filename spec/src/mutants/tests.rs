@@ -138,6 +138,7 @@ fn files(directory: &Path) -> Vec<String> {
     names
 }
 
+/// Runs `check mutants`. Returns its exit status, output and error output.
 fn mutants(root: &Path, arguments: &[&str]) -> (u8, String, String) {
     check_in(root, &Fake::default(), &[&["mutants"], arguments].concat())
 }

@@ -110,7 +110,8 @@ impl Lines {
         if self.number == 1
             && let Ok(FirstLine { begin }) = serde_json::from_slice(&self.text)
         {
-            (self.began, self.format) = (begin.began, begin.format);
+            self.began = begin.began;
+            self.format = begin.format;
             if level_of::<M>(self.format).is_none() {
                 let path = self.path.display();
                 let format = self.format;

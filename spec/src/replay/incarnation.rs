@@ -87,7 +87,9 @@ impl<M: Traced> Incarnation<M> {
                 incarnation.state = Some((**state).clone());
                 incarnation.saved.clone_from(saved);
                 incarnation.before.clone_from(saved);
-                (incarnation.step, incarnation.sent, incarnation.timers) = (*step, *sent, None);
+                incarnation.step = *step;
+                incarnation.sent = *sent;
+                incarnation.timers = None;
             }
         }
         incarnation

@@ -81,7 +81,8 @@ fn replay_with<M: Traced>(
     let paths = |parts: &Vec<TraceFile>| parts.iter().map(|part| part.path.clone()).collect();
     let paths: BTreeMap<Id, Vec<PathBuf>> = parts.iter().map(|(node, parts)| (*node, paths(parts))).collect();
     let mut history = History::new(begin.configuration.clone());
-    (history.fully_traced, history.unseen_below) = (fully_traced, unseen_below);
+    history.fully_traced = fully_traced;
+    history.unseen_below = unseen_below;
     history.members.extend(parts.keys().copied());
     // If traces are missing, a message that no trace contains is not waited for.
     let known = if history.is_complete() { None } else { Some(files::all_sends::<M>(&paths)?) };
@@ -104,7 +105,7 @@ fn replay_with<M: Traced>(
         protocol: begin.protocol,
         cluster: begin.cluster,
         nodes: players.len(),
-        lives: play.lives,
+        lives: play.incarnations,
         steps: play.steps,
         nowhere: play.nowhere,
         commits: play.commits,
@@ -132,7 +133,7 @@ struct Replayer<M: Traced> {
     /// The total length of the trace lines of the steps in `shown`.
     bytes: usize,
     broken: Violations,
-    lives: u64,
+    incarnations: u64,
     steps: u64,
     commits: u64,
     /// The number of messages that a node received, but whose sending appears in no trace. This is
@@ -297,7 +298,7 @@ impl<M: Traced> Replayer<M> {
                 player.incarnation = Some(Incarnation::begin(&begin));
             }
         }
-        self.lives += 1;
+        self.incarnations += 1;
     }
 
     fn step(&mut self, player: &mut Player<M>, taken: Taken<M>) -> Result<(), String> {
@@ -528,7 +529,7 @@ mod tests {
         let mut play = Replayer { history: history(), ..Replayer::default() };
         let mut player = Player::new(Id::from(0), Vec::new());
         play.begin(&mut player, begins(At::Start(Some(Arc::new(voted("a"))))));
-        assert_eq!((&play.broken.0[..], play.lives), (&[][..], 1));
+        assert_eq!((&play.broken.0[..], play.incarnations), (&[][..], 1));
         play.history.stored(1.into(), &Durable::default(), &voted("b"), &mut play.broken);
         assert_eq!(play.broken.0.first().map(|(rule, _)| *rule), Some("one-value-a-ballot"));
     }

@@ -43,14 +43,16 @@ impl<M: Traced> Player<M> {
             if let Some(lines) = &mut self.lines {
                 if let Some(line) = lines.next()? {
                     self.place = lines.place();
-                    (self.mode, self.measured) = (lines.parse_step_input(), lines.parse_step_input());
+                    self.mode = lines.parse_step_input();
+                    self.measured = lines.parse_step_input();
                     self.next = Some(line);
                     return Ok(());
                 }
                 self.lines = None;
             }
             let Some(part) = self.parts.pop_front() else { return Ok(()) };
-            (self.follows, self.cut) = (part.follows, part.cut);
+            self.follows = part.follows;
+            self.cut = part.cut;
             self.has_gap |= !part.follows;
             self.lines = Some(Lines::open(&part.path)?);
         }

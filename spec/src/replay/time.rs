@@ -34,7 +34,7 @@ impl Period {
     }
 
     /// Returns for each of `times`, the times of a trace's steps, whether it matches this period. A
-    /// time matches if its time of day lies in the period, or if it is the first time past the
+    /// time matches if its time of day is within the period, or if it is the first time past the
     /// period's start while an earlier step lies before that start. So if the period falls between
     /// two steps, a search finds the later one. The times are milliseconds since 1970. They may be
     /// out of order, since the nodes' clocks differ.

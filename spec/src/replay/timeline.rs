@@ -181,7 +181,8 @@ impl Timeline {
         };
         self.outage(shown.node, before, self.now.step, absence, &what);
         if absence != Absence::Stalled {
-            (before.election, before.leads) = (None, false);
+            before.election = None;
+            before.leads = false;
         }
     }
 
@@ -236,7 +237,8 @@ impl Timeline {
         if leads && let Some(event) = self.events.get_mut(&(election.step, election.step)) {
             if !has_led {
                 let wins = if election.was_leading { "goes on leading" } else { "is elected" };
-                (event.to, event.text) = (now, format!("node {number} {wins} in ballot {ballot}"));
+                event.to = now;
+                event.text = format!("node {number} {wins} in ballot {ballot}");
                 event.time = shown.time();
             }
             event.leads_until = Some(now);

@@ -291,19 +291,19 @@ fn last_line(run: &RunReport, context: &Context<'_>) -> (&'static str, String) {
     let all: Vec<&ScopeReport> = run.scopes.iter().collect();
     let asked = counted((all.len() + context.skipped) as u64, "scope");
     let count = |is_so: fn(&ScopeReport) -> bool| all.iter().filter(|scope| is_so(scope)).count();
-    let extent = |scopes: &[&ScopeReport]| {
+    let describe_checked = |scopes: &[&ScopeReport]| {
         let searched = exhaustive(scopes);
-        let extent = samples(scopes).filter(|_| searched.is_empty()).unwrap_or_else(|| {
+        let checked = samples(scopes).filter(|_| searched.is_empty()).unwrap_or_else(|| {
             format!("{} of {}", counted(states(&searched), "state"), counted(searched.len() as u64, "scope"))
         });
-        format!("{extent} ({})", duration(run.totals.seconds))
+        format!("{checked} ({})", duration(run.totals.seconds))
     };
     match (run.exit_status, context.property) {
         (0, Some(property)) => match &exercising(&all, property, context)[..] {
             [] => ("", format!("NOTHING SHOWN: no step exercised `{property}`.")),
-            scopes => (GREEN, format!("PASSED: `{property}` holds in {}.", extent(scopes))),
+            scopes => (GREEN, format!("PASSED: `{property}` holds in {}.", describe_checked(scopes))),
         },
-        (0, None) => (GREEN, format!("PASSED: no property is violated in {}.", extent(&all))),
+        (0, None) => (GREEN, format!("PASSED: no property is violated in {}.", describe_checked(&all))),
         (1, _) => {
             let violated: BTreeSet<&str> =
                 all.iter().flat_map(|scope| properties_with(scope, Verdict::Violated)).collect();

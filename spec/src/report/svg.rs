@@ -27,6 +27,12 @@ const BROKEN: &str = "style='fill:#d02020;stroke:#d02020'";
 const BROKEN_LINE: &str = "style='fill:none;stroke:#d02020'";
 const BROKEN_TEXT: &str = "style='fill:#d02020;font-weight:bold'";
 
+/// A position in the diagram, in pixels from its top left corner.
+struct Point {
+    x: usize,
+    y: usize,
+}
+
 /// The diagram of `steps`. The lanes named in `lanes` come first, in this order, even if nothing
 /// happens there. Those of other nodes and clients follow.
 pub fn sequence_diagram(lanes: &[String], steps: &[StoryStep]) -> String {
@@ -245,7 +251,7 @@ fn draw(svg: &mut String, plot: &Plot<'_>, placed: &[PlacedStep<'_>], index: usi
     match &step.kind {
         StepKind::Deliver { src, dst, .. } => {
             let from = sent_in(placed, index);
-            arrow(svg, (plot.x(src), plot.y(from)), (plot.x(dst), plot.y(*row)), is_broken);
+            arrow(svg, Point { x: plot.x(src), y: plot.y(from) }, Point { x: plot.x(dst), y: plot.y(*row) }, is_broken);
         }
         StepKind::Timeout { node, .. } => {
             let form = if is_broken { BROKEN } else { SHAPE };
@@ -272,7 +278,12 @@ fn draw(svg: &mut String, plot: &Plot<'_>, placed: &[PlacedStep<'_>], index: usi
         }
     }
     for (below, (client, _)) in (row + 1..).zip(answers) {
-        arrow(svg, (plot.x(&step.actor), plot.y(*row)), (plot.x(client), plot.y(below)), is_broken);
+        arrow(
+            svg,
+            Point { x: plot.x(&step.actor), y: plot.y(*row) },
+            Point { x: plot.x(client), y: plot.y(below) },
+            is_broken,
+        );
     }
 }
 
@@ -294,7 +305,9 @@ fn sent_in(placed: &[PlacedStep<'_>], index: usize) -> usize {
     }
 }
 
-fn arrow(svg: &mut String, (x1, y1): (usize, usize), (x2, y2): (usize, usize), is_broken: bool) {
+fn arrow(svg: &mut String, from: Point, to: Point, is_broken: bool) {
+    let Point { x: x1, y: y1 } = from;
+    let Point { x: x2, y: y2 } = to;
     let (line, head) = if is_broken { (BROKEN_LINE, "arrow-broken") } else { (LINE, "arrow") };
     let _ = if x1 == x2 {
         // A message to the sender itself leaves the lane and comes back.

@@ -30,7 +30,7 @@ fn allowed(stored: &Durable<Audit>, memory: &Durable<Audit>, leads: Option<&[Ent
         state.role = Role::Leading(leader);
     }
     let stored = Some(Arc::new(stored.clone()));
-    is_allowed(&configuration, &resting(node, (&state, &stored), &AT_REST))
+    is_allowed(&configuration, &resting(node, &state, &stored, &AT_REST))
 }
 
 #[test]
@@ -78,7 +78,7 @@ fn a_state_or_message_that_was_not_enumerated_is_reported() {
     let prepare = Message::Prepare { ballot: bounds.ballots[1] };
     let checked = |closed: &Closed| {
         let input = Input::Deliver { src: Id::from(1), msg: prepare.clone() };
-        take(&replica, closed, node, (&state, &Some(Arc::new(stored.clone()))), &input)
+        take(&replica, closed, node, &state, &Some(Arc::new(stored.clone())), &input)
     };
     let mut closed = Closed::new(&bounds, &replica, node, &all);
     assert_eq!(checked(&closed), Ok(true));

@@ -17,11 +17,11 @@ use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, i
 pub(super) const PUT: i32 = 0;
 pub(super) const DELETE: i32 = 1;
 
-/// If a response has at most this many bytes of records, they are encoded immediately. Lazy
-/// encoding would cost more than it saves.
+/// If a response has at most this many bytes of records, they are encoded immediately rather than
+/// as the client reads them. For so little data, deferring the work would cost more than it saves.
 const EAGER_ENCODING_BYTES: usize = 6 << 10;
 
-/// Identifies a field in both encodings.
+/// Identifies a message field by its tag in protobuf and by its name in JSON.
 #[derive(Clone, Copy)]
 struct FieldName {
     /// The protobuf tag. It must be below 16, so that it is encoded in one byte.
@@ -65,7 +65,7 @@ impl<'a> FieldWriter<'a> {
 
     /// Encodes `message`, and returns a writer that adds further fields to it. `message` must have
     /// at least one non-empty field.
-    fn after(message: &impl Message, format: WireFormat, to: &'a mut Body) -> FieldWriter<'a> {
+    fn extending(message: &impl Message, format: WireFormat, to: &'a mut Body) -> FieldWriter<'a> {
         to.append(format.encode(message));
         if format == WireFormat::Json {
             // Remove the closing brace.
@@ -74,8 +74,8 @@ impl<'a> FieldWriter<'a> {
         FieldWriter { format, to, next_prefix: ",\"" }
     }
 
-    /// Writes the key of a field. `length` is the size of its content in protobuf, or `None` for a
-    /// varint.
+    /// Writes what precedes a field's value: its name in JSON, or its tag and length in protobuf.
+    /// `length` is the size of the value in protobuf, or `None` if the value is a varint.
     fn begin(&mut self, FieldName { tag, json }: FieldName, length: Option<usize>) {
         match (self.format, length) {
             (WireFormat::Json, _) => {
@@ -99,7 +99,7 @@ impl<'a> FieldWriter<'a> {
         }
     }
 
-    fn number(&mut self, name: FieldName, number: i64) {
+    fn write_int64(&mut self, name: FieldName, number: i64) {
         self.scalar(name, number, format_args!("\"{number}\""));
     }
 
@@ -107,19 +107,19 @@ impl<'a> FieldWriter<'a> {
         self.scalar(name, is_set.into(), "true");
     }
 
-    fn bytes(&mut self, name: FieldName, bytes: &mvcc::Bytes) {
+    fn write_bytes(&mut self, name: FieldName, bytes: &mvcc::Bytes) {
         if !bytes.is_empty() {
             self.begin(name, Some(bytes.len()));
             write_bytes(self.format, bytes, self.to);
         }
     }
 
-    fn message(&mut self, name: FieldName, message: Body) {
+    fn write_message(&mut self, name: FieldName, message: Body) {
         self.begin(name, Some(message.len()));
         self.to.append(message);
     }
 
-    fn record(&mut self, name: FieldName, record: &Record) {
+    fn write_record(&mut self, name: FieldName, record: &Record) {
         self.begin(name, Some(record_len(record)));
         write_record(self.format, record, self.to);
     }
@@ -137,7 +137,11 @@ impl<'a> FieldWriter<'a> {
     }
 
     /// Writes a repeated field whose elements are encoded lazily.
-    fn list<P: Paged<Item: ListElement>>(&mut self, name: FieldName, MeasuredList { items, length }: MeasuredList<P>) {
+    fn write_lazy_list<P: Paged<Item: ListElement>>(
+        &mut self,
+        name: FieldName,
+        MeasuredList { items, length }: MeasuredList<P>,
+    ) {
         let format = self.format;
         if length > 0 {
             self.repeated(name, |to| {
@@ -148,11 +152,17 @@ impl<'a> FieldWriter<'a> {
         }
     }
 
-    /// Writes a repeated field of records: the `inline` records if there are any, and otherwise the
-    /// next list in `lists`.
-    fn records(&mut self, name: FieldName, inline: &[Record], lists: &mut impl Iterator<Item = MeasuredList<Records>>) {
+    /// Writes a repeated field of records. If `inline` has records, they are encoded now. Otherwise
+    /// the records are taken from the next element of `lists`, and are encoded as the client reads
+    /// them.
+    fn write_records(
+        &mut self,
+        name: FieldName,
+        inline: &[Record],
+        lists: &mut impl Iterator<Item = MeasuredList<Records>>,
+    ) {
         if inline.is_empty() {
-            return self.list(name, lists.next().unwrap_or_default());
+            return self.write_lazy_list(name, lists.next().unwrap_or_default());
         }
         let format = self.format;
         self.repeated(name, |to| {
@@ -174,13 +184,13 @@ impl<'a> FieldWriter<'a> {
 /// An element of a repeated field.
 trait ListElement {
     /// Returns the element's size in protobuf, without its tag and length prefix.
-    fn length(&self) -> usize;
+    fn protobuf_len(&self) -> usize;
 
     fn write(&self, format: WireFormat, to: &mut Body);
 
     fn write_field(&self, format: WireFormat, tag: u32, to: &mut Body) {
         if format == WireFormat::Protobuf {
-            begin_field(tag, self.length(), to);
+            begin_field(tag, self.protobuf_len(), to);
         }
         self.write(format, to);
     }
@@ -188,7 +198,7 @@ trait ListElement {
 
 /// Computes the size of `items` as a repeated protobuf field.
 async fn measure_list<P: Paged<Item: ListElement>>(items: P) -> MeasuredList<P> {
-    let length = body::total_bytes(&items, |item| field_len(item.length())).await;
+    let length = body::total_bytes(&items, |item| field_len(item.protobuf_len())).await;
     MeasuredList { items, length }
 }
 
@@ -200,7 +210,7 @@ fn write_bytes(format: WireFormat, bytes: &mvcc::Bytes, to: &mut Body) {
 }
 
 impl ListElement for mvcc::Bytes {
-    fn length(&self) -> usize {
+    fn protobuf_len(&self) -> usize {
         self.len()
     }
 
@@ -218,17 +228,17 @@ fn record_len(record: &Record) -> usize {
 
 fn write_record(format: WireFormat, record: &Record, to: &mut Body) {
     let mut fields = FieldWriter::new(format, to);
-    fields.bytes(field(1, "key"), &record.key);
-    fields.number(field(2, "create_revision"), record.create_revision);
-    fields.number(field(3, "mod_revision"), record.mod_revision);
-    fields.number(field(4, "version"), record.version);
-    fields.bytes(field(5, "value"), &record.value);
-    fields.number(field(6, "lease"), record.lease);
+    fields.write_bytes(field(1, "key"), &record.key);
+    fields.write_int64(field(2, "create_revision"), record.create_revision);
+    fields.write_int64(field(3, "mod_revision"), record.mod_revision);
+    fields.write_int64(field(4, "version"), record.version);
+    fields.write_bytes(field(5, "value"), &record.value);
+    fields.write_int64(field(6, "lease"), record.lease);
     fields.end();
 }
 
 impl ListElement for Record {
-    fn length(&self) -> usize {
+    fn protobuf_len(&self) -> usize {
         record_len(self)
     }
 
@@ -249,15 +259,15 @@ pub(super) fn event_len(event: &Event) -> usize {
 }
 
 impl ListElement for Event {
-    fn length(&self) -> usize {
+    fn protobuf_len(&self) -> usize {
         event_len(self)
     }
 
     fn write(&self, format: WireFormat, to: &mut Body) {
         let mut fields = FieldWriter::new(format, to);
         fields.scalar(field(1, "type"), event_type(self).into(), "\"DELETE\"");
-        fields.record(field(2, "kv"), &self.record);
-        self.previous.iter().for_each(|previous| fields.record(field(3, "prev_kv"), previous));
+        fields.write_record(field(2, "kv"), &self.record);
+        self.previous.iter().for_each(|previous| fields.write_record(field(3, "prev_kv"), previous));
         fields.end();
     }
 }
@@ -279,8 +289,9 @@ fn listed_bytes(response: &OperationResponse) -> usize {
     }
 }
 
-/// Moves the records of each range and delete result from `response` to `lists`, in the order of
-/// the operations.
+/// Appends the records of each range and delete result to `lists`, in the order of the operations.
+/// The records come from `stored` if they are yet to be read from the store, and are otherwise
+/// moved out of `response`.
 fn take_lists(response: &mut OperationResponse, stored: &mut DeferredRecords, lists: &mut Vec<MeasuredList<Records>>) {
     match response {
         OperationResponse::Range(mvcc::RangeResponse { records, .. })
@@ -292,8 +303,11 @@ fn take_lists(response: &mut OperationResponse, stored: &mut DeferredRecords, li
     }
 }
 
-/// Encodes `response`, and also returns the name of the field that holds it in a transaction's
-/// response. `header` is `None` within a transaction, where the header contains only a revision.
+/// Encodes the result of one operation. Returns the field of etcd's `ResponseOp` message that holds
+/// this kind of result, and the encoded result.
+///
+/// `header` is `None` for an operation inside a transaction. Its result then gets a header that
+/// contains only a revision.
 fn encode_operation(
     format: WireFormat,
     header: Option<Header>,
@@ -308,19 +322,20 @@ fn encode_operation(
     };
     let mut body = Body::from(Vec::with_capacity(64));
     let mut fields = FieldWriter::new(format, &mut body);
-    fields.message(field(1, "header"), format.encode(&header.unwrap_or(Header { revision, ..Header::default() })));
+    fields
+        .write_message(field(1, "header"), format.encode(&header.unwrap_or(Header { revision, ..Header::default() })));
     match response {
         OperationResponse::Range(range) => {
-            fields.records(field(2, "kvs"), &range.records, lists);
+            fields.write_records(field(2, "kvs"), &range.records, lists);
             fields.flag(field(3, "more"), range.more);
-            fields.number(field(4, "count"), range.count);
+            fields.write_int64(field(4, "count"), range.count);
         }
         OperationResponse::Put { previous, .. } => {
-            previous.iter().for_each(|it| fields.record(field(2, "prev_kv"), it))
+            previous.iter().for_each(|it| fields.write_record(field(2, "prev_kv"), it))
         }
         OperationResponse::Delete { deleted, previous, .. } => {
-            fields.number(field(2, "deleted"), *deleted);
-            fields.records(field(3, "prev_kvs"), previous, lists);
+            fields.write_int64(field(2, "deleted"), *deleted);
+            fields.write_records(field(3, "prev_kvs"), previous, lists);
         }
         OperationResponse::Txn(txn) => {
             fields.flag(field(2, "succeeded"), txn.succeeded);
@@ -347,7 +362,7 @@ fn write_responses(
             WireFormat::Json => to.push_str(if index == 0 { "" } else { "," }),
         }
         let mut fields = FieldWriter::new(format, to);
-        fields.message(name, message);
+        fields.write_message(name, message);
         fields.end();
     }
 }
@@ -359,7 +374,8 @@ impl EncodeResponse for KvResponse {
             take_lists(&mut self.response, &mut self.stored, &mut lists);
         }
         for list in lists.iter_mut().filter(|list| !list.items.is_empty()) {
-            // JSON has no length prefixes, so any non-zero length will do.
+            // JSON has no length prefixes, so skip measuring. The length 1 only marks the list as
+            // non-empty.
             list.length =
                 if format == WireFormat::Json { 1 } else { Box::pin(measure_list(list.items.clone())).await.length };
         }
@@ -372,22 +388,22 @@ pub(super) fn record_field_len(record: &Record) -> usize {
     field_len(record_len(record))
 }
 
-/// Encodes one message of `RangeStream`. The encoding is always protobuf, since the gateway lacks
-/// this call.
+/// Encodes one message of a `RangeStream` response. `ending` is set for the last message. The
+/// encoding is always protobuf, since the JSON gateway does not offer this call.
 pub(super) fn range_part(records: &[Record], ending: Option<&LastPartFields>) -> Body {
     let format = WireFormat::Protobuf;
     let mut range = Body::default();
     let mut fields = FieldWriter::new(format, &mut range);
     if let Some(ending) = ending {
-        fields.message(field(1, "header"), format.encode(&ending.header));
+        fields.write_message(field(1, "header"), format.encode(&ending.header));
     }
-    fields.records(field(2, "kvs"), records, &mut std::iter::empty());
+    fields.write_records(field(2, "kvs"), records, &mut std::iter::empty());
     if let Some(ending) = ending {
         fields.flag(field(3, "more"), ending.more);
-        fields.number(field(4, "count"), ending.count);
+        fields.write_int64(field(4, "count"), ending.count);
     }
     let mut part = Body::default();
-    FieldWriter::new(format, &mut part).message(field(1, "range_response"), range);
+    FieldWriter::new(format, &mut part).write_message(field(1, "range_response"), range);
     part
 }
 
@@ -401,8 +417,8 @@ impl EncodeResponse for LeaseWithKeys {
     async fn encode(self, format: WireFormat) -> Body {
         let mut body = Body::default();
         let keys = measure_list(InMemoryPages::from(self.keys)).await;
-        let mut fields = FieldWriter::after(&self.response, format, &mut body);
-        fields.list(field(5, "keys"), keys);
+        let mut fields = FieldWriter::extending(&self.response, format, &mut body);
+        fields.write_lazy_list(field(5, "keys"), keys);
         fields.end();
         body
     }
@@ -411,9 +427,11 @@ impl EncodeResponse for LeaseWithKeys {
 /// The events of a [`WatchResponse`].
 #[derive(Clone)]
 pub(super) enum Events<P = InMemoryPages<Event>> {
-    /// Events that were encoded once for all their watchers.
+    /// Events that are already encoded. The bytes are cached, and shared by all watchers that
+    /// receive the same events.
     Shared(Bytes),
-    /// Events that are encoded lazily for one watcher, and their total size in protobuf.
+    /// Events that are too large to cache, and their total size in protobuf. They are encoded
+    /// separately for each watcher, as it reads them.
     Large(P, usize),
 }
 
@@ -436,22 +454,23 @@ impl Events {
 }
 
 impl<P: Paged<Item = Event>> Events<P> {
-    /// Prepares paged `events` for lazy encoding. Returns `None` if there are no events.
+    /// Measures `events`, which are read page by page, so that they can be encoded as the client
+    /// reads them. Returns `None` if there are no events.
     pub(super) async fn from_pages(events: P) -> Option<Events<P>> {
         let MeasuredList { items: events, length } = measure_list(events).await;
         (length > 0).then_some(Events::Large(events, length))
     }
 
     /// Encodes a watch response with these events. The other fields are taken from `head`.
-    pub(super) fn message(&self, format: WireFormat, head: &WatchResponse) -> Body {
+    pub(super) fn encode_response(&self, format: WireFormat, head: &WatchResponse) -> Body {
         // This runs once for each watcher, so allocate the full buffer up front.
         let shared = if let Events::Shared(bytes) = self { bytes.len() } else { 0 };
         let mut body = Body::from(Vec::with_capacity(WATCH_HEAD_BYTES + shared));
-        let mut fields = FieldWriter::after(head, format, &mut body);
+        let mut fields = FieldWriter::extending(head, format, &mut body);
         match self {
             Events::Shared(bytes) => fields.repeated(EVENTS, |to| to.tail.extend_from_slice(bytes)),
             Events::Large(events, length) => {
-                fields.list(EVENTS, MeasuredList { items: events.clone(), length: *length })
+                fields.write_lazy_list(EVENTS, MeasuredList { items: events.clone(), length: *length })
             }
         }
         fields.end();
@@ -468,7 +487,8 @@ mod tests {
     use paxos_model::mvcc::{Call, Caller, KeyRange, LEVEL, Mvcc, Request, WithLease, Write};
     use serde_json::Value;
 
-    // etcd's messages, declared with `prost`. Their encoding is the expected output.
+    // etcd's messages, declared with `prost`. The tests compare this module's hand-written encoding
+    // with the encoding of these types.
     messages! {
         Range { 1 header: Header, 2 kvs: list(KeyValue), 3 more: bool, 4 count: int64 }
         Put { 1 header: Header, 2 prev_kv: KeyValue }
@@ -518,7 +538,7 @@ mod tests {
             assert_eq!(matches!(events, Events::Shared(_)), count == 4);
             assert_same(
                 format,
-                events.message(format, &WatchResponse { watch_id: 3, ..WatchResponse::default() }),
+                events.encode_response(format, &WatchResponse { watch_id: 3, ..WatchResponse::default() }),
                 &expected,
             );
         }

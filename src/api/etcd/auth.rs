@@ -37,16 +37,16 @@ pub(super) async fn status(call: &Call, _: Empty) -> Result<AuthStatusResponse, 
     })
 }
 
-async fn change(call: &Call, change: RoleChange) -> ChangeResult {
+async fn apply_role_change(call: &Call, change: RoleChange) -> ChangeResult {
     Ok(HeaderResponse { header: call.header(call.service().users.change_roles(&call.context(), change).await?) })
 }
 
 pub(super) async fn enable(call: &Call, _: Empty) -> ChangeResult {
-    change(call, RoleChange::Enforce(true)).await
+    apply_role_change(call, RoleChange::Enforce(true)).await
 }
 
 pub(super) async fn disable(call: &Call, _: Empty) -> ChangeResult {
-    change(call, RoleChange::Enforce(false)).await
+    apply_role_change(call, RoleChange::Enforce(false)).await
 }
 
 /// Returns the bcrypt hash to store. A client may send a base64-encoded hash in `hashed` instead of
@@ -64,7 +64,7 @@ pub(super) async fn add_user(call: &Call, request: AuthUserAddRequest) -> Change
         Some(options) if options.no_password => None,
         _ => Some(password_hash(call, request.password, &request.hashed_password).await?),
     };
-    change(call, RoleChange::AddUser(request.name.into(), hash)).await
+    apply_role_change(call, RoleChange::AddUser(request.name.into(), hash)).await
 }
 
 /// Changes a user's password. As in etcd, an empty password disables the user's login.
@@ -72,69 +72,70 @@ pub(super) async fn set_password(call: &Call, request: AuthUserPasswordRequest) 
     let AuthUserPasswordRequest { name, password, hashed_password } = request;
     let is_empty = password.is_empty() && hashed_password.is_empty();
     let hash = if is_empty { None } else { Some(password_hash(call, password, &hashed_password).await?) };
-    change(call, RoleChange::SetPassword(name.into(), hash)).await
+    apply_role_change(call, RoleChange::SetPassword(name.into(), hash)).await
 }
 
 pub(super) async fn remove_user(call: &Call, request: AuthRequest) -> ChangeResult {
-    change(call, RoleChange::RemoveUser(request.name.into())).await
+    apply_role_change(call, RoleChange::RemoveUser(request.name.into())).await
 }
 
 pub(super) async fn grant_role(call: &Call, request: AuthUserGrantRequest) -> ChangeResult {
-    change(call, RoleChange::GiveRole(request.user.into(), request.role.into())).await
+    apply_role_change(call, RoleChange::GiveRole(request.user.into(), request.role.into())).await
 }
 
 pub(super) async fn revoke_role(call: &Call, request: AuthUserRevokeRequest) -> ChangeResult {
-    change(call, RoleChange::TakeRole(request.name.into(), request.role.into())).await
+    apply_role_change(call, RoleChange::TakeRole(request.name.into(), request.role.into())).await
 }
 
 pub(super) async fn add_role(call: &Call, request: AuthRequest) -> ChangeResult {
-    change(call, RoleChange::AddRole(request.name.into())).await
+    apply_role_change(call, RoleChange::AddRole(request.name.into())).await
 }
 
 pub(super) async fn remove_role(call: &Call, request: AuthRoleRequest) -> ChangeResult {
-    change(call, RoleChange::RemoveRole(request.role.into())).await
+    apply_role_change(call, RoleChange::RemoveRole(request.role.into())).await
 }
 
-pub(super) async fn grant(call: &Call, request: AuthRoleGrantRequest) -> ChangeResult {
+pub(super) async fn grant_permission(call: &Call, request: AuthRoleGrantRequest) -> ChangeResult {
     let asked = request.perm.ok_or(Code::InvalidArgument.with_text("etcdserver: permission not given"))?;
     let access = Access::ALL
         .get(asked.kind as usize)
-        .ok_or(Code::InvalidArgument.with_text("a permission has an unknown type"))?;
+        .ok_or(Code::InvalidArgument.with_text("the permission's type must be READ, WRITE or READWRITE"))?;
     let grant = Grant { keys: key_range(&asked.key, &asked.range_end), access: *access };
-    change(call, RoleChange::Grant(request.name.into(), grant)).await
+    apply_role_change(call, RoleChange::Grant(request.name.into(), grant)).await
 }
 
-pub(super) async fn revoke(call: &Call, request: AuthRoleRevokeRequest) -> ChangeResult {
-    change(call, RoleChange::Revoke(request.role.into(), key_range(&request.key, &request.range_end))).await
+pub(super) async fn revoke_permission(call: &Call, request: AuthRoleRevokeRequest) -> ChangeResult {
+    apply_role_change(call, RoleChange::Revoke(request.role.into(), key_range(&request.key, &request.range_end))).await
 }
 
-/// Runs the query `look` on the user table, and returns the resulting user or role names.
-async fn names(
+/// Runs `query` on the user table, and returns the resulting user or role names.
+async fn query_names(
     call: &Call,
-    look: impl FnOnce(&Users, &Caller) -> Result<Vec<Arc<str>>, Error>,
+    query: impl FnOnce(&Users, &Caller) -> Result<Vec<Arc<str>>, Error>,
 ) -> Result<AuthNames, Status> {
-    let (revision, names) = call.service().users.inspect_users(&call.context(), look).await?;
+    let (revision, names) = call.service().users.inspect_users(&call.context(), query).await?;
     Ok(AuthNames { header: call.header(revision), roles: names.iter().map(ToString::to_string).collect() })
 }
 
-pub(super) async fn user(call: &Call, request: AuthRequest) -> Result<AuthNames, Status> {
-    names(call, |users, caller| users.roles_of(caller, &request.name).map(Vec::from)).await
+pub(super) async fn get_user(call: &Call, request: AuthRequest) -> Result<AuthNames, Status> {
+    query_names(call, |users, caller| users.roles_of(caller, &request.name).map(Vec::from)).await
 }
 
-pub(super) async fn users(call: &Call, _: Empty) -> Result<AuthUserListResponse, Status> {
+pub(super) async fn list_users(call: &Call, _: Empty) -> Result<AuthUserListResponse, Status> {
     let all = |users: &Users| users.all().iter().map(|user| user.name.clone()).collect();
-    let found = names(call, |users, caller| users.authorize(caller, &Required::Admin).map(|()| all(users))).await?;
+    let found =
+        query_names(call, |users, caller| users.authorize(caller, &Required::Admin).map(|()| all(users))).await?;
     Ok(AuthUserListResponse { header: found.header, users: found.roles })
 }
 
-pub(super) async fn roles(call: &Call, _: Empty) -> Result<AuthNames, Status> {
+pub(super) async fn list_roles(call: &Call, _: Empty) -> Result<AuthNames, Status> {
     let all = |users: &Users| users.roles().roles.iter().map(|role| role.name.clone()).collect();
-    names(call, |users, caller| users.authorize(caller, &Required::Admin).map(|()| all(users))).await
+    query_names(call, |users, caller| users.authorize(caller, &Required::Admin).map(|()| all(users))).await
 }
 
-pub(super) async fn role(call: &Call, request: AuthRoleRequest) -> Result<AuthRoleGetResponse, Status> {
-    let look = |users: &Users, caller: &Caller| users.grants_of(caller, &request.role).map(Vec::from);
-    let (revision, grants) = call.service().users.inspect_users(&call.context(), look).await?;
+pub(super) async fn get_role(call: &Call, request: AuthRoleRequest) -> Result<AuthRoleGetResponse, Status> {
+    let query = |users: &Users, caller: &Caller| users.grants_of(caller, &request.role).map(Vec::from);
+    let (revision, grants) = call.service().users.inspect_users(&call.context(), query).await?;
     let shown = |Grant { keys, access }| AuthPermission {
         kind: access as i32,
         key: to_shared_bytes(keys.key),

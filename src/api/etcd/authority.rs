@@ -32,9 +32,10 @@ const REPLACEMENT: &[u8] = b"authority.invalid";
 const PAYLOAD_MAX: usize = 16 << 10;
 /// HTTP/2's default for `SETTINGS_HEADER_TABLE_SIZE`. The server must not announce more.
 const TABLE_BYTES: usize = 4096;
-/// `h2` closes the connection if a header block has more frames.
+/// Maximum number of frames in one header block. `h2` closes the connection beyond this limit.
 const BLOCK_FRAMES_MAX: usize = HEAD_MAX / PAYLOAD_MAX * 5 / 4 + 2;
-/// `h2` closes the connection if a header block decodes to more bytes.
+/// Maximum decoded size of one header block, in bytes. `h2` closes the connection beyond this
+/// limit.
 const DECODED_MAX: usize = 4 * HEAD_MAX;
 /// The size that HTTP/2 counts for each header field in addition to its name and value, in bytes.
 const FIELD_OVERHEAD: usize = 32;
@@ -58,8 +59,8 @@ pub(super) struct AnyAuthority<S> {
     stream: S,
     /// `None` once the connection has switched to passing all bytes through unchanged.
     transcoder: Option<Box<Transcoder>>,
-    /// The bytes that `h2` reads next. The next block is decoded only when this buffer is empty,
-    /// which bounds its size.
+    /// The bytes that `h2` reads next. The next header block is decoded only when this buffer is
+    /// empty, which bounds the buffer's size.
     output: BytesMut,
 }
 
@@ -174,12 +175,15 @@ impl Transcoder {
         Ok(block.frames_with(&fields))
     }
 
-    /// Encodes each field as a literal. Returns `None` if the block is malformed or abusive.
+    /// Decodes the HPACK header block `fields`, replaces an invalid `:authority`, and re-encodes
+    /// each field as a literal, without references to the HPACK table. Returns `None` if the block
+    /// is malformed or decodes to more than [`DECODED_MAX`] bytes.
     fn transcode(&mut self, mut fields: &[u8]) -> Option<Vec<u8>> {
         let mut literals = Vec::new();
         let mut field = Vec::new();
         let mut decoded = 0;
-        // The decoder gets one field at a time, since its callback cannot stop it at the limit.
+        // Decode one field at a time, so that the size limit can be checked in between. The
+        // decoder's callback cannot abort a whole block.
         while !fields.is_empty() {
             take_field(&mut fields, &mut field)?;
             let outcome = self.decoder.decode_with_cb(&field, |name, value| {
@@ -192,14 +196,16 @@ impl Transcoder {
             });
             match outcome {
                 Ok(()) if decoded <= DECODED_MAX => {}
-                // The decoder has resized its table, which is legal before the first field.
+                // This was a table size update rather than a field. HPACK allows that before the
+                // first field of a block.
                 Err(DecoderError::SizeUpdateAtEnd) if decoded == 0 => {}
                 _ => return None,
             }
         }
         if decoded >= HEAD_MAX {
-            // Substitute one oversized field, which makes `h2` refuse only this request. The real
-            // fields might need too many frames, which would close the connection.
+            // The headers are too large. Replace them with one oversized field, which makes `h2`
+            // refuse only this request. The real fields might need so many frames that `h2` would
+            // close the connection.
             literals.clear();
             put_literal(&mut literals, b"oversized", &vec![b'x'; HEAD_MAX]);
         }
@@ -207,8 +213,9 @@ impl Transcoder {
     }
 }
 
-/// Returns the number of bytes before the next header block or incomplete frame header. `forward_bytes`
-/// carries the remaining length of a frame from one call to the next.
+/// Returns how many leading `bytes` can be forwarded unchanged: all up to the next `HEADERS` frame
+/// or incomplete frame header. If a frame extends beyond `bytes`, `forward_bytes` carries its
+/// remaining length to the next call.
 fn skip_to_block(bytes: &[u8], forward_bytes: &mut usize) -> usize {
     let mut end = *forward_bytes;
     while let Some(head) = bytes.get(end..).and_then(FrameHead::parse).filter(|head| head.kind != HEADERS) {
@@ -281,7 +288,9 @@ impl Block {
         let mut flags = self.first.flags & (END_STREAM | PRIORITY);
         while rest.len() > PAYLOAD_MAX {
             put_frame(&mut frames, kind, flags, self.first.stream, &rest[..PAYLOAD_MAX]);
-            (rest, kind, flags) = (&rest[PAYLOAD_MAX..], CONTINUATION, 0);
+            rest = &rest[PAYLOAD_MAX..];
+            kind = CONTINUATION;
+            flags = 0;
         }
         put_frame(&mut frames, kind, flags | END_HEADERS, self.first.stream, rest);
         frames
@@ -297,8 +306,9 @@ fn take_padding_and_priority(payload: &mut &[u8], flags: u8) -> Option<Vec<u8>> 
     payload.split_off(..length).map(Vec::from)
 }
 
-/// Moves one field or table size update (RFC 7541, section 6) to `field`, without Huffman coding.
-/// `loona_hpack` builds its Huffman table for each string, which can take seconds for one block.
+/// Consumes one HPACK field or table size update (RFC 7541, section 6) from `fields`, and writes it
+/// to `field` with its Huffman-coded strings decoded. Huffman decoding is not left to
+/// `loona_hpack`, which rebuilds its table for each string and so can take seconds for one block.
 fn take_field(fields: &mut &[u8], field: &mut Vec<u8>) -> Option<()> {
     let start = *fields;
     let (prefix_bits, is_literal) = match start.first()? {
@@ -349,7 +359,7 @@ fn put_literal(output: &mut Vec<u8>, name: &[u8], value: &[u8]) {
 }
 
 fn put_string(output: &mut Vec<u8>, string: &[u8]) {
-    encode_integer_into(string.len(), 7, 0, output).expect("a vector takes every write");
+    encode_integer_into(string.len(), 7, 0, output).expect("writing to a Vec cannot fail");
     output.extend_from_slice(string);
 }
 

@@ -28,7 +28,8 @@ use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-/// The pause between two attempts of a call that waits for the cluster.
+/// The pause before an operation is retried, after it failed because the node was busy or had no
+/// quorum.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The etcd member ID of node 0. It cannot be 0, which means "no member" in etcd. With this offset,
 /// an ID in hexadecimal ends with the node's number.
@@ -86,10 +87,12 @@ pub(super) struct Call {
     certificate: Option<ClientCertificate>,
 }
 
-/// Marks a call as long-lived until it is dropped: see [`Call::long_lived`].
+/// Marks a call as long-lived (a watch, a lock or a lease stream) until this guard is dropped. See
+/// [`Call::mark_long_lived`].
 pub(super) struct LongLivedGuard {
     _marker: LongLivedMarker,
-    /// Set if the call occupies a whole connection.
+    /// Counts the call towards the limit on connections held by long-lived calls. It is set only at
+    /// the JSON gateway, where such a call occupies a whole connection.
     _connection_permit: Option<OwnedSemaphorePermit>,
 }
 
@@ -118,8 +121,8 @@ pub(super) fn parse_timeout(text: &str) -> Option<Duration> {
 
 impl Call {
     pub(super) fn new(service: Arc<Service>, client: &Client, headers: &HeaderMap) -> Call {
-        // A linear search is faster here: a call has few headers, and `get` would parse and hash
-        // each name.
+        // A linear search is faster than `HeaderMap::get`, which would parse and hash each name,
+        // because a call has few headers.
         let text = |name: &str| {
             let found = headers.iter().find(|(other, _)| other.as_str() == name);
             found.map(|(_, value)| String::from_utf8_lossy(value.as_bytes()))
@@ -155,9 +158,9 @@ impl Call {
         &self.service
     }
 
-    /// Returns the context for one operation of the service. Its deadline is extended only while
-    /// the node's requests make progress, so a partitioned node fails the call early enough for the
-    /// client to try another node.
+    /// Returns the caller and the deadline for one operation of the service. The deadline may be
+    /// extended, but only while other requests on this node keep completing. A partitioned node
+    /// therefore fails the call early enough for the client to try another node.
     pub(super) fn context(&self) -> Context<'_> {
         let context = self.context_without_deadline();
         let now = Instant::now();
@@ -196,16 +199,17 @@ impl Call {
         self.deadline_inputs.waited_ms.store(waited.as_millis() as u64, Relaxed);
     }
 
-    /// Keeps the caller's login from expiring. Call this when a request arrives on a stream.
+    /// Postpones the expiry of the caller's auth token. Call this when a request arrives on a
+    /// stream.
     pub(super) fn extend_login(&self) {
         self.service.extend_login(&self.caller);
     }
 
-    /// Marks the call as long-lived (a watch, a lock or a lease stream) until the result is
-    /// dropped.
-    pub(super) fn long_lived(&self) -> Result<LongLivedGuard, Status> {
+    /// Marks the call as long-lived (a watch, a lock or a lease stream) until the returned guard is
+    /// dropped. This protects its connection from being evicted as idle.
+    pub(super) fn mark_long_lived(&self) -> Result<LongLivedGuard, Status> {
         let permit = self.keeps_connection.then(|| self.service.watches.acquire_connection_permit()).transpose()?;
-        Ok(LongLivedGuard { _marker: self.activity.stalls.long_lived(), _connection_permit: permit })
+        Ok(LongLivedGuard { _marker: self.activity.stalls.mark_long_lived(), _connection_permit: permit })
     }
 
     /// Resolves when an idle stream must end to relieve a shortage of memory.
@@ -249,13 +253,13 @@ impl Call {
         // Record the user now rather than at the end of the call, because a stream may last for
         // days.
         self.note_user();
-        // Only authorized callers are shown a revision.
+        // A response has a non-zero revision only if the store has authorized the caller.
         if revision > 0 {
             self.note_authorized();
         }
         let service = self.service();
         let cluster_id = service.monitor.cluster_id().unwrap_or(0);
-        let member_id = member_id(service.monitor.number());
+        let member_id = member_id(service.monitor.node_number());
         Some(Header { cluster_id, member_id, revision, raft_term: service.leader.term() })
     }
 
@@ -270,9 +274,9 @@ impl Call {
         self.over_limit.as_ref().map_or(Ok(()), |why| Err(Code::Unavailable.with_message(why)))
     }
 
-    /// Replaces "invalid auth token" with "permission denied" for a caller without a token. Clients
-    /// react to the former by logging in and retrying, and a client that has only a certificate
-    /// would retry for ever.
+    /// Replaces the error "invalid auth token" with "permission denied" if the caller sent no
+    /// token. Clients react to "invalid auth token" by logging in and retrying, so a client that
+    /// has only a certificate would retry for ever.
     pub(super) fn adjust_error_for_caller(&self, error: Status) -> Status {
         if error == INVALID_TOKEN && !self.caller.has_token() { DENIED } else { error }
     }
@@ -299,7 +303,8 @@ impl Call {
             self.note_user();
             self.note_if_denied(method.path, error);
         }
-        // A client presents its renewed certificate only on a new connection.
+        // If the call failed because the client's certificate is no longer valid, make the client
+        // reconnect. It can present a renewed certificate only on a new connection.
         let must_reconnect = result == Err(NO_CREDENTIALS) && self.has_lost_certificate();
         let result = if must_reconnect { Err(LOST_CERTIFICATE) } else { result };
         let time = started_at.elapsed();
@@ -342,16 +347,17 @@ impl Call {
             if self.service().leader.has_known_leader() {
                 return Err(NO_LEADER);
             }
-            // Wait for the first leader instead of failing. etcd serves no client before its first
-            // election, and watches rely on that to survive a restart.
+            // This node has not known any leader since it started, so wait for one instead of
+            // failing. etcd serves no client before its first election, and clients' watches rely
+            // on that to survive a restart of the server.
             Box::pin(timeout_at(self.context().deadline, self.service().leader.until_leader_known()))
                 .await
                 .map_err(|_| STARTING)?;
         }
         let answered = (method.handler)(self, inbox, outbox);
         if method.shape == Shape::Unary {
-            // The service enforces the deadline, since only it knows whether a write may have been
-            // executed.
+            // Add no timeout here. The service enforces the deadline, since only the service knows
+            // whether a timed-out write may have been executed.
             let has_leader = |error: &Status| *error == NO_LEADER && self.service.leader.knows_leader();
             return answered.await.map_err(|error| if has_leader(&error) { NODE_TOO_SLOW } else { error });
         }
@@ -363,11 +369,12 @@ impl Call {
     /// client's deadline passes.
     async fn run_long_lived(&self, answered: impl Future<Output = Result<(), Status>>) -> Result<(), Status> {
         let mut stop = self.service().stop().clone();
-        let leaderless = self.needs_leader.then(|| self.service().leader.leaderless());
+        let leaderless = self.needs_leader.then(|| self.service().leader.until_leader_lost());
         tokio::select! {
             result = answered => match result {
-                // Go clients abandon a watch after etcd's "no leader" message, but resume it after
-                // any other.
+                // Go clients abandon a watch after etcd's "no leader" error, but resume it after a
+                // different text with the same code. So reword the error, unless the client asked
+                // to fail without a leader.
                 Err(error) if error == NO_LEADER && !self.needs_leader => {
                     Err(error.code.with_text("this node has lost contact with the leader: try another node"))
                 }

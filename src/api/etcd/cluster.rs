@@ -40,13 +40,13 @@ fn node_of(id: u64) -> Id {
 fn to_member(call: &Call, ListedMember { node, member_state, addresses, store, labels }: ListedMember) -> Member {
     let url = |is_https, address: &str| format!("{}://{address}", if is_https { "https" } else { "http" });
     let list = |urls: Arc<str>| Vec::from_iter(urls.split(',').map(str::to_owned));
-    let [name, peer_urls, client_urls] = labels;
+    let crate::service::MemberLabels { name, peer_urls, client_urls } = labels;
     let is_learner = member_state != MemberState::Voter;
     // `kv member set-address` changes the address but not the stored peer URLs, which may therefore
     // be outdated.
     let is_current = |urls: &Vec<String>| match peer_address(urls) {
         Ok(address) => address == addresses.rpc || addresses.rpc.is_empty(),
-        // The URL is a Unix socket. Such a member has an address without a port.
+        // The stored URL names a Unix socket. Such a member's address has port 0, or is empty.
         Err(_) => addresses.rpc.ends_with(":0") || addresses.rpc.is_empty(),
     };
     let derived = || vec![url(call.service().encrypts_peers().unwrap_or(call.is_encrypted), &addresses.rpc)];
@@ -87,7 +87,7 @@ fn peer_address(urls: &[String]) -> Result<String, Status> {
     urls.first().filter(|_| are_valid).and_then(address).ok_or(invalid)
 }
 
-/// Fails if the peer address `rpc` belongs to a member other than `node`.
+/// Fails if a member other than `node` already has the peer address `rpc` (`host:port`).
 fn check_address_unused(prepared: &PreparedChange, rpc: &str, node: Option<u64>) -> Result<(), Status> {
     let mut known = prepared.members.iter().filter(|member| member.member_state != MemberState::Leaving);
     if known.any(|member| member.addresses.rpc == rpc && Some(member.node) != node) {
@@ -119,7 +119,7 @@ pub(super) async fn add(call: &Call, request: MemberAddRequest) -> Result<Member
 
 pub(super) async fn remove(call: &Call, request: MemberRequest) -> Result<MemberListResponse, Status> {
     let desired = Desired::Gone(node_of(request.id));
-    let prepared = call.service().cluster.prepare(&call.context(), desired, ChangeOptions::default()).await?;
+    let prepared = call.service().cluster.prepare_change(&call.context(), desired, ChangeOptions::default()).await?;
     find_member(&prepared, request.id)?;
     call.service().cluster.execute_change(&call.context(), prepared).await?;
     Ok(change_response(call).await)
@@ -128,10 +128,10 @@ pub(super) async fn remove(call: &Call, request: MemberRequest) -> Result<Member
 pub(super) async fn update(call: &Call, request: MemberRequest) -> Result<MemberListResponse, Status> {
     let rpc = peer_address(&request.peer_urls)?;
     let desired = Desired::At { node: node_of(request.id), rpc: Some(rpc.clone()), http: None };
-    // With etcd, operators update the address first and restart the member there afterwards, so the
-    // member cannot be required to answer at the new address yet.
+    // With etcd, operators change a member's address first, and only then restart the member at the
+    // new address. So when imitating etcd, skip the check that the member answers there.
     let how = ChangeOptions { force: call.service().is_like_etcd(), ..ChangeOptions::default() };
-    let mut prepared = call.service().cluster.prepare(&call.context(), desired, how).await?;
+    let mut prepared = call.service().cluster.prepare_change(&call.context(), desired, how).await?;
     check_address_unused(&prepared, &rpc, Some(find_member(&prepared, request.id)?.node))?;
     prepared.peer_urls = Some(request.peer_urls.join(","));
     call.service().cluster.execute_change(&call.context(), prepared).await?;
@@ -140,7 +140,7 @@ pub(super) async fn update(call: &Call, request: MemberRequest) -> Result<Member
 
 pub(super) async fn promote(call: &Call, request: MemberRequest) -> Result<MemberListResponse, Status> {
     let desired = Desired::Votes(node_of(request.id));
-    let prepared = call.service().cluster.prepare(&call.context(), desired, ChangeOptions::default()).await?;
+    let prepared = call.service().cluster.prepare_change(&call.context(), desired, ChangeOptions::default()).await?;
     let member = find_member(&prepared, request.id)?;
     if member.member_state == MemberState::Voter {
         return Err(Code::FailedPrecondition.with_text("etcdserver: can only promote a learner member"));

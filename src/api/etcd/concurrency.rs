@@ -9,27 +9,29 @@ use super::messages::{
 };
 use super::outbox::Outbox;
 use super::status::{COMPACTED, Code, OUTCOME_UNKNOWN, Status};
-use super::watch_requests::confirm;
+use super::watch_requests::wait_for_read_barrier;
 use crate::api::body::to_shared_bytes;
 use crate::service::{AtRevision, Consistency, DeferredRecords, Error, Events, Paged};
 use paxos_model::mvcc::lock::{self, Turn};
 use paxos_model::mvcc::{self, Bytes, KeyRange, OperationResponse, Range, Record, Revision, Txn, TxnResponse};
 use tokio::sync::oneshot;
 
-/// The TTL of the lease that is granted to a contender that supplies none, in seconds.
+/// If a `Lock` or `Campaign` request names no lease, the node grants one with this TTL, in seconds.
 const DEFAULT_LEASE_TTL: i64 = 60;
-/// Maximum number of attempts to delete a contender's key. Without a quorum, each attempt lasts one
-/// request timeout.
+/// Maximum number of attempts to delete the key of a client that has given up waiting for a lock or
+/// an election. Without a quorum, each attempt lasts one request timeout.
 const WITHDRAW_ATTEMPTS_MAX: usize = 12;
 const NO_LEADER_KEY: Status = Code::Unknown.with_text("\"leader\" field must be provided");
 
-/// Collects all records of the next range in a response. Use this only for ranges with few records.
+/// Collects all records of the next range result in a response: from `stored` if they are yet to be
+/// read from the store, and otherwise from `listed`. Use this only for ranges with few records.
 fn collect_records(stored: &mut DeferredRecords, listed: Vec<Record>) -> Vec<Record> {
     let mut records = stored.next_or(listed);
     std::iter::from_fn(|| records.next_page()).flatten().collect()
 }
 
-/// Executes a transaction whose ranges return few records, although they may scan many keys.
+/// Executes `txn`, and reads all records of its results into memory. Use this only if the
+/// transaction's ranges return few records; they may still scan many keys.
 async fn transact(call: &Call, txn: Txn) -> Result<AtRevision<TxnResponse>, Status> {
     let done = call.service().store.transact(&call.context(), txn, Consistency::Linearizable, None).await?;
     let AtRevision { revision, repeated, value: (mut value, mut stored) } = done;
@@ -43,8 +45,8 @@ async fn transact(call: &Call, txn: Txn) -> Result<AtRevision<TxnResponse>, Stat
     Ok(AtRevision { revision, repeated, value })
 }
 
-/// Waits until one of `keys` changes after `revision`, or until a compaction makes it impossible to
-/// tell.
+/// Waits until one of `keys` changes after `revision`. Also returns if the history after `revision`
+/// has been compacted, since a change may then have been missed.
 async fn until_changed(call: &Call, keys: KeyRange, revision: Revision) -> Result<(), Status> {
     let mut group = call.service().watches.group();
     let confirmed = call.service().watches.confirm(&call.context()).await?;
@@ -55,35 +57,36 @@ async fn until_changed(call: &Call, keys: KeyRange, revision: Revision) -> Resul
     }
 }
 
-/// Waits until the key `own` is the oldest contender. Returns a revision at which it was the
-/// oldest.
+/// Waits until `own`, this client's key, is the oldest key in the queue of the lock or election
+/// `name`, which makes the client the holder. Returns a revision at which that was true.
 async fn until_first(call: &Call, name: &[u8], own: &Record) -> Result<Revision, Status> {
     loop {
         let seen = transact(call, lock::look(name, own)).await?;
-        let [one, other] = match lock::turn(own, seen.value) {
+        let [predecessor_key, own_key] = match lock::turn(own, seen.value) {
             Turn::Won => return Ok(seen.revision),
             Turn::Lost => return Err(Code::Unknown.with_text("mutex: session is expired")),
             Turn::Wait(keys) => keys.map(KeyRange::one),
         };
         tokio::select! {
-            changed = until_changed(call, one, seen.revision) => changed?,
-            changed = until_changed(call, other, seen.revision) => changed?,
+            changed = until_changed(call, predecessor_key, seen.revision) => changed?,
+            changed = until_changed(call, own_key, seen.revision) => changed?,
         }
     }
 }
 
-/// A lock or a leadership that a contender has acquired.
+/// The result of acquiring a lock or winning an election.
 struct Acquisition {
-    /// A revision at which the contender was the holder.
+    /// A revision at which the client held the lock or was the leader.
     revision: Revision,
-    /// The record of the contender's key.
+    /// The record of the key that represents the client in the queue of the lock or election.
     own: Record,
 }
 
 type ContendResult = Result<Acquisition, Status>;
 
-/// Competes for a lock or a leadership, and sends the outcome to `answer`. If the attempt fails, or
-/// the receiver of `answer` is dropped, it deletes the contender's key.
+/// Joins the queue of a lock or an election, waits to become the holder, and sends the outcome to
+/// `answer`. If that fails, or the receiver of `answer` is dropped, it deletes the client's key
+/// from the queue.
 async fn contend(call: Call, request: CampaignRequest, mut answer: oneshot::Sender<ContendResult>) {
     let own = match call.retry_transient(|| !answer.is_closed(), || create_contender_key(&call, &request)).await {
         Ok(own) => own,
@@ -106,7 +109,8 @@ async fn contend(call: Call, request: CampaignRequest, mut answer: oneshot::Send
     }
 }
 
-/// Creates the contender's key, and returns its record.
+/// Creates the key that represents the client in the queue of the lock or election, and returns its
+/// record.
 async fn create_contender_key(call: &Call, request: &CampaignRequest) -> Result<Record, Status> {
     let lease = match request.lease {
         0 => call.service().store.grant_lease(&call.context(), 0, DEFAULT_LEASE_TTL, None).await?.value.0,
@@ -116,7 +120,7 @@ async fn create_contender_key(call: &Call, request: &CampaignRequest) -> Result<
     lock::found(entered.value).ok_or(OUTCOME_UNKNOWN)
 }
 
-/// Deletes the contender's key.
+/// Removes the client from the queue of the lock or election `name`, by deleting its key `own`.
 async fn withdraw(call: &Call, name: &[u8], own: &Record) {
     let txn = lock::withdraw(name, own);
     // If all attempts fail, the key is deleted when its lease expires.
@@ -132,8 +136,9 @@ async fn withdraw(call: &Call, name: &[u8], own: &Record) {
 
 async fn acquire(call: &Call, request: CampaignRequest) -> ContendResult {
     let (answer, answered) = oneshot::channel();
-    let _long_lived = call.long_lived()?;
-    // Use a separate task, so that the key is still deleted if the client cancels the call.
+    let _long_lived = call.mark_long_lived()?;
+    // Use a separate task, so that the client's key is removed from the queue even if the client
+    // cancels the call.
     tokio::spawn(contend(call.clone(), request, answer));
     answered.await.unwrap_or(Err(OUTCOME_UNKNOWN))
 }
@@ -172,8 +177,8 @@ pub(super) async fn resign(call: &Call, request: ProclaimRequest) -> Result<Head
     Ok(HeaderResponse { header: call.header(done.revision) })
 }
 
-/// Returns the leader's record at `revision` (0 means the latest), and the store's current
-/// revision.
+/// Returns the record of the leader of the election `name` at `revision` (0 means the latest), and
+/// the store's current revision.
 async fn leader_at(call: &Call, name: &[u8], revision: Revision) -> Result<(Option<Record>, Revision), Status> {
     let first = Range { revision, ..lock::holder(name) };
     // A local read suffices for a past revision, whose content never changes.
@@ -189,12 +194,14 @@ pub(super) async fn leader(call: &Call, request: LeaderRequest) -> Result<Leader
     Ok(LeaderResponse { header: call.header(revision), kv: Some(leader.into()) })
 }
 
-/// Streams each new leader, and each value that a leader proclaims.
+/// Implements etcd's `Observe` call: sends a message each time the election gets a new leader, or
+/// the leader changes its value with `Proclaim`.
 pub(super) async fn observe(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> Result<(), Status> {
     let LeaderRequest { name } = inbox.receive_single().await?;
     let mut last_sent = None;
     loop {
-        // If the history was compacted, a slow observer restarts from the current leader.
+        // If the observer fell so far behind that its next events were compacted, start again from
+        // the current leader.
         match Box::pin(stream_leaders(call, &name, &mut last_sent, outbox)).await {
             Err(error) if error == COMPACTED => {}
             ended => return ended,
@@ -209,11 +216,11 @@ async fn stream_leaders(
     outbox: &Outbox,
 ) -> Result<(), Status> {
     let mut group = call.service().watches.group();
-    let confirmed = confirm(call).await?;
+    let confirmed = wait_for_read_barrier(call).await?;
     let mut revision = group.add(&call.context(), confirmed, lock::contenders(name), 0, false).await?.revision;
     let mut leader = call.retry_transient(|| true, || leader_at(call, name, revision)).await?.0;
     call.note_authorized();
-    let _long_lived = call.long_lived()?;
+    let _long_lived = call.mark_long_lived()?;
     outbox.open()?;
     let mut pages = None::<Events>;
     let mut events = Vec::new().into_iter();

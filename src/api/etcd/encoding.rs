@@ -12,8 +12,8 @@ use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_f
 use serde_json::Value;
 use std::fmt::Write;
 
-/// Maximum number of fields in a request under the default limits. The largest valid transaction
-/// has fewer than half as many.
+/// Maximum number of fields in a request, including nested fields, under the default request
+/// limits. The largest valid transaction has fewer than half this many.
 pub(super) const FIELDS_MAX: usize = 1 << 16;
 /// Maximum nesting depth of a request. A nested transaction adds two levels in protobuf, and three
 /// in JSON.
@@ -68,25 +68,27 @@ pub(super) trait Field: Sized {
 
     fn from_json(value: Value, names: EnumNames) -> Result<Self, String>;
 
-    /// Subtracts the fields nested in `protobuf`, which is one occurrence of this field, from the
-    /// remaining budget `fields`.
-    fn count(_protobuf: &[u8], _depth: usize, _fields: &mut usize) -> Result<(), String> {
+    /// Counts the fields nested in `protobuf`, the encoding of one value of this type, and
+    /// subtracts their number from `fields`, the number that the request may still contain. Fails
+    /// if there are too many, or if they are nested too deeply.
+    fn count_nested_fields(_protobuf: &[u8], _depth: usize, _fields: &mut usize) -> Result<(), String> {
         Ok(())
     }
 }
 
-/// Subtracts one field from the budget `left`. Fails if the budget is exhausted or `depth` is too
-/// great.
+/// Subtracts one from `left`, the number of fields that the request may still contain. Fails if
+/// `left` is already 0, or if `depth` exceeds [`DEPTH_MAX`].
 fn count_field(depth: usize, left: &mut usize) -> Result<(), String> {
     if depth > DEPTH_MAX {
-        return Err(format!("it nests deeper than {DEPTH_MAX} levels"));
+        return Err(format!("the message nests deeper than {DEPTH_MAX} levels"));
     }
-    *left = left.checked_sub(1).ok_or("it has more fields than max_txn_ops allows")?;
+    *left = left.checked_sub(1).ok_or("the message has more fields than max_txn_ops allows")?;
     Ok(())
 }
 
-/// Subtracts the fields of a message from the budget `fields`, and calls `inner` for each field
-/// that may be a nested message.
+/// Counts the fields of the message `protobuf`, and subtracts their number from `fields`, the
+/// number that the request may still contain. Calls `inner` to count inside each field that may be
+/// a nested message.
 pub(super) fn count_fields(
     mut protobuf: &[u8],
     depth: usize,
@@ -102,7 +104,7 @@ pub(super) fn count_fields(
         }
         let length = decode_varint(&mut protobuf).map_err(|error| error.to_string())?;
         let parts = usize::try_from(length).ok().and_then(|length| protobuf.split_at_checked(length));
-        let (field, rest) = parts.ok_or("a field is longer than its message")?;
+        let (field, rest) = parts.ok_or("a protobuf field extends beyond the end of its message")?;
         inner(tag, field, depth + 1, fields)?;
         protobuf = rest;
     }
@@ -110,7 +112,7 @@ pub(super) fn count_fields(
 }
 
 pub(super) fn from_protobuf<M: Message>(protobuf: Bytes, mut fields_max: usize) -> Result<M, String> {
-    M::count(&protobuf, 1, &mut fields_max)?;
+    M::count_nested_fields(&protobuf, 1, &mut fields_max)?;
     M::decode(protobuf).map_err(|error| error.to_string())
 }
 
@@ -130,9 +132,9 @@ pub(super) struct JsonScanner {
 }
 
 impl JsonScanner {
-    /// Returns the length of the object at the start of `json`, or `None` if it is still
-    /// incomplete. Until a length is returned, `json` may only grow between calls.
-    pub(super) fn length(&mut self, json: &[u8], fields_max: usize) -> Result<Option<usize>, String> {
+    /// Returns the length of the object at the start of `json`, or `None` if the object is still
+    /// incomplete. In that case, call this again with the same bytes and any new ones appended.
+    pub(super) fn scan_object_length(&mut self, json: &[u8], fields_max: usize) -> Result<Option<usize>, String> {
         for byte in &json[self.scanned..] {
             self.scanned += 1;
             match byte {
@@ -140,7 +142,7 @@ impl JsonScanner {
                 b'\\' if self.is_in_string => self.is_escaped = true,
                 b'"' if self.depth > 0 => self.is_in_string = !self.is_in_string,
                 _ if self.is_in_string || byte.is_ascii_whitespace() => {}
-                _ if self.depth == 0 && *byte != b'{' => return Err("it is not a JSON object".into()),
+                _ if self.depth == 0 && *byte != b'{' => return Err("the body is not a JSON object".into()),
                 b'{' | b'[' | b',' => {
                     self.depth += usize::from(*byte != b',');
                     count_field(self.depth, &mut (fields_max - self.fields))?;
@@ -163,7 +165,7 @@ pub(super) fn is_name(key: &str, name: &str) -> bool {
         || !key.contains('_') && key.len() < name.len() && name.split_once('_').is_some_and(|it| key == camel(it))
 }
 
-fn expected(what: &str) -> String {
+fn must_be_error(what: &str) -> String {
     format!("must be {what}")
 }
 
@@ -173,7 +175,9 @@ fn integer<T: TryFrom<i128>>(value: &Value) -> Result<T, String> {
     let text = value.as_str().map_or_else(|| value.as_number().map(ToString::to_string), |text| Some(text.into()));
     let exact = |number: &f64| number.fract() == 0.0 && number.abs() < 2_f64.powi(53);
     let parse = |text: String| text.parse().ok().or_else(|| text.parse().ok().filter(exact).map(|it| it as i128));
-    text.and_then(parse).and_then(|number| T::try_from(number).ok()).ok_or_else(|| expected("a whole number in range"))
+    text.and_then(parse)
+        .and_then(|number| T::try_from(number).ok())
+        .ok_or_else(|| must_be_error("an integer within the range of the field's type"))
 }
 
 /// Parses the value of the field `name`.
@@ -183,7 +187,7 @@ fn integer<T: TryFrom<i128>>(value: &Value) -> Result<T, String> {
 pub(super) fn read_field<T: Field>(name: &str, value: Value, names: EnumNames) -> Result<T, String> {
     let is_padded = |text: &str| text.len() == 16 && text.trim_start_matches('-').starts_with('0');
     if matches!(name, "ID" | "lease") && value.as_str().is_some_and(is_padded) {
-        return Err(expected("a decimal number without leading zeros"));
+        return Err(must_be_error("a decimal number without leading zeros"));
     }
     T::from_json(value, names)
 }
@@ -206,8 +210,9 @@ macro_rules! integers {
 
 integers!(i64: "\"{}\"", u64: "\"{}\"", u32: "{}");
 
-/// An enum. An unknown name is an error here. etcd reads it as the first value, and so executes a
-/// request that the client did not intend.
+/// An `i32` field is a protobuf enum, which JSON represents by the names of its values. An unknown
+/// name is rejected. etcd instead treats it as the enum's first value, and so executes a request
+/// that the client did not intend.
 impl Field for i32 {
     fn write_json(&self, names: EnumNames, to: &mut String) {
         let _ = write!(to, "\"{}\"", names[*self as usize]);
@@ -217,7 +222,7 @@ impl Field for i32 {
         match value.as_str() {
             Some(name) => match names.iter().position(|known| *known == name) {
                 Some(number) => Ok(number as i32),
-                None => Err(expected(&format!("one of {}", names.join(", ")))),
+                None => Err(must_be_error(&format!("one of {}", names.join(", ")))),
             },
             None => integer(&value),
         }
@@ -230,7 +235,7 @@ impl Field for bool {
     }
 
     fn from_json(value: Value, _: EnumNames) -> Result<Self, String> {
-        value.as_bool().ok_or_else(|| expected("true or false"))
+        value.as_bool().ok_or_else(|| must_be_error("true or false"))
     }
 }
 
@@ -240,7 +245,7 @@ impl Field for String {
     }
 
     fn from_json(value: Value, _: EnumNames) -> Result<Self, String> {
-        if let Value::String(text) = value { Ok(text) } else { Err(expected("a string")) }
+        if let Value::String(text) = value { Ok(text) } else { Err(must_be_error("a string")) }
     }
 }
 
@@ -259,7 +264,7 @@ impl Field for Bytes {
         }
         let text = text.trim_end_matches('=');
         let decoded = STANDARD_NO_PAD.decode(text).or_else(|_| URL_SAFE_NO_PAD.decode(text));
-        decoded.map(Bytes::from).map_err(|_| expected("base64"))
+        decoded.map(Bytes::from).map_err(|_| must_be_error("base64"))
     }
 }
 
@@ -272,8 +277,8 @@ impl<T: Field> Field for Box<T> {
         T::from_json(value, names).map(Box::new)
     }
 
-    fn count(protobuf: &[u8], depth: usize, fields: &mut usize) -> Result<(), String> {
-        T::count(protobuf, depth, fields)
+    fn count_nested_fields(protobuf: &[u8], depth: usize, fields: &mut usize) -> Result<(), String> {
+        T::count_nested_fields(protobuf, depth, fields)
     }
 }
 
@@ -286,8 +291,8 @@ impl<T: Field> Field for Option<T> {
         T::from_json(value, names).map(Some)
     }
 
-    fn count(protobuf: &[u8], depth: usize, fields: &mut usize) -> Result<(), String> {
-        T::count(protobuf, depth, fields)
+    fn count_nested_fields(protobuf: &[u8], depth: usize, fields: &mut usize) -> Result<(), String> {
+        T::count_nested_fields(protobuf, depth, fields)
     }
 }
 
@@ -302,14 +307,14 @@ impl<T: Field> Field for Vec<T> {
     }
 
     fn from_json(value: Value, names: EnumNames) -> Result<Self, String> {
-        let Value::Array(values) = value else { return Err(expected("a list")) };
+        let Value::Array(values) = value else { return Err(must_be_error("a list")) };
         // As in etcd, unknown enum names in a list are ignored.
         let is_known = |value: &Value| names.is_empty() || value.as_str().is_none_or(|name| names.contains(&name));
         values.into_iter().filter(is_known).map(|value| T::from_json(value, names)).collect()
     }
 
-    fn count(protobuf: &[u8], depth: usize, fields: &mut usize) -> Result<(), String> {
-        T::count(protobuf, depth, fields)
+    fn count_nested_fields(protobuf: &[u8], depth: usize, fields: &mut usize) -> Result<(), String> {
+        T::count_nested_fields(protobuf, depth, fields)
     }
 }
 
@@ -330,7 +335,8 @@ pub(super) fn write_field<T: Field + Default + PartialEq>(name: &str, field: &T,
 
 /// Declares messages. A field is `TAG name: kind`, or `TAG name "its name in JSON": kind`.
 ///
-/// The members of a `oneof` are declared as plain fields, which is the same on the wire.
+/// The members of a protobuf `oneof` are declared as ordinary fields, since both have the same
+/// encoding.
 macro_rules! messages {
     ($($name:ident { $($tag:tt $field:ident $($json:literal)?: $kind:ident $(($($of:tt)*))?),* $(,)? })*) => {
         $(messages!(@next $name [] $(($tag $field [$($json,)? stringify!($field)] $kind $($($of)*)?))*);)*
@@ -388,10 +394,10 @@ macro_rules! messages {
                 Ok(message)
             }
 
-            fn count(protobuf: &[u8], depth: usize, fields: &mut usize) -> Result<(), String> {
+            fn count_nested_fields(protobuf: &[u8], depth: usize, fields: &mut usize) -> Result<(), String> {
                 encoding::count_fields(protobuf, depth, fields, |tag, inner, depth, fields| {
                     $(if tag == $tag {
-                        return <$($type)* as encoding::Field>::count(inner, depth, fields);
+                        return <$($type)* as encoding::Field>::count_nested_fields(inner, depth, fields);
                     })*
                     Ok(())
                 })

@@ -26,10 +26,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc};
 
-/// How long the rest of a request is read and discarded after its call has ended.
+/// After a call has ended, the node reads and discards the rest of its request for at most this
+/// long.
 const DRAIN_TIME: Duration = Duration::from_secs(1);
 
-/// The longest line that is sent as one chunk, in bytes.
+/// Maximum length of a response line that is sent as a single HTTP chunk, in bytes.
 const LINE_BYTES: usize = 32 << 20;
 
 /// Strips the gateway's prefix from `path`. Returns `None` if the path does not belong to the
@@ -61,7 +62,8 @@ fn error_text(Status { code, message }: &Status, is_stream: bool) -> String {
 fn failure(error: Status, is_stream: bool) -> HttpResponse {
     let body = error_text(&error, is_stream);
     let mut response = as_json(HttpResponse::new(body.into()));
-    *response.status_mut() = StatusCode::from_u16(error.code.http_status()).expect("a status");
+    *response.status_mut() =
+        StatusCode::from_u16(error.code.http_status()).expect("each gRPC code maps to a valid HTTP status");
     response
 }
 
@@ -70,7 +72,7 @@ fn method_of(service: &Service, request: &Request<AnyBody>) -> Result<&'static M
     if request.method() != http::Method::POST {
         return Err(Code::Unimplemented.with_text("Method Not Allowed"));
     }
-    let refused = refuse_foreign_page(request.headers(), || service.monitor.addresses());
+    let refused = refuse_foreign_page(request.headers(), || service.monitor.member_addresses());
     refused.map(|()| method).map_err(|error| Code::PermissionDenied.with_message(error.message))
 }
 
@@ -129,13 +131,14 @@ pub(in crate::api) async fn answer(
         Shape::Endless(_) => (true, true),
     };
     if is_long_lived {
-        // Only check that a permit is available. The call takes one after it is authorized: see
-        // `Call::long_lived`.
+        // Fail early if too many connections are already held by long-lived calls. The permit is
+        // released at once; the call acquires its own after it is authorized, in
+        // `Call::mark_long_lived`.
         if let Err(error) = service.watches.acquire_connection_permit() {
             return failure(error.into(), is_stream);
         }
-        // The call may send nothing for hours, so a half-close is the only sign that the client is
-        // gone.
+        // The call may send nothing for hours, so no failed write would reveal that the client is
+        // gone. Cancel the call when the client closes its sending side instead.
         activity.end_at_half_close();
     }
     let mut call = Call::new(service.clone(), &client, request.headers());
@@ -160,8 +163,9 @@ pub(in crate::api) async fn answer(
     };
     if !is_stream {
         let body = first.unwrap_or_default();
-        // Keep a copy to encode a large body again from its start. Otherwise a client that does not
-        // read would keep the chunks that `json_body` has encoded in memory.
+        // Keep an unencoded copy of a large body, and send that copy instead of the chunks that
+        // `json_body` has begun to encode. Those chunks would stay in memory for as long as the
+        // client does not read.
         let large = (!body.is_fully_buffered()).then(|| body.clone());
         let mut response = json_body(200, body);
         if let Some(large) = large.filter(|_| response.extensions().get::<Body>().is_some()) {
@@ -179,7 +183,8 @@ pub(in crate::api) async fn answer(
     let rest = poll_fn(move |cx| sent.poll_recv(cx))
         .map(|line| line.unwrap_or_else(|error| error_text(&error, true).into_bytes().into()));
     let lines = lines_to_chunks(iter(first).chain(rest), client.share);
-    // Do not send `connection: close`. It makes Python release the socket, so Patroni could not
-    // interrupt its watch on a hung node, and would demote its primary.
+    // Do not send `connection: close`. That header makes Python's HTTP client give up its handle on
+    // the socket. Patroni (a PostgreSQL failover manager) could then not interrupt its watch on a
+    // hung node, and would demote its primary database.
     as_json(if is_long_lived { endless(lines) } else { stream(lines) })
 }

@@ -46,7 +46,8 @@ const RESET_STREAMS_MAX: usize = 1024;
 const STREAM_BYTES: usize = 3 << 10;
 /// Maximum number of unsent bytes that `h2` buffers for one stream.
 const SEND_BUFFER_BYTES: usize = 128 << 10;
-/// How long a closing connection without calls stays open for its last frames.
+/// How long a connection that is shutting down stays open after its last call has ended, so that
+/// its final frames can be delivered.
 const CLOSE_TIME: Duration = Duration::from_secs(1);
 
 type Route<'a> = dyn Fn(Request<AnyBody>) -> BoxFuture<'a, HttpResponse> + Send + Sync + 'a;
@@ -72,8 +73,9 @@ pub(in crate::api) async fn serve(
     client.closes_on_invalid_certificate =
         client.certificate.as_ref().is_some_and(|certificate| certificate.holder().is_some());
     let refusal = refusal.map(|why| Code::Unavailable.with_message(why));
-    // A removed or fenced node closes the connection. Clients balance their calls over all nodes
-    // that accept a connection, and do not retry writes.
+    // A node that was removed from the cluster or is fenced cannot serve calls, so it closes the
+    // connection. Otherwise clients would keep sending it calls, since they balance over all nodes
+    // that accept a connection, and they do not retry failed writes.
     if service.monitor.is_excluded() {
         return;
     }
@@ -86,10 +88,11 @@ pub(in crate::api) async fn serve(
         .initial_window_size(windows.narrow)
         .initial_connection_window_size(windows.wide)
         .max_send_buffer_size(SEND_BUFFER_BYTES)
-        // Disable three of `h2`'s protections. They would close the connection of a client that
-        // sends many small messages, cancels many calls, or keeps sending on calls that the node
-        // has ended. No finite limit works, since two of them count over the connection's whole
-        // lifetime. `PacedSocket` bounds the memory instead.
+        // The next three settings disable `h2`'s protections against abuse. These would close the
+        // connection of a client that sends many small messages, cancels many calls, or keeps
+        // sending on calls that the node has ended. Raising the limits is not enough, since two of
+        // the three count over the connection's whole lifetime. `PacedSocket` bounds the memory
+        // instead.
         .data_frame_budget(usize::MAX)
         .max_pending_accept_reset_streams(usize::MAX)
         .max_local_error_reset_streams(None)
@@ -114,12 +117,12 @@ pub(in crate::api) async fn serve(
         let accept = poll_fn(|cx| {
             windows.adapt(cx, &mut connection, &client.share);
             let accepted = connection.poll_accept(cx);
-            // Adapt again, since this poll may have received the client's acknowledgement of the
-            // previous window size.
+            // Adjust the window sizes again, since `poll_accept` may have received the client's
+            // acknowledgement of the previous size.
             windows.adapt(cx, &mut connection, &client.share);
             let is_flushed = socket.send(cx)?;
-            // Begin the next burst only when all new streams are accepted, since nothing consumes a
-            // stream's frames before that.
+            // Let `h2` read more from the socket only after all new streams have been accepted,
+            // since nothing consumes a stream's frames before it is accepted.
             if accepted.is_pending() {
                 socket.restart_burst(cx);
                 if is_flushed {
@@ -137,13 +140,13 @@ pub(in crate::api) async fn serve(
                     calls.push(answer(&service, route, &client, refusal.as_ref(), request, response));
                     is_closing |= service.monitor.is_excluded();
                 }
-                Some(Err(error)) => return tracing::debug!(%error, "a client's connection broke off"),
+                Some(Err(error)) => return tracing::debug!(%error, "a client's connection ended with an error"),
                 None => return,
             },
             () = &mut stopped, if !is_closing => is_closing = true,
             () = &mut until_evicted, if !is_closing => is_closing = true,
-            // An idle etcd client keeps its connection. Closing it could race with a new call, and
-            // clients do not retry writes.
+            // The idle timeout does not normally apply to an etcd client. Closing its connection
+            // could race with a new call, and etcd clients do not retry failed writes.
             () = &mut idle, if was_idle && (is_closing || client.over_limit.is_some() || !activity.stalls.uses_etcd_api()) => {
                 if is_closing {
                     return;
@@ -184,7 +187,9 @@ async fn answer(
             (None, None) => StatusCode::SERVICE_UNAVAILABLE,
             (Some(_), _) => StatusCode::UNSUPPORTED_MEDIA_TYPE,
         };
-        response.finish(None, |_| Response::builder().status(refusal).body(()).expect("it has only a status"));
+        response.finish(None, |_| {
+            Response::builder().status(refusal).body(()).expect("a response with only a status code is valid")
+        });
         return false;
     }
     let outbox = Outbox { sink: Sink::Grpc(response), service: service.clone(), share: client.share.clone() };

@@ -25,13 +25,14 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 const OVERHEAD_BYTES: usize = 512 << 10;
 /// The length of the prefix of a gRPC message, in bytes: a compression flag and the message length.
 pub(super) const GRPC_PREFIX_BYTES: usize = 5;
-/// An authorized client's request may wait this long for upload memory before the wait counts as a
-/// stall.
+/// An authorized client's large request may wait this long for memory before the wait begins to
+/// count as a stall. The call of a stalled client is ended when memory is short.
 const UPLOAD_WAIT: Duration = Duration::from_secs(10);
-/// An upload may be this many times slower than an upload to the native HTTP API.
+/// A client of etcd's API may take this many times as long per byte to send a large request as a
+/// client of the native HTTP API.
 const UPLOAD_TIME_FACTOR: usize = 4;
-/// The longest time that a unary call waits in the queue. The same limit applies again to its wait
-/// for the cluster.
+/// The longest time that a unary call may wait in a queue before it runs. Once it runs, it may wait
+/// as long again for the cluster's answer.
 pub(super) const CALL_TIME_MAX: Duration = Duration::from_secs(120);
 const RECEIVE_TIMED_OUT: Status =
     Code::Unavailable.with_text("the request did not arrive in time, and was not carried out");
@@ -46,6 +47,7 @@ pub(super) enum Source {
     Gateway(AnyBody, JsonScanner),
 }
 
+/// Receives and decodes the request messages of one call, over gRPC or the JSON gateway.
 pub(super) struct Inbox {
     source: Source,
     limits: RequestLimits,
@@ -78,10 +80,11 @@ fn check_length(length: usize, max: usize) -> Result<usize, Status> {
     Err(Code::ResourceExhausted.with_message(format!("grpc: received message larger than max ({length} vs. {max})")))
 }
 
-/// Returns the result of `work`, or `None` if the future created by `end` resolves first. `end` is
-/// called only if `work` is not ready immediately, which usually saves a timer.
+/// Returns the result of `work`, or `None` if the future that `interrupt` creates resolves first.
+/// `interrupt` is called only if `work` is not ready immediately, which usually avoids creating a
+/// timer.
 pub(super) async fn unless_interrupted<T, F: Future>(
-    end: impl FnOnce() -> F,
+    interrupt: impl FnOnce() -> F,
     work: impl Future<Output = T>,
 ) -> Option<T> {
     let mut work = pin!(work);
@@ -90,7 +93,7 @@ pub(super) async fn unless_interrupted<T, F: Future>(
         Poll::Pending => tokio::select! {
             biased;
             done = work => Some(done),
-            _ = Box::pin(end()) => None,
+            _ = Box::pin(interrupt()) => None,
         },
     }
 }
@@ -141,8 +144,8 @@ impl Inbox {
         }
     }
 
-    /// Whether the client has closed its half of the stream, or has announced the length of the
-    /// body.
+    /// Whether the client can add no further requests: it has closed its side of the gRPC stream
+    /// or, at the JSON gateway, has fixed the body's length in advance.
     pub(super) fn has_ended(&self) -> bool {
         match &self.source {
             Source::Grpc { body, .. } => body.has_ended(),
@@ -159,8 +162,9 @@ impl Inbox {
         bytes.unwrap_or(0).min(self.message_max())
     }
 
-    /// Waits for `permit`, and meanwhile counts the request in the node's write queues with the
-    /// size that `bytes` returns. Fails if the deadline passes or the node loses its leader.
+    /// Waits for `permit`. While the request waits, it is included in the node's statistics of
+    /// queued writes, with the size that `bytes` returns. Fails if the deadline passes or the node
+    /// loses its leader.
     pub(super) async fn queue<T>(
         &mut self,
         bytes: impl FnOnce(&Inbox) -> usize,
@@ -175,7 +179,7 @@ impl Inbox {
                 let _queued = queued;
                 let latest = now + CALL_TIME_MAX;
                 let deadline = inbox.deadline.map_or(latest, |own| own.min(latest));
-                let _ = timeout_at(deadline, inbox.service.leader.leaderless()).await;
+                let _ = timeout_at(deadline, inbox.service.leader.until_leader_lost()).await;
                 inbox.service.write_queues().note_refusal();
             }
         };
@@ -192,8 +196,8 @@ impl Inbox {
             .ok_or(TOO_MANY_REQUESTS)?
     }
 
-    /// Returns the maximum size of a message in protobuf, in bytes. Its JSON form may be twice as
-    /// large.
+    /// Returns the maximum size of a request message in protobuf, in bytes. A request in JSON may
+    /// be twice as large.
     fn message_max(&self) -> usize {
         self.limits.bytes + OVERHEAD_BYTES
     }
@@ -222,7 +226,11 @@ impl Inbox {
                 self.expects_bytes = true;
             }
             let Some(data) = self.next_bytes().await? else {
-                return if self.is_empty() { Ok(None) } else { Err(unreadable("it broke off".into())) };
+                return if self.is_empty() {
+                    Ok(None)
+                } else {
+                    Err(unreadable("the stream ended in the middle of a message".into()))
+                };
             };
             RECEIVED_BYTES.increment(data.len() as u64);
             if self.buffer.capacity() == 0 {
@@ -239,7 +247,8 @@ impl Inbox {
             return source.next().await;
         }
         let end = move || async move {
-            let _pending = activity.stalls.share.pending(upload.as_ref().map_or(buffer.capacity(), |it| it.bytes));
+            let _pending =
+                activity.stalls.share.count_pending_message(upload.as_ref().map_or(buffer.capacity(), |it| it.bytes));
             let too_slow = upload.as_ref().map(|upload| upload.until_too_slow(UPLOAD_TIME_FACTOR * buffer.len()));
             tokio::select! {
                 () = activity.stalls.until_call_evicted(*waiting_since.get_or_insert_with(Instant::now)) => {}
@@ -256,14 +265,15 @@ impl Inbox {
 
     /// Parses the prefix of the next gRPC message. Returns whether the message is compressed, and
     /// its length.
-    fn prefix(&self) -> Option<(bool, usize)> {
+    fn parse_grpc_prefix(&self) -> Option<(bool, usize)> {
         let [is_compressed, length @ ..] = self.buffer.first_chunk::<GRPC_PREFIX_BYTES>()?;
         Some((*is_compressed != 0, u32::from_be_bytes(*length) as usize))
     }
 
-    /// Returns the number of bytes that the next message needs, as far as that is known yet.
+    /// Returns the number of bytes of memory that the next message needs, judging by what has
+    /// arrived so far. Fails if a gRPC message is too large, or uses an unsupported compression.
     fn bytes_needed(&self) -> Result<usize, Status> {
-        match (&self.source, self.prefix()) {
+        match (&self.source, self.parse_grpc_prefix()) {
             (Source::Gateway(..), _) if self.buffer.len() <= SMALL_REQUEST_BYTES => Ok(0),
             (Source::Gateway(body, _), _) => {
                 let all = body.size_hint().exact().map(|rest| (rest as usize).saturating_add(self.buffer.len()));
@@ -282,7 +292,7 @@ impl Inbox {
 
     /// Decodes and removes the next message from the buffer. Returns `None` if it is incomplete.
     fn decode_next<M: Message>(&mut self) -> Result<Option<M>, Status> {
-        let prefix = self.prefix();
+        let prefix = self.parse_grpc_prefix();
         let max = self.message_max();
         let fields = encoding::fields_max(self.limits);
         match &mut self.source {
@@ -306,7 +316,7 @@ impl Inbox {
                 // Skip leading white space. This keeps the scanner's offset valid, because the
                 // scanner has not started if the buffer begins with white space.
                 self.buffer.advance(self.buffer.len() - self.buffer.trim_ascii_start().len());
-                let length = scanner.length(&self.buffer, fields).map_err(unreadable)?;
+                let length = scanner.scan_object_length(&self.buffer, fields).map_err(unreadable)?;
                 check_length(length.unwrap_or(self.buffer.len()), 2 * max)?;
                 let Some(length) = length else { return Ok(None) };
                 let message: M = encoding::from_json(&self.buffer.split_to(length)).map_err(unreadable)?;
@@ -334,7 +344,8 @@ impl Inbox {
             .ok_or_else(|| unreadable("this call requires exactly one request message".into()))
     }
 
-    /// Releases the upload memory of a finished request, without waiting for the client to read the
+    /// Releases the memory that was reserved for receiving a large request. Call this once the
+    /// request has been executed, so that the memory is not held while the client reads the
     /// response.
     pub(super) fn release(&mut self) {
         self.upload = None;

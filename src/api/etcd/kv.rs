@@ -36,10 +36,14 @@ fn consistency(is_serializable: bool) -> Consistency {
     if is_serializable { Consistency::Local } else { Consistency::Linearizable }
 }
 
-/// Returns the variant in `all` with the protobuf enum value `number`, or fails with the message
-/// `error_text`.
-fn enum_variant<T: Clone>(all: &[T], number: i32, error_text: &'static str) -> Result<T, Status> {
-    usize::try_from(number).ok().and_then(|at| all.get(at)).cloned().ok_or(Code::InvalidArgument.with_text(error_text))
+/// Converts the protobuf enum value `number` to the element of `variants` at that index. Fails with
+/// the message `error_text` if the index is out of range.
+fn enum_variant<T: Clone>(variants: &[T], number: i32, error_text: &'static str) -> Result<T, Status> {
+    usize::try_from(number)
+        .ok()
+        .and_then(|at| variants.get(at))
+        .cloned()
+        .ok_or(Code::InvalidArgument.with_text(error_text))
 }
 
 pub(super) fn to_range(request: &RangeRequest) -> Result<Range, Status> {
@@ -85,17 +89,26 @@ fn to_compare(compare: &Compare) -> Result<mvcc::Compare, Status> {
     ];
     Ok(mvcc::Compare {
         keys: key_range(&compare.key, &compare.range_end),
-        relation: enum_variant(&relations, compare.result, "a compare has an unknown result")?,
-        target: enum_variant(&targets, compare.target, "a compare has an unknown target")?,
+        relation: enum_variant(
+            &relations,
+            compare.result,
+            "a comparison in the transaction has an unknown value in its `result` field",
+        )?,
+        target: enum_variant(
+            &targets,
+            compare.target,
+            "a comparison in the transaction has an unknown value in its `target` field",
+        )?,
     })
 }
 
-/// Converts a transaction. Sets `empty_placeholder` if it contains an empty operation, which the
-/// store cannot represent.
+/// Converts etcd's transaction request to the store's [`Txn`]. The store cannot represent an empty
+/// operation (one with no request set), so a placeholder is substituted, and is also stored in
+/// `empty_placeholder`.
 ///
-/// etcd reports an empty operation unless another error comes first. To reproduce this order, the
-/// empty operation is replaced by a put whose key is too long, an error that etcd does not have.
-/// The store's validation then finds the first error.
+/// etcd rejects an empty operation, but only if validation finds no other error before it. To
+/// report the same error as etcd, the placeholder is a put whose key is too long. That error has no
+/// equivalent in etcd, so the caller takes it to mean that the empty operation came first.
 fn to_txn(request: TxnRequest, empty_placeholder: &mut Option<Operation>) -> Result<Txn, Status> {
     let too_long = || Operation::Put(Put { key: vec![0; KEY_BYTES_MAX + 1].into(), ..Put::default() });
     let mut operation = |operation| match operation {
@@ -123,8 +136,8 @@ fn to_kv_response<T>(
 }
 
 pub(super) async fn range(call: &Call, request: RangeRequest) -> Result<KvResponse, Status> {
-    // `etcdctl endpoint health` reads this key, so that read is served even beyond
-    // `connections_max`.
+    // `etcdctl endpoint health` reads the key "health". That is the only read that is served on a
+    // connection beyond `connections_max`.
     if *request.key != *b"health" || !request.range_end.is_empty() {
         call.check_connection()?;
     }
@@ -143,8 +156,8 @@ async fn write(call: &Call, operation: Operation) -> Result<KvResponse, Status> 
 pub(super) async fn put(call: &Call, request: PutRequest) -> Result<KvResponse, Status> {
     let lease = request.lease;
     match write(call, to_put(request)).await {
-        // If both the key and the lease are missing, etcd reports the key in a transaction, but the
-        // lease in a plain put.
+        // If both the key and the lease are missing, the store reports the missing key, as etcd
+        // does in a transaction. In a plain put, however, etcd reports the missing lease.
         Err(error) if error == KEY_NOT_FOUND && lease != 0 => {
             let found = Box::pin(call.service().store.lease(&call.context(), lease, false, Consistency::Local)).await;
             Err(if found.is_ok_and(|found| found.value.is_none()) { LEASE_NOT_FOUND } else { error })

@@ -17,8 +17,9 @@ use futures_util::future::join_all;
 use paxos_model::mvcc::limits::LEASE_BATCH_MAX;
 use std::collections::BTreeMap;
 
-/// A denied batch of renewals is split into this many parts, which are retried separately.
-/// Splitting in halves would take many more round trips.
+/// If a batch of lease renewals is denied for lack of permission, it is split into this many parts,
+/// which are retried separately to find the permitted renewals. Splitting in halves would take many
+/// more round trips.
 const DENIED_BATCH_PARTS: usize = 32;
 
 pub(super) async fn grant(call: &Call, request: LeaseGrantRequest) -> Result<LeaseResponse, Status> {
@@ -38,7 +39,8 @@ pub(super) async fn keep_alive(call: &Call, inbox: &mut Inbox, outbox: &Outbox) 
     let mut refusal = None;
     let mut long_lived = None;
     while ended.is_none() {
-        // A denial ends the stream, but the renewals that have already arrived are processed first.
+        // Once a renewal has been denied for lack of permission, process only the renewals that
+        // have already arrived, and then end the stream.
         let next = if refusal.is_some() { inbox.receive().now_or_never() } else { Some(inbox.receive().await) };
         let Some(LeaseId { id }) = next.transpose()?.flatten() else { break };
         call.extend_login();
@@ -55,8 +57,8 @@ pub(super) async fn keep_alive(call: &Call, inbox: &mut Inbox, outbox: &Outbox) 
             match next {
                 Some(Ok(Some(LeaseId { id }))) => {
                     ids.push(id);
-                    // Responses must stay in order, so one urgent renewal ends the delay for the
-                    // whole batch.
+                    // If this renewal must not be delayed, stop delaying the whole batch, because
+                    // the responses must stay in order.
                     delay = delay.filter(|_| delay_of(id).is_some());
                 }
                 Some(last) => ended = Some(last.map(drop)),
@@ -66,8 +68,9 @@ pub(super) async fn keep_alive(call: &Call, inbox: &mut Inbox, outbox: &Outbox) 
         if let Some(mut delay) = delay.filter(|_| ended.is_some()) {
             delay.wait().await;
         }
-        // Stop retrying once the client has sent its last renewal. It then waits as in a unary
-        // call, and a partitioned node must fail early enough for it to try another node.
+        // Stop retrying once the client has closed its side of the stream. Such a client waits for
+        // one answer, as in a unary call, so a partitioned node must fail early enough for the
+        // client to try another node.
         let inbox = &*inbox;
         let should_retry = || ended.is_none() && !inbox.has_ended();
         // Boxed, so that the future of an idle stream stays small.
@@ -75,7 +78,7 @@ pub(super) async fn keep_alive(call: &Call, inbox: &mut Inbox, outbox: &Outbox) 
             Box::pin(call.retry_transient(should_retry, || renew(call, &ids, outbox.format()))).await?;
         refusal = denial.or(refusal);
         if long_lived.is_none() {
-            long_lived = Some(call.long_lived()?);
+            long_lived = Some(call.mark_long_lived()?);
         }
         outbox.send_each(answers).await?;
     }
@@ -99,8 +102,9 @@ async fn renew(call: &Call, ids: &[i64], format: WireFormat) -> Result<(Vec<Body
     if !is_denied(&whole_batch) {
         return Ok((whole_batch?, None));
     }
-    // Find the permitted renewals by splitting the batch. A read could identify them too, but it
-    // would have to wait until this node has applied its backlog.
+    // Find the permitted renewals by splitting the batch and retrying the parts. Reading the
+    // leases' permissions would work too, but a read must wait until this node has applied all
+    // decided log entries.
     let mut denied = vec![(0, ids)];
     let mut allowed = BTreeMap::new();
     while !denied.is_empty() {

@@ -25,8 +25,8 @@ const ALARMS: [EtcdAlarm; 2] = [
     EtcdAlarm { kind: AlarmKind::Corrupt, number: 2, name: "CORRUPT" },
 ];
 const SERVING: i32 = 1;
-/// etcdctl accepts a snapshot only if it consists of whole blocks of this size, followed by their
-/// SHA-256.
+/// etcdctl accepts a snapshot only if its length is a multiple of this many bytes, plus a trailing
+/// SHA-256 checksum.
 const BLOCK_BYTES: usize = 512;
 /// Maximum number of snapshot bytes in one message.
 const BLOB_BYTES: usize = 32 << 10;
@@ -40,13 +40,13 @@ struct EtcdAlarm {
 
 pub(super) async fn status(call: &Call, _: Empty) -> Result<StatusResponse, Status> {
     let service = call.service();
-    let own = call.service().monitor.number();
+    let own = call.service().monitor.node_number();
     let summary = service.monitor.summary(&call.context()).await?;
     let members = members(call, Consistency::Local).await?;
     let replica = summary.replica;
     let size = summary.size;
     let describe = |alarm: Alarm| format!("memberID:{} alarm:{} ", alarm.member, ALARMS[alarm.kind as usize].name);
-    let alarm = alarms(call).await?.1.into_iter().map(describe);
+    let alarm = active_alarms(call).await?.1.into_iter().map(describe);
     let no_leader = replica.leader.is_none().then(|| "etcdserver: no leader".to_owned());
     Ok(StatusResponse {
         header: call.header(summary.revision),
@@ -75,26 +75,27 @@ pub(super) async fn health(_: &Call, request: HealthRequest) -> Result<HealthRes
     }
 }
 
-/// Returns the revision and the raised alarms. They include a `NOSPACE` alarm for this node while
-/// it is full.
-async fn alarms(call: &Call) -> Result<(Revision, Vec<Alarm>), Status> {
+/// Returns the store's revision and the active alarms. While this node is out of disk space or
+/// memory, they include a `NOSPACE` alarm for it.
+async fn active_alarms(call: &Call) -> Result<(Revision, Vec<Alarm>), Status> {
     let monitor = &call.service().monitor;
     let (revision, mut alarms) = monitor.alarms(&call.context()).await?;
-    let own = Alarm { member: member_id(monitor.number()), kind: AlarmKind::NoSpace };
+    let own = Alarm { member: member_id(monitor.node_number()), kind: AlarmKind::NoSpace };
     alarms.extend((monitor.is_full() && !alarms.contains(&own)).then_some(own));
     Ok((revision, alarms))
 }
 
 pub(super) async fn alarm(call: &Call, request: AlarmRequest) -> Result<AlarmResponse, Status> {
     call.service().monitor.catch_up_on_alarms(&call.context()).await?;
-    let (revision, mut alarms) = alarms(call).await?;
+    let (revision, mut alarms) = active_alarms(call).await?;
     let kind = ALARMS.iter().find(|it| it.number == request.alarm).map(|it| it.kind);
     if request.action == GET {
         alarms.retain(|alarm| kind.is_none_or(|kind| alarm.kind == kind));
     } else {
         let named = kind.map(|kind| Alarm { member: request.member_id, kind });
         let is_raised = request.action == ACTIVATE;
-        // Below feature level 3 no alarm can have been raised, so there is none to clear.
+        // Below feature level 3, where `request_limits` is `None`, no alarm can have been raised.
+        // So skip a request to clear one.
         if let Some(alarm) = named.filter(|_| is_raised || call.service().request_limits().is_some()) {
             call.service().monitor.set_alarm(&call.context(), alarm, is_raised).await?;
         }
@@ -147,20 +148,21 @@ fn snapshot_part(blob: Vec<u8>, remaining_bytes: u64) -> SnapshotResponse {
 
 /// Sends one message of a snapshot.
 ///
-/// A snapshot keeps a whole version of the store in memory, and only a few may be sent at a time.
-/// It is therefore aborted if the client reads nothing for [`READ_TIMEOUT`], and the store has been
-/// compacted meanwhile or the limit on concurrent backups is reached.
+/// A snapshot in progress keeps a whole version of the store in memory, and only a few may be in
+/// progress at a time. The snapshot is therefore aborted if the client reads nothing for
+/// [`READ_TIMEOUT`] and, in addition, either the store has been compacted meanwhile or the limit on
+/// concurrent backups is reached.
 async fn send_blob(call: &Call, outbox: &Outbox, blob: Vec<u8>, remaining_bytes: u64) -> Result<(), Status> {
     call.note_authorized();
     let until_too_slow = || async {
-        let _pending = call.share.pending(call.share.pools.reservable_bytes());
+        let _pending = call.share.count_pending_message(call.share.pools.reservable_bytes());
         tokio::join!(sleep(READ_TIMEOUT), until_outdated(call.service(), || call.service().backups.are_at_limit()));
     };
     let sent = unless_interrupted(until_too_slow, outbox.send(snapshot_part(blob, remaining_bytes))).await;
     sent.unwrap_or_else(|| Err(outbox.abort()))
 }
 
-async fn etcd_snapshot(call: &Call, outbox: &Outbox) -> Result<(), Status> {
+async fn send_etcd_snapshot(call: &Call, outbox: &Outbox) -> Result<(), Status> {
     let (mut remaining_bytes, mut parts) = call.service().backups.etcd_snapshot(&call.context()).await?;
     let mut sum = Sha256::new();
     while remaining_bytes > 0 {
@@ -180,12 +182,12 @@ async fn etcd_snapshot(call: &Call, outbox: &Outbox) -> Result<(), Status> {
 pub(super) async fn snapshot(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> Result<(), Status> {
     let Empty {} = inbox.receive_single().await?;
     if call.service().has_etcd_snapshots() {
-        return etcd_snapshot(call, outbox).await;
+        return send_etcd_snapshot(call, outbox).await;
     }
     let mut length = 0;
     let mut sum = Sha256::new();
-    // The size is not known in advance. Some clients stop reading when `remaining_bytes` is 0, so
-    // it is 1 until the last message.
+    // The backup's size is not known in advance. Some clients stop reading when `remaining_bytes`
+    // is 0, so send 1 in every message but the last.
     let send = |blob: &[u8], remaining_bytes| send_blob(call, outbox, blob.to_vec(), remaining_bytes);
     for part in call.service().backups.backup(&call.context(), BackupFormat::Full, Default::default()).await? {
         let part = part?;

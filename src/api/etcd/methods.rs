@@ -26,7 +26,7 @@ pub(super) enum Shape {
     Unary,
     /// One response, after a wait of any length, such as for a lock.
     Waiting,
-    /// A stream of responses that ends without being canceled.
+    /// A stream of responses that comes to an end by itself, such as a snapshot.
     Stream(Streaming),
     /// A stream of responses that lasts until the client or the node cancels the call.
     Endless(Streaming),
@@ -42,17 +42,21 @@ pub(super) enum Streaming {
 /// How admission control treats an RPC before its handler runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Admission {
-    /// A unary RPC that never writes. It queues with the other reads of its connection.
+    /// A unary RPC that never writes. It counts towards its connection's limit on concurrent reads,
+    /// and waits while that limit is reached.
     Read,
     /// Like `Read`, but it reaches its handler even on a connection beyond `connections_max`. The
     /// handler must then refuse every request except a health check.
     ReadOrHealthCheck,
-    /// A unary RPC that may write. It queues with the other writes of its connection.
+    /// A unary RPC that may write. It counts towards its connection's limit on concurrent writes,
+    /// and waits while that limit is reached.
     Write,
-    /// A unary RPC for health checks, membership, maintenance or users. It never queues, has the
-    /// timeout of administrative requests, and is served even beyond `connections_max`.
+    /// A unary RPC for health checks, membership, maintenance or users. It is exempt from the
+    /// limits on concurrent calls, has the timeout of administrative requests, and is served even
+    /// on a connection beyond `connections_max`.
     Admin,
-    /// A long-lived RPC. It does not queue, since it would keep its permit for an unbounded time.
+    /// A long-lived RPC. It is exempt from the limits on concurrent calls, since it could otherwise
+    /// block other calls for an unbounded time.
     Unqueued,
 }
 
@@ -65,7 +69,7 @@ impl Method {
         }
     }
 
-    /// The value of the label `grpc_type` in the metrics.
+    /// Returns the value of the label `grpc_type` in this RPC's metrics.
     pub(super) fn grpc_type(&self) -> &'static str {
         match self.shape {
             Shape::Unary | Shape::Waiting => "unary",
@@ -150,25 +154,25 @@ pub(super) static METHODS: &[Method] = methods! {
     "/etcdserverpb.Auth/AuthEnable" ["auth/enable"] Unary Admin auth::enable;
     "/etcdserverpb.Auth/AuthDisable" ["auth/disable"] Unary Admin auth::disable;
     "/etcdserverpb.Auth/UserAdd" ["auth/user/add"] Unary Admin auth::add_user;
-    "/etcdserverpb.Auth/UserGet" ["auth/user/get"] Unary Admin auth::user;
-    "/etcdserverpb.Auth/UserList" ["auth/user/list"] Unary Admin auth::users;
+    "/etcdserverpb.Auth/UserGet" ["auth/user/get"] Unary Admin auth::get_user;
+    "/etcdserverpb.Auth/UserList" ["auth/user/list"] Unary Admin auth::list_users;
     "/etcdserverpb.Auth/UserDelete" ["auth/user/delete"] Unary Admin auth::remove_user;
     "/etcdserverpb.Auth/UserChangePassword" ["auth/user/changepw"] Unary Admin auth::set_password;
     "/etcdserverpb.Auth/UserGrantRole" ["auth/user/grant"] Unary Admin auth::grant_role;
     "/etcdserverpb.Auth/UserRevokeRole" ["auth/user/revoke"] Unary Admin auth::revoke_role;
     "/etcdserverpb.Auth/RoleAdd" ["auth/role/add"] Unary Admin auth::add_role;
-    "/etcdserverpb.Auth/RoleGet" ["auth/role/get"] Unary Admin auth::role;
-    "/etcdserverpb.Auth/RoleList" ["auth/role/list"] Unary Admin auth::roles;
+    "/etcdserverpb.Auth/RoleGet" ["auth/role/get"] Unary Admin auth::get_role;
+    "/etcdserverpb.Auth/RoleList" ["auth/role/list"] Unary Admin auth::list_roles;
     "/etcdserverpb.Auth/RoleDelete" ["auth/role/delete"] Unary Admin auth::remove_role;
-    "/etcdserverpb.Auth/RoleGrantPermission" ["auth/role/grant"] Unary Admin auth::grant;
-    "/etcdserverpb.Auth/RoleRevokePermission" ["auth/role/revoke"] Unary Admin auth::revoke;
+    "/etcdserverpb.Auth/RoleGrantPermission" ["auth/role/grant"] Unary Admin auth::grant_permission;
+    "/etcdserverpb.Auth/RoleRevokePermission" ["auth/role/revoke"] Unary Admin auth::revoke_permission;
 };
 
 /// etcd's RPCs that are deliberately not implemented.
 const UNSUPPORTED_RPCS: [UnsupportedRpc; 1] = [UnsupportedRpc {
     grpc_prefix: "/etcdserverpb.Maintenance/Downgrade",
     gateway_prefix: "maintenance/downgrade",
-    advice: "`kv upgrade status` shows the feature level",
+    advice: "this cluster has a feature level instead of etcd's storage version; `kv upgrade status` shows the level",
 }];
 
 struct UnsupportedRpc {

@@ -54,8 +54,9 @@ const OPERATIONS: [(&str, &str); 4] = [
     ("etcd_mvcc_txn_total", "transactions at this node with more than one compare or operation"),
 ];
 
-/// Rewrites a `line` of the native metric under etcd's name. Returns `None` if the line belongs to
-/// another metric, to another node in this process, or to a peer that is not a member.
+/// Converts one `line` of Prometheus output from the metric `native_name` to `etcd_name`. Returns
+/// `None` if the line belongs to another metric, to another node in this process, or to a peer that
+/// is not a member.
 fn aliased_line(line: &str, etcd_name: &str, native_name: &str, figures: &EtcdMetrics) -> Option<String> {
     let (series, value) = line.strip_prefix(native_name)?.rsplit_once(' ')?;
     let (suffix, labels) = series.trim_end_matches('}').split_once('{').unwrap_or((series, ""));

@@ -23,6 +23,7 @@ const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 
 static SENT_BYTES: LazyLock<Counter> = LazyLock::new(|| metrics::counter!("paxos_http_sent_bytes_total"));
 
+/// Sends the response messages of one call, over gRPC or the JSON gateway.
 pub(super) struct Outbox {
     pub(super) sink: Sink,
     pub(super) service: Arc<Service>,
@@ -67,7 +68,7 @@ impl Outbox {
     }
 
     /// Sends the response headers, which tell the client that its stream is accepted. Some clients
-    /// wait for them before they send a request.
+    /// send no request until they have received these headers.
     pub(super) fn open(&self) -> Result<(), Status> {
         if let Sink::Grpc(stream) = &self.sink { stream.open(|| head(HeaderMap::new())) } else { Ok(()) }
     }
@@ -87,8 +88,9 @@ impl Outbox {
                 line.push_str(if *is_stream { "{\"result\":" } else { "" });
                 line.append(message);
                 line.push_str(if *is_stream { "}\n" } else { "" });
-                // Estimate the size of a line: base64 adds a third. For a unary response, the
-                // gateway measures the size itself.
+                // Estimate the size of a streamed line for memory accounting: base64 adds a third.
+                // The estimate is not used for a unary response, which `gateway.rs` measures
+                // exactly.
                 let bytes = line.len() / 3 * 4;
                 let line =
                     if *is_stream { guard_against_slow_reader(line, bytes, &self.service, &self.share) } else { line };
@@ -112,7 +114,7 @@ impl Outbox {
         Ok(())
     }
 
-    /// Sends gRPC messages that already have their prefixes: see [`append_framed`].
+    /// Sends gRPC messages that [`append_framed`] has already prefixed with their lengths.
     pub(super) async fn send_framed(&self, messages: Body) -> Result<(), Status> {
         let Sink::Grpc(stream) = &self.sink else {
             return Err(Code::Unimplemented.with_text("this call is available only over gRPC"));

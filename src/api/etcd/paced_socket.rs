@@ -19,7 +19,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// A burst ends with the read that reaches this many bytes.
+/// Once `h2` has read this many bytes, further reads wait until the connection's calls have had a
+/// turn to consume them. The reads between two such pauses are called a burst.
 const BURST_BYTES: usize = 32 << 10;
 /// Maximum number of bytes that are read while writes to the socket are blocked.
 const READ_AHEAD_BYTES: usize = 256 << 10;
@@ -34,7 +35,7 @@ pub(super) struct PacedSocket<S>(Mutex<SocketState<S>>);
 
 struct SocketState<S> {
     socket: S,
-    /// The bytes that `h2` has read since the calls last ran.
+    /// The number of bytes that `h2` has read since the connection's calls were last polled.
     burst: usize,
     write_buffer: Vec<u8>,
     /// Whether the last write to the socket had to wait.
@@ -82,7 +83,8 @@ impl<S> PacedSocket<S> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Begins the next burst. The task must run its calls before it polls the connection again.
+    /// Allows `h2` to read another [`BURST_BYTES`]. The connection's task must poll its calls
+    /// before it polls `h2` again, so that the calls consume what was read.
     pub(super) fn restart_burst(&self, cx: &Context<'_>) {
         if std::mem::take(&mut self.lock().burst) >= BURST_BYTES {
             cx.waker().wake_by_ref();
@@ -108,7 +110,8 @@ impl<S: AsyncWrite + Unpin> PacedSocket<S> {
 impl<S: AsyncRead + Unpin> AsyncRead for &PacedSocket<S> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let mut state = self.lock();
-        // `restart_burst` or the next write wakes the task.
+        // Pause reading. No waker is registered here, because `restart_burst` or the next
+        // successful write wakes the task.
         if state.burst >= BURST_BYTES || state.is_too_far_ahead() {
             return Poll::Pending;
         }
@@ -191,9 +194,9 @@ mod tests {
         assert_eq!(bursts(100), 100 * BURST_BYTES);
         assert!(write(&socket, b"ab") && !send(&socket));
         assert_eq!(bursts(100), READ_AHEAD_BYTES);
-        assert!(!write(&socket, b"c"), "nothing more is gathered");
+        assert!(!write(&socket, b"c"), "no further write is buffered while the socket is blocked");
         assert!(client.read_u8().now_or_never().is_some());
-        assert!(!send(&socket), "the writer has a byte left");
+        assert!(!send(&socket), "the last write was refused, so the writer still has unsent data");
         assert_eq!(bursts(100), 100 * BURST_BYTES);
     }
 

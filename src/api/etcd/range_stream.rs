@@ -20,12 +20,14 @@ use std::collections::VecDeque;
 /// is 0.
 const ASCEND: i32 = 1;
 const BY_KEY: i32 = 0;
-/// Maximum size of the records in one part, in bytes. A part with a single record may be larger.
+/// Maximum size of the records in one message of the stream, in bytes. A message with a single
+/// record may be larger.
 const PART_BYTES: usize = CHUNK_BYTES;
-/// Maximum number of records in the first part. As in etcd, the limit doubles with each part.
+/// Maximum number of records in the first message of the stream. As in etcd, the limit doubles with
+/// each message.
 const FIRST_PART_RECORDS: usize = 10;
 
-/// The fields that only the last part contains.
+/// The response fields that only the last message of a `RangeStream` contains.
 #[derive(Clone)]
 pub(super) struct LastPartFields {
     pub(super) header: Header,
@@ -33,24 +35,24 @@ pub(super) struct LastPartFields {
     pub(super) count: i64,
 }
 
-/// One message of the stream.
+/// One message of a `RangeStream` response.
 #[derive(Clone)]
 struct Part {
     records: Vec<Record>,
     ending: Option<LastPartFields>,
 }
 
-/// Divides records into parts. Every part has a record, unless the range is empty. The header is
-/// sent in the same part as the last records, because Kubernetes stops reading once it has `limit`
-/// keys.
+/// Divides the records of a range into the messages of a `RangeStream`. Every message has at least
+/// one record, unless the range is empty. The response header is sent in the same message as the
+/// last records, because Kubernetes stops reading once it has `limit` keys.
 #[derive(Clone)]
 struct Parts {
     unread: Records,
-    /// Records that have been read from the store, but not yet assigned to a part.
+    /// Records that have been read from the store, but not yet assigned to a message.
     pending: VecDeque<Record>,
     pending_bytes: usize,
     records_max: usize,
-    /// `None` after the last part.
+    /// The fields for the last message. `None` once that message has been produced.
     ending: Option<LastPartFields>,
 }
 
@@ -78,8 +80,8 @@ impl Paged for Parts {
 
     fn next_page(&mut self) -> Option<Vec<Part>> {
         self.ending.as_ref()?;
-        // Wait for more records than fit in one part, so that at least one remains for the last
-        // part.
+        // Produce a message only when more records are pending than fit in it, so that at least one
+        // record remains for the last message.
         let has_enough = self.pending.len() > 1 && self.pending_bytes > PART_BYTES;
         if has_enough || self.unread.is_empty() {
             return Some(vec![self.take_part()]);
@@ -96,7 +98,8 @@ impl Paged for Parts {
     }
 }
 
-/// Refuses what etcd cannot stream, so that a client which works here also works there.
+/// Refuses the options that etcd's `RangeStream` does not support, so that a client which works
+/// with this node also works with etcd.
 fn refuse_unsupported(request: &RangeRequest) -> Result<(), Status> {
     let is_in_key_order = request.sort_order == 0 || request.sort_order == ASCEND && request.sort_target == BY_KEY;
     if !is_in_key_order {
@@ -117,7 +120,8 @@ pub(super) async fn range_stream(call: &Call, inbox: &mut Inbox, outbox: &Outbox
         kv::to_range(&request)?;
         refuse_unsupported(&request)?;
     }
-    // Queue with the connection's unary reads, since this call needs as much memory as they do.
+    // Count this call towards the connection's limit on concurrent reads, since it needs as much
+    // memory as an ordinary `Range` call.
     let _permit = call.share.acquire_call_permit(false, call.service().writes_in_flight_max()).await;
     let KvResponse { header, response, mut stored } = kv::range(call, request).await?;
     inbox.release();
@@ -134,8 +138,8 @@ pub(super) async fn range_stream(call: &Call, inbox: &mut Inbox, outbox: &Outbox
         ending: Some(LastPartFields { header, more: range.more, count: range.count }),
     };
     let mut messages = Body::default();
-    // The length omits the few bytes of framing in each part. It is used only for memory
-    // accounting.
+    // `bytes` omits the few bytes of framing in each message. That is harmless, because the length
+    // is used only for memory accounting.
     messages.push_list(parts, bytes, "", |part, to| append_framed(range_part(&part.records, part.ending.as_ref()), to));
     outbox.send_framed(messages).await
 }

@@ -43,7 +43,8 @@ impl ReceiveState {
         self.reservation.shrink(chunk.len());
         self.reservation.note_read(chunk.len());
         self.left = self.left.map(|left| left.saturating_sub(chunk.len() as u64));
-        // This fails only if the client is gone, which the end of the stream reports.
+        // Ignore an error. It means that the client is gone, and the reader learns of that at the
+        // end of the stream.
         let _ = self.stream.flow_control().release_capacity(chunk.len());
         Poll::Ready(Ok(Some(chunk.freeze())))
     }
@@ -56,8 +57,8 @@ impl ReceiveState {
         polled
     }
 
-    /// Moves the received frames from `h2` to `chunks`. If `may_pause` is set, it stops once half a
-    /// chunk is buffered, and returns true.
+    /// Moves the received frames from `h2` to `chunks`. If `may_pause` is set, stops early once
+    /// more than half of [`CHUNK_BYTES`] is buffered. Returns whether it stopped early.
     fn take_frames(&mut self, cx: &mut Context<'_>, may_pause: bool) -> bool {
         while self.end.is_none() {
             if may_pause && self.chunks.iter().map(BytesMut::len).sum::<usize>() > CHUNK_BYTES / 2 {
@@ -105,8 +106,8 @@ impl RequestBody {
     /// else.
     pub(super) async fn receive_during<T>(&self, mut call: Pin<&mut impl Future<Output = T>>) -> T {
         poll_fn(|cx| {
-            // While the call keeps up, buffer only one chunk, which fits in the smallest memory
-            // share.
+            // As long as the call consumes all buffered bytes on each poll, buffer only one chunk
+            // at a time. Every connection can reserve that much memory, even in a shortage.
             let mut keeps_up = true;
             loop {
                 let has_paused = self.lock().take_frames(cx, keeps_up);
@@ -120,8 +121,8 @@ impl RequestBody {
         .await
     }
 
-    /// Returns the length of the next gRPC message. The unread bytes must begin with that message's
-    /// prefix.
+    /// Returns the length of the next gRPC message, as stated in its 5-byte prefix, or `None` if
+    /// the prefix has not arrived. The buffered bytes must begin at the start of a message.
     pub(super) fn announced_bytes(&self) -> Option<usize> {
         let [_, length @ ..] = *self.lock().chunks.front()?.first_chunk::<5>()?;
         Some(u32::from_be_bytes(length) as usize)

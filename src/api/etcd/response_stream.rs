@@ -19,7 +19,8 @@ use tokio::sync::Semaphore;
 
 /// The number of unsent bytes that a connection may always buffer, across all its streams.
 const OWN_BYTES: usize = 16 << 10;
-/// Maximum number of additional bytes that a connection may borrow from the shared pool.
+/// Maximum number of unsent bytes that a connection may buffer beyond [`OWN_BYTES`]. They are taken
+/// from a budget that all connections share.
 const BORROWED_BYTES_MAX: usize = 256 << 10;
 
 /// Limits the unsent bytes that `h2` buffers for a connection. Flow control is not enough, because
@@ -58,7 +59,8 @@ impl SendBudget {
         bytes
     }
 
-    /// Releases all reserved space. Call this when `h2` has no unsent data left.
+    /// Releases all send buffer space that this connection has reserved. Call this when `h2` has no
+    /// unsent data left.
     pub(super) fn clear(&self) {
         self.free.add_permits(self.taken.swap(0, Relaxed));
         self.shared.return_unsent(self.borrowed.swap(0, Relaxed));
@@ -117,8 +119,8 @@ impl ResponseStream {
         Ok(())
     }
 
-    /// Returns how many of the `wanted` bytes the flow-control window allows. It is pending until
-    /// that is at least one.
+    /// Returns how many of the `wanted` bytes the client's flow-control window allows sending.
+    /// Returns `Pending` while the window is empty.
     fn poll_window(&self, cx: &mut Context<'_>, wanted: usize) -> Poll<Result<usize, Status>> {
         self.with_body(|stream| {
             stream.reserve_capacity(wanted);
@@ -166,15 +168,16 @@ impl ResponseStream {
         Ok(())
     }
 
-    /// Resets the stream. This is the only way to end it in the middle of a message, where no
-    /// status can be sent. Clients resume a watch after the code `INTERNAL_ERROR`.
+    /// Resets the stream, and returns the error with which the call should end. A reset is the only
+    /// way to end a stream in the middle of a message, where no gRPC status can be sent. It uses
+    /// the code `INTERNAL_ERROR`, because clients resume a watch after that code.
     pub(super) fn reset(&self) -> Status {
         let _ = self.with_body(|stream| stream.send_reset(Reason::INTERNAL_ERROR));
         CLIENT_GONE
     }
 
-    /// Ends the stream with `trailers`. If no headers were sent yet, `head` converts the trailers
-    /// to response headers.
+    /// Ends the stream, with `trailers` if given. If no response headers were sent yet, the
+    /// response consists of headers only, which `head` builds from the trailers.
     pub(super) fn finish(&self, trailers: Option<HeaderMap>, head: impl FnOnce(HeaderMap) -> Response<()>) {
         // Each of these calls fails only if the client is gone.
         let _ = match (&mut *self.lock(), trailers) {

@@ -17,14 +17,17 @@ use std::time::Duration;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep};
 
-/// The interval between two checks of a response that is being read.
+/// How often the node checks whether a partly sent response keeps compacted data in memory, and
+/// whether its client is still reading.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// How long a client may read nothing while its response keeps compacted data in memory.
+/// A response that keeps compacted data in memory may be aborted once its client has read nothing
+/// for this long.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// While memory is plentiful, a response may keep this many bytes of compacted data in memory.
 const PINNED_BYTES_MAX: u64 = 16 << 20;
 
-/// A response that is shared between its connection and the task that runs [`unpin`].
+/// The unsent remainder of a response. The connection takes chunks from it, while the task that
+/// runs [`unpin`] may copy or discard it.
 struct SharedResponse(Mutex<UnreadResponse>);
 
 struct UnreadResponse {
@@ -68,9 +71,10 @@ impl ChunkSource for SharedResponse {
     }
 }
 
-/// Resolves once compaction may have discarded a significant part of the store's current version,
-/// or once `is_needed` returns true.
-pub(super) async fn until_outdated(service: &Service, is_needed: impl Fn() -> bool) {
+/// Resolves once a compaction may have discarded a significant part of the store's data as of this
+/// call. A response that still references that data then keeps it in memory. Also resolves once
+/// `should_stop`, which is checked periodically, returns true.
+pub(super) async fn until_outdated(service: &Service, should_stop: impl Fn() -> bool) {
     let mut before = service.store_extent().await;
     loop {
         sleep(CHECK_INTERVAL).await;
@@ -83,13 +87,14 @@ pub(super) async fn until_outdated(service: &Service, is_needed: impl Fn() -> bo
             }
         });
         let allowed_bytes = || if service.memory().pressure() == Pressure::Low { PINNED_BYTES_MAX } else { 0 };
-        if is_needed() || pinned > allowed_bytes() {
+        if should_stop() || pinned > allowed_bytes() {
             return;
         }
     }
 }
 
-/// Prepares `body`, which is about `bytes` long, for a client that may read it arbitrarily slowly.
+/// Wraps `body` so that a slow client cannot make it hold an old version of the store indefinitely,
+/// and counts it towards the connection's memory use. `bytes` is the approximate length of `body`.
 pub(super) fn guard_against_slow_reader(
     mut body: Body,
     bytes: usize,
@@ -99,7 +104,7 @@ pub(super) fn guard_against_slow_reader(
     if body.is_fully_buffered() {
         return body;
     }
-    if let pins @ (PinnedResource::State | PinnedResource::SortingMemory) = body.pins {
+    if let pinned_resource @ (PinnedResource::State | PinnedResource::SortingMemory) = body.pinned_resource {
         let unread = UnreadResponse {
             copied: VecDeque::new(),
             rest: Some(body),
@@ -107,29 +112,30 @@ pub(super) fn guard_against_slow_reader(
             reservation: None,
             read_at: Instant::now(),
         };
-        let answer = Arc::new(SharedResponse(Mutex::new(unread)));
-        tokio::spawn(unpin(Arc::downgrade(&answer), pins, service.clone(), share.clone()));
-        body = Body::external(answer);
+        let response = Arc::new(SharedResponse(Mutex::new(unread)));
+        tokio::spawn(unpin(Arc::downgrade(&response), pinned_resource, service.clone(), share.clone()));
+        body = Body::external(response);
     }
     body.memory = Some(service.memory());
-    body.pending = Some(share.pending(bytes).into());
+    body.pending = Some(share.count_pending_message(bytes).into());
     body
 }
 
-/// Waits until the resources that `answer` keeps alive are needed, and then releases them by
-/// copying or aborting the rest of the response.
+/// Waits until `response` keeps too much compacted data in memory, or holds memory for sorting that
+/// another request needs. Then releases that memory, either by copying the rest of the response or
+/// by aborting the response.
 async fn unpin(
-    answer: Weak<SharedResponse>,
-    pins: PinnedResource,
+    response: Weak<SharedResponse>,
+    pinned_resource: PinnedResource,
     service: Arc<Service>,
     share: Arc<ConnectionShare>,
 ) -> Option<()> {
     let started_at = Instant::now();
-    until_outdated(&service, || answer.strong_count() == 0 || pins.is_awaited(service.memory())).await;
+    until_outdated(&service, || response.strong_count() == 0 || pinned_resource.is_awaited(service.memory())).await;
     loop {
         {
-            let answer = answer.upgrade()?;
-            let mut unread = answer.lock();
+            let response = response.upgrade()?;
+            let mut unread = response.lock();
             let idle_time = unread.read_at.elapsed();
             if idle_time >= CHECK_INTERVAL || started_at.elapsed() >= READ_TIMEOUT {
                 unread.reservation = share.reserve(unread.bytes);
@@ -137,14 +143,14 @@ async fn unpin(
             if unread.reservation.is_some() {
                 break;
             }
-            let timeout = if pins.is_awaited(service.memory()) { CHECK_INTERVAL } else { READ_TIMEOUT };
+            let timeout = if pinned_resource.is_awaited(service.memory()) { CHECK_INTERVAL } else { READ_TIMEOUT };
             if idle_time >= timeout {
                 return unread.rest.take().map(drop);
             }
         }
         sleep(CHECK_INTERVAL).await;
     }
-    while answer.upgrade()?.copy_chunk() {
+    while response.upgrade()?.copy_chunk() {
         yield_now().await;
     }
     Some(())

@@ -51,12 +51,14 @@ pub(super) const WRONG_PASSWORD: Status =
     Code::InvalidArgument.with_text("etcdserver: authentication failed, invalid user ID or password");
 pub(super) const INVALID_TOKEN: Status = Code::Unauthenticated.with_text("etcdserver: invalid auth token");
 pub(super) const DENIED: Status = Code::PermissionDenied.with_text("etcdserver: permission denied");
-/// Ends the call of a stalled client when memory is short: see `listener/stalls.rs`.
+/// The error for a call that is ended because its client has stopped sending or reading while the
+/// node is short of memory. See `listener/stalls.rs`.
 pub(super) const STALLED: Status = Code::Unavailable.with_text(
-    "the client has stalled, and the node needs the memory; any incompletely received request was not carried out",
+    "the node is short of memory, and ended this call because the client has stalled; any incompletely received \
+     request was not carried out",
 );
 /// The result of a call whose client has disconnected. It is never delivered.
-pub(super) const CLIENT_GONE: Status = Code::Unknown.with_text("the client is gone");
+pub(super) const CLIENT_GONE: Status = Code::Unknown.with_text("the client has disconnected");
 
 impl Code {
     pub(super) const fn with_text(self, message: &'static str) -> Status {

@@ -58,18 +58,19 @@ fn corrupt(mut bytes: Vec<u8>, random: &mut StdRng) -> Vec<u8> {
     bytes
 }
 
-/// Decodes `json` as an inbox does, in pieces of `piece` bytes.
+/// Decodes `json` as the gateway does when the request arrives in pieces of `piece` bytes.
 fn read_json<M: Message>(json: &[u8], piece: usize) -> Result<Option<M>, String> {
     let mut scanner = JsonScanner::default();
     for end in (0..json.len()).step_by(piece).chain([json.len()]) {
-        if let Some(length) = scanner.length(&json[..end], FIELDS_MAX)? {
+        if let Some(length) = scanner.scan_object_length(&json[..end], FIELDS_MAX)? {
             return from_json(&json[..length]).map(Some);
         }
     }
     Ok(None)
 }
 
-/// `FUZZ_CASES` sets the number of cases, and `TEST_SEED` sets the seed of the first case.
+/// The environment variable `FUZZ_CASES` sets the number of random cases, and `TEST_SEED` sets the
+/// seed of the first case.
 #[test]
 fn messages_round_trip_and_corrupted_ones_decode_as_with_prost_and_serde() {
     let first: u64 = std::env::var("TEST_SEED").map_or(0, |seed| seed.parse().expect("a number"));
@@ -102,7 +103,7 @@ fn messages_round_trip_and_corrupted_ones_decode_as_with_prost_and_serde() {
     let accepted = [protobuf_accepted, json_accepted];
     assert!(
         accepted.iter().all(|accepted| (cases / 100..cases).contains(accepted)),
-        "both outcomes occur: {accepted:?}"
+        "some corrupted messages must be accepted and some rejected; accepted as protobuf and as JSON: {accepted:?}"
     );
 }
 
@@ -149,7 +150,7 @@ fn a_write_with_an_unknown_outcome_gets_a_code_that_clients_do_not_retry() {
 fn the_reference_page_lists_every_rpc() {
     let page = include_str!("../../../docs/reference/etcd.md");
     for method in METHODS {
-        let name = method.path.rsplit('/').next().expect("a name");
+        let name = method.path.rsplit('/').next().expect("the path ends with a method name");
         assert!(page.lines().any(|line| line.starts_with('|') && line.contains(&format!("`{name}`"))), "{name}");
     }
 }

@@ -30,17 +30,19 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
 
 /// The watch ID in a response that concerns no watch, or all watches.
 const NO_ID: i64 = -1;
-/// Maximum size of the events in one fragment, in bytes.
+/// Maximum size of the events in one message, in bytes, when a large watch response is split into
+/// fragments.
 const FRAGMENT_BYTES: usize = 1 << 20;
-/// Maximum number of events in one fragment.
+/// Maximum number of events in one message when a large watch response is split into fragments.
 const FRAGMENT_EVENTS: usize = 4096;
-/// Maximum number of batches that a watch may need to catch up. If it needs more, a progress
-/// request gets no response.
+/// Maximum number of event batches that are fetched in a row for a lagging watch. If the watch
+/// still lags after that, a progress request gets no response.
 const CATCH_UP_BATCHES_MAX: usize = 16;
-/// While a watch catches up, its batches are merged into responses of about this many bytes, if the
-/// client can accept large responses.
+/// The approximate size limit, in bytes, up to which the event batches of a lagging watch are
+/// merged into one response, if the client can accept large responses.
 const MERGED_BYTES_MAX: usize = 16 << 20;
-/// The size of a merged response that every client accepts, in bytes.
+/// The size limit, in bytes, for merging the event batches of a lagging watch if its client may
+/// reject large responses, or if the node is under memory pressure.
 const MERGED_BYTES_SAFE: usize = 256 << 10;
 /// The approximate memory of an event, excluding its keys and values, in bytes.
 const EVENT_BYTES: usize = 2 * size_of::<Event>();
@@ -57,8 +59,8 @@ struct Watch {
     is_quiet: bool,
     /// The store's revision when the watch was created.
     created: Revision,
-    /// The revision last reported to the client. After a reconnect, the client resumes after this
-    /// revision or a later one.
+    /// The revision last sent to the client, in an event or a progress notification. If the client
+    /// reconnects, it resumes the watch after this revision or a later one.
     reported: Revision,
     _reservation: Reservation,
 }
@@ -110,7 +112,8 @@ impl Paged for FilteredEvents {
 
 impl FilteredEvents {
     /// Copies the remaining events, so that they no longer keep their version of the store in
-    /// memory. Returns `None` if they do not fit in the connection's memory share.
+    /// memory. Returns the memory reserved for the copy, or `None` if the connection cannot reserve
+    /// that much.
     async fn copy(&mut self, call: &Call) -> Option<Reservation> {
         let reservation = call.share.reserve(body::total_bytes(self, |event| EVENT_BYTES + event_len(event)).await)?;
         let mut all = Vec::new();
@@ -128,9 +131,10 @@ struct WatchStream<'a> {
     call: &'a Call,
     outbox: &'a Outbox,
     group: WatchGroup,
-    /// The watches, by their number in `group`.
+    /// The stream's watches, keyed by the internal number that `group` has assigned to each.
     watches: BTreeMap<u64, Watch>,
-    /// Maps the client's watch IDs to numbers in `group`.
+    /// Maps each watch ID that the client sees to the watch's internal number, its key in
+    /// `watches`.
     numbers: BTreeMap<i64, u64>,
     next_id: i64,
     /// Marks the call as long-lived while the stream has watches.
@@ -157,9 +161,10 @@ pub(super) async fn watch(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> Re
     let mut expiring = None;
     let mut idle_eviction = None;
     let mut was_used = false;
-    // Watches continue after the client's last request, and a stream continues after its last
-    // watch. The Java client closes a stream by ending both its requests and its watches, and then
-    // waits for the node to end the stream.
+    // Keep the stream open while the client may send requests or still has watches. At the JSON
+    // gateway, a stream that has had a watch stays open even after that. A gRPC stream must end
+    // then, because the Java client cancels its watches, closes its side, and waits for the node to
+    // end the stream.
     while has_requests || !stream.watches.is_empty() || outbox.format() == WireFormat::Json && was_used {
         if stream.watches.is_empty() {
             stream.long_lived = None;
@@ -210,11 +215,13 @@ fn reason(call: &Call, error: Error) -> Result<String, Status> {
 }
 
 impl WatchStream<'_> {
-    fn response(&self, watch_id: i64, revision: Revision) -> WatchResponse {
+    fn empty_response(&self, watch_id: i64, revision: Revision) -> WatchResponse {
         WatchResponse { header: self.call.header(revision), watch_id, ..WatchResponse::default() }
     }
 
-    /// Whether the node runs as `paxos-etcd` and `events` begin before their watch was created.
+    /// Whether the node runs as `paxos-etcd`, and the first of `events` happened before the watch
+    /// `number` was created. Such events are sent as etcd sends them: merged into large responses,
+    /// with the store's current revision in the header.
     fn is_in_past(&self, number: u64, events: &service::Events) -> bool {
         let first = events.batch.events.first().map(|event| event.record.mod_revision);
         self.call.service().is_like_etcd() && first.is_some_and(|first| first <= self.watches[&number].created)
@@ -225,12 +232,12 @@ impl WatchStream<'_> {
         self.watches[&number].accepts_fragments || self.is_in_past(number, events)
     }
 
-    fn head(&self, watch_id: i64, is_in_past: bool, events: &service::Events) -> WatchResponse {
-        self.response(watch_id, if is_in_past { events.revision } else { events.batch.cursor.next - 1 })
+    fn response_for_events(&self, watch_id: i64, is_in_past: bool, events: &service::Events) -> WatchResponse {
+        self.empty_response(watch_id, if is_in_past { events.revision } else { events.batch.cursor.next - 1 })
     }
 
     async fn refuse(&self, revision: Revision, cancel_reason: String) -> Result<(), Status> {
-        let response = self.response(NO_ID, revision);
+        let response = self.empty_response(NO_ID, revision);
         self.outbox.send(WatchResponse { created: true, canceled: true, cancel_reason, ..response }).await
     }
 
@@ -281,11 +288,11 @@ impl WatchStream<'_> {
             _reservation: reservation,
         };
         if self.long_lived.is_none() {
-            self.long_lived = Some(self.call.long_lived()?);
+            self.long_lived = Some(self.call.mark_long_lived()?);
         }
         self.numbers.insert(id, added.value);
         self.watches.insert(added.value, watch);
-        self.outbox.send(WatchResponse { created: true, ..self.response(id, added.revision) }).await
+        self.outbox.send(WatchResponse { created: true, ..self.empty_response(id, added.revision) }).await
     }
 
     fn remove(&mut self, id: i64) -> Option<Revision> {
@@ -297,11 +304,12 @@ impl WatchStream<'_> {
     async fn cancel(&mut self, id: i64) -> Result<(), Status> {
         let Some(known) = self.remove(id) else { return Ok(()) };
         let revision = self.call.service().monitor.revision(&self.call.context()).await.unwrap_or(known);
-        self.outbox.send(WatchResponse { canceled: true, ..self.response(id, revision) }).await
+        self.outbox.send(WatchResponse { canceled: true, ..self.empty_response(id, revision) }).await
     }
 
-    /// Delivers `events` to several watches. If all of them receive the same events, their messages
-    /// share frames.
+    /// Sends `events` to each of the watches `numbers`. If none of these watches filters events,
+    /// and the batch is small, the events are encoded once and the messages are combined into few
+    /// HTTP/2 frames.
     async fn deliver_to_all(
         &mut self,
         numbers: Vec<u64>,
@@ -331,18 +339,20 @@ impl WatchStream<'_> {
             }
         }
         let is_in_past = numbers.iter().all(|number| self.is_in_past(*number, &whole));
-        let head = self.head(NO_ID, is_in_past, &whole);
+        let head = self.response_for_events(NO_ID, is_in_past, &whole);
         let events = Events::new(format, whole.batch.events);
-        let message = move |watch_id| events.message(format, &WatchResponse { watch_id, ..head.clone() });
+        let message = move |watch_id| events.encode_response(format, &WatchResponse { watch_id, ..head.clone() });
         self.outbox.send_each(ids.into_iter().map(message)).await
     }
 
-    /// Sends the events of a batch, or tells the client why its watch has ended.
+    /// Sends `events` to the watch `number`, merged with further batches if the watch lags. If
+    /// `events` is an error, tells the client why the watch has ended.
     ///
-    /// etcd sends all missed events of a watch that starts in the past in one response. That may
-    /// exceed the client's size limit, so the `node` binary does the same only for watches that
-    /// accept fragments.
-    async fn deliver(&mut self, (number, events): PollResult) -> Result<(), Status> {
+    /// If a watch starts at a past revision, etcd sends all its missed events in one response,
+    /// which may exceed the client's size limit. `paxos-etcd` imitates that. The `node` binary
+    /// sends such large responses only to watches that accept fragments.
+    async fn deliver(&mut self, polled: PollResult) -> Result<(), Status> {
+        let (number, events) = polled;
         if !self.watches.contains_key(&number) {
             return Ok(());
         }
@@ -366,20 +376,20 @@ impl WatchStream<'_> {
                     events = next;
                 }
                 Some(Err(error)) => {
-                    self.send(number, events).await?;
+                    self.send_events(number, events).await?;
                     return self.end(number, error).await;
                 }
                 None => break,
             }
         }
-        self.send(number, events).await
+        self.send_events(number, events).await
     }
 
-    async fn send(&mut self, number: u64, mut events: service::Events) -> Result<(), Status> {
+    async fn send_events(&mut self, number: u64, mut events: service::Events) -> Result<(), Status> {
         let is_large =
             events.batch.rest.is_some() || events.batch.events.iter().map(event_len).sum::<usize>() > FRAGMENT_BYTES;
-        // Send the earlier revisions separately, since the last revision alone may still fit in one
-        // message.
+        // The batch may be too large for the client. Send all revisions but the last in a separate
+        // message, since the last revision alone may still be small enough.
         if is_large
             && !self.allows_large_response(number, &events)
             && let Some(earlier) = events.split_off_earlier()
@@ -393,18 +403,18 @@ impl WatchStream<'_> {
         let Watch { id, filter, accepts_fragments, .. } = self.watches[&number];
         let last_revision = events.batch.events.iter().rfind(|it| filter.accepts(it)).map(|it| it.record.mod_revision);
         let format = self.outbox.format();
-        let head = self.head(id, self.is_in_past(number, &events), &events);
+        let head = self.response_for_events(id, self.is_in_past(number, &events), &events);
         let mut wanted = FilteredEvents { events, filter };
         let last = if accepts_fragments {
             let events = Box::pin(self.send_fragments(wanted, &head)).await?;
-            (!events.is_empty()).then(|| Events::new(format, events).message(format, &head))
+            (!events.is_empty()).then(|| Events::new(format, events).encode_response(format, &head))
         } else if wanted.events.batch.rest.is_some() {
-            Events::from_pages(wanted).await.map(|events| events.message(format, &head))
+            Events::from_pages(wanted).await.map(|events| events.encode_response(format, &head))
         } else {
             wanted
                 .next_page()
                 .filter(|it| !it.is_empty())
-                .map(|events| Events::new(format, events).message(format, &head))
+                .map(|events| Events::new(format, events).encode_response(format, &head))
         };
         if last.is_some() {
             self.watches.entry(number).and_modify(|watch| watch.note_events(last_revision));
@@ -412,7 +422,8 @@ impl WatchStream<'_> {
         self.outbox.send_each(last).await
     }
 
-    /// Sends all fragments except the last, and returns the events for the last one.
+    /// Splits the events `wanted` into fragments, and sends all but the last. Returns the events of
+    /// the last fragment, which the caller sends.
     async fn send_fragments(&self, mut wanted: FilteredEvents, head: &WatchResponse) -> Result<Vec<Event>, Status> {
         let format = self.outbox.format();
         let head = WatchResponse { fragment: true, ..head.clone() };
@@ -422,15 +433,17 @@ impl WatchStream<'_> {
         let mut outdated =
             (wanted.pins() != PinnedResource::Nothing).then(|| Box::pin(until_outdated(self.call.service(), || false)));
         while let Some(page) = wanted.next_page() {
-            let _pending = self.call.share.pending(page.iter().map(event_len).sum());
+            let _pending = self.call.share.count_pending_message(page.iter().map(event_len).sum());
             for event in page {
                 bytes += event_len(&event);
                 if !events.is_empty() && (bytes > FRAGMENT_BYTES || events.len() == FRAGMENT_EVENTS) {
-                    let fragment = Events::new(format, std::mem::take(&mut events)).message(format, &head);
+                    let fragment = Events::new(format, std::mem::take(&mut events)).encode_response(format, &head);
                     let mut sent = pin!(self.outbox.send_each([fragment]));
                     loop {
-                        // As in `slow_reader.rs`: after a compaction, copy the remaining events. If
-                        // they do not fit, abort the call once the client stops reading.
+                        // The unsent events may keep an old version of the store in memory. After a
+                        // compaction, copy them to release that version, as `slow_reader.rs` does.
+                        // If there is no memory for the copy, abort the call once the client stops
+                        // reading.
                         let keeps_old_version = outdated.is_none() && wanted.pins() != PinnedResource::Nothing;
                         tokio::select! {
                             sent = &mut sent => break sent?,
@@ -455,14 +468,14 @@ impl WatchStream<'_> {
     /// Cancels a watch because of `error`, and notifies the client.
     async fn end(&mut self, number: u64, error: Error) -> Result<(), Status> {
         let Watch { id, has_client_id, .. } = self.watches[&number];
-        // As in etcd, an ID that the client chose stays in use after a compaction, until the client
-        // cancels it.
+        // As in etcd, if a compaction ends a watch whose ID the client chose, that ID stays in use
+        // until the client cancels the watch.
         if has_client_id && matches!(error, Error::Store(mvcc::Error::Compacted(_))) {
             self.group.remove(number);
         } else {
             self.remove(id);
         }
-        let mut response = WatchResponse { canceled: true, ..self.response(id, 0) };
+        let mut response = WatchResponse { canceled: true, ..self.empty_response(id, 0) };
         match error {
             Error::Store(mvcc::Error::Compacted(oldest)) => response.compact_revision = oldest,
             _ => response.cancel_reason = reason(self.call, error)?,
@@ -470,17 +483,17 @@ impl WatchStream<'_> {
         self.outbox.send(response).await
     }
 
-    /// Sends a progress notification to each watch that has asked for them and for which `needs_it`
-    /// returns true.
-    async fn report(&mut self, needs_it: impl Fn(&mut Watch) -> bool) -> Result<(), Status> {
-        let is_due = |watch: &mut Watch| needs_it(watch) && watch.wants_progress;
+    /// Sends a progress notification to each watch that was created with `progress_notify` and for
+    /// which `needs_progress` returns true. A watch with undelivered events gets those instead.
+    async fn report(&mut self, needs_progress: impl Fn(&mut Watch) -> bool) -> Result<(), Status> {
+        let is_due = |watch: &mut Watch| needs_progress(watch) && watch.wants_progress;
         let due = self.watches.iter_mut().filter_map(|(number, watch)| is_due(watch).then_some((*number, watch.id)));
         for (number, id) in due.collect::<Vec<_>>() {
             let Some(batch) = self.group.poll(number) else { continue };
             match batch.as_ref().ok().filter(|it| it.batch.events.is_empty()).and_then(|it| it.batch.progress) {
                 Some(revision) => {
                     self.watches.entry(number).and_modify(|watch| watch.reported = revision);
-                    self.outbox.send(self.response(id, revision)).await?;
+                    self.outbox.send(self.empty_response(id, revision)).await?;
                 }
                 None => self.deliver((number, batch)).await?,
             }
@@ -499,7 +512,7 @@ impl WatchStream<'_> {
                 self.deliver(polled).await?;
             }
             match progress {
-                Some(revision) => return self.outbox.send(self.response(NO_ID, revision)).await,
+                Some(revision) => return self.outbox.send(self.empty_response(NO_ID, revision)).await,
                 None if has_moved => {}
                 None => break,
             }

@@ -19,9 +19,9 @@ use tokio::task::JoinSet;
 const WATCH_BYTES: usize = 1 << 10;
 /// The approximate memory of any other queued request, in bytes.
 const REQUEST_BYTES: usize = 256;
-/// Maximum number of requests that share one read barrier.
+/// Maximum number of watch requests that are read as one batch, and so share one read barrier.
 const BATCH_MAX: usize = 1024;
-/// Reading pauses while this many requests are queued.
+/// The node stops reading from a watch stream while this many of its requests are queued.
 const WAITING_MAX: usize = 64 << 10;
 
 pub(super) enum Request {
@@ -31,8 +31,9 @@ pub(super) enum Request {
 }
 
 enum QueueEntry {
-    /// A read barrier. It runs in its own task, because its result keeps a version of the store in
-    /// memory, and the stream may be stalled.
+    /// A read barrier that must complete before the requests behind it are processed. It runs in
+    /// its own task, so that it finishes even while the stream waits for a slow client. Otherwise
+    /// it would keep a version of the store in memory for that long.
     Barrier(JoinSet<Result<BarrierPosition, Status>>),
     Request(WatchRequest, Reservation),
 }
@@ -43,12 +44,13 @@ pub(super) struct RequestQueue<'a> {
     waiting: VecDeque<QueueEntry>,
     /// The result of the most recent barrier that was removed from `waiting`.
     confirmed: Option<BarrierPosition>,
-    /// Set once no more requests will be read. This result is returned after the queued requests.
+    /// Set once the client has closed its side of the stream, or reading has failed. [`Self::next`]
+    /// reports this after the queued requests.
     end: Option<Result<(), Status>>,
 }
 
 /// Waits for a read barrier, retrying for as long as the node lacks a quorum or lags behind.
-pub(super) async fn confirm(call: &Call) -> Result<BarrierPosition, Status> {
+pub(super) async fn wait_for_read_barrier(call: &Call) -> Result<BarrierPosition, Status> {
     call.retry_transient(|| true, || async { call.service().watches.confirm(&call.context()).await }).await
 }
 
@@ -61,7 +63,7 @@ impl<'a> RequestQueue<'a> {
     /// This method is cancel safe.
     pub(super) async fn next(&mut self) -> Result<Option<Request>, Status> {
         loop {
-            if let Some(request) = self.take() {
+            if let Some(request) = self.pop_ready_request() {
                 return Ok(Some(request));
             }
             let reads = self.end.is_none() && self.waiting.len() < WAITING_MAX;
@@ -81,8 +83,9 @@ impl<'a> RequestQueue<'a> {
         }
     }
 
-    /// Removes and returns the first request, unless a barrier precedes it.
-    fn take(&mut self) -> Option<Request> {
+    /// Removes and returns the first queued request. Returns `None` if there is none, or if it
+    /// still waits for a read barrier.
+    fn pop_ready_request(&mut self) -> Option<Request> {
         while let Some(QueueEntry::Request(request, reservation)) =
             self.waiting.pop_front_if(|it| matches!(it, QueueEntry::Request(..)))
         {
@@ -95,7 +98,7 @@ impl<'a> RequestQueue<'a> {
                     return Some(Request::Create(
                         create,
                         reservation,
-                        self.confirmed.expect("a barrier precedes each creation"),
+                        self.confirmed.expect("a read barrier is queued before each request to create a watch"),
                     ));
                 }
                 WatchRequest { cancel_request: Some(cancel), .. } => return Some(Request::Cancel(cancel.watch_id)),
@@ -135,7 +138,7 @@ impl<'a> RequestQueue<'a> {
         if let Some(index) = first_creation {
             let mut task = JoinSet::new();
             let call = self.call.clone();
-            task.spawn(async move { confirm(&call).await });
+            task.spawn(async move { wait_for_read_barrier(&call).await });
             self.waiting.insert(index, QueueEntry::Barrier(task));
         }
     }

@@ -1,15 +1,15 @@
 //! Sizes the HTTP/2 receive windows of one connection.
 //!
-//! A client can send one stream window per round trip, so a large request needs a wide window. But
-//! each queued call buffers a whole window, so a burst of calls needs narrow windows. `h2` has one
+//! A client can send one stream window per round trip, so a large request needs a large window. But
+//! each queued call buffers a whole window, so a burst of calls needs small windows. `h2` has one
 //! window size for all streams, so a connection switches between two states:
 //!
-//! - **Narrow.** The connection window grows by the number of unread bytes, so that no stream is
-//!   blocked because other streams have used up the window.
-//! - **Wide.** This state begins when a large request is granted its memory, and lasts while the
-//!   calls keep up. The connection window is fixed, which bounds the data that arrives before the
-//!   client learns of a switch to narrow. The windows of all wide connections together may take
-//!   half of the memory pool for connections.
+//! - **Small windows.** The connection window grows by the number of unread bytes, so that no
+//!   stream is blocked because other streams have used up the window.
+//! - **Large windows.** This state begins when a large request is granted its memory, and lasts
+//!   while the calls consume the data as fast as it arrives. The connection window is fixed, which
+//!   bounds the data that arrives before the client learns of a switch to small windows. All large
+//!   windows together may take half of the memory pool for connections.
 
 use crate::api::shares::ConnectionShare;
 use bytes::Bytes;
@@ -23,19 +23,22 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::SemaphorePermit;
 use tokio::time::{Sleep, sleep};
 
-/// How long a connection stays wide after its last large request began. The time is extended if
-/// enough permits remain for another connection to become wide.
+/// How long a connection may keep large receive windows after its last large request began. The
+/// time is extended as long as enough memory remains for another connection to get large windows
+/// too.
 const WIDE_TIME: Duration = Duration::from_secs(10);
 /// The largest window that HTTP/2 allows.
 const WINDOW_MAX: usize = i32::MAX as usize;
 
 pub(super) struct Windows {
-    /// The two sizes of a stream window, in bytes. `wide` is also the minimum connection window.
+    /// The default size of a stream's receive window, in bytes.
     pub(super) narrow: u32,
+    /// The size of a stream's receive window while the client sends large requests, in bytes. It is
+    /// also the minimum size of the connection's window.
     pub(super) wide: u32,
     is_wide: bool,
     connection_window: u32,
-    /// Set while the connection may use wide windows.
+    /// The memory reserved for large receive windows. `None` if the connection must use small ones.
     permit: Option<WideWindowPermit>,
 }
 
@@ -51,8 +54,9 @@ impl Windows {
         Windows { narrow, wide, is_wide: false, connection_window: wide, permit: None }
     }
 
-    /// Adapts the windows to the uploads and unread bytes of `share`. Wakes the task if `h2` must
-    /// announce a new size to the client.
+    /// Resizes the receive windows, based on the connection's recent request sizes and on the bytes
+    /// that its calls have not consumed yet, both of which `share` tracks. Wakes the task if `h2`
+    /// must announce a new size to the client.
     pub(super) fn adapt<S>(
         &mut self,
         cx: &mut Context<'_>,
@@ -76,11 +80,12 @@ impl Windows {
         });
         let unread = share.unread();
         let wide = self.wide as usize;
-        // Two thresholds keep the connection from switching back and forth.
+        // The threshold for leaving large windows is higher than that for entering them, so that
+        // the connection does not switch back and forth.
         let unread_max = if self.is_wide { wide / 2 } else { wide / 8 };
         let is_wide = self.permit.is_some() && unread <= unread_max;
         let stream_window = if is_wide { self.wide } else { self.narrow };
-        // This fails until the client has acknowledged the previous size.
+        // `set_initial_window_size` fails until the client has acknowledged the previous size.
         if is_wide != self.is_wide && connection.set_initial_window_size(stream_window).is_ok() {
             self.is_wide = is_wide;
             cx.waker().wake_by_ref();

@@ -1,6 +1,6 @@
-//! Checks the caller's permissions before its request is parsed, so that an unauthorized caller
-//! learns nothing about the request and uses few resources. This is only an early check: the
-//! service authorizes each operation again.
+//! Checks the caller's permissions before the request is parsed. An unauthorized caller therefore
+//! does not learn whether its request is valid, and causes little work. This is only an early
+//! check: the service authorizes each operation again.
 
 use super::errors::{ErrorCode, HttpError};
 use super::request::{HttpRequest, SESSION};
@@ -16,7 +16,8 @@ pub(super) enum Access {
     Public,
     /// Any authenticated user. The store checks the permissions for the operation.
     User,
-    /// Any user that this node knows. The check works without a quorum.
+    /// Any authenticated user. The caller is looked up in this node's local state, so the check
+    /// works without a quorum.
     Identity,
     /// The permission `health`.
     Health,
@@ -60,7 +61,7 @@ pub(super) async fn admit(
         _ => Consistency::Linearizable,
     };
     let check = |identity: &Identity| -> Result<(), HttpError> {
-        required(request, access, rest)?.iter().try_for_each(|required| identity.check(required))?;
+        required_permissions(request, access, rest)?.iter().try_for_each(|required| identity.check(required))?;
         let session = if access == Access::EndSession { Some(rest) } else { request.header(SESSION)? };
         Ok(session.map_or(Ok(()), |name| identity.check_session(name.parse().ok().as_ref()))?)
     };
@@ -70,12 +71,12 @@ pub(super) async fn admit(
     }
 }
 
-fn required(request: &HttpRequest, access: Access, rest: &str) -> Result<Vec<Required>, HttpError> {
+fn required_permissions(request: &HttpRequest, access: Access, rest: &str) -> Result<Vec<Required>, HttpError> {
     Ok(vec![match access {
         Access::Public | Access::User | Access::Identity => Required::User,
         Access::Health | Access::Metrics => Required::Health,
         Access::ReadKey => Required::Read(request.key(rest)?.range()),
-        Access::ReadPrefix => Required::Read(KeyRange::prefix(&request.bytes("prefix")?)),
+        Access::ReadPrefix => Required::Read(KeyRange::prefix(&request.bytes_parameter("prefix")?)),
         Access::ReadAll => Required::Read(KeyRange::all()),
         Access::WriteKey => Required::Write(request.key(rest)?.range()),
         Access::Restore => return Ok(required_to_restore(restored_keys(request)?)),
@@ -97,6 +98,6 @@ fn restored_keys(request: &HttpRequest) -> Result<Vec<Arc<str>>, HttpError> {
         key: Arc<str>,
     }
 
-    let Body { entries } = request.json("a part of a backup")?;
+    let Body { entries } = request.parse_json("a part of a backup")?;
     Ok(entries.into_iter().map(|entry| entry.key).collect())
 }

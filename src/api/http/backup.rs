@@ -20,27 +20,28 @@ use std::sync::Arc;
 enum RestoreBody {
     /// Entries to write with their versions.
     Entries(Vec<Object<RestoredEntry>>),
-    /// The version that absent keys report. This part is sent after the keys.
+    /// The version floor: the version that a key without a record reports. This part is sent after
+    /// the keys.
     Floor(u64),
     /// Begins a restore, and raises the store's revision.
-    Begin(Object<Begin>),
-    /// Leases to grant. They are sent before their keys.
+    Begin(Object<BeginBody>),
+    /// Leases to grant. They are sent before the keys that are attached to them.
     Leases(Vec<Object<Lease>>),
     /// Keys to write with their revisions.
     Records(Vec<Object<Key>>),
     /// Restores the users, and ends the restore.
-    End(Object<End>),
+    End(Object<EndBody>),
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Begin {
+struct BeginBody {
     revision: Revision,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct End {
+struct EndBody {
     users: Vec<Object<User>>,
     enforced: bool,
     #[serde(default)]
@@ -59,13 +60,13 @@ struct RestoredEntry {
 pub(super) async fn backup(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.allow_parameters(&["format", "consistency", "unfinished"])?;
     let bad = |message| HttpError::new(ErrorCode::BadParameter, message);
-    let format = match request.number("format")? {
+    let format = match request.number_parameter("format")? {
         None | Some(1) => BackupFormat::Keys,
         Some(2) => BackupFormat::Full,
         Some(other) => return Err(bad(format!("format is {other}, and must be 1 or 2"))),
     };
     let is_local = request.consistency()? == Consistency::Local;
-    let source = BackupSource { is_local, may_be_unfinished: request.flag("unfinished")? };
+    let source = BackupSource { is_local, may_be_unfinished: request.bool_parameter("unfinished")? };
     let backup = service.backups.backup(&request.context(), format, source).await.map_err(|error| match error {
         Error::Rejected(Rejection::InvalidArgument, why) => {
             bad(format!("a backup of format 1 cannot hold this store, since {why}: ask for /backup?format=2"))
@@ -89,21 +90,22 @@ pub(super) async fn restore_status(service: &Service, request: &HttpRequest, _: 
 /// `POST /restore`: writes one part of a backup.
 pub(super) async fn restore(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.allow_parameters(&[])?;
-    let form = r#"{"entries": [{"key", "val", "ver"}, …]}, {"floor"}, {"begin"}, {"leases"}, {"records"} or {"end"}"#;
-    let body = request.json(form)?;
+    let expected_shape =
+        r#"{"entries": [{"key", "val", "ver"}, …]}, {"floor"}, {"begin"}, {"leases"}, {"records"} or {"end"}"#;
+    let body = request.parse_json(expected_shape)?;
     let context = request.context_in_session()?;
     let answer = match body {
         RestoreBody::Entries(entries) => {
             let entry = |Object(RestoredEntry { key, val, ver })| Entry { key, val, ver };
             let entries: Vec<Entry> = entries.into_iter().map(entry).collect();
-            return to_response(service.backups.restore_entries(&context, &entries).await?);
+            return restored_batch_response(service.backups.restore_entries(&context, &entries).await?);
         }
         RestoreBody::Records(keys) => {
             let records = keys.into_iter().map(|Object(Key(record))| record).collect();
-            return to_response(service.backups.restore_records(&context, records).await?);
+            return restored_batch_response(service.backups.restore_records(&context, records).await?);
         }
         RestoreBody::Floor(floor) => json!({"floor": service.backups.restore_floor(&context, floor).await?}),
-        RestoreBody::Begin(Object(Begin { revision })) => {
+        RestoreBody::Begin(Object(BeginBody { revision })) => {
             json!({"revision": service.backups.begin_restore(&context, revision).await?})
         }
         RestoreBody::Leases(leases) => {
@@ -113,17 +115,17 @@ pub(super) async fn restore(service: &Service, request: &HttpRequest, _: &str) -
                 .await?;
             json!({"leases": leases.len()})
         }
-        RestoreBody::End(Object(End { users, enforced, roles })) => {
+        RestoreBody::End(Object(EndBody { users, enforced, roles })) => {
             let accounts = users.into_iter().map(|Object(user)| user.into()).collect();
             let roles = roles.map(|Object(roles)| roles.try_into()).transpose();
             let roles = roles.map_err(|why| Error::invalid(format!("the backup {why}")))?.unwrap_or_default();
-            json!({"kept": service.backups.end_restore(&context, (accounts, roles), enforced).await?})
+            json!({"kept": service.backups.end_restore(&context, accounts, roles, enforced).await?})
         }
     };
     Ok(json_response(200, &answer))
 }
 
-fn to_response(restored: RestoredBatch) -> HandlerResult {
+fn restored_batch_response(restored: RestoredBatch) -> HandlerResult {
     match restored {
         RestoredBatch::Done { written, present } => {
             Ok(json_response(200, &json!({"restored": written, "present": present})))

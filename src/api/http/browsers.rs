@@ -1,9 +1,9 @@
 //! Blocks cross-site writes (CSRF). Without access control, anyone who can reach a node can write
 //! to it, including any web page open in a browser.
 //!
-//! Browsers say which page sent a request. They send `Sec-Fetch-Site` to HTTPS sites and to the
-//! local host, and `Origin` with every write. A write with neither header does not come from a page
-//! and is allowed. If `Sec-Fetch-Site` is present, it alone decides.
+//! Browsers send headers that say which page made a request: `Sec-Fetch-Site` in requests to HTTPS
+//! sites and to the local host, and `Origin` in every write. A write with neither header does not
+//! come from a web page, and is allowed. If `Sec-Fetch-Site` is present, `Origin` is ignored.
 //!
 //! Otherwise `Origin` must match the `Host` header. That is not sufficient: an attacker can point
 //! their own domain at the node's address (DNS rebinding), and both headers then have that domain.
@@ -36,7 +36,8 @@ pub(in crate::api) fn refuse_foreign_page(
     Err(HttpError::new(ErrorCode::ForeignPage, message))
 }
 
-/// Enforces `--host-whitelist`, which also prevents a web page from reading data after DNS
+/// Refuses a request whose host is not in `allowed`, the list from `--host-whitelist`. An empty
+/// list allows every host. The list also prevents a web page from reading data through DNS
 /// rebinding.
 pub(super) fn refuse_unlisted_host<B>(request: &Request<B>, allowed: &[String]) -> Result<(), HttpError> {
     if allowed.is_empty() {

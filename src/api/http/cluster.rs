@@ -7,7 +7,7 @@ use paxos_runtime::node::cluster_settings;
 use paxos_runtime::util::strict_json::Once;
 use serde_json::json;
 
-fn to_response(ClusterSettings { node, level, in_force, of_store, file }: &ClusterSettings) -> HttpResponse {
+fn settings_response(ClusterSettings { node, level, in_force, of_store, file }: &ClusterSettings) -> HttpResponse {
     let members: Vec<usize> = in_force.latest().members.keys().map(|member| usize::from(*member)).collect();
     let mut settings = cluster_settings::fields(in_force);
     settings.extend(of_store.iter().map(|(name, value)| ((*name).into(), (*value).into())));
@@ -22,18 +22,18 @@ fn to_response(ClusterSettings { node, level, in_force, of_store, file }: &Clust
     json_response(200, &body)
 }
 
-/// `GET /config`: returns the cluster-wide settings, and those in which this node's configuration
-/// file differs.
+/// `GET /config`: returns the cluster-wide settings, and lists the settings that have a different
+/// value in this node's configuration file.
 pub(super) async fn config(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.allow_parameters(&[])?;
-    Ok(to_response(&service.cluster.settings(&request.context()).await?))
+    Ok(settings_response(&service.cluster.settings(&request.context()).await?))
 }
 
 /// `PUT /config`: changes settings for all nodes.
 pub(super) async fn set_config(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.allow_parameters(&[])?;
-    let Once(wanted) = request.json(r#"{"window": 16}, with any of the settings"#)?;
-    Ok(to_response(&service.cluster.change_settings(&request.context_in_session()?, &wanted).await?))
+    let Once(wanted) = request.parse_json(r#"{"window": 16}, with any of the settings"#)?;
+    Ok(settings_response(&service.cluster.change_settings(&request.context_in_session()?, &wanted).await?))
 }
 
 /// `POST /upgrade`: raises the feature level.
@@ -45,6 +45,6 @@ pub(super) async fn upgrade(service: &Service, request: &HttpRequest, _: &str) -
 /// `POST /leader`: transfers the leadership from this node to another.
 pub(super) async fn move_leader(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.allow_parameters(&["node"])?;
-    let leader = service.cluster.move_leader(&request.context(), request.number("node")?).await?;
+    let leader = service.cluster.move_leader(&request.context(), request.number_parameter("node")?).await?;
     Ok(json_response(200, &json!({"leader": leader})))
 }

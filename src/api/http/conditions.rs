@@ -15,10 +15,10 @@ use warp::http::HeaderValue;
 const IF_MATCH: &str = "if-match";
 const IF_NONE_MATCH: &str = "if-none-match";
 
-/// Parses the `values` of all headers of one name into a set of versions. Weak tags are ignored
-/// unless `weak` is set, and so are tags that are not a version. Returns `None` if the syntax is
-/// invalid.
-fn parse(values: &[&str], weak: bool) -> Option<Versions> {
+/// Parses the `values` of all `If-Match` headers, or of all `If-None-Match` headers, into a set of
+/// versions. Entity tags that are not a version number are ignored. Weak tags (`W/"5"`) are ignored
+/// unless `weak` is true. Returns `None` if the syntax is invalid.
+fn parse_entity_tags(values: &[&str], weak: bool) -> Option<Versions> {
     if values == ["*"] {
         return Some(Versions::Any);
     }
@@ -48,7 +48,7 @@ pub(super) fn from_request(request: &HttpRequest) -> Result<Option<Condition>, H
         if values.as_ref().is_some_and(Vec::is_empty) {
             return Ok(None);
         }
-        values.and_then(|values| parse(&values, weak)).map(Some).ok_or_else(|| {
+        values.and_then(|values| parse_entity_tags(&values, weak)).map(Some).ok_or_else(|| {
             let message = format!("the header {name} must be * or a list of versions in quotes, as in \"5\"");
             HttpError::new(ErrorCode::BadHeader, message)
         })
@@ -57,19 +57,20 @@ pub(super) fn from_request(request: &HttpRequest) -> Result<Option<Condition>, H
     Ok((condition != Condition::default()).then_some(condition))
 }
 
-/// Returns the raw values of `If-Match` and then `If-None-Match`. The order must not change,
-/// because their checksum is stored with an idempotency key.
+/// Returns the raw values of `If-Match` and then `If-None-Match`. The order must not change: these
+/// values go into the checksum that is stored with an idempotency key, and a retry must produce the
+/// same checksum.
 pub(super) fn raw_header_values(request: &HttpRequest) -> Vec<&[u8]> {
     let values = [IF_MATCH, IF_NONE_MATCH].into_iter().flat_map(|name| request.headers.get_all(name));
     values.map(HeaderValue::as_bytes).collect()
 }
 
-/// Refuses a write with an unsupported header that would change its meaning. `conditions` says
+/// Refuses a write with an unsupported header that would change its meaning. `supports_conditions` says
 /// whether the route supports `If-Match` and `If-None-Match`.
-pub(super) fn refuse_unsupported(request: &HttpRequest, conditions: bool) -> Result<(), HttpError> {
+pub(super) fn refuse_unsupported(request: &HttpRequest, supports_conditions: bool) -> Result<(), HttpError> {
     let is_refused = |name: &str| {
         let identity = || request.headers.get_all(name).iter().all(|value| value.as_bytes() == b"identity");
-        name.starts_with("if-") && !(conditions && [IF_MATCH, IF_NONE_MATCH].contains(&name))
+        name.starts_with("if-") && !(supports_conditions && [IF_MATCH, IF_NONE_MATCH].contains(&name))
             || UNSUPPORTED.contains(&name) && !(name == "content-encoding" && identity())
     };
     match request.headers.keys().find(|name| is_refused(name.as_str())) {
@@ -91,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn tags_are_compared_as_the_standard_says() {
+    fn entity_tags_are_compared_as_rfc_9110_specifies() {
         for (values, present, strong, weak) in [
             (&["*"][..], entry("v", 5), true, true),
             (&["*"], entry("", 5), false, false),
@@ -102,11 +103,11 @@ mod tests {
             (&["\"4\"", "\"5\""], entry("v", 5), true, true),
             (&["\"a, b\",\"6\""], entry("v", 5), false, false),
         ] {
-            let include = |weak| parse(values, weak).expect("the header is well-formed").include(&present);
+            let include = |weak| parse_entity_tags(values, weak).expect("the header is well-formed").include(&present);
             assert_eq!((include(false), include(true)), (strong, weak), "{values:?}");
         }
         for bad in [&["5"][..], &["\"5"], &["\"5\" \"6\""], &["*", "\"5\""], &["w/\"5\""], &[""], &["\"5\";"]] {
-            assert_eq!(parse(bad, true), None, "{bad:?}");
+            assert_eq!(parse_entity_tags(bad, true), None, "{bad:?}");
         }
     }
 }

@@ -2,8 +2,9 @@
 //! connection is passed to `etcd/grpc.rs`, which routes requests other than gRPC calls back to this
 //! module.
 //!
-//! A connection beyond `connections_max` gets a single response. That response is an error, except
-//! on the administrative routes.
+//! If the node already has `connections_max` connections, a further connection is closed after one
+//! request. That request gets an error, unless it is for an administrative route or a session
+//! route.
 
 use super::browsers::refuse_unlisted_host;
 use super::errors::{ErrorCode, HttpError};
@@ -41,7 +42,7 @@ const LAST_ERROR_TIMEOUT: Duration = Duration::from_secs(1);
 enum CloseReason {
     /// hyper has finished serving the connection, or has failed.
     Http(hyper::Result<()>),
-    /// The connection is evicted, because another client needs its permit.
+    /// The node is at its connection limit, and closes this connection to admit another client.
     Evicted,
     /// The node is shutting down. A request in progress is answered first.
     Shutdown,
@@ -74,7 +75,7 @@ pub(super) async fn serve(
         is_encrypted: matches!(stream, Secured::Encrypted(_)),
         closes_on_invalid_certificate: false,
         share: activity.stalls.share.clone(),
-        over_limit: over_limit.map(|max| too_many_connections(max).message.into()),
+        over_limit: over_limit.map(|max| too_many_connections_error(max).message.into()),
     };
     let activity = &*activity;
     let routes = TowerToHyperService::new(warp::service(routes));
@@ -98,22 +99,22 @@ pub(super) async fn serve(
         }
         activity.load.count_request();
         let refused = lacks_tls
-            .then(not_encrypted)
-            .or(over_limit.filter(|_| !is_served_beyond_limit(path)).map(too_many_connections));
+            .then(not_encrypted_error)
+            .or(over_limit.filter(|_| !is_served_beyond_limit(path)).map(too_many_connections_error));
         if let Some(error) = refused {
             return std::future::ready(error.into_response()).boxed();
         }
         request.extensions_mut().insert(client.clone());
         let monitor = &etcd.monitor;
-        let with_allowance = move |mut response: HttpResponse| {
+        let with_extra_timeout_header = move |mut response: HttpResponse| {
             if let Some(ms) = monitor.notable_allowance_ms() {
                 response.headers_mut().insert("paxos-allowance-ms", ms.into());
             }
             response
         };
-        routes.call(request).map(move |Ok(response)| with_allowance(response)).boxed()
+        routes.call(request).map(move |Ok(response)| with_extra_timeout_header(response)).boxed()
     };
-    let for_grpc = |idle_timeout, refusal: Option<HttpError>| grpc::ConnectionSetup {
+    let grpc_setup = |idle_timeout, refusal: Option<HttpError>| grpc::ConnectionSetup {
         client: client.clone(),
         activity,
         idle_timeout,
@@ -121,15 +122,17 @@ pub(super) async fn serve(
         route: &route,
     };
     if lacks_tls {
-        // Reading this many bytes is safe, because every HTTP/1.1 request is at least as long.
+        // Find out whether the client speaks HTTP/2, by reading as many bytes as the HTTP/2 preface
+        // has. An HTTP/1.1 client sends enough bytes too, because every request is at least that
+        // long.
         let mut read = vec![0; grpc::PREFACE.len()];
         let _ = timeout(LAST_ERROR_TIMEOUT, stream.read_exact(&mut read)).await;
         if read == grpc::PREFACE {
-            let accepted = for_grpc(LAST_ERROR_TIMEOUT, Some(not_encrypted()));
-            let served = Box::pin(grpc::serve(etcd.clone(), PrefixedStream { read: read.into(), stream }, accepted));
+            let setup = grpc_setup(LAST_ERROR_TIMEOUT, Some(not_encrypted_error()));
+            let served = Box::pin(grpc::serve(etcd.clone(), PrefixedStream { read: read.into(), stream }, setup));
             let _ = timeout(2 * LAST_ERROR_TIMEOUT, served).await;
         } else {
-            let _ = timeout(LAST_ERROR_TIMEOUT, close_with(stream, &not_encrypted())).await;
+            let _ = timeout(LAST_ERROR_TIMEOUT, close_with(stream, &not_encrypted_error())).await;
         }
         return;
     }
@@ -159,9 +162,9 @@ pub(super) async fn serve(
         // A client that has closed its sending half may still read, so its request is answered.
         .half_close(true)
         .serve_connection(TokioIo::new(HyperErrorFilter::new(stream)), service);
-    // At shutdown, keep the connection open until it is at least `SHUTDOWN_GRACE_PERIOD` old. Its first request
-    // may be in flight, and closing earlier would leave the client unsure whether that request
-    // was carried out.
+    // At shutdown, keep the connection open until it is at least `SHUTDOWN_GRACE_PERIOD` old. The
+    // client's first request may still be on its way. If the connection closed earlier, the client
+    // could not tell whether that request was carried out.
     let grace_period = sleep(SHUTDOWN_GRACE_PERIOD);
     let mut end = tokio::select! {
         biased;
@@ -173,8 +176,8 @@ pub(super) async fn serve(
         Pin::new(&mut connection).graceful_shutdown();
         let ended = poll_fn(|cx| connection.poll_without_shutdown(cx));
         end = if is_watching.load(Relaxed) {
-            // Use a timeout, since the client may not be reading. It can resume the watch without
-            // the last line.
+            // Limit the wait for the watch to end, because the client may have stopped reading. A
+            // client that misses the watch's final line can still resume the watch.
             timeout(LAST_ERROR_TIMEOUT, ended).await.map_or(CloseReason::Shutdown, CloseReason::Http)
         } else {
             CloseReason::Http(ended.await)
@@ -185,8 +188,8 @@ pub(super) async fn serve(
     let (mut stream, suppressed_status) = io.into_inner().into_parts();
     let error = match end {
         CloseReason::Http(Err(_)) if read_buf.starts_with(grpc::PREFACE) => {
-            let accepted = for_grpc(idle_timeout, None);
-            return Box::pin(grpc::serve(etcd.clone(), PrefixedStream { read: read_buf, stream }, accepted)).await;
+            let setup = grpc_setup(idle_timeout, None);
+            return Box::pin(grpc::serve(etcd.clone(), PrefixedStream { read: read_buf, stream }, setup)).await;
         }
         CloseReason::Http(Ok(())) | CloseReason::Shutdown => None,
         CloseReason::Http(Err(error)) => {
@@ -204,9 +207,10 @@ pub(super) async fn serve(
             let _ = timeout(LAST_ERROR_TIMEOUT, close_with(stream, &error)).await;
         }
         None if over_limit.is_some() => {
-            let _ = timeout(LAST_ERROR_TIMEOUT, close(stream)).await;
+            let _ = timeout(LAST_ERROR_TIMEOUT, drain_and_close(stream)).await;
         }
-        // A TLS shutdown writes to the socket, and the client may not be reading.
+        // Shutting down TLS writes to the socket, which blocks if the watching client has stopped
+        // reading. So the shutdown needs a timeout.
         None if is_watching.load(Relaxed) => {
             let _ = timeout(LAST_ERROR_TIMEOUT, stream.shutdown()).await;
         }
@@ -227,15 +231,12 @@ fn not_served(audience: Audience) -> HttpError {
 }
 
 /// Returns the 400 error for a client that must use TLS but does not.
-fn not_encrypted() -> HttpError {
-    HttpError::new(
-        ErrorCode::NotEncrypted,
-        "this node takes only connections with TLS: begin the address with https://",
-    )
+fn not_encrypted_error() -> HttpError {
+    HttpError::new(ErrorCode::NotEncrypted, "this node accepts only TLS connections: begin the address with https://")
 }
 
 /// Returns the 503 error for a connection beyond `connections_max`.
-fn too_many_connections(connections_max: usize) -> HttpError {
+fn too_many_connections_error(connections_max: usize) -> HttpError {
     let message =
         format!("the node has reached its limit of {connections_max} connections; the request was not carried out");
     HttpError::new(ErrorCode::TooManyConnections, message)
@@ -261,11 +262,11 @@ async fn close_with(mut stream: impl AsyncRead + AsyncWrite + Unpin, error: &Htt
     )?;
     bytes.extend_from_slice(&body);
     stream.write_all(&bytes).await?;
-    close(stream).await
+    drain_and_close(stream).await
 }
 
 /// Closes a connection after its last response.
-async fn close(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<()> {
+async fn drain_and_close(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<()> {
     stream.shutdown().await?;
     // Read and discard the rest of the request. Closing with unread input would reset the
     // connection, and the client might lose the response.

@@ -4,7 +4,7 @@
 //! The code is a stable identifier for programs, and determines the HTTP status. To add a code, add
 //! a line below and a row to `docs/reference/http.md`; a test compares the two.
 //!
-//! | status | what it says about a write |
+//! | status | what the status says about a write |
 //! |---|---|
 //! | 503 | it was not carried out, and never will be |
 //! | 504 | it was carried out once, or not at all: nobody can tell |
@@ -64,11 +64,13 @@ error_codes! {
     BadHeader = 400 "bad_header";
     /// The key is empty, too long, or not percent-encoded UTF-8.
     BadKey = 400 "bad_key";
-    /// The path has a segment `.` or `..`, which other clients and proxies remove.
+    /// The path has a segment `.` or `..`, which many clients and proxies remove. The request might
+    /// therefore reach the wrong key.
     DotSegment = 400 "dot_segment";
     /// The body does not have the form that this route requires.
     BadBody = 400 "bad_body";
-    /// The node does not support a header that changes what the request means.
+    /// The request has a header that would change its meaning, and the node does not support that
+    /// header.
     UnsupportedHeader = 400 "unsupported_header";
     /// The node requires TLS, but the client did not use it.
     NotEncrypted = 400 "not_encrypted";
@@ -104,8 +106,8 @@ error_codes! {
     TooManyConnections = 503 "too_many_connections";
     /// No leader was reached in time.
     NoLeader = 503 "no_leader";
-    /// The node's internal session ended before the request was executed. The next request opens a
-    /// new session.
+    /// The request was not executed, because the session that the node uses for clients without
+    /// their own session has ended. The node opens a new session for the next request.
     NodeSessionEnded = 503 "node_session_ended";
     /// The node has no free space for values. It still accepts deletions.
     StoreFull = 503 "store_full";
@@ -113,9 +115,11 @@ error_codes! {
     NoAnswer = 503 "no_answer";
     /// The node is not in contact with a quorum, or has not caught up.
     NotReady = 503 "not_ready";
-    /// The node is up to date, but a peer refuses its data directory.
+    /// The node is up to date, but a peer refuses to work with it, because the node's data
+    /// directory is not the one that the peer knows for this member.
     StoreRefused = 503 "store_refused";
-    /// A node runs a version that does not support the next feature level, or is not connected.
+    /// The feature level cannot be raised, because some member is not connected, or runs a version
+    /// that does not support the next level.
     NotUpgraded = 503 "not_upgraded";
     /// The membership change was refused, because too few of the resulting voters are connected.
     TooFewVoters = 503 "too_few_voters";
@@ -134,9 +138,11 @@ error_codes! {
     /// The client has already acknowledged the response to this operation, so the response is no
     /// longer stored.
     Acknowledged = 504 "acknowledged";
-    /// The sequence number is too far ahead of those that the client has acknowledged.
+    /// The operation's sequence number is too far ahead of the last operation that the client has
+    /// acknowledged in its session.
     SequenceAhead = 504 "sequence_ahead";
-    /// The client sent the operation again, and the later request receives the response.
+    /// The client has sent the same operation again. The operation's result goes to the later
+    /// request, not to this one.
     Superseded = 504 "superseded";
 }
 
@@ -182,14 +188,14 @@ impl Code {
 pub(in crate::api) struct HttpError {
     pub(super) code: Code,
     pub(in crate::api) message: String,
-    /// The oldest revision that is not compacted.
+    /// For the error `compacted`: the oldest revision that is still available.
     pub(super) oldest: Option<Revision>,
     /// A header to send with the error.
     pub(super) header: Option<Box<(HeaderName, String)>>,
 }
 
 #[derive(Serialize)]
-struct Body<'a> {
+struct ErrorBody<'a> {
     error: &'a str,
     code: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -214,7 +220,7 @@ impl HttpError {
     }
 
     pub(super) fn body(&self) -> Vec<u8> {
-        let body = Body { error: &self.message, code: self.code.name(), oldest: self.oldest };
+        let body = ErrorBody { error: &self.message, code: self.code.name(), oldest: self.oldest };
         serde_json::to_vec(&body).expect("text can be written as JSON")
     }
 }
@@ -246,26 +252,26 @@ fn store_error_code(error: &mvcc::Error) -> Code {
 impl From<Error> for HttpError {
     fn from(error: Error) -> HttpError {
         let message = error.to_string();
-        // Some messages are prefixed with a header's name here, because the service knows nothing
-        // about HTTP.
-        let about = |header: &str, code: ErrorCode| HttpError::new(code, format!("{header}: {message}"));
+        // Builds an error whose message begins with the name of the offending header. The service
+        // cannot add that name itself, because it knows nothing about HTTP.
+        let header_error = |header: &str, code: ErrorCode| HttpError::new(code, format!("{header}: {message}"));
         let code = match error {
             Error::Rejected(rejection, _) => match rejection {
                 Rejection::NoCredentials => {
-                    let message = "this needs a token, as in `authorization: Bearer TOKEN`, or a certificate";
+                    let message = "this request needs a token, as in `authorization: Bearer TOKEN`, or a certificate";
                     return HttpError::unauthorized(message);
                 }
                 Rejection::UnknownCaller => return HttpError::unauthorized(message),
                 Rejection::Denied | Rejection::NoUsers => ErrorCode::Forbidden,
                 Rejection::LevelTooLow => ErrorCode::LevelTooLow,
                 Rejection::InvalidKey => ErrorCode::BadKey,
-                Rejection::InvalidIdempotencyKey => return about("idempotency-key", ErrorCode::BadHeader),
+                Rejection::InvalidIdempotencyKey => return header_error("idempotency-key", ErrorCode::BadHeader),
                 Rejection::InvalidArgument => ErrorCode::BadBody,
                 Rejection::TooLarge => ErrorCode::TooLarge,
                 Rejection::UnsupportedCondition => {
-                    return about("If-Match or If-None-Match", ErrorCode::UnsupportedHeader);
+                    return header_error("If-Match or If-None-Match", ErrorCode::UnsupportedHeader);
                 }
-                Rejection::IdempotencyKeyReused => return about("idempotency-key", ErrorCode::KeyReused),
+                Rejection::IdempotencyKeyReused => return header_error("idempotency-key", ErrorCode::KeyReused),
                 Rejection::NoSuchUser => ErrorCode::NotFound,
                 Rejection::NoSuchNode | Rejection::TooLittleTime => ErrorCode::BadParameter,
             },

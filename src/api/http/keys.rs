@@ -45,10 +45,10 @@ fn with_optional_revision(revision: Option<Revision>, response: HttpResponse) ->
 /// `GET /kvstore/`: lists the keys in order.
 pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.allow_parameters(&["prefix", "start", "limit", "consistency", "encoding"])?;
-    let prefix = request.bytes("prefix")?;
-    let start = request.bytes("start")?;
+    let prefix = request.bytes_parameter("prefix")?;
+    let start = request.bytes_parameter("start")?;
     let encoding = Encoding::from_request(request)?;
-    let limit = request.number("limit")?.unwrap_or(u64::MAX);
+    let limit = request.number_parameter("limit")?.unwrap_or(u64::MAX);
     let (keys, revision) =
         service.store.list(&request.context(), &prefix, &start, limit, request.consistency()?).await?;
     let mut body = Body::default();
@@ -64,7 +64,7 @@ pub(super) async fn get(service: &Service, request: &HttpRequest, rest: &str) ->
     let encoding = Encoding::from_request(request)?;
     let condition = conditions::from_request(request)?.unwrap_or_default();
     let context = request.context();
-    let above = request.number("wait_ver_gt")?;
+    let above = request.number_parameter("wait_ver_gt")?;
     let consistency = request.consistency()?;
     let KeyState { record, revision, .. } = match above {
         None => service.store.get(&context, &key, consistency).await?,
@@ -87,11 +87,11 @@ pub(super) async fn put(service: &Service, request: &HttpRequest, rest: &str) ->
     let key = request.key(rest)?;
     request.allow_parameters(&["encoding", "ttl", "lease"])?;
     let (val, ver) = request.put_body(key.bytes())?;
-    write(service, request, key, val, lease(request)?, ver).await
+    execute_write(service, request, key, val, parse_lease_parameters(request)?, ver).await
 }
 
 /// Parses the parameters `ttl` and `lease`, which attach the key to a new or an existing lease.
-fn lease(request: &HttpRequest) -> Result<WithLease, HttpError> {
+fn parse_lease_parameters(request: &HttpRequest) -> Result<WithLease, HttpError> {
     let seconds = |text| {
         duration(SECONDS, 0..=u64::MAX)(text)
             .map_err(|why| HttpError::new(ErrorCode::BadParameter, format!("ttl is {text:?}: {why}")))
@@ -117,12 +117,12 @@ pub(super) async fn delete(service: &Service, request: &HttpRequest, rest: &str)
             "a DELETE must not have a body: pass the version as the parameter ?ver=",
         ));
     }
-    write(service, request, key, Bytes::default(), WithLease::None, request.version()?).await
+    execute_write(service, request, key, Bytes::default(), WithLease::None, request.version()?).await
 }
 
 /// Executes a write. Responds with 200 and the new entry, or with 409 and the current entry if the
 /// version conflicts.
-async fn write(
+async fn execute_write(
     service: &Service,
     request: &HttpRequest,
     key: Key,
@@ -144,12 +144,13 @@ async fn write(
     Ok(with_optional_revision(revision, response))
 }
 
+/// Returns the idempotency key in the request's headers, if there is one.
 pub(super) fn idempotency_key(request: &HttpRequest) -> Result<Option<IdempotencyKey<'_>>, HttpError> {
     if !request.has_special_headers {
         return Ok(None);
     }
-    // Accept both names, because some clients automatically retry any request that has either
-    // header.
+    // Accept both header names. Some HTTP clients automatically retry a request that has either
+    // header, so the node must deduplicate in both cases.
     let text = request.header("idempotency-key")?.or(request.header("x-idempotency-key")?);
     Ok(text.map(|text| IdempotencyKey { text, condition: conditions::raw_header_values(request) }))
 }

@@ -18,7 +18,7 @@ fn parse_id(text: &str) -> Result<LeaseId, HttpError> {
     lease_id(text).map_err(|why| HttpError::new(ErrorCode::BadParameter, format!("the lease is {text:?}: {why}")))
 }
 
-fn not_found() -> Error {
+fn lease_not_found_error() -> Error {
     mvcc::Error::LeaseNotFound.into()
 }
 
@@ -27,17 +27,17 @@ pub(super) async fn grant(service: &Service, request: &HttpRequest, _: &str) -> 
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
     struct Body {
-        #[serde(deserialize_with = "seconds")]
+        #[serde(deserialize_with = "deserialize_seconds")]
         ttl: u64,
         #[serde(default)]
         id: LeaseId,
     }
-    fn seconds<'de, D: serde::Deserializer<'de>>(json: D) -> Result<u64, D::Error> {
+    fn deserialize_seconds<'de, D: serde::Deserializer<'de>>(json: D) -> Result<u64, D::Error> {
         duration_in_json(SECONDS, json)
     }
 
     request.allow_parameters(&[])?;
-    let Object(Body { ttl, id }) = request.json(r#"{"ttl": seconds, "id": whole number, or none}"#)?;
+    let Object(Body { ttl, id }) = request.parse_json(r#"{"ttl": seconds, "id": optional whole number}"#)?;
     let context = request.context_in_session()?;
     let granted = service.store.grant_lease(&context, id, saturating_i64(ttl), idempotency_key(request)?).await?;
     let (id, ttl) = granted.value;
@@ -64,7 +64,7 @@ pub(super) async fn renew(service: &Service, request: &HttpRequest, rest: &str) 
     }
     let renewed =
         service.store.renew_leases(&request.context_in_session()?, vec![id], idempotency_key(request)?).await?;
-    Ok(answer(&renewed, &json!({"lease": id, "ttl": renewed.value[0].ok_or_else(not_found)?})))
+    Ok(answer(&renewed, &json!({"lease": id, "ttl": renewed.value[0].ok_or_else(lease_not_found_error)?})))
 }
 
 /// `DELETE /leases/{id}`: ends a lease, and deletes its keys.
@@ -78,10 +78,10 @@ pub(super) async fn revoke(service: &Service, request: &HttpRequest, rest: &str)
 pub(super) async fn get(service: &Service, request: &HttpRequest, rest: &str) -> HandlerResult {
     request.allow_parameters(&["keys", "consistency", "encoding"])?;
     let id = parse_id(rest)?;
-    let wants_keys = request.flag("keys")?;
+    let wants_keys = request.bool_parameter("keys")?;
     let encoding = Encoding::from_request(request)?;
     let mut found = service.store.lease(&request.context(), id, wants_keys, request.consistency()?).await?;
-    let lease = found.value.take().ok_or_else(not_found)?;
+    let lease = found.value.take().ok_or_else(lease_not_found_error)?;
     let mut body =
         Body::from(format!(r#"{{"lease":{id},"remaining":{},"ttl":{}"#, lease.remaining, lease.ttl).into_bytes());
     if wants_keys {

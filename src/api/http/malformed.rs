@@ -1,8 +1,8 @@
 //! Responds to malformed HTTP requests with an error that explains the problem.
 //!
 //! Such a request never reaches the routes: hyper responds with a status and an empty body, and
-//! closes the connection. [`HyperErrorFilter`] suppresses that response, and `connection.rs` sends one with an
-//! explanation instead.
+//! closes the connection. [`HyperErrorFilter`] suppresses hyper's response, and `connection.rs`
+//! sends a response with an explanation instead.
 //!
 //! This module deliberately does not parse requests before hyper does. It would have to parse the
 //! bodies too, to find where the next request starts. Its parser and hyper's could then disagree on
@@ -48,10 +48,10 @@ impl<S> HyperErrorFilter<S> {
 /// If `bytes` begin with the response that hyper generates for a malformed request, returns that
 /// response's status and its length in bytes.
 ///
-/// The response is recognized by status 400, 414 or 431 with `content-length: 0`. hyper writes all
-/// headers at once, so it is enough to inspect one write. Our own responses cannot match, because
-/// they always have a body with these statuses. Nor can a part of a JSON body match, because it
-/// never contains a raw CRLF.
+/// hyper's response is recognized by status 400, 414 or 431 with `content-length: 0`. hyper writes
+/// all headers at once, so it is enough to inspect one write. The API's own responses cannot match,
+/// because with these statuses they always have a body. A part of a JSON body cannot match either,
+/// because the API's JSON never contains a raw CRLF.
 fn parse_hyper_error(bytes: &[u8]) -> Option<(u16, usize)> {
     let rest = bytes.strip_prefix(b"HTTP/1.1 ").or_else(|| bytes.strip_prefix(b"HTTP/1.0 "))?;
     let status = [400, 414, 431].into_iter().find(|status: &u16| rest.starts_with(status.to_string().as_bytes()))?;
@@ -61,18 +61,19 @@ fn parse_hyper_error(bytes: &[u8]) -> Option<(u16, usize)> {
 }
 
 /// Chooses the error response for a connection that hyper ended with `error`. Returns `None` if
-/// there was no request to answer. `suppressed_status` is the status of the response that hyper generated
-/// and that we suppressed. `unread` holds the bytes that hyper did not accept as a request.
+/// there was no request to answer. `suppressed_status` is the status of the response that hyper
+/// generated and that we suppressed. `unread` holds the bytes that hyper did not accept as a
+/// request.
 pub(super) fn error_response_for(
     error: &hyper::Error,
     suppressed_status: Option<u16>,
     unread: &[u8],
 ) -> Option<HttpError> {
     let answer = |code, message: String| Some(HttpError::new(code, message));
-    let unreadable = || answer(ErrorCode::Malformed, format!("this cannot be read as a request of HTTP/1.1: {error}"));
+    let unreadable = || answer(ErrorCode::Malformed, format!("the request is not valid HTTP/1.1: {error}"));
     match suppressed_status {
         Some(414) => {
-            answer(ErrorCode::TargetTooLong, format!("the target of the request is longer than {TARGET_MAX} bytes"))
+            answer(ErrorCode::TargetTooLong, format!("the request's path and query are longer than {TARGET_MAX} bytes"))
         }
         // hyper answers 431 in two cases: the request head is too long, or its content-length is
         // too large for hyper's integers. In the second case hyper has consumed the head, so
@@ -102,7 +103,8 @@ pub(super) fn timed_out() -> HttpError {
     HttpError::new(ErrorCode::RequestTimeout, message)
 }
 
-/// Whether `bytes` begin with a request head. The end of an overlong head may be missing.
+/// Whether `bytes` begin with a request head, that is, a request line and headers. The head need
+/// not be complete, since hyper stops reading one that is too long.
 fn is_head(bytes: &[u8]) -> bool {
     let first = bytes.split(|byte| *byte == b'\n').find(|line| !line.trim_ascii().is_empty());
     let version = b" HTTP/1.";

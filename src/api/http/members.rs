@@ -55,7 +55,7 @@ impl From<RoleName> for Role {
 /// waits until no membership change is in progress, or until the request times out.
 pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.allow_parameters(&["settled"])?;
-    let membership = service.cluster.members(&request.context(), request.flag("settled")?).await?;
+    let membership = service.cluster.members(&request.context(), request.bool_parameter("settled")?).await?;
     let member = |ListedMember { node, member_state, addresses, store, .. }| {
         let (role, then) = match member_state {
             MemberState::Voter => ("voter", None),
@@ -77,38 +77,38 @@ pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> H
 
 /// `POST /members`: adds a member with the given address.
 pub(super) async fn add(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
-    let how = how(request)?;
+    let options = parse_change_options(request)?;
     let Object(AddMemberBody { rpc, http, role, replaces }) =
-        request.json(r#"{"rpc": "HOST:PORT"}, optionally with "http", "role" and "replaces""#)?;
+        request.parse_json(r#"{"rpc": "HOST:PORT"}, optionally with "http", "role" and "replaces""#)?;
     let new = NewMember { rpc, http, role: role.map(Role::from), replaces };
-    Ok(to_response(service.cluster.add_member(&request.context(), new, how).await?))
+    Ok(change_report_response(service.cluster.add_member(&request.context(), new, options).await?))
 }
 
 /// `PUT /members/N`: changes the role or the addresses of node N.
 pub(super) async fn change(service: &Service, request: &HttpRequest, node: &str) -> HandlerResult {
-    let how = how(request)?;
+    let options = parse_change_options(request)?;
     let node = parse_node(node)?;
     let context = request.context();
     let Object(ChangeMemberBody { role, rpc, http }) =
-        request.json(r#"{"role": "voter" or "learner"}, or {"rpc": "HOST:PORT"}"#)?;
+        request.parse_json(r#"{"role": "voter" or "learner"}, or {"rpc": "HOST:PORT"}"#)?;
     let bad_body = |why: &str| HttpError::new(ErrorCode::BadBody, why);
     let changed = match (role, (rpc, http)) {
         (None, (None, None)) => return Err(bad_body("the body must contain role, rpc or http")),
-        (Some(role), (None, None)) => service.cluster.set_role(&context, node, role.into(), how).await?,
-        (None, addresses) => service.cluster.set_addresses(&context, node, addresses, how).await?,
+        (Some(role), (None, None)) => service.cluster.set_role(&context, node, role.into(), options).await?,
+        (None, (rpc, http)) => service.cluster.set_addresses(&context, node, rpc, http, options).await?,
         (Some(_), _) => return Err(bad_body("the role and the addresses must be changed in separate requests")),
     };
-    Ok(to_response(changed))
+    Ok(change_report_response(changed))
 }
 
 /// `DELETE /members/N`: removes node N from the cluster.
 pub(super) async fn remove(service: &Service, request: &HttpRequest, node: &str) -> HandlerResult {
-    let how = how(request)?;
+    let options = parse_change_options(request)?;
     let node = parse_node(node)?;
-    Ok(to_response(service.cluster.remove_member(&request.context(), node, how).await?))
+    Ok(change_report_response(service.cluster.remove_member(&request.context(), node, options).await?))
 }
 
-fn to_response(
+fn change_report_response(
     MemberChangeReport { voters, may_fail, not_voting_yet, node, command, is_like_etcd }: MemberChangeReport,
 ) -> HttpResponse {
     let mut answer = json!({
@@ -137,7 +137,7 @@ fn parse_node(text: &str) -> Result<u64, HttpError> {
 }
 
 /// Parses the parameters `dry_run` and `force` of a membership change.
-fn how(request: &HttpRequest) -> Result<ChangeOptions, HttpError> {
+fn parse_change_options(request: &HttpRequest) -> Result<ChangeOptions, HttpError> {
     request.allow_parameters(&["dry_run", "force"])?;
-    Ok(ChangeOptions { dry_run: request.flag("dry_run")?, force: request.flag("force")? })
+    Ok(ChangeOptions { dry_run: request.bool_parameter("dry_run")?, force: request.bool_parameter("force")? })
 }

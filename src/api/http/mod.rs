@@ -2,11 +2,13 @@
 //!
 //! `connection.rs` serves HTTP/1.1 on a connection accepted by the listener. `request.rs` reads a
 //! request, and `routes.rs` looks up its handler in [`ROUTES`]. The handlers are grouped in one
-//! file for each topic. A handler parses the request, calls the [`Service`], and writes the
-//! response. `errors.rs` maps each error of the service to a status and a code.
+//! file for each kind of resource, such as keys, leases or members. A handler parses the request,
+//! calls the [`Service`], and writes the response. `errors.rs` maps each error of the service to a
+//! status and a code.
 //!
-//! etcd's API shares the port. `connection.rs` passes gateway requests and HTTP/2 connections to
-//! it, and HTTP/2 requests other than gRPC calls are routed back here.
+//! etcd's API is served on the same port. `connection.rs` passes it all HTTP/2 connections, and the
+//! requests for etcd's JSON gateway. The etcd module passes back any HTTP/2 request that is not a
+//! gRPC call.
 //!
 //! # When a PUT is answered
 //!
@@ -53,8 +55,8 @@ pub use errors::{ErrorCode, StoreCode};
 pub(super) use malformed::HEAD_MAX;
 pub use paxos_runtime::cluster::Member;
 pub(super) use response::{HttpResponse, add_length, endless, json_body, stream};
-pub(super) use routes::request_counter_labels;
 pub use routes::{ROUTES, Route};
+pub(super) use routes::{RequestCounterLabels, request_counter_labels};
 
 use super::listener;
 use paxos_runtime::addresses::Listeners;
@@ -75,8 +77,9 @@ pub(crate) async fn serve_within(mut service: Service, listeners: Listeners, lim
     let api = move |connection| connection::serve(routes.clone(), etcd.clone(), connection);
     let listen = async {
         service.until_open().await;
-        // A removed or fenced node closes HTTP/2 connections, so that gRPC clients use another
-        // node. It therefore prefers HTTP/1.1, so that probes and scrapes still reach it.
+        // A node that is removed or fenced (barred from voting and serving) closes HTTP/2
+        // connections, so that gRPC clients switch to another node. Such a node prefers HTTP/1.1 in
+        // the TLS handshake, so that health probes and metrics scrapes still reach it.
         let is_excluded = || service.monitor.is_excluded();
         listener::serve(listeners, limit, service.memory(), service.tls(), is_excluded, service.stop().clone(), api)
             .await;

@@ -24,14 +24,17 @@ pub(super) async fn metrics(service: &Service, request: &HttpRequest, _: &str) -
 /// `GET /status`: returns the state of this node, as of the latest step of its event loop.
 pub(super) async fn status(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.allow_parameters(&["vitals"])?;
-    Ok(json_response(200, &status_body(service.monitor.status(&request.context(), request.flag("vitals")?).await?)))
+    Ok(json_response(
+        200,
+        &status_body(service.monitor.status(&request.context(), request.bool_parameter("vitals")?).await?),
+    ))
 }
 
 /// `GET /diagnosis`: returns the problems of the cluster that this node can detect.
 pub(super) async fn diagnosis(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.allow_parameters(&[])?;
     let mut body = json!(service.monitor.diagnose(&request.context(), status_body).await?);
-    body["node"] = service.monitor.number().into();
+    body["node"] = service.monitor.node_number().into();
     Ok(json_response(200, &body))
 }
 
@@ -63,7 +66,7 @@ fn status_body(status: NodeStatus) -> Value {
         "applied": replica.applied,
         "snapshot": replica.snapshot,
         "first": replica.first,
-        "revision": revisions.map(|revisions| revisions.present),
+        "revision": revisions.map(|revisions| revisions.current_revision),
         "compacted": revisions.map(|revisions| revisions.compacted),
         "version": env!("CARGO_PKG_VERSION"),
         "level": {"present": replica.level, "supported": status.highest_level},

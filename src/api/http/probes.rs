@@ -20,9 +20,9 @@ pub(super) async fn healthz(_: &Service, request: &HttpRequest, _: &str) -> Hand
 
 /// `GET /readyz`: returns 200 if this node is in contact with a quorum, and is up to date.
 ///
-/// The response has etcd's format if the request has the parameter `verbose` or `exclude`. It also
-/// does on a node started with etcd's flags, unless the request has `timeout_ms`. Otherwise it is
-/// JSON.
+/// The response is plain text in etcd's format in two cases: the request has the parameter
+/// `verbose` or `exclude`, or the node was started with etcd's flags and the request has no
+/// `timeout_ms`. Otherwise the response is JSON.
 pub(super) async fn readyz(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     let has = |name| request.all_values(name).next().is_some();
     if has("verbose") || has("exclude") || service.is_like_etcd() && !has("timeout_ms") {
@@ -54,8 +54,8 @@ fn find_check(checks: &[&'static str], check: &str) -> Result<&'static str, Http
     checks.iter().copied().find(|name| *name == check).ok_or_else(unknown)
 }
 
-fn text(status: u16, text: String) -> HttpResponse {
-    response::response(status, "text/plain; charset=utf-8", text.into_bytes())
+fn text_response(status: u16, text: String) -> HttpResponse {
+    response::build_response(status, "text/plain; charset=utf-8", text.into_bytes())
 }
 
 /// Runs the `checks` that the request does not exclude. As in etcd, unknown parameters are ignored.
@@ -80,18 +80,19 @@ async fn run(service: &Service, request: &HttpRequest, checks: &[&str]) -> Handl
         lines += &failure.map_or_else(|| format!("[+]{check} ok\n"), |why| format!("[-]{check} failed: {why}\n"));
     }
     Ok(match (has_failed, request.all_values("verbose").next()) {
-        (true, _) => text(503, lines + "\n"),
-        (false, Some(_)) => text(200, lines + "ok\n"),
-        (false, None) => text(200, "ok\n".into()),
+        (true, _) => text_response(503, lines + "\n"),
+        (false, Some(_)) => text_response(200, lines + "ok\n"),
+        (false, None) => text_response(200, "ok\n".into()),
     })
 }
 
-/// `GET /health`: etcd's older form of `/readyz`. With `serializable=true` it passes without a
-/// quorum, and with `exclude=NOSPACE` it passes without free space.
+/// `GET /health`: etcd's older form of `/readyz`. With `serializable=true`, the node counts as
+/// healthy even without a quorum. With `exclude=NOSPACE`, the alarm for a full store is ignored.
 pub(super) async fn health(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     for (kind, name) in [(AlarmKind::NoSpace, "NOSPACE"), (AlarmKind::Corrupt, "CORRUPT")] {
         if service.monitor.has_alarm(kind) && !request.all_values("exclude").any(|excluded| excluded == name) {
-            // As with `/readyz`, only authenticated users are shown the reason.
+            // If permissions are enforced, only an authenticated user is told which alarm is
+            // active, as with `/readyz`. Other callers see "not ready".
             let admitted = service.admit(&request.context(), Consistency::Local, |_| Ok::<_, Error>(())).await;
             let reason = admitted.map_or("not ready".into(), |()| format!("ALARM {name}"));
             return Ok(json_response(503, &json!({"health": "false", "reason": reason})));

@@ -59,7 +59,7 @@ pub(super) struct RangeQuery {
 impl RangeQuery {
     fn from_parameters(request: &HttpRequest) -> Result<RangeQuery, HttpError> {
         let text = |name| request.parameter(name).map(|text| text.map(str::to_owned));
-        let number = |name| request.number(name).map(Option::unwrap_or_default);
+        let number = |name| request.number_parameter(name).map(Option::unwrap_or_default);
         Ok(RangeQuery {
             key: text("key")?,
             prefix: text("prefix")?,
@@ -68,8 +68,8 @@ impl RangeQuery {
             revision: number("revision")?,
             sort: text("sort")?,
             order: text("order")?,
-            keys_only: request.flag("keys_only")?,
-            count_only: request.flag("count_only")?,
+            keys_only: request.bool_parameter("keys_only")?,
+            count_only: request.bool_parameter("count_only")?,
             min_mod_revision: number("min_mod_revision")?,
             max_mod_revision: number("max_mod_revision")?,
             min_create_revision: number("min_create_revision")?,
@@ -82,8 +82,8 @@ impl RangeQuery {
             keys: key_range(encoding, self.key.as_deref(), self.prefix.as_deref(), self.end.as_deref())?,
             limit: saturating_i64(self.limit),
             revision: saturating_i64(self.revision),
-            // Never use `SortOrder::None`, which sorts only the first keys rather than the whole
-            // range.
+            // Default to ascending order, not to `SortOrder::None`. With a limit, `SortOrder::None`
+            // would sort only the first keys instead of the whole range.
             sort_order: match self.order.as_deref() {
                 None | Some("ascend") => SortOrder::Ascend,
                 Some("descend") => SortOrder::Descend,
@@ -141,7 +141,7 @@ pub(super) async fn compact(service: &Service, request: &HttpRequest, _: &str) -
     }
 
     request.allow_parameters(&[])?;
-    let Object(Body { revision }) = request.json(r#"{"revision": whole number}"#)?;
+    let Object(Body { revision }) = request.parse_json(r#"{"revision": whole number}"#)?;
     let done = service
         .store
         .compact(&request.context_in_session()?, saturating_i64(revision), idempotency_key(request)?)

@@ -1,5 +1,5 @@
-//! JSON helpers shared by the routes of feature level 2: key ranges, records, and responses that
-//! carry a revision.
+//! Helpers that parse key ranges, write records as JSON, and build responses with a revision. They
+//! are shared by the routes that read and write keys and leases.
 
 use super::encoding::Encoding;
 use super::errors::{HttpError, StoreCode};
@@ -36,19 +36,28 @@ pub(super) fn check_text<'a>(encoding: Encoding, all: impl IntoIterator<Item = &
     if encoding == Encoding::Base64 || all.into_iter().all(|bytes| bytes.as_text().is_some()) {
         return Ok(());
     }
-    Err(HttpError::new(StoreCode::NotText, "a key or a value is not UTF-8: ask with ?encoding=base64"))
+    Err(HttpError::new(StoreCode::NotText, "a key or a value is not UTF-8: repeat the request with ?encoding=base64"))
 }
 
-/// Applies [`check_text`] to the keys and values that `parts` extracts from each of `items`.
-pub(super) async fn check_all<P: Paged>(
+/// The parts of a listed item that must be UTF-8 to be sent as text.
+struct KeyAndValue<'a> {
+    key: &'a Bytes,
+    /// `None` if only keys are listed.
+    value: Option<&'a Bytes>,
+}
+
+/// Fails if `encoding` is text and any of `items` has a key or a value that is not UTF-8. `parts`
+/// returns the key and the value of an item.
+async fn check_all<P: Paged>(
     encoding: Encoding,
     items: &P,
-    parts: impl Fn(&P::Item) -> [Option<&Bytes>; 2],
+    parts: impl Fn(&P::Item) -> KeyAndValue<'_>,
 ) -> Result<(), HttpError> {
     let mut checked = Ok(());
     if encoding == Encoding::Text {
         let check = |item: &P::Item| {
-            let parts = parts(item).into_iter().flatten();
+            let KeyAndValue { key, value } = parts(item);
+            let parts = [Some(key), value].into_iter().flatten();
             checked = std::mem::replace(&mut checked, Ok(())).and_then(|()| check_text(encoding, parts.clone()));
             parts.map(|bytes| bytes.len()).sum()
         };
@@ -57,9 +66,9 @@ pub(super) async fn check_all<P: Paged>(
     checked
 }
 
-/// Applies [`check_text`] to the keys and values of `records`.
+/// Fails if `encoding` is text and any of `records` has a key or a value that is not UTF-8.
 pub(super) async fn check_records(encoding: Encoding, records: &Records) -> Result<(), HttpError> {
-    check_all(encoding, records, |record| [Some(&record.key), Some(&record.value)]).await
+    check_all(encoding, records, |record| KeyAndValue { key: &record.key, value: Some(&record.value) }).await
 }
 
 /// Writes a key or a value as the field `name`. If the client asked for text but the bytes are not
@@ -103,7 +112,7 @@ pub(super) async fn write_keys(
     keys: impl Paged<Item = Bytes>,
     to: &mut Body,
 ) -> Result<(), HttpError> {
-    check_all(encoding, &keys, |key| [Some(key), None]).await?;
+    check_all(encoding, &keys, |key| KeyAndValue { key, value: None }).await?;
     to.push_str("[");
     to.push_list(keys, 0, ",", move |key, to| to.push_json_string(key, encoding == Encoding::Text));
     to.push_str("]");
@@ -115,7 +124,8 @@ pub(super) fn answer<T>(result: &AtRevision<T>, body: &Value) -> HttpResponse {
     response_at_revision(result, body.to_string().into_bytes().into())
 }
 
-/// Like [`answer`], but for a lazily encoded body of any size.
+/// Builds a 200 response with the revision of `result`. Unlike in [`answer`], `body` is encoded
+/// only as the client reads it, so it may have any size.
 pub(super) fn response_at_revision<T>(result: &AtRevision<T>, body: Body) -> HttpResponse {
     let mut response = response::with_revision(json_body(200, body), result.revision);
     if result.repeated {

@@ -35,8 +35,8 @@ use warp::{Filter, Rejection};
 /// Maximum size of a body, in bytes: the longest value with every byte escaped, plus the
 /// surrounding JSON. A larger `max_request_bytes` raises the limit.
 const BODY_MAX: usize = 6 * VALUE_MAX + 4096;
-/// Changes under these paths take several steps, so they use the timeout for administrative
-/// requests.
+/// The paths of administrative changes. Such a change takes several steps, so it gets the timeout
+/// for administrative requests instead of the ordinary one.
 const ADMIN_PATHS: [&str; 5] = ["/config", "/leader", "/members", "/upgrade", "/users"];
 
 /// The header that names the client's session.
@@ -68,8 +68,9 @@ pub(super) struct HttpRequest {
     pub(super) path: String,
     /// When the request's headers arrived.
     pub(super) received: Instant,
-    /// When the request must be answered.
+    /// The time by which the request must be answered.
     deadline: Instant,
+    /// Whether `deadline` may be extended. That depends on whether the client has set a timeout.
     waiter: Waiter,
     /// Whether the key is in the parameter `key` rather than in the path: `/kvstore/?key=…`.
     pub(super) has_key_parameter: bool,
@@ -116,8 +117,8 @@ pub(super) fn read_request(service: Arc<Service>) -> impl Filter<Extract = (Http
         .and(warp::header::headers_cloned())
         .and(warp::body::stream())
         .and(warp::ext::optional().map(move |client| (client, service.clone())))
-        .then(move |method, path: FullPath, query: String, headers: HeaderMap, body, more| async move {
-            let (client, service): (Option<Client>, Arc<Service>) = more;
+        .then(move |method, path: FullPath, query: String, headers: HeaderMap, body, client_and_service| async move {
+            let (client, service): (Option<Client>, Arc<Service>) = client_and_service;
             let body_max = service.request_limits().map_or(0, |limits| 4 * limits.bytes + 4096).max(BODY_MAX);
             let (certificate, from, share, connection) = client
                 .map(|it| (it.certificate, Some(it.address), Some(it.share), Some(it.activity)))
@@ -134,8 +135,9 @@ pub(super) fn read_request(service: Arc<Service>) -> impl Filter<Extract = (Http
             let is_admin = method != Method::GET && ADMIN_PATHS.iter().any(|start| path.starts_with(start));
             let default_timeout =
                 |bytes| if is_admin { service.default_admin_timeout() } else { service.default_request_timeout(bytes) };
-            // The default timeout grows with the body's size, but only once the body has actually
-            // arrived.
+            // The default timeout grows with the body's size. While the body is being read, use the
+            // timeout for an empty body. The deadline is recomputed below from the bytes that
+            // actually arrived.
             let deadline = received + client_timeout.unwrap_or_else(|| default_timeout(0));
             let length = headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
             let body = if length.is_some_and(|length| length > body_max) && expects_continue(&headers) {
@@ -173,7 +175,7 @@ pub(super) fn read_request(service: Arc<Service>) -> impl Filter<Extract = (Http
         })
 }
 
-/// The value of a header that may be given once.
+/// Returns the value of the header `name`. Fails if the header is repeated or is not text.
 pub(super) fn header<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>, HttpError> {
     let mut all = headers.get_all(name).iter();
     let text = all.next().map(warp::http::HeaderValue::to_str).transpose();
@@ -281,15 +283,18 @@ async fn read_body<B: Buf, E: Display>(
 }
 
 /// Decodes percent-encoded text. Each `%` must begin an escape, and the result must be UTF-8. On
-/// failure, `code` is the error code, and `what` names the text in the error message.
-pub(super) fn decode(encoded: &str, code: ErrorCode, what: &str) -> Result<String, HttpError> {
+/// failure, `code` is the error code, and `description` names the text in the error message.
+pub(super) fn decode(encoded: &str, code: ErrorCode, description: &str) -> Result<String, HttpError> {
     let bytes = encoded.as_bytes();
     let is_escape = |at: usize| bytes.get(at + 1..at + 3).is_some_and(|hex| hex.iter().all(u8::is_ascii_hexdigit));
     if (0..bytes.len()).any(|at| bytes[at] == b'%' && !is_escape(at)) {
-        return Err(HttpError::new(code, format!("{what} has a % that is not followed by two hexadecimal digits")));
+        return Err(HttpError::new(
+            code,
+            format!("{description} has a % that is not followed by two hexadecimal digits"),
+        ));
     }
     let decoded = percent_decode_str(encoded).decode_utf8();
-    decoded.map(|text| text.into_owned()).map_err(|_| HttpError::new(code, format!("{what} is not UTF-8")))
+    decoded.map(|text| text.into_owned()).map_err(|_| HttpError::new(code, format!("{description} is not UTF-8")))
 }
 
 fn parse_query(query: &str) -> Result<BTreeMap<String, String>, HttpError> {
@@ -313,13 +318,14 @@ fn parse_query(query: &str) -> Result<BTreeMap<String, String>, HttpError> {
 /// Decodes the percent-encoded key in a path.
 ///
 /// Many clients and proxies remove the segments `.` and `..` from a path. A key like `a/../b` is
-/// therefore refused: sent through one of them, the same URL would write the key `b`. The keys `.`
-/// and `..` on their own are accepted, for clients of the first release. They are harmless: with
-/// the segment removed, the path is the key listing or an unknown path, and nothing is written.
+/// therefore refused: such a client or proxy would turn the same URL into a write of the key `b`.
+/// The keys `.` and `..` on their own are accepted, because the first release accepted them. They
+/// are harmless: if a proxy removes the segment, the request goes to the key listing or to an
+/// unknown path, and nothing is written.
 fn parse_key(encoded: &str) -> Result<Key, HttpError> {
     if encoded.contains('/') && encoded.split('/').any(is_dot_segment) {
-        let message = "the path has a segment . or .., which many clients and proxies remove, so that another key is \
-                       written: name the key as in /kvstore/?key=a%2F..%2Fb";
+        let message = "the path has a segment . or .., which many clients and proxies remove, so the wrong key could \
+                       be written. Pass the key as a parameter instead, as in /kvstore/?key=a%2F..%2Fb";
         return Err(HttpError::new(ErrorCode::DotSegment, message));
     }
     Ok(Key::new(decode(encoded, ErrorCode::BadKey, "the key")?.as_str())?)
@@ -339,7 +345,8 @@ impl HttpRequest {
         pairs.filter(move |(other, _)| *other == name).map(|(_, value)| value)
     }
 
-    /// Records the caller in the connection's load statistics.
+    /// Records the name of the request's user in the connection's load statistics, which `GET
+    /// /clients` reports.
     pub(super) fn note_user(&self) {
         if let Some(connection) = &self.connection {
             connection.load.note_user(self.caller.user_of_token(), || self.caller.user_of_certificate());
@@ -354,7 +361,7 @@ impl HttpRequest {
     /// Returns the requested key, from the parameter `key` or from `rest`, which is the path after
     /// `/kvstore/`.
     pub(super) fn key(&self, rest: &str) -> Result<Key, HttpError> {
-        if self.has_key_parameter { Ok(Key::new(self.bytes(KEY)?)?) } else { parse_key(rest) }
+        if self.has_key_parameter { Ok(Key::new(self.bytes_parameter(KEY)?)?) } else { parse_key(rest) }
     }
 
     /// Refuses a request with any parameter other than `names` and `timeout_ms`, so that a mistyped
@@ -381,12 +388,12 @@ impl HttpRequest {
 
     /// Decodes a parameter that contains a key, using the request's [`Encoding`]. A missing
     /// parameter yields empty bytes.
-    pub(super) fn bytes(&self, name: &str) -> Result<Bytes, HttpError> {
+    pub(super) fn bytes_parameter(&self, name: &str) -> Result<Bytes, HttpError> {
         let decoded = Encoding::from_request(self)?.decode(name, self.parameter(name)?.unwrap_or(""));
         decoded.map_err(|why| HttpError::new(ErrorCode::BadParameter, why))
     }
 
-    pub(super) fn number(&self, name: &str) -> Result<Option<u64>, HttpError> {
+    pub(super) fn number_parameter(&self, name: &str) -> Result<Option<u64>, HttpError> {
         let parse = |text: &str| {
             text.parse().map_err(|_| {
                 let message = format!("{name} is {text:?}, and must be a whole number of at most {}", u64::MAX);
@@ -397,7 +404,7 @@ impl HttpRequest {
     }
 
     /// Parses a boolean parameter. It is false if it is missing, and true if it has no value.
-    pub(super) fn flag(&self, name: &str) -> Result<bool, HttpError> {
+    pub(super) fn bool_parameter(&self, name: &str) -> Result<bool, HttpError> {
         match self.parameter(name)? {
             None | Some("false") => Ok(false),
             Some("true" | "") => Ok(true),
@@ -409,7 +416,7 @@ impl HttpRequest {
 
     /// Parses the parameter `ver`.
     pub(super) fn version(&self) -> Result<Option<u64>, HttpError> {
-        let ver = self.number("ver")?;
+        let ver = self.number_parameter("ver")?;
         if ver.is_some_and(|ver| ver > VERSION_MAX) {
             return Err(HttpError::new(ErrorCode::BadParameter, format!("ver may be at most {VERSION_MAX}")));
         }
@@ -428,17 +435,18 @@ impl HttpRequest {
         }
     }
 
-    /// The value of a header that may be given once.
+    /// Returns the value of the header `name`. Fails if the header is repeated or is not text.
     pub(super) fn header(&self, name: &str) -> Result<Option<&str>, HttpError> {
         header(&self.headers, name)
     }
 
-    /// Returns the service context for a route that does not support sessions.
+    /// Returns the [`Context`] (caller and deadline) to pass to the service. It has no session, so
+    /// use it for routes that do not support sessions.
     pub(super) fn context(&self) -> Context<'_> {
         Context { caller: &self.caller, deadline: self.deadline, waiter: self.waiter, session: None }
     }
 
-    /// Returns the service context, with the session from the request's headers, if any.
+    /// Like [`Self::context`], but includes the client's session if the request's headers name one.
     pub(super) fn context_in_session(&self) -> Result<Context<'_>, HttpError> {
         let bad = |message: String| HttpError::new(ErrorCode::BadHeader, message);
         let session = match (self.header(SESSION)?, self.header(SEQUENCE)?) {
@@ -450,7 +458,7 @@ impl HttpRequest {
                 })?;
                 Some(SessionPosition { name: name.parse().map_err(bad)?, sequence })
             }
-            _ => return Err(bad(format!("the headers {SESSION} and {SEQUENCE} go together"))),
+            _ => return Err(bad(format!("the headers {SESSION} and {SEQUENCE} must be sent together"))),
         };
         Ok(Context { session, ..self.context() })
     }
@@ -473,24 +481,24 @@ impl HttpRequest {
         Ok(![&b""[..], b"null", b"{}"].contains(&self.body()?.trim_ascii()))
     }
 
-    /// Parses the body as JSON. `form` describes the expected shape for error messages.
+    /// Parses the body as JSON. `expected_shape` describes a valid body, for the error message.
     ///
-    /// If parsing fails, the body is converted from UTF-16 or stripped of a byte order mark, as
-    /// Windows tools write them, and parsed again.
-    pub(super) fn json<T: DeserializeOwned>(&self, form: impl Display) -> Result<T, HttpError> {
+    /// Some Windows tools write UTF-16, or begin the text with a byte order mark. So if parsing
+    /// fails, the body is converted to plain UTF-8 and parsed again.
+    pub(super) fn parse_json<T: DeserializeOwned>(&self, expected_shape: impl Display) -> Result<T, HttpError> {
         let bytes = self.body()?;
         let parsed = serde_json::from_slice(bytes).or_else(|error| match text_file::decode(bytes) {
             Ok(text) if text.as_bytes() != bytes => serde_json::from_str(&text).map_err(|error| error.to_string()),
             Ok(_) => Err(error.to_string()),
             Err(why) => Err(why),
         });
-        parsed.map_err(|why| HttpError::new(ErrorCode::BadBody, format!("the body must be {form}: {why}")))
+        parsed.map_err(|why| HttpError::new(ErrorCode::BadBody, format!("the body must be {expected_shape}: {why}")))
     }
 
     /// Returns the value and the version from the body of a `PUT` to `key`.
     pub(super) fn put_body(&self, key: &[u8]) -> Result<(Bytes, Option<u64>), HttpError> {
-        let Object::<PutBody>(body) =
-            self.json(format_args!("{{\"val\": text, \"ver\": whole number of at most {VERSION_MAX}, or none}}"))?;
+        let Object::<PutBody>(body) = self
+            .parse_json(format_args!("{{\"val\": text, \"ver\": optional whole number of at most {VERSION_MAX}}}"))?;
         let encoding = Encoding::from_request(self)?;
         let decode = |name, text| encoding.decode(name, text).map_err(|why| HttpError::new(ErrorCode::BadBody, why));
         if body.key.as_deref().map(|other| decode("key", other)).transpose()?.is_some_and(|other| *other != *key) {
@@ -505,7 +513,7 @@ mod tests {
     use super::*;
     use futures_util::stream;
 
-    fn chunks(sizes: &[usize]) -> impl Stream<Item = Result<&'static [u8], &'static str>> {
+    fn body_in_chunks(sizes: &[usize]) -> impl Stream<Item = Result<&'static [u8], &'static str>> {
         stream::iter(sizes.iter().map(|size| Ok(&[7; 1000][..*size])).collect::<Vec<_>>())
     }
 
@@ -514,11 +522,11 @@ mod tests {
         let share = ConnectionShare::new(MemoryPools::for_gauge(Default::default()));
         let max = 20_000;
         let end = Instant::now() + Duration::from_secs(60);
-        let small = read_body(chunks(&[300, 300]), None, max, &share, end).await.expect("it fits");
+        let small = read_body(body_in_chunks(&[300, 300]), None, max, &share, end).await.expect("it fits");
         assert!(small.bytes.len() == 600 && small.upload.is_none());
-        let large = read_body(chunks(&[1000; 20]), None, max, &share, end).await.expect("it fits");
+        let large = read_body(body_in_chunks(&[1000; 20]), None, max, &share, end).await.expect("it fits");
         assert_eq!((large.bytes.len(), large.upload.map(|upload| upload.bytes)), (max, Some(max)));
-        let longer = read_body(chunks(&[1000; 21]), None, max, &share, end).await;
+        let longer = read_body(body_in_chunks(&[1000; 21]), None, max, &share, end).await;
         assert_eq!(longer.expect_err("it is too long").code, ErrorCode::TooLarge);
         let broken = stream::iter([Ok(&[7; 10][..]), Err("gone")]);
         assert_eq!(

@@ -16,8 +16,9 @@ use warp::http::{HeaderName, HeaderValue, Response, StatusCode};
 /// Maximum number of chunks that are encoded before a response is sent. A body that ends within
 /// them is sent as one buffer.
 const EAGER_CHUNKS_MAX: usize = 8;
-/// Responses up to this size get a `content-length`. Larger ones are streamed without it, which
-/// breaks no client, because no release could send them.
+/// Maximum size of a response that gets a `content-length` header, in bytes. Larger responses are
+/// streamed without the header. Existing clients cannot depend on the header for those, because
+/// earlier releases could not send responses that large.
 const MEASURED_BYTES_MAX: usize = 256 << 20;
 
 pub(in crate::api) type HttpResponse = warp::reply::Response;
@@ -32,7 +33,7 @@ fn no_store() -> HeaderValue {
 /// Builds a response with `value` as its JSON body.
 pub(super) fn json_response<T: Serialize>(status: u16, value: &T) -> HttpResponse {
     let body = serde_json::to_vec(value).expect("every answer can be written as JSON");
-    response(status, "application/json", body)
+    build_response(status, "application/json", body)
 }
 
 /// Builds a response with `entry` as its JSON body, and with the entry's entity tag.
@@ -62,7 +63,8 @@ pub(super) fn with_cluster_id(mut response: HttpResponse, id: Option<u64>) -> Ht
     response
 }
 
-/// Adds the entity tag for version `ver`. Pass `None` for a key without a value.
+/// Adds the header `ETag` for version `ver`. Adds nothing if `ver` is `None`, which stands for a
+/// key without a value.
 pub(super) fn with_tag(mut response: HttpResponse, ver: Option<u64>) -> HttpResponse {
     if let Some(tag) = ver.map(entity_tag) {
         response.headers_mut().insert(ETAG, HeaderValue::try_from(tag).expect("a number is valid in a header"));
@@ -70,8 +72,8 @@ pub(super) fn with_tag(mut response: HttpResponse, ver: Option<u64>) -> HttpResp
     response
 }
 
-/// Builds a response with a JSON `body`. A large body is encoded as the client reads it, and needs
-/// [`add_length`].
+/// Builds a response with a JSON `body`. A large body is encoded only as the client reads it, so
+/// the response has no `content-length` until the caller passes it to [`add_length`].
 pub(in crate::api) fn json_body(status: u16, mut body: Body) -> HttpResponse {
     let mut first = Vec::new();
     for _ in 0..EAGER_CHUNKS_MAX {
@@ -80,7 +82,7 @@ pub(in crate::api) fn json_body(status: u16, mut body: Body) -> HttpResponse {
         }
     }
     if body.is_empty() {
-        return response(status, "application/json", first);
+        return build_response(status, "application/json", first);
     }
     let mut whole = Body::from(first);
     whole.append(body);
@@ -105,7 +107,7 @@ pub(in crate::api) async fn add_length(response: &mut HttpResponse, memory: Gaug
 
 /// Builds a 200 response with metrics in Prometheus's text format.
 pub(super) fn metrics_text(body: String) -> HttpResponse {
-    response(200, "text/plain; version=0.0.4", body.into_bytes())
+    build_response(200, "text/plain; version=0.0.4", body.into_bytes())
 }
 
 /// Builds a 200 response that streams lines of JSON. If `chunks` yields an error, the connection is
@@ -134,7 +136,7 @@ pub(in crate::api) fn endless(
     response
 }
 
-/// Whether `response` is [`endless`].
+/// Whether `response` was built by [`endless`], and so lasts until the client or the node ends it.
 pub(super) fn is_endless(response: &HttpResponse) -> bool {
     response.extensions().get::<Endless>().is_some()
 }
@@ -142,7 +144,7 @@ pub(super) fn is_endless(response: &HttpResponse) -> bool {
 impl HttpError {
     /// Converts this error to a response.
     pub(super) fn into_response(self) -> HttpResponse {
-        let mut response = response(self.code.status(), "application/json", self.body());
+        let mut response = build_response(self.code.status(), "application/json", self.body());
         if let Some((name, value)) = self.header.map(|header| *header) {
             let value = HeaderValue::try_from(value).expect("methods and versions are valid in a header");
             response.headers_mut().insert(name, value);
@@ -151,7 +153,7 @@ impl HttpError {
     }
 }
 
-pub(super) fn response(status: u16, content_type: &'static str, body: Vec<u8>) -> HttpResponse {
+pub(super) fn build_response(status: u16, content_type: &'static str, body: Vec<u8>) -> HttpResponse {
     let builder =
         Response::builder().status(status).header(CONTENT_TYPE, content_type).header(CACHE_CONTROL, no_store());
     builder.body(body.into()).expect("status and headers are valid")

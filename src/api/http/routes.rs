@@ -1,9 +1,9 @@
 //! The routing table, and the dispatch of each request to its handler.
 //!
-//! To add a route, write its handler in the file of its topic and add a row to [`ROUTES`]. The
-//! rest is derived from the table. Unknown paths get 404. Unsupported methods get 405 with an
-//! `Allow` header. Every `GET` route also answers `HEAD`. The metrics take their labels from the
-//! table, too.
+//! To add a route, write its handler in the file for its kind of resource (such as `leases.rs`),
+//! and add a row to [`ROUTES`]. Everything else is derived from the table: unknown paths get 404.
+//! Unsupported methods get 405 with an `Allow` header. Every `GET` route also answers `HEAD`. The
+//! metrics take their labels from the table, too.
 
 use super::access::{Access, admit};
 use super::browsers::refuse_foreign_page;
@@ -109,17 +109,20 @@ const fn route(
     Route { path, methods, kind, access, handler }
 }
 
-/// Whether requests for `path`, with any method, are served beyond `connections_max`. That holds
-/// for the administrative routes, which matter most when the node is overloaded, and for sessions,
-/// which cluster changes use.
+/// Whether requests for `path` are served even on a connection that exceeds `connections_max`. This
+/// is true for the administrative routes, because an operator needs them most when the node is
+/// overloaded. It is also true for the session routes, because clients open a session to change the
+/// cluster.
 pub(super) fn is_served_beyond_limit(path: &str) -> bool {
     ROUTES.iter().any(|route| matches!(route.kind, "operator" | "session") && route.matches(path).is_some())
 }
 
-/// Whether a port for this `audience` serves the request.
+/// Whether a port serves a request with this `method` and `path`. `audience` is the kind of traffic
+/// that the port is configured for.
 ///
-/// A gRPC port also serves the administrative reads, because peers and `kv doctor` know only a
-/// member's advertised address. It serves the requests of `kv upgrade` for the same reason.
+/// A port that is configured only for gRPC still serves the read-only administrative routes and the
+/// requests of `kv upgrade`. The reason is that peers and the `kv` tool know only a member's
+/// advertised address, which may be such a port.
 pub(super) fn is_served_to(audience: Audience, method: &Method, path: &str) -> bool {
     audience.has_gateway()
         || match path.split('/').nth(1) {
@@ -154,8 +157,8 @@ impl Route {
     }
 
     /// Returns the metrics label `kind` for a request that has this route's path but an unsupported
-    /// method. That is normally the route's own label. Under `/kvstore/` it is `other`, because the
-    /// labels there depend on the method.
+    /// method. That is normally the route's own label. For paths under `/kvstore/` the label is
+    /// `other`, because each method has its own label there (`get`, `put` or `delete`).
     fn kind_without_method(&self) -> &'static str {
         if self.path.starts_with("/kvstore/") { OTHER } else { self.kind }
     }
@@ -174,12 +177,13 @@ struct RoutingError {
     kind: &'static str,
 }
 
-/// Finds the route for `method` and `path`. `has_key_parameter` means that the key is in a query parameter
-/// instead of the path.
+/// Finds the route for `method` and `path`. `has_key_parameter` means that the key is in a query
+/// parameter instead of the path.
 fn find<'a>(method: &Method, path: &'a str, has_key_parameter: bool) -> Result<MatchedRoute<'a>, RoutingError> {
     let by_path = |route: &'static Route| Some((route, route.matches(path)?));
-    let by_key = |route: &'static Route| (route.path == KEY_PATH).then_some((route, ""));
-    let found = ROUTES.iter().find_map(|route| if has_key_parameter { by_key(route) } else { by_path(route) });
+    let by_key_parameter = |route: &'static Route| (route.path == KEY_PATH).then_some((route, ""));
+    let found =
+        ROUTES.iter().find_map(|route| if has_key_parameter { by_key_parameter(route) } else { by_path(route) });
     let Some((first, rest)) = found else {
         let error = HttpError::new(ErrorCode::NotFound, format!("there is nothing at {path}"));
         return Err(RoutingError { error, kind: OTHER });
@@ -202,31 +206,34 @@ fn check_headers(service: &Service, request: &HttpRequest, route: &Route) -> Res
     if !request.has_special_headers || request.is_read() {
         return Ok(());
     }
-    refuse_foreign_page(&request.headers, || service.monitor.addresses())?;
+    refuse_foreign_page(&request.headers, || service.monitor.member_addresses())?;
     refuse_unsupported(request, route.path == KEY_PATH)
 }
 
-async fn answer(service: &Service, request: &HttpRequest, route: &Route, rest: &str) -> HandlerResult {
+/// Checks the caller's permissions and the request's headers, and then calls the route's handler.
+async fn handle_request(service: &Service, request: &HttpRequest, route: &Route, rest: &str) -> HandlerResult {
     admit(service, request, route.access, rest).await?;
     check_headers(service, request, route)?;
     (route.handler)(service, request, rest).await
 }
 
-/// If `answer` denies access, returns its error code for the audit log. The message is not used,
-/// because it may contain a key.
+/// If `answer` is an error that denies access, returns the error's code, for the audit log. The
+/// audit log does not get the error's message, because the message may contain a key.
 fn denial(answer: &HandlerResult) -> Option<&'static str> {
     let error = answer.as_ref().err()?;
     let codes = [ErrorCode::Unauthorized, ErrorCode::Forbidden, ErrorCode::ForeignPage];
     codes.into_iter().find(|code| error.code == *code).map(ErrorCode::name)
 }
 
-/// Whether a request reads or writes data, and does not wait for a change.
+/// Whether a request counts in the node's statistics of data requests. Administrative requests,
+/// backups and reads that wait for a key to change do not count.
 fn is_traffic(kind: &str, request: &HttpRequest) -> bool {
     !matches!(kind, "operator" | "backup" | OTHER) && !matches!(request.parameter("wait_ver_gt"), Ok(Some(_)))
 }
 
-/// Returns the value of the metrics label `outcome` for an HTTP status. A 403 counts as `denied`
-/// only if it is a [`denial`], which the caller must check.
+/// Returns the value of the metrics label `outcome` for an HTTP status. Status 403 yields
+/// `malformed`, because it has causes other than denied access. The caller detects denied access
+/// with [`denial`], and then uses the label `denied` instead.
 pub(super) fn outcome(status: u16) -> &'static str {
     match status {
         200 | 304 => "done",
@@ -239,10 +246,18 @@ pub(super) fn outcome(status: u16) -> &'static str {
     }
 }
 
+/// The labels of one series of the counter `paxos_http_requests_total`.
+pub(crate) struct RequestCounterLabels {
+    pub(crate) kind: &'static str,
+    pub(crate) outcome: &'static str,
+}
+
 /// Returns all pairs of the labels `kind` and `outcome`, to initialize the request counters to 0.
-pub(crate) fn request_counter_labels() -> impl Iterator<Item = (&'static str, &'static str)> {
+pub(crate) fn request_counter_labels() -> impl Iterator<Item = RequestCounterLabels> {
     let kinds: BTreeSet<&str> = ROUTES.iter().map(|route| route.kind).chain([OTHER, etcd::KIND]).collect();
-    kinds.into_iter().flat_map(|kind| [200, 400, 401, 409, 500, 503, 504].map(|status| (kind, outcome(status))))
+    kinds.into_iter().flat_map(|kind| {
+        [200, 400, 401, 409, 500, 503, 504].map(|status| RequestCounterLabels { kind, outcome: outcome(status) })
+    })
 }
 
 /// Returns a warp filter that answers every request, and updates the request metrics.
@@ -254,7 +269,7 @@ pub(super) fn routes(service: Service) -> impl Filter<Extract = (HttpResponse,),
         async move {
             let (kind, answer) = match find(&request.method, &request.path, request.has_key_parameter) {
                 Ok(MatchedRoute { route, rest }) => {
-                    let answer = answer(&service, &request, route, rest).await;
+                    let answer = handle_request(&service, &request, route, rest).await;
                     if let Some(why) = denial(&answer) {
                         service.audit.record_denial(
                             request.context().caller,
@@ -292,8 +307,8 @@ mod tests {
 
     #[test]
     fn every_outcome_has_a_counter_from_the_beginning() {
-        let request_counter_labels: BTreeSet<&str> = request_counter_labels().map(|(_, outcome)| outcome).collect();
-        assert!((200..600).all(|status| request_counter_labels.contains(outcome(status))));
+        let outcomes: BTreeSet<&str> = request_counter_labels().map(|labels| labels.outcome).collect();
+        assert!((200..600).all(|status| outcomes.contains(outcome(status))));
     }
 
     #[test]

@@ -22,8 +22,8 @@ use std::time::Instant;
 use tokio::sync::watch;
 use warp::http::request::Builder;
 
-/// Sends a request to the HTTP interface of a node with the loop `node`. Returns the status and the
-/// body of the response.
+/// Sends a request to the HTTP API of a node whose event loop is the fake `node`. Returns the
+/// status and the body of the response.
 async fn send(node: &FakeLoop, method: &str, path: &str, body: &str) -> (u16, Value) {
     exchange(node, warp::http::Request::builder().method(method).uri(path), body).await
 }
@@ -77,7 +77,7 @@ async fn a_timeout_leaves_the_outcome_of_a_write_unknown_and_refuses_a_read() {
 
 /// A write without a client session uses the node's internal session, which can also expire.
 #[tokio::test]
-async fn only_a_client_with_a_session_is_told_that_it_has_ended() {
+async fn session_expiry_is_reported_only_to_a_client_that_uses_its_own_session() {
     for (in_session, code) in [(false, "outcome_unknown"), (true, "session_lost")] {
         let node = Arc::new(FakeLoop::default());
         let fake_loop = node.clone();
@@ -112,16 +112,16 @@ async fn a_read_never_shows_an_older_state_than_an_earlier_read() {
 
 /// To restore a backup, a node finds the entries that the cluster lacks, and then writes them.
 /// Between these steps the cluster may collect tombstones, which raises the version of all absent
-/// keys. The write of a key that the backup has as deleted then conflicts, and the session caches
-/// that conflict. The restore must still succeed, because the key is deleted both in the cluster
-/// and in the backup.
+/// keys. If the backup has a tombstone for a key, writing that tombstone then fails with a version
+/// conflict, and the session caches the conflict. The restore must still succeed, because the key
+/// is deleted both in the cluster and in the backup.
 #[tokio::test]
 async fn tombstone_collection_during_a_restore_does_not_stop_it() {
     let node = Arc::new(FakeLoop::default());
     let fake_loop = node.clone();
     let loop_thread = thread::spawn(move || {
         let mut executor = Executor::<Kv>::default();
-        let show = |executor: &Executor<Kv>| {
+        let answer_read = |executor: &Executor<Kv>| {
             let (number, read) = fake_loop.asked.recv().expect("a request");
             assert!(matches!(read, Request::Read(_)), "a quorum confirms the state first: {read:?}");
             let answer = Answer::Entry(executor.machine.get(&"".into()));
@@ -132,10 +132,10 @@ async fn tombstone_collection_during_a_restore_does_not_stop_it() {
             let (number, _) = fake_loop.asked.recv().expect("a write");
             fake_loop.answer(number, ClientAnswer::Outcome(Outcome::Done(Done::Applied(Reply::Written(written)))));
         };
-        show(&executor);
+        answer_read(&executor);
         executor.machine.apply(&Command::RaiseFloor { to: 9 });
         answer(vec![Written::Conflict(executor.machine.get(&"k".into()))]);
-        show(&executor);
+        answer_read(&executor);
         answer(Vec::new());
     });
     let head = warp::http::Request::builder().method("POST").uri("/restore");
@@ -145,8 +145,8 @@ async fn tombstone_collection_during_a_restore_does_not_stop_it() {
     loop_thread.join().expect("the loop was asked");
 }
 
-/// The node loop must not build listings. Listing a million keys would delay its heartbeats for
-/// longer than the other nodes wait.
+/// Key listings must be built outside the node's event loop. Listing a million keys there would
+/// delay the node's heartbeats until the other nodes time out.
 #[tokio::test]
 async fn a_long_listing_is_built_outside_the_node_loop_and_matches_the_state_machine() {
     const PAGE: u64 = 10 * crate::service::KEYS_PER_PAGE as u64;

@@ -106,7 +106,11 @@ impl CompareBody {
             (None, None, Some(revision), None, None) => Target::Create(revision),
             (None, None, None, Some(revision), None) => Target::Mod(revision),
             (None, None, None, None, Some(lease)) => Target::Lease(lease),
-            _ => return Err("a compare must have one of val, version, create_revision, mod_revision and lease".into()),
+            _ => {
+                return Err(
+                    "a compare must have exactly one of val, version, create_revision, mod_revision and lease".into()
+                );
+            }
         };
         Ok(Compare { keys, relation, target })
     }
@@ -117,7 +121,7 @@ impl OperationBody {
         Ok(match self {
             OperationBody::Get(get) => Operation::Range(Box::new(get.0.parse(encoding)?)),
             OperationBody::Put(Object(PutBody { val: None, ignore_value: false, .. })) => {
-                return Err("a put must have val, or ignore_value".into());
+                return Err("a put must have either val or ignore_value".into());
             }
             OperationBody::Put(Object(put)) => Operation::Put(Put {
                 key: encoding.decode("key", &put.key)?,
@@ -137,8 +141,8 @@ impl OperationBody {
 }
 
 /// Refuses JSON with more objects, or deeper nesting, than a valid transaction can have. This runs
-/// before parsing, because the parsed form takes many times the size of the text. Each operation
-/// consists of two objects, and the transaction itself is one.
+/// before parsing, because the parsed form takes many times the size of the text. The limits are
+/// doubled because each operation consists of two JSON objects, as in `{"put": {...}}`.
 fn check_shape(json: &str, limits: RequestLimits) -> Result<(), mvcc::Error> {
     let mut objects = 0;
     let mut depth = 0_usize;
@@ -161,20 +165,23 @@ fn check_shape(json: &str, limits: RequestLimits) -> Result<(), mvcc::Error> {
     Ok(())
 }
 
-fn parse(request: &HttpRequest, encoding: Encoding, limits: RequestLimits) -> Result<Txn, HttpError> {
+fn parse_transaction(request: &HttpRequest, encoding: Encoding, limits: RequestLimits) -> Result<Txn, HttpError> {
     let bad = |why| HttpError::new(ErrorCode::BadBody, why);
     let text = text_file::decode(request.body()?).map_err(|why| bad(format!("the body must be JSON: {why}")))?;
     check_shape(&text, limits).map_err(Error::from)?;
-    let Object::<TxnBody>(body) = request.json(r#"{"compare": […], "success": […], "failure": […]}"#)?;
+    let Object::<TxnBody>(body) = request.parse_json(r#"{"compare": […], "success": […], "failure": […]}"#)?;
     body.parse(encoding).map_err(bad)
 }
 
-/// Writes the fields of `txn` and its closing brace. Adds the records of its ranges to `found`.
+/// Writes the fields of the response `txn` as JSON, followed by the closing brace. `deferred_records`
+/// supplies the records that were left in the store instead of being copied into `txn`. The records
+/// of each range read are also added to `range_records`, so that the caller can check that they are valid
+/// text.
 fn write_txn(
     encoding: Encoding,
     txn: TxnResponse,
-    stored: &mut DeferredRecords,
-    found: &mut Vec<Records>,
+    deferred_records: &mut DeferredRecords,
+    range_records: &mut Vec<Records>,
     to: &mut Body,
 ) -> Result<(), Error> {
     to.push_str(&format!(r#""succeeded":{},"responses":["#, txn.succeeded));
@@ -182,8 +189,8 @@ fn write_txn(
         to.push_str(if index == 0 { "{" } else { ",{" });
         match response {
             OperationResponse::Range(mut range) => {
-                let records = stored.next_or(std::mem::take(&mut range.records));
-                found.push(records.clone());
+                let records = deferred_records.next_or(std::mem::take(&mut range.records));
+                range_records.push(records.clone());
                 to.push_str(r#""get":"#);
                 write_range_result(encoding, &range, records, to);
             }
@@ -195,7 +202,7 @@ fn write_txn(
             }
             OperationResponse::Delete { deleted, previous, .. } => {
                 to.push_str(&format!(r#""delete":{{"deleted":{deleted}"#));
-                let previous = stored.next_or(previous);
+                let previous = deferred_records.next_or(previous);
                 if !previous.is_empty() {
                     to.push_str(r#","previous":"#);
                     write_records(encoding, previous, to);
@@ -204,9 +211,13 @@ fn write_txn(
             }
             OperationResponse::Txn(nested) => {
                 to.push_str(r#""txn":{"#);
-                write_txn(encoding, nested, stored, found, to)?;
+                write_txn(encoding, nested, deferred_records, range_records, to)?;
             }
-            _ => return Err(Error::Internal("a transaction has a response that HTTP cannot show".into())),
+            _ => {
+                return Err(Error::Internal(
+                    "the transaction's result has a kind of response that the HTTP API does not support".into(),
+                ));
+            }
         }
         to.push_str("}");
     }
@@ -219,7 +230,7 @@ pub(super) async fn transact(service: &Service, request: &HttpRequest, _: &str) 
     request.allow_parameters(&["consistency", "encoding"])?;
     let encoding = Encoding::from_request(request)?;
     let consistency = request.consistency()?;
-    let txn = parse(request, encoding, service.request_limits().unwrap_or_default())?;
+    let txn = parse_transaction(request, encoding, service.request_limits().unwrap_or_default())?;
     let is_read = txn.is_read_only();
     if consistency == Consistency::Local && !is_read {
         return Err(HttpError::new(
@@ -229,11 +240,11 @@ pub(super) async fn transact(service: &Service, request: &HttpRequest, _: &str) 
     }
     let mut done =
         service.store.transact(&request.context_in_session()?, txn, consistency, idempotency_key(request)?).await?;
-    let (txn, mut stored) = std::mem::take(&mut done.value);
+    let (txn, mut deferred_records) = std::mem::take(&mut done.value);
     let mut body = Body::from(format!(r#"{{"revision":{},"#, done.revision).into_bytes());
-    let mut found = Vec::new();
-    write_txn(encoding, txn, &mut stored, &mut found, &mut body)?;
-    for records in found.iter().filter(|_| is_read) {
+    let mut range_records = Vec::new();
+    write_txn(encoding, txn, &mut deferred_records, &mut range_records, &mut body)?;
+    for records in range_records.iter().filter(|_| is_read) {
         check_records(encoding, records).await?;
     }
     Ok(response_at_revision(&done, body))

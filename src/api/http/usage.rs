@@ -17,15 +17,23 @@ use tokio::time::{Instant, sleep};
 const SAMPLE_TIME: Duration = Duration::from_secs(1);
 /// Maximum number of clients in a response.
 const CLIENTS_MAX: usize = 100;
-/// When clients are sorted by load, one request counts as this many bytes.
+/// The weight of one request, in bytes, when clients are sorted by load. A client's load is the
+/// bytes that it transferred plus this weight for each of its requests.
 const REQUEST_BYTES: u64 = 4096;
+
+/// The load that one client caused during the measurement.
+struct MeasuredLoad {
+    requests: u64,
+    received_bytes: u64,
+    sent_bytes: u64,
+}
 
 /// `GET /usage`: returns the number of keys and bytes under a prefix, and its largest sub-prefixes
 /// and keys.
 pub(super) async fn space(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.allow_parameters(&["prefix", "encoding", "consistency"])?;
     let encoding = Encoding::from_request(request)?;
-    let prefix = request.bytes("prefix")?;
+    let prefix = request.bytes_parameter("prefix")?;
     let found = service.store.usage(&request.context(), prefix, request.consistency()?).await?;
     let usage = &found.value;
     let revision = found.revision;
@@ -55,20 +63,24 @@ pub(super) async fn clients(service: &Service, request: &HttpRequest, _: &str) -
     let mut clients = Vec::from_iter(after.into_iter().map(|(client, now)| {
         let earlier = before.get(&client).copied().unwrap_or_default();
         let since = |count: fn(&LoadTotals) -> u64| count(&now).saturating_sub(count(&earlier));
-        (client, now, [since(|it| it.requests), since(|it| it.received_bytes), since(|it| it.sent_bytes)])
+        let load = MeasuredLoad {
+            requests: since(|it| it.requests),
+            received_bytes: since(|it| it.received_bytes),
+            sent_bytes: since(|it| it.sent_bytes),
+        };
+        (client, now, load)
     }));
-    clients.sort_by_key(|(_, now, [requests, received, sent])| {
-        Reverse((requests * REQUEST_BYTES + received + sent, now.requests))
+    clients.sort_by_key(|(_, now, load)| {
+        Reverse((load.requests * REQUEST_BYTES + load.received_bytes + load.sent_bytes, now.requests))
     });
     let rate = |count: u64| (count as f64 / seconds).round() as u64;
-    let listed =
-        clients.iter().take(CLIENTS_MAX).map(|(ClientName { host, user }, now, [requests, received, sent])| {
-            json!({
-                "host": host, "user": user, "other_users": now.has_other_users, "connections": now.connections,
-                "requests": now.requests, "requests_per_second": rate(*requests),
-                "received_bytes_per_second": rate(*received), "sent_bytes_per_second": rate(*sent),
-            })
-        });
+    let listed = clients.iter().take(CLIENTS_MAX).map(|(ClientName { host, user }, now, load)| {
+        json!({
+            "host": host, "user": user, "other_users": now.has_other_users, "connections": now.connections,
+            "requests": now.requests, "requests_per_second": rate(load.requests),
+            "received_bytes_per_second": rate(load.received_bytes), "sent_bytes_per_second": rate(load.sent_bytes),
+        })
+    });
     let listed: Vec<Value> = listed.collect();
-    Ok(json_response(200, &json!({"node": service.monitor.number(), "count": clients.len(), "clients": listed})))
+    Ok(json_response(200, &json!({"node": service.monitor.node_number(), "count": clients.len(), "clients": listed})))
 }

@@ -11,6 +11,8 @@ use paxos_runtime::util::strict_json::{Object, present};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+/// The field `token` of a `PUT /users/{name}`: what to do with the user's tokens. See
+/// [`TokenAction`].
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum RequestedToken {
@@ -26,8 +28,8 @@ enum RequestedToken {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct SetUserBody {
-    #[serde(default, deserialize_with = "present")]
-    rights: Option<Vec<Permission>>,
+    #[serde(rename = "rights", default, deserialize_with = "present")]
+    permissions: Option<Vec<Permission>>,
     #[serde(default)]
     token: RequestedToken,
 }
@@ -72,7 +74,7 @@ pub(super) async fn whoami(service: &Service, request: &HttpRequest, _: &str) ->
     let holder = users.user_of(&caller).and_then(|user| users.roles().holder(&user.name));
     let roles = holder.map_or(&[][..], |holder| &holder.roles);
     let grants = roles.iter().filter_map(|name| users.roles().role(name)).flat_map(|role| &role.grants);
-    let shown = |Grant { keys, access }: &Grant| {
+    let grant_to_json = |Grant { keys, access }: &Grant| {
         json!({
             "key_base64": STANDARD.encode(&*keys.key), "end_base64": STANDARD.encode(&*keys.end),
             "read": *access != Access::Write, "write": *access != Access::Read,
@@ -80,7 +82,7 @@ pub(super) async fn whoami(service: &Service, request: &HttpRequest, _: &str) ->
     };
     let body = json!({
         "user": name, "needs_rights": users.are_enforced(), "rights": permissions.unwrap_or_default(),
-        "roles": roles, "grants": grants.map(shown).collect::<Vec<_>>(),
+        "roles": roles, "grants": grants.map(grant_to_json).collect::<Vec<_>>(),
     });
     Ok(json_response(200, &body))
 }
@@ -88,7 +90,7 @@ pub(super) async fn whoami(service: &Service, request: &HttpRequest, _: &str) ->
 /// `PUT /users`: turns the enforcement of permissions on or off.
 pub(super) async fn enforce(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.allow_parameters(&[])?;
-    let Object(Enforcement { enforce }) = request.json(r#"{"enforce": true} or {"enforce": false}"#)?;
+    let Object(Enforcement { enforce }) = request.parse_json(r#"{"enforce": true} or {"enforce": false}"#)?;
     service.users.enforce_permissions(&request.context(), enforce).await?;
     Ok(json_response(200, &json!({"needs_rights": enforce})))
 }
@@ -97,10 +99,13 @@ pub(super) async fn enforce(service: &Service, request: &HttpRequest, _: &str) -
 pub(super) async fn set(service: &Service, request: &HttpRequest, name: &str) -> HandlerResult {
     request.allow_parameters(&[])?;
     let name = decode(name, ErrorCode::BadParameter, "the name")?;
-    let form = r#"{"rights": ["read:orders/"]}, optionally with "token": "new", "none", "add" or "drop_old""#;
-    let Object(SetUserBody { rights, token }) = request.json(form)?;
-    if rights.is_none() && !matches!(token, RequestedToken::New | RequestedToken::Add | RequestedToken::DropOld) {
-        return Err(HttpError::new(ErrorCode::BadBody, format!("the body must be {form}: missing field `rights`")));
+    let expected_shape = r#"{"rights": ["read:orders/"]}, optionally with "token": "new", "none", "add" or "drop_old""#;
+    let Object(SetUserBody { permissions, token }) = request.parse_json(expected_shape)?;
+    if permissions.is_none() && !matches!(token, RequestedToken::New | RequestedToken::Add | RequestedToken::DropOld) {
+        return Err(HttpError::new(
+            ErrorCode::BadBody,
+            format!("the body must be {expected_shape}: missing field `rights`"),
+        ));
     }
     let token = match token {
         RequestedToken::Keep => TokenAction::Keep,
@@ -110,7 +115,7 @@ pub(super) async fn set(service: &Service, request: &HttpRequest, name: &str) ->
         RequestedToken::None => TokenAction::None,
     };
     let UpdatedUser { account, token, progress } =
-        service.users.set_user(&request.context(), &name, rights, token).await?;
+        service.users.set_user(&request.context(), &name, permissions, token).await?;
     let mut answer = account.as_ref().map_or_else(|| json!({"user": name}), to_json);
     let Some(token) = token else { return Ok(json_response(200, &answer)) };
     match progress {

@@ -1,7 +1,8 @@
 //! `/watch`: streams the changes to a range of keys, as lines of JSON.
 //!
-//! A client that stops reading keeps two chunks and the rest of one batch in memory. The batch
-//! shares its keys and values with the store.
+//! If a client stops reading, the node holds only two encoded chunks for it, plus the unsent events
+//! of the current batch. These events share their keys and values with the store, so they take
+//! little extra memory.
 
 use super::encoding::Encoding;
 use super::errors::{ErrorCode, HttpError};
@@ -16,7 +17,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 use warp::http::header::{CONNECTION, HeaderValue};
 
-/// The interval at which a watch without events reports its progress.
+/// How often a watch without new events sends a progress line, which has the next revision to be
+/// watched.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Writes the fields of a record, without braces.
@@ -59,8 +61,8 @@ fn line(encoding: Encoding, events: Events) -> Body {
     body
 }
 
-/// Waits for the next line. Returns it with the watcher, or with `None` if an error has ended the
-/// watch.
+/// Waits for the next line of the watch's response. Also returns the watcher to use for the line
+/// after it. If the line reports an error, the watch has ended, and the returned watcher is `None`.
 async fn next_line(encoding: Encoding, watcher: Option<Watcher>) -> Option<(Body, Option<Watcher>)> {
     let mut watcher = watcher?;
     Some(match watcher.next(Instant::now() + PROGRESS_INTERVAL).await {
@@ -73,19 +75,21 @@ async fn next_line(encoding: Encoding, watcher: Option<Watcher>) -> Option<(Body
 pub(super) async fn watch(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.allow_parameters(&["key", "prefix", "end", "revision", "previous", "encoding"])?;
     let encoding = Encoding::from_request(request)?;
-    let wants_previous = request.flag("previous")?;
+    let wants_previous = request.bool_parameter("previous")?;
     let key = request.parameter("key")?;
     let prefix = request.parameter("prefix")?;
     let end = request.parameter("end")?;
     let keys = key_range(encoding, key, prefix, end).map_err(|why| HttpError::new(ErrorCode::BadParameter, why))?;
-    let mut begun =
-        service.watches.watch(&request.context(), keys, request.number("revision")?.map_or(0, saturating_i64)).await?;
-    begun.value.set_wants_previous(wants_previous);
-    let first = stream::iter([progress(begun.value.next_revision())]);
-    let lines = first.chain(stream::unfold(Some(begun.value), move |watcher| next_line(encoding, watcher)));
+    let mut started_watch = service
+        .watches
+        .watch(&request.context(), keys, request.number_parameter("revision")?.map_or(0, saturating_i64))
+        .await?;
+    started_watch.value.set_wants_previous(wants_previous);
+    let first = stream::iter([progress(started_watch.value.next_revision())]);
+    let lines = first.chain(stream::unfold(Some(started_watch.value), move |watcher| next_line(encoding, watcher)));
     let memory = service.memory();
     let lines = StreamExt::map(lines, move |line| line.with_memory_gauge(memory));
-    let mut response = response::with_revision(response::endless(body::chunks(lines)), begun.revision);
+    let mut response = response::with_revision(response::endless(body::chunks(lines)), started_watch.revision);
     response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     Ok(response::with_cluster_id(response, service.monitor.cluster_id()))
 }

@@ -74,7 +74,8 @@ impl ClientSocket {
         }
     }
 
-    /// Records the outcome of a write, and returns that outcome.
+    /// Updates the connection's byte count and idle state after a write, and passes on the write's
+    /// result, `written`. Fails instead if the client's host has stopped responding.
     fn record_write(&mut self, cx: &mut Context<'_>, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         if let ClientStream::Tcp(_) = self.socket {
             self.dead_host.note_write();
@@ -105,7 +106,8 @@ impl ClientSocket {
             if ready.is_write_closed() {
                 return Err(io::ErrorKind::ConnectionReset.into());
             }
-            // Ignore a half-close while an earlier response is still being sent.
+            // While an earlier response is still being sent, ignore that the client has closed its
+            // sending side.
             if ready.is_read_closed() && !self.writing && self.activity.note_half_closed() {
                 return Err(io::ErrorKind::ConnectionReset.into());
             }
@@ -175,8 +177,8 @@ impl<S> WriteTimeout<S> {
         WriteTimeout { stream, timeout: Box::new(timeout), stalled: None }
     }
 
-    /// Returns the result of a write, or a timeout error if the write has been pending for too
-    /// long.
+    /// Passes on `written`, the result of polling a write. Returns a timeout error instead if the
+    /// write has been blocked for too long.
     fn watch<T>(&mut self, cx: &mut Context<'_>, written: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if written.is_ready() {
             self.stalled = None;
@@ -184,8 +186,8 @@ impl<S> WriteTimeout<S> {
         }
         let stalled = self.stalled.get_or_insert_with(&self.timeout);
         std::task::ready!(stalled.as_mut().poll(cx));
-        // Replace the completed future, which must not be polled again: TLS writes once more when
-        // it shuts down.
+        // A completed future must not be polled again, so replace the timer with one that is ready
+        // at once. Another write may follow, because TLS writes when it shuts down.
         *stalled = Box::pin(std::future::ready(()));
         Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
     }
@@ -235,14 +237,15 @@ mod tests {
         let (ours, mut theirs) = duplex(8);
         let mut stream =
             WriteTimeout::new(ours, || Box::pin(async { tokio::time::sleep(Duration::from_millis(20)).await }));
-        stream.write_all(&[0; 8]).await.expect("there is room");
+        stream.write_all(&[0; 8]).await.expect("the pipe has free space");
         let mut cx = Context::from_waker(Waker::noop());
         assert!(Pin::new(&mut stream).poll_write(&mut cx, &[0]).is_pending() && stream.stalled.is_some());
-        theirs.read_u8().await.expect("there is something");
-        stream.write_all(&[0]).await.expect("there is room");
+        theirs.read_u8().await.expect("the pipe contains data");
+        stream.write_all(&[0]).await.expect("the pipe has free space");
         assert!(stream.stalled.is_none());
         for _ in 0..3 {
-            let given_up = stream.write_all(&[0]).await.expect_err("nobody reads");
+            let given_up =
+                stream.write_all(&[0]).await.expect_err("the write times out because the client does not read");
             assert_eq!(given_up.kind(), io::ErrorKind::TimedOut);
         }
     }

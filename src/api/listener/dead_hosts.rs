@@ -27,7 +27,8 @@ impl DeadHostCheck {
         self.next.get_or_insert_with(|| Box::pin(sleep(CHECK_INTERVAL)));
     }
 
-    /// Fails if the host is dead. Otherwise the task is woken for the next check.
+    /// Fails if the client's host has acknowledged nothing for [`UNANSWERED_MAX`]. Otherwise it
+    /// arranges for the task to be woken when the next check is due.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>, socket: &TcpStream) -> io::Result<()> {
         while let Some(next) = &mut self.next
             && next.as_mut().poll(cx).is_ready()

@@ -22,7 +22,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// A connection keeps its permit for at least this long after it was used.
+/// A connection must have been unused for at least this long before it may be evicted as idle.
 const UNUSED_MIN: Duration = Duration::from_secs(1);
 /// How long the list of eviction candidates is reused. Building it examines every connection.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(100);
@@ -39,9 +39,10 @@ pub(in crate::api) struct ConnectionActivity {
     unused_since: AtomicU64,
     /// Whether a request is being answered.
     answering: AtomicBool,
-    /// Whether that request is a read.
+    /// Whether the request that is being answered is a read.
     reading: AtomicBool,
-    /// Whether that request ends if the client closes its sending half.
+    /// Whether the request that is being answered is canceled if the client closes its sending side
+    /// of the connection.
     ends_at_half_close: AtomicBool,
     /// Whether the connection was asked to close, and has not done so yet.
     is_close_requested: AtomicBool,
@@ -71,7 +72,7 @@ impl ConnectionActivity {
         clients
     }
 
-    fn now(&self) -> u64 {
+    fn now_ms(&self) -> u64 {
         u64::try_from(self.start.elapsed().as_millis()).unwrap_or(u64::MAX).max(1)
     }
 
@@ -83,8 +84,8 @@ impl ConnectionActivity {
         self.answering.store(true, Relaxed);
     }
 
-    /// Treats the client as gone if it closes its sending half before the current request is
-    /// answered.
+    /// Makes the current request fail if the client closes its sending side of the connection
+    /// before the request is answered.
     pub(in crate::api) fn end_at_half_close(&self) {
         self.ends_at_half_close.store(true, Relaxed);
     }
@@ -104,11 +105,11 @@ impl ConnectionActivity {
     /// client to read.
     pub(super) fn note_sent(&self, is_blocked: bool) {
         if !self.is_answering() {
-            self.unused_since.store(if is_blocked { 0 } else { self.now() }, Relaxed);
+            self.unused_since.store(if is_blocked { 0 } else { self.now_ms() }, Relaxed);
         }
     }
 
-    /// Records that bytes have arrived.
+    /// Records that bytes have arrived from the client, so the connection is no longer idle.
     pub(super) fn note_received(&self) {
         if !self.is_answering() {
             self.unused_since.store(0, Relaxed);
@@ -122,8 +123,8 @@ impl ConnectionActivity {
         }
     }
 
-    /// Records that the client has closed its sending half. Returns whether the client counts as
-    /// gone.
+    /// Records that the client has closed its sending side of the connection. Returns whether the
+    /// current request must be canceled as a result.
     pub(super) fn note_half_closed(&self) -> bool {
         if self.is_answering() && self.reading.load(Relaxed) {
             self.begin_unused();
@@ -133,7 +134,7 @@ impl ConnectionActivity {
 
     fn begin_unused(&self) {
         if self.unused_since.load(Relaxed) == 0 {
-            self.unused_since.store(self.now(), Relaxed);
+            self.unused_since.store(self.now_ms(), Relaxed);
         }
     }
 
@@ -141,7 +142,7 @@ impl ConnectionActivity {
     /// evicted as unused.
     fn unused(&self) -> Option<u64> {
         let since = self.unused_since.load(Relaxed);
-        let unused = self.now().saturating_sub(since);
+        let unused = self.now_ms().saturating_sub(since);
         (since > 0 && u128::from(unused) >= UNUSED_MIN.as_millis() && !self.stalls.has_long_lived_call())
             .then_some(unused)
     }
@@ -158,11 +159,12 @@ impl ConnectionActivity {
         if matches!(rank, EvictionRank::Unused(_)) { &self.close_if_unused } else { &self.force_close }.notify_one();
     }
 
-    /// Resolves when the connection is unused and must close to free its permit or memory.
+    /// Resolves when the connection is unused and must close, to make way for a new client or to
+    /// free memory.
     pub(in crate::api) async fn until_evicted(&self) {
         loop {
             self.close_if_unused.notified().await;
-            // The connection may have been used again since it was chosen.
+            // The connection may have been used again since it was chosen for eviction.
             if self.unused().is_some() {
                 return;
             }
@@ -228,8 +230,8 @@ pub(super) struct Registration {
 }
 
 impl Registration {
-    /// Excludes the connection from eviction. Call this if it got no permit, since evicting it
-    /// would free none.
+    /// Excludes the connection from eviction. Call this for a connection beyond `connections_max`,
+    /// since evicting it would not make way for a new client.
     pub(super) fn exclude_from_eviction(&self) {
         self.connections.table().open.remove(&self.number);
     }
@@ -253,7 +255,7 @@ impl OpenConnections {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds a connection that comes from `host`.
+    /// Starts tracking a new connection from the client address `host`.
     pub(super) fn register(self: &Arc<Self>, host: IpAddr) -> Registration {
         let activity = Arc::new(ConnectionActivity {
             start: self.start,
@@ -275,25 +277,27 @@ impl OpenConnections {
         Registration { connections: self.clone(), number, activity }
     }
 
-    /// Frees some of the memory that stalled clients hold, or `all` of it. Call this repeatedly
+    /// Frees memory by ending the calls of stalled clients and closing unused connections. If
+    /// `evict_all` is false, only some of the stalled clients are affected, so call this repeatedly
     /// while the shortage lasts.
-    pub(super) fn free_memory(&self, all: bool) {
+    pub(super) fn free_memory(&self, evict_all: bool) {
         let table = self.table();
         let mut ranked = table.ranked();
-        // Spare connections within their share, unless the pool is nearly full: many small shares
-        // can add up to too much.
-        let least = EvictionRank::Stalled(usize::from(!all && !self.pools.are_nearly_full()));
+        // Normally evict a connection only if it exceeds its fair share of memory. Drop that
+        // condition if the pool is nearly full, because many small connections can add up to too
+        // much.
+        let least = EvictionRank::Stalled(usize::from(!evict_all && !self.pools.are_nearly_full()));
         ranked.retain(|(rank, number)| *rank >= least && table.open[number].stalls.uses_etcd_api());
         let count_below = |rank| ranked.partition_point(|(other, _)| *other < rank);
         let authorized = count_below(EvictionRank::Unauthorized);
         let stalled = count_below(EvictionRank::Unused(0));
         let spared = match () {
-            // If only unused connections remain, closing them is pointless, because their clients
-            // would reconnect.
+            // No client is stalled. Closing only the unused connections is pointless, because their
+            // clients would reconnect.
             () if stalled == 0 => return,
-            () if all => 0,
-            // End the unauthorized clients first. If there are none, end an eighth of the
-            // authorized ones.
+            () if evict_all => 0,
+            // Evict the stalled clients that were never authorized first. If there are none, evict
+            // an eighth of the authorized stalled clients.
             () if authorized < stalled => authorized,
             () => authorized - authorized.div_ceil(8),
         };
@@ -303,11 +307,15 @@ impl OpenConnections {
                 _ => table.open[number].stalls.end_stalled(),
             }
         }
-        log_throttle::warn("calls of stalled clients are ended", "stalled", "the node needs the memory that they hold");
+        log_throttle::warn(
+            "calls of stalled clients are ended",
+            "stalled",
+            "the node needs the memory that these calls use",
+        );
     }
 
-    /// Asks the connection with the highest [`EvictionRank`] to close, to free a permit for a new client.
-    /// Returns false if no connection may be evicted.
+    /// Asks the connection with the highest [`EvictionRank`] to close, to make way for a new
+    /// client. Returns false if no connection may be evicted.
     pub(super) fn evict(&self) -> bool {
         let mut table = self.table();
         if table.last_search.is_none_or(|at| at.elapsed() >= SEARCH_INTERVAL) {
@@ -334,7 +342,7 @@ mod tests {
     fn the_connection_that_was_unused_longest_is_evicted_first() {
         let connections = OpenConnections::new(
             MemoryPools::for_gauge(Default::default()),
-            Instant::now().checked_sub(MINUTE).expect("the clock began earlier"),
+            Instant::now().checked_sub(MINUTE).expect("the monotonic clock started over a minute ago"),
         );
         let search_again = || connections.table().last_search = None;
         let [idle, later, polls, writes, busy] = [(); 5].map(|()| connections.register([127, 0, 0, 1].into()));
@@ -347,20 +355,20 @@ mod tests {
         for registration in [&polls, &writes] {
             registration.activity.note_half_closed();
         }
-        assert!(!connections.evict(), "all were used a moment ago");
+        assert!(!connections.evict(), "all connections were used too recently to be evicted");
         for (registration, seconds) in [(&idle, 9), (&polls, 8), (&later, 7), (&writes, 6), (&busy, 5)] {
             age(registration, seconds);
         }
         connections.table().last_search = Some(Instant::now() + MINUTE);
-        assert!(!connections.evict(), "it has just looked");
+        assert!(!connections.evict(), "the previous search found no candidate, and is still recent");
         search_again();
         assert!(connections.evict() && idle.activity.until_evicted().now_or_never().is_some());
         assert!(connections.evict() && polls.activity.until_evicted().now_or_never().is_some());
         assert!(connections.evict());
         later.activity.begin_answer(true);
-        assert!(later.activity.until_evicted().now_or_never().is_none(), "a request came first");
+        assert!(later.activity.until_evicted().now_or_never().is_none(), "a new request cancels the eviction");
         search_again();
-        assert!(!connections.evict(), "two were asked already, and three are in use");
+        assert!(!connections.evict(), "two connections are already closing, and three are in use");
         drop((idle, polls));
         assert_eq!(connections.table().open.len(), 3);
     }
@@ -369,16 +377,16 @@ mod tests {
     fn a_closed_connection_is_not_evicted() {
         let connections = OpenConnections::new(
             MemoryPools::for_gauge(Default::default()),
-            Instant::now().checked_sub(MINUTE).expect("the clock began earlier"),
+            Instant::now().checked_sub(MINUTE).expect("the monotonic clock started over a minute ago"),
         );
         let [first, ended, sending] = [(); 3].map(|()| connections.register([127, 0, 0, 1].into()));
         for (registration, seconds) in [(&first, 9), (&ended, 8)] {
             registration.activity.note_idle();
             age(registration, seconds);
         }
-        assert!(connections.evict(), "the search finds both");
+        assert!(connections.evict(), "two idle connections can be evicted");
         drop(ended);
-        assert!(!connections.evict(), "nobody would give way");
+        assert!(!connections.evict(), "the only remaining candidate has already closed");
         // A slow reader's connection counts as in use until the whole response is sent.
         sending.activity.begin_answer(true);
         sending.activity.end_answer();

@@ -18,11 +18,11 @@ pub(in crate::api) struct ClientName {
     pub(in crate::api) user: Option<Arc<str>>,
 }
 
-/// The counters of one connection.
+/// The number of requests and bytes on one client connection.
 #[derive(Debug)]
 pub(in crate::api) struct LoadCounters {
     host: IpAddr,
-    /// The first user that made a request.
+    /// The user who made the first authenticated request on this connection.
     user: OnceLock<Arc<str>>,
     has_other_users: AtomicBool,
     requests: AtomicU64,
@@ -96,8 +96,8 @@ impl LoadCounters {
     }
 }
 
-/// The totals of closed connections, by client. Without them, a client that opens a connection for
-/// each request would appear to cause no load.
+/// The request and byte counts of closed connections, by client. Without them, a client that opens
+/// a connection for each request would appear to cause no load.
 #[derive(Debug, Default)]
 pub(super) struct ClosedConnections {
     count: u64,
@@ -112,8 +112,9 @@ struct ClosedClient {
 }
 
 impl ClosedConnections {
-    /// Adds the counters of a closed connection. Above [`CLOSED_CLIENTS_MAX`] clients, it drops the client
-    /// that has least recently closed a connection.
+    /// Adds the counters of a closed connection to its client's totals. If more than
+    /// [`CLOSED_CLIENTS_MAX`] clients are then tracked, forgets the client that has least recently
+    /// closed a connection.
     pub(super) fn add(&mut self, load: &LoadCounters) {
         self.count += 1;
         let ClosedClient { last_close, totals } = self.clients.entry(load.client()).or_default();

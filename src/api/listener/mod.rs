@@ -40,19 +40,21 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 const IDLE_TIMEOUT: Duration = Duration::from_secs(80);
 /// The idle timeout of a connection beyond `connections_max`.
 const OVER_LIMIT_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
-/// During shutdown, a new connection gets this long for its handshake and for its first request.
+/// During shutdown, a new connection gets this long to complete its TLS handshake and to send its
+/// first request.
 pub(super) const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_millis(300);
 /// A client of the native HTTP API is disconnected if it reads nothing of its response for this
 /// long.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The interval between two checks for a memory shortage.
 const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// Maximum number of connections beyond `connections_max`. One more closes the oldest of them that
-/// has no request in progress.
+/// Maximum number of connections that are briefly kept open beyond `connections_max`. If another
+/// client connects, the oldest of these connections that has no request in progress is closed.
 const OVER_LIMIT_CONNECTIONS_MAX: usize = 64;
 /// Maximum lifetime of a connection beyond `connections_max`.
 const OVER_LIMIT_LIFETIME: Duration = Duration::from_secs(10);
-/// How long a new connection waits for the permit of one that is being evicted.
+/// How long a new connection waits for an evicted connection to close, in order to take its place
+/// within `connections_max`.
 const EVICTION_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause after a connection could not be accepted. The usual reason is that the process has too
 /// many open files.
@@ -63,7 +65,8 @@ pub(super) struct Connection {
     pub(super) stream: Secured<WriteTimeout<ClientSocket>>,
     pub(super) address: SocketAddr,
     pub(super) certificate: Option<ClientCertificate>,
-    /// The API reports here when it answers a request, so that only idle connections are evicted.
+    /// Records whether a request is being answered. The API keeps it up to date, so that a busy
+    /// connection is not evicted as idle.
     pub(super) activity: Arc<ConnectionActivity>,
     /// The value of `connections_max` if this connection exceeds the limit, and otherwise `None`.
     pub(super) over_limit: Option<usize>,
@@ -99,10 +102,10 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
             stream = listeners.accept_client() => stream,
             () = stopped(&mut stop) => break,
         };
-        let (stream, address, port) = match stream {
+        let paxos_runtime::addresses::AcceptedClient { stream, address, port } = match stream {
             Ok(accepted) => accepted,
             Err(error) => {
-                log_throttle::warn("cannot take a client's connection", "accept", error);
+                log_throttle::warn("cannot accept a client's connection", "accept", error);
                 sleep(ACCEPT_PAUSE).await;
                 continue;
             }
@@ -127,8 +130,8 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
             continue;
         }
         over_limit_tasks.retain(|(_, task)| !task.is_finished());
-        // Close the oldest excess connection without a request. Otherwise many refused clients
-        // could lock the operator out.
+        // Among the connections beyond `connections_max`, close the oldest that has no request in
+        // progress. Otherwise many refused clients could lock the operator out.
         if over_limit_permits.available_permits() == 0
             && let Some(oldest) = over_limit_tasks.iter().position(|(activity, _)| !activity.is_answering())
             && let Some((_, task)) = over_limit_tasks.remove(oldest)
@@ -170,7 +173,8 @@ async fn relieve_shortages(open: Arc<OpenConnections>) {
     }
 }
 
-/// Resolves when a client that has just stopped reading must be dropped.
+/// Resolves when the node must stop waiting for a client to read its response. Call this at the
+/// moment when a write to the client blocks.
 pub(super) async fn until_write_timeout(activity: &ConnectionActivity, uses_etcd_api: bool) {
     let since = Instant::now();
     if uses_etcd_api {
@@ -178,7 +182,7 @@ pub(super) async fn until_write_timeout(activity: &ConnectionActivity, uses_etcd
     }
     let memory = activity.stalls.share.pools.memory;
     stalls::until_stalled(memory, since).await;
-    let _ = timeout_at(since + WRITE_TIMEOUT, memory.until(|pressure| pressure >= Pressure::Short)).await;
+    let _ = timeout_at(since + WRITE_TIMEOUT, memory.wait_for_pressure(|pressure| pressure >= Pressure::Short)).await;
 }
 
 /// Resolves when the node is asked to stop.
@@ -193,15 +197,16 @@ struct AcceptedConnection {
     tls: Option<Arc<Tls>>,
     prefers_http1: bool,
     audience: Audience,
-    /// Set if the port accepts both TLS and plain connections. It replaces `audience` for a plain
-    /// connection.
+    /// The APIs that are served to a client without TLS, if the port accepts both TLS and plain
+    /// connections. For such a client it replaces `audience`.
     plain_audience: Option<Audience>,
     stop: watch::Receiver<bool>,
     registration: Registration,
 }
 
 impl AcceptedConnection {
-    /// Serves a connection that has one of the `connections_max` permits.
+    /// Serves a connection that is within `connections_max`. `_permit` counts it towards that limit
+    /// until it closes.
     async fn serve_with_permit<F: Future<Output = ()>>(
         self,
         _permit: OwnedSemaphorePermit,
@@ -267,7 +272,7 @@ impl AcceptedConnection {
             biased;
             () = api(connection) => {}
             () = registration.activity.force_close.notified() => {
-                log_throttle::warn("calls of stalled clients are ended", "stalled", "a new client needs a connection");
+                log_throttle::warn("calls of stalled clients are ended", "stalled", "the node is at connections_max, and a new client is waiting");
             }
             why = invalid => {
                 let message = "closed a client's connection because its certificate is no longer valid";

@@ -6,8 +6,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// A stream that yields the bytes in `read` before those of `stream`. Writes go directly to
-/// `stream`.
+/// A stream that first yields the bytes that were already read from `stream`, and then the rest of
+/// `stream`. Writes go directly to `stream`.
 pub(in crate::api) struct PrefixedStream<S> {
     pub(in crate::api) read: Bytes,
     pub(in crate::api) stream: S,

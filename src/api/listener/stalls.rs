@@ -12,24 +12,28 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-/// A client counts as stalled once the node has waited this long for it.
+/// A client counts as stalled once the node has waited this long for it to send a request or to
+/// read a response.
 const STALL_TIME: Duration = Duration::from_secs(2);
-/// Replaces [`STALL_TIME`] while the memory quota is exhausted.
+/// While the node's memory is nearly exhausted, a client counts as stalled after this shorter time
+/// instead of [`STALL_TIME`].
 const EXHAUSTED_STALL_TIME: Duration = Duration::from_millis(250);
 
 /// The priority of a connection for eviction. The connection with the greatest rank is evicted
 /// first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum EvictionRank {
-    /// The connection is stalled, and exceeds its memory share by this many bytes.
+    /// The client has stopped sending or reading. The value is the number of bytes by which its
+    /// connection exceeds its fair share of memory.
     Stalled(usize),
-    /// The connection is stalled, and none of its calls was ever authorized.
+    /// The client has stopped sending or reading, and none of its calls was ever authorized.
     Unauthorized,
     /// The connection has had no call for this many milliseconds.
     Unused(u64),
 }
 
-/// Tracks the stalled and the long-lived calls of etcd's API on one connection.
+/// Tracks which etcd API calls on one connection are stalled (waiting too long for the client), and
+/// whether the connection has a long-lived call such as a watch.
 #[derive(Debug)]
 pub(in crate::api) struct StallTracker {
     pub(in crate::api) share: Arc<ConnectionShare>,
@@ -37,18 +41,19 @@ pub(in crate::api) struct StallTracker {
     is_authorized: AtomicBool,
     /// Each stalled call holds a receiver. Sending a value ends all these calls.
     stalled: watch::Sender<()>,
-    /// Each [`LongLivedMarker`] holds a clone, so the reference count gives the number of long-lived calls.
+    /// Each [`LongLivedMarker`] holds a clone, so the reference count gives the number of
+    /// long-lived calls.
     long_lived: Arc<()>,
 }
 
-/// Marks an authorized watch, lock or lease stream. Its connection is never evicted while it stays
-/// within its memory share.
+/// Marks a connection as carrying an authorized watch, lock or lease stream. Such a connection is
+/// never evicted unless it uses more than its fair share of memory.
 pub(in crate::api) struct LongLivedMarker(#[allow(dead_code, reason = "it is only counted")] Arc<()>);
 
 /// Resolves when a client counts as stalled, given that the node began to wait for it at `since`.
 pub(super) async fn until_stalled(memory: Gauge, since: Instant) {
     sleep_until(since + EXHAUSTED_STALL_TIME).await;
-    let _ = timeout_at(since + STALL_TIME, memory.until(|pressure| pressure == Pressure::Exhausted)).await;
+    let _ = timeout_at(since + STALL_TIME, memory.wait_for_pressure(|pressure| pressure == Pressure::Exhausted)).await;
 }
 
 impl StallTracker {
@@ -62,8 +67,8 @@ impl StallTracker {
         }
     }
 
-    /// Whether the connection uses etcd's API. If so, this module's rules replace the timeouts of
-    /// the native HTTP API.
+    /// Whether the connection uses etcd's API. If so, the timeouts of the native HTTP API do not
+    /// apply, and a stalled client is dropped only when memory or connections are short.
     pub(in crate::api) fn uses_etcd_api(&self) -> bool {
         self.uses_etcd_api.load(Relaxed)
     }
@@ -80,7 +85,7 @@ impl StallTracker {
         self.is_authorized.store(true, Relaxed);
     }
 
-    pub(in crate::api) fn long_lived(&self) -> LongLivedMarker {
+    pub(in crate::api) fn mark_long_lived(&self) -> LongLivedMarker {
         LongLivedMarker(self.long_lived.clone())
     }
 
@@ -88,8 +93,8 @@ impl StallTracker {
         self.is_authorized() && Arc::strong_count(&self.long_lived) > 1
     }
 
-    /// Resolves when a call must end to relieve a shortage, given that it began to wait for its
-    /// client at `since`.
+    /// Resolves when a call that has been waiting for its client since `since` must end, because
+    /// the node is short of memory or connections.
     pub(in crate::api) async fn until_call_evicted(&self, since: Instant) {
         until_stalled(self.share.pools.memory, since).await;
         let _ = self.stalled.subscribe().changed().await;
@@ -105,7 +110,7 @@ impl StallTracker {
         }
     }
 
-    /// Ends the calls that are stalled.
+    /// Ends this connection's calls that have waited too long for the client.
     pub(super) fn end_stalled(&self) {
         self.stalled.send_replace(());
     }
@@ -124,9 +129,9 @@ mod tests {
         assert_eq!(stalls.rank(), Some(EvictionRank::Unauthorized));
         stalls.note_authorized();
         assert_eq!(stalls.rank(), Some(EvictionRank::Stalled(0)));
-        let _watch = (stalls.long_lived(), stalls.share.pending(1000));
+        let _watch = (stalls.mark_long_lived(), stalls.share.count_pending_message(1000));
         assert_eq!(stalls.rank(), None);
-        let _large = stalls.share.pending(2 << 30);
+        let _large = stalls.share.count_pending_message(2 << 30);
         assert!(
             stalls.rank() > Some(EvictionRank::Stalled(1 << 30)) && stalls.rank() < Some(EvictionRank::Unauthorized)
         );

@@ -5,10 +5,12 @@ use paxos_client::answer::Failure;
 
 const VARIABLE: &str = "PAXOS_ACCEPT";
 
-/// Findings that may describe a deliberate setup. The report says how to accept these.
+/// The codes of findings that an operator may have caused on purpose, such as running without TLS.
+/// For these, `kv doctor` prints a hint about `--accept`.
 const DELIBERATE: [&str; 7] =
     ["admits_everybody", "even_voters", "implicit_certificate_login", "no_tls", "no_users", "slow_link", "upgrade"];
-/// The other findings that can be accepted.
+/// The codes of the remaining findings that `--accept` allows. `kv doctor` prints no hint about
+/// `--accept` for these.
 const OTHERS: [&str; 28] = [
     "broken_link",
     "certificate",
@@ -43,9 +45,9 @@ const OTHERS: [&str; 28] = [
 /// does not serve requests.
 const OUTAGES: [&str; 2] = ["no_answer", "no_quorum"];
 
-/// Returns the accepted finding codes from the environment and from `lists`, the values of
-/// `--accept`.
-pub(crate) fn codes(lists: &[String]) -> Result<Vec<&'static str>, Failure> {
+/// Returns the codes of the findings that `kv doctor` should not count against the cluster's
+/// health. They come from `PAXOS_ACCEPT` and from `lists`, the values of `--accept`.
+pub(crate) fn accepted_codes(lists: &[String]) -> Result<Vec<&'static str>, Failure> {
     let variable = std::env::var_os(VARIABLE).unwrap_or_default();
     let mut codes = parse(VARIABLE, &variable.to_string_lossy())?;
     codes.extend(parse("--accept", &lists.join(","))?);
@@ -54,10 +56,12 @@ pub(crate) fn codes(lists: &[String]) -> Result<Vec<&'static str>, Failure> {
 
 fn parse(source: &str, list: &str) -> Result<Vec<&'static str>, Failure> {
     let names = list.split(|it: char| it == ',' || it.is_whitespace()).filter(|name| !name.is_empty());
-    names.map(|name| code(name).map_err(|why| Failure::Usage(format!("{source} has {name:?}, {why}")))).collect()
+    names
+        .map(|name| find_acceptable_code(name).map_err(|why| Failure::Usage(format!("{source} has {name:?}, {why}"))))
+        .collect()
 }
 
-fn code(name: &str) -> Result<&'static str, String> {
+fn find_acceptable_code(name: &str) -> Result<&'static str, String> {
     let name = name.to_lowercase().replace('-', "_");
     if OUTAGES.contains(&name.as_str()) {
         return Err("which cannot be accepted, because it means that the cluster does not serve".into());
@@ -68,7 +72,8 @@ fn code(name: &str) -> Result<&'static str, String> {
     found.copied().ok_or_else(|| format!("which is not the name of a finding. The names are: {}", known.join(", ")))
 }
 
-/// Returns a hint on how to accept a finding, if the finding may be deliberate.
+/// Returns a line that tells the user how to pass `code` to `--accept`. Returns `None` unless the
+/// finding is one that an operator may have caused on purpose.
 pub(crate) fn hint(code: &str) -> Option<String> {
     DELIBERATE.contains(&code).then(|| format!("  If this is intended, add --accept {code}, or set {VARIABLE}={code}."))
 }

@@ -1,6 +1,6 @@
 //! `kv backup`: writes a point-in-time copy of a cluster's state to a file or a pipe.
 
-#![allow(clippy::disallowed_types, reason = "this is where files are")]
+#![allow(clippy::disallowed_types, reason = "this module reads or writes files")]
 
 use super::destination::{self, Destination, StagedFile};
 use super::output;
@@ -24,21 +24,25 @@ pub(crate) enum Source<'a> {
 }
 
 impl Source<'_> {
-    fn begin(self) -> Result<Box<dyn Read>, Failure> {
-        let staleness_warning = "It lacks the writes that this node has missed, even answered ones. If another node is left, \
-                     use the backup with the highest `slot`";
+    /// Starts the backup, and returns the stream of its bytes. Warns the user if the backup comes
+    /// from a single node, and may therefore be stale.
+    fn open_stream(self) -> Result<Box<dyn Read>, Failure> {
+        let staleness_warning = "It lacks the writes that this node has missed, even acknowledged ones. If another node is left, \
+             back it up too, and use the backup with the highest `slot`";
         match self {
             Source::Cluster(client) => match begin(client, "") {
                 Ok(stream) => Ok(Box::new(stream)),
-                Err(Failure::Refused(why)) if !Refusal::RestoreUnfinished.is(&why) => Err(Failure::Refused(format!(
-                    "{why}. Without a quorum, `kv backup --local` takes what one node has, and `kv backup --data DIR` what a \
-                     stopped one has"
-                ))),
+                Err(Failure::Refused(why)) if !Refusal::RestoreUnfinished.matches(&why) => {
+                    Err(Failure::Refused(format!(
+                        "{why}. Without a quorum, `kv backup --local` backs up the state of one running node, and \
+                     `kv backup --data DIR` backs up a stopped node"
+                    )))
+                }
                 Err(failure) => Err(failure),
             },
             Source::Node(client) => {
                 let stream = begin(client, "consistency=local").map_err(|failure| match failure {
-                    Failure::Refused(why) if !Refusal::RestoreUnfinished.is(&why) => {
+                    Failure::Refused(why) if !Refusal::RestoreUnfinished.matches(&why) => {
                         Failure::Refused(format!("{why}. `kv backup --data DIR` reads the disk of any node"))
                     }
                     other => other,
@@ -52,7 +56,7 @@ impl Source<'_> {
                 let entries = if votes == 1 { "entry" } else { "entries" };
                 output::note(&format!(
                     "warning: this is a backup of one node's disk. {staleness_warning}. It includes {votes} {entries} that the \
-                     node has only voted for, so a write may be in it that was answered with a conflict or refused"
+                     node has only voted for, so it may contain a write for which the client got a conflict or a refusal"
                 ));
                 Ok(Box::new(PartsReader { parts, part: io::Cursor::default() }))
             }
@@ -82,10 +86,11 @@ impl Read for PartsReader {
 pub(super) fn begin(client: &Client, parameter: &str) -> Result<impl Read + use<>, Failure> {
     let path = |path: &str| if parameter.is_empty() { path.to_owned() } else { with(path, parameter) };
     match client.stream(&path("/backup?format=2")) {
-        // Fall back to format 1 only for these two refusals, which all releases word alike. Any
-        // other refusal may be temporary, and the fallback would then get a backup without users
-        // and leases.
-        Err(Failure::Usage(why)) if Refusal::LevelTooLow.is(&why) || Refusal::UnknownParameter.is(&why) => {
+        // Fall back to format 1 only if the feature level is too low, or if the node does not know
+        // the parameter `format`. All releases use the same words for these two errors. Any other
+        // error may be temporary, and falling back would needlessly lose the users and leases,
+        // which format 1 lacks.
+        Err(Failure::Usage(why)) if Refusal::LevelTooLow.matches(&why) || Refusal::UnknownParameter.matches(&why) => {
             client.stream(&path("/backup"))
         }
         begun => begun,
@@ -94,18 +99,18 @@ pub(super) fn begin(client: &Client, parameter: &str) -> Result<impl Read + use<
 
 /// Runs `kv backup FILE`.
 pub(crate) fn run(source: Source<'_>, file: &Path, force: bool) -> Result<(), Failure> {
-    let summary = backup(source, file, force)?;
-    destination::report(file, "backup", &summary)
+    let summary = write_backup(source, file, force)?;
+    destination::print_summary(file, "backup", &summary)
 }
 
 /// Writes a backup to `file`, and returns a summary.
-pub(crate) fn backup(source: Source<'_>, file: &Path, force: bool) -> Result<Value, Failure> {
+pub(crate) fn write_backup(source: Source<'_>, file: &Path, force: bool) -> Result<Value, Failure> {
     let summary = match Destination::open(file, force, "backup")? {
         Destination::Stream(output) => write_to_stream(source, output)?,
         Destination::File(staged) => write_to_file(source, staged)?,
     };
     if summary["users"] == json!(Users::LeftOut) {
-        output::note("warning: the users are not in this backup, since only an administrator gets them");
+        output::note("warning: the users are not in this backup, since only an administrator may back them up");
     }
     Ok(summary)
 }
@@ -133,8 +138,8 @@ impl<R: Read, W: Write> Read for TeeReader<R, W> {
 /// Streams a backup to `output`, verifying it on the way. If the backup is incomplete, the command
 /// fails and leaves partial output.
 fn write_to_stream(source: Source<'_>, output: impl Write) -> Result<Value, Failure> {
-    let mut tee = TeeReader { input: source.begin()?, output, write_error: None };
-    let read = summary(&mut tee);
+    let mut tee = TeeReader { input: source.open_stream()?, output, write_error: None };
+    let read = verify_and_summarize(&mut tee);
     read.map_err(|why| {
         Failure::Refused(match tee.write_error {
             Some(error) => format!("the output is not a complete backup: cannot write to it: {error}"),
@@ -145,21 +150,21 @@ fn write_to_stream(source: Source<'_>, output: impl Write) -> Result<Value, Fail
 
 /// Writes a backup to a temporary file, verifies it by reading it back, and only then renames it.
 fn write_to_file(source: Source<'_>, mut staged: StagedFile) -> Result<Value, Failure> {
-    let copied = io::copy(&mut source.begin()?, staged.file());
+    let copied = io::copy(&mut source.open_stream()?, staged.file());
     copied.map_err(|error| Failure::Refused(format!("the backup was interrupted: {error}")))?;
-    let summary = check(staged.file()).map_err(|why| Failure::Refused(format!("the received backup {why}")))?;
+    let summary = verify_file(staged.file()).map_err(|why| Failure::Refused(format!("the received backup {why}")))?;
     staged.commit()?;
     Ok(summary)
 }
 
 /// Verifies the backup in a file from its beginning, and returns a summary.
-fn check(backup: &mut File) -> Result<Value, String> {
+fn verify_file(backup: &mut File) -> Result<Value, String> {
     backup.rewind().map_err(|error| format!("cannot be read: {error}"))?;
-    summary(backup)
+    verify_and_summarize(backup)
 }
 
 /// Reads a backup to its end, which verifies its checksum. Returns a summary.
-fn summary(backup: impl Read) -> Result<Value, String> {
+fn verify_and_summarize(backup: impl Read) -> Result<Value, String> {
     let mut reader = Reader::new(BufReader::new(backup))?;
     let mut count = 0u64;
     for line in &mut reader {

@@ -5,7 +5,7 @@
 //! 512 bytes. It ends with the SHA-256 of the preceding bytes. Any of these inputs may be
 //! compressed with gzip.
 
-#![allow(clippy::disallowed_types, reason = "this is where files are")]
+#![allow(clippy::disallowed_types, reason = "this module reads or writes files")]
 
 use flate2::read::MultiGzDecoder;
 use paxos::etcd_snapshot;
@@ -16,24 +16,31 @@ use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-/// A snapshot is padded to a multiple of this many bytes.
+/// An etcd snapshot is padded to a multiple of this many bytes, before its hash is appended.
 const BLOCK_BYTES: u64 = 512;
 const HASH_BYTES: usize = 32;
 
 const GZIP_MAGIC: &[u8] = b"\x1f\x8b";
-/// The formats that the user must unpack first: the offset of the magic bytes, the magic bytes, and
-/// the command that unpacks the format.
-const ARCHIVE_FORMATS: [(usize, &[u8], &str); 7] = [
-    (0, GZIP_MAGIC, "zcat"),
-    (0, b"\x28\xb5\x2f\xfd", "zstdcat"),
-    (0, b"\xfd7zXZ", "xzcat"),
-    (0, b"BZh", "bzcat"),
-    (0, b"PK\x03\x04", "unzip -p"),
-    (257, b"ustar\0", "tar -xOf"),
-    (257, b"ustar  \0", "tar -xOf"),
+/// The compression and archive formats that the user must unpack before a restore.
+const ARCHIVE_FORMATS: [ArchiveFormat; 7] = [
+    ArchiveFormat { magic_offset: 0, magic: GZIP_MAGIC, unpack_command: "zcat" },
+    ArchiveFormat { magic_offset: 0, magic: b"\x28\xb5\x2f\xfd", unpack_command: "zstdcat" },
+    ArchiveFormat { magic_offset: 0, magic: b"\xfd7zXZ", unpack_command: "xzcat" },
+    ArchiveFormat { magic_offset: 0, magic: b"BZh", unpack_command: "bzcat" },
+    ArchiveFormat { magic_offset: 0, magic: b"PK\x03\x04", unpack_command: "unzip -p" },
+    ArchiveFormat { magic_offset: 257, magic: b"ustar\0", unpack_command: "tar -xOf" },
+    ArchiveFormat { magic_offset: 257, magic: b"ustar  \0", unpack_command: "tar -xOf" },
 ];
 
-/// A backup that can be read repeatedly.
+/// How to recognise a compression or archive format, and how to unpack it.
+struct ArchiveFormat {
+    /// The position of the magic bytes in a file.
+    magic_offset: usize,
+    magic: &'static [u8],
+    unpack_command: &'static str,
+}
+
+/// The backup to restore, in a file that the restore can read several times.
 pub(crate) struct BackupInput {
     file: File,
     /// The maximum number of bytes to read as text. This excludes the hash at the end of a
@@ -49,8 +56,8 @@ impl From<File> for BackupInput {
 }
 
 impl BackupInput {
-    /// Opens a backup, and verifies the hash if it is a snapshot. An error is worded to follow the
-    /// file's name in a sentence.
+    /// Opens a backup or an etcd snapshot, and verifies a snapshot's SHA-256. An error text has no
+    /// subject, as in "is damaged": the caller puts the file's name before it.
     pub(crate) fn open(path: &Path) -> Result<BackupInput, String> {
         let mut file = open_rereadable(path).map_err(unreadable)?;
         if beginning_of(&file)?.starts_with(GZIP_MAGIC) {
@@ -62,24 +69,25 @@ impl BackupInput {
         if beginning.get(16..20) == Some(&etcd_snapshot::MAGIC) {
             return BackupInput::from_etcd_snapshot(file, length);
         }
-        let has = |at: usize, bytes| beginning.get(at..).is_some_and(|rest| rest.starts_with(bytes));
-        if let Some((.., command)) = ARCHIVE_FORMATS.iter().find(|(at, bytes, _)| has(*at, bytes)) {
+        let has_bytes_at = |at: usize, bytes| beginning.get(at..).is_some_and(|rest| rest.starts_with(bytes));
+        if let Some(format) = ARCHIVE_FORMATS.iter().find(|format| has_bytes_at(format.magic_offset, format.magic)) {
+            let command = format.unpack_command;
             return Err(format!("is compressed, or an archive: run `{command} FILE | kv restore -`"));
         }
         if length % BLOCK_BYTES != HASH_BYTES as u64 || !beginning.starts_with(b"{\"") {
             return Ok(file.into());
         }
         let text_bytes = length - HASH_BYTES as u64;
-        let mut end = [0; HASH_BYTES];
-        file.read_exact_at(&mut end, text_bytes).map_err(unreadable)?;
-        if hash(&file, text_bytes).map_err(unreadable)? == end {
+        let mut stored_hash = [0; HASH_BYTES];
+        file.read_exact_at(&mut stored_hash, text_bytes).map_err(unreadable)?;
+        if hash(&file, text_bytes).map_err(unreadable)? == stored_hash {
             Ok(BackupInput { file, text_bytes })
-        } else if str::from_utf8(&end).is_ok() {
-            // A plain backup may have this length by chance. Its own checksum is verified when it
-            // is read.
+        } else if str::from_utf8(&stored_hash).is_ok() {
+            // The file ends in text, so it is probably a plain backup that has the length of a
+            // snapshot by chance. A backup has its own checksum, which is verified when it is read.
             Ok(file.into())
         } else {
-            Err("is damaged: it ends like a snapshot, but not with the SHA-256 of its contents".into())
+            Err("is damaged: it looks like a snapshot, but does not end with the SHA-256 of its contents".into())
         }
     }
 
@@ -87,15 +95,15 @@ impl BackupInput {
     fn from_etcd_snapshot(file: File, length: u64) -> Result<BackupInput, String> {
         if length % BLOCK_BYTES != HASH_BYTES as u64 {
             return Err(
-                "is truncated, or the `db` of a data directory of etcd: it lacks the SHA-256 with which a snapshot \
-                        ends. Take one with `etcdctl snapshot save`"
+                "is truncated, or is the `db` file of an etcd data directory: it lacks the SHA-256 with which a snapshot \
+                 ends. Take a snapshot with `etcdctl snapshot save`"
                     .into(),
             );
         }
         let length = length - HASH_BYTES as u64;
-        let mut end = [0; HASH_BYTES];
-        file.read_exact_at(&mut end, length).map_err(unreadable)?;
-        if hash(&file, length).map_err(unreadable)? != end {
+        let mut stored_hash = [0; HASH_BYTES];
+        file.read_exact_at(&mut stored_hash, length).map_err(unreadable)?;
+        if hash(&file, length).map_err(unreadable)? != stored_hash {
             return Err(
                 "is damaged: it is a snapshot of etcd, and does not end with the SHA-256 of its contents".into()
             );
@@ -109,7 +117,7 @@ impl BackupInput {
     /// Reads the backup from its beginning, and undoes changes that editors and shells on Windows
     /// make. The reader yields the bytes as `kv backup` wrote them: UTF-8, with no byte order mark
     /// and no carriage returns.
-    pub(crate) fn text(&mut self) -> Result<impl BufRead, String> {
+    pub(crate) fn text_reader(&mut self) -> Result<impl BufRead, String> {
         self.file.rewind().map_err(unreadable)?;
         Ok(BufReader::new(CarriageReturnFilter(Utf8Reader::new((&self.file).take(self.text_bytes)))))
     }
@@ -137,10 +145,10 @@ fn open_rereadable(path: &Path) -> io::Result<File> {
 }
 
 fn copy_to_temporary_file(mut input: impl Read) -> io::Result<File> {
-    let mut kept = tempfile::tempfile()?;
-    io::copy(&mut input, &mut kept)?;
-    kept.rewind()?;
-    Ok(kept)
+    let mut copy = tempfile::tempfile()?;
+    io::copy(&mut input, &mut copy)?;
+    copy.rewind()?;
+    Ok(copy)
 }
 
 /// Returns the SHA-256 of the first `length` bytes.
@@ -157,8 +165,8 @@ fn hash(mut file: &File, length: u64) -> io::Result<[u8; HASH_BYTES]> {
     }
 }
 
-/// A reader that drops carriage returns. A backup contains none, since JSON escapes those in a
-/// value.
+/// A reader that drops carriage returns. No data is lost: a backup is JSON, so it stores a carriage
+/// return in a value as `\r`.
 struct CarriageReturnFilter<R>(R);
 
 impl<R: Read> Read for CarriageReturnFilter<R> {

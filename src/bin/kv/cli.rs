@@ -17,7 +17,7 @@ use std::path::PathBuf;
 /// Exit status: 0 done; 1 refused and certainly not done, or a read got no
 /// answer; 2 wrong usage or a malformed request; 3 a version conflict or
 /// a failed condition; 4 the outcome is unknown; 5 the revision to read is compacted.
-/// `kv lock` has the status of its command.
+/// `kv lock` exits with the status of the command that it runs.
 #[derive(Parser)]
 #[command(version = paxos::checked_build::VERSION, after_help = EXAMPLES, verbatim_doc_comment)]
 pub(crate) struct Cli {
@@ -73,8 +73,8 @@ pub(crate) enum Task {
         /// Takes the value from this file, byte for byte. `-` is the standard input.
         #[arg(long)]
         file: Option<PathBuf>,
-        /// Writes only if this is greater than the key's current version. By default, always
-        /// writes.
+        /// Writes only if this version is greater than the key's current version. By default, the
+        /// write is unconditional.
         #[arg(long)]
         ver: Option<u64>,
         #[command(flatten)]
@@ -84,20 +84,20 @@ pub(crate) enum Task {
     Delete {
         #[command(flatten)]
         keys: Selection,
-        /// Deletes only if this is greater than the key's current version.
+        /// Deletes only if this version is greater than the key's current version.
         #[arg(long, conflicts_with_all = ["prefix", "all"])]
         ver: Option<u64>,
     },
     /// Lists keys in order, one per line.
     Keys {
-        /// Prints only keys that begin with this.
+        /// Prints only keys that begin with this prefix.
         #[arg(long, default_value = "")]
         prefix: String,
         /// Prints only this key and those after it.
         #[arg(long, default_value = "")]
         start: String,
-        /// Prints only the keys after this one. With --limit it lists page by page: give the last
-        /// key of one page to get the next.
+        /// Prints only the keys after this key. To list page by page, use --limit, and pass the
+        /// last key of each page here to get the next page.
         #[arg(long, value_name = "KEY", conflicts_with = "start")]
         after: Option<String>,
         /// Prints at most this many keys.
@@ -106,7 +106,7 @@ pub(crate) enum Task {
     },
     /// Prints keys with their values and revisions, one per line, all read at the same revision.
     List {
-        /// Prints only keys that begin with this.
+        /// Prints only keys that begin with this prefix.
         #[arg(long, default_value = "")]
         prefix: String,
         /// Prints the keys as they were at this revision.
@@ -123,8 +123,8 @@ pub(crate) enum Task {
     Save(SaveTask),
     /// Loads keys and values from JSON lines into a cluster that may be in use.
     ///
-    /// The whole file is checked first, and then written in several transactions. If the load
-    /// stops, the keys so far stay written, and it is safe to run it again.
+    /// The whole file is checked first, and then written in several transactions. If the load is
+    /// interrupted, the keys that it has written remain, and it is safe to run it again.
     Load(LoadTask),
     /// Runs a transaction: conditions, and operations for success and for failure.
     ///
@@ -173,7 +173,8 @@ pub(crate) enum Task {
         /// Prints a table of all nodes in the cluster, including those not given as endpoints.
         #[arg(long)]
         table: bool,
-        /// Prints that table with each node's feature level, revision and oldest revision.
+        /// Prints the table of --table, and adds each node's feature level, revision and oldest
+        /// revision.
         #[arg(long)]
         wide: bool,
     },
@@ -186,8 +187,9 @@ pub(crate) enum Task {
         json: bool,
         /// Shows the findings with this name, but does not count them against the cluster's health.
         ///
-        /// The name, such as no_tls, ends each remedy. Give several with commas between them, or by
-        /// repeating this option. The names in the variable PAXOS_ACCEPT are accepted, too.
+        /// A finding's name, such as no_tls, is printed at the end of its remedy. Give several
+        /// names with commas between them, or by repeating this option. The names in the variable
+        /// PAXOS_ACCEPT are accepted, too.
         #[arg(long, value_name = "NAME")]
         accept: Vec<String>,
     },
@@ -202,7 +204,7 @@ pub(crate) enum Task {
         /// The key.
         #[arg(value_parser = NonEmptyStringValueParser::new(), required_unless_present = "prefix")]
         key: Option<String>,
-        /// Watches all keys that begin with this.
+        /// Watches all keys that begin with this prefix.
         #[arg(long, conflicts_with = "key")]
         prefix: Option<String>,
         /// Begins with the changes of this revision. Without it, begins with the next change.
@@ -239,8 +241,8 @@ pub(crate) enum Task {
     },
     /// Saves a point-in-time backup of the whole store to a file.
     ///
-    /// Deleted keys and all versions are included. From feature level 2 on, so are revisions,
-    /// leases, settings and, for an administrator, the users.
+    /// The backup includes deleted keys, and the version of each key. From feature level 2 on, it
+    /// also includes revisions, leases and settings, and the users if an administrator takes it.
     Backup {
         /// The file. It appears only when the backup is complete, and only its owner may read it.
         /// `-` is the standard output. If the file is a pipe, the backup is streamed into it.
@@ -249,8 +251,8 @@ pub(crate) enum Task {
         /// Writes a new file into this directory, named after the time in UTC.
         #[arg(long, value_name = "DIR", conflicts_with_all = ["file", "force"])]
         into: Option<PathBuf>,
-        /// Then deletes this cluster's oldest backups in that directory, so that N remain. Only
-        /// files that --into has written are deleted.
+        /// After the backup, deletes this cluster's oldest backups in the directory of --into, so
+        /// that N remain. Only files that --into has written are deleted.
         #[arg(
             long,
             value_name = "N",
@@ -284,8 +286,8 @@ pub(crate) enum Task {
     /// Copies a running etcd into an empty cluster.
     ///
     /// The keys are copied as they are at one revision, with their revisions and leases. Later
-    /// writes and old revisions are not. Users and roles come without their passwords. Stop etcd's
-    /// clients first.
+    /// writes and old revisions are not copied. Users and roles are copied without their passwords.
+    /// Stop etcd's clients first.
     ///
     /// All data is read into a temporary file in TMPDIR before anything is written.
     Import(ImportTask),
@@ -326,16 +328,16 @@ pub(crate) struct LockTask {
 pub(crate) enum LeaseTask {
     /// Grants a lease, and prints its ID.
     Grant {
-        /// Its time to live in seconds, or with units as in 5m. At least 2 seconds.
+        /// The lease's time to live in seconds, or with units as in 5m. At least 2 seconds.
         #[arg(value_parser = duration::<u64>(SECONDS, 1..=TTL_MAX as u64))]
         ttl: u64,
-        /// Its ID. Without this, the store chooses one.
+        /// The lease's ID. By default, the store chooses an ID.
         #[arg(long, allow_hyphen_values = true, value_parser = lease_id)]
         id: Option<i64>,
     },
     /// Renews a lease, which resets its time to live.
     Renew {
-        /// The lease: decimal, hexadecimal after 0x, or as etcdctl prints it.
+        /// The lease's ID: decimal, hexadecimal after 0x, or as etcdctl prints it.
         #[arg(allow_hyphen_values = true, value_parser = lease_id)]
         id: i64,
         /// Keeps renewing the lease. Exits with status 1 once it has expired or been revoked.
@@ -344,13 +346,13 @@ pub(crate) enum LeaseTask {
     },
     /// Revokes a lease, and deletes its keys.
     Revoke {
-        /// The lease: decimal, hexadecimal after 0x, or as etcdctl prints it.
-        #[arg(allow_hyphen_values = true, value_parser = |text: &str| lease_id(text).map(|id| (id, lease_id_of_etcdctl(text))))]
-        id: (i64, Option<i64>),
+        /// The lease's ID: decimal, hexadecimal after 0x, or as etcdctl prints it.
+        #[arg(allow_hyphen_values = true, value_parser = parse_lease_id_argument)]
+        id: LeaseIdArgument,
     },
     /// Prints a lease with its remaining seconds and its keys.
     Show {
-        /// The lease: decimal, hexadecimal after 0x, or as etcdctl prints it.
+        /// The lease's ID: decimal, hexadecimal after 0x, or as etcdctl prints it.
         #[arg(allow_hyphen_values = true, value_parser = lease_id)]
         id: i64,
     },
@@ -389,14 +391,15 @@ pub(crate) enum MemberTask {
     List,
     /// Adds a node, and prints the command that starts it.
     ///
-    /// It votes once it has caught up.
+    /// The new node becomes a voter once it has caught up.
     Add {
-        /// The address at which other nodes will reach it: HOST:PORT
+        /// The address at which other nodes will reach the new node: HOST:PORT
         address: String,
-        /// The address at which clients will reach it: HOST:PORT
+        /// The address at which clients will reach the new node: HOST:PORT
         ///
-        /// The default is the host of the peer address, with the peer port plus an offset. The
-        /// offset is the client port minus the peer port of the node that takes the request.
+        /// The default is the host of the peer address, with a port that is as far from the peer
+        /// port as on the node that handles this request. For example, if that node has the peer
+        /// port 3000 and the client port 4000, the peer port 3005 gives the client port 4005.
         #[arg(long, value_name = "HOST:PORT")]
         http: Option<String>,
         /// Adds the node as a learner (a non-voting member).
@@ -409,12 +412,12 @@ pub(crate) enum MemberTask {
     ///
     /// The old node is removed when the new one becomes a voter.
     Replace {
-        /// The node that is replaced.
+        /// The number of the node to replace.
         #[arg(value_parser = parse_node_number)]
         node: u64,
-        /// The address at which other nodes will reach the new one: HOST:PORT
+        /// The address at which other nodes will reach the new node: HOST:PORT
         address: String,
-        /// The address at which clients will reach the new one: HOST:PORT
+        /// The address at which clients will reach the new node: HOST:PORT
         #[arg(long, value_name = "HOST:PORT")]
         http: Option<String>,
         #[command(flatten)]
@@ -422,7 +425,7 @@ pub(crate) enum MemberTask {
     },
     /// Promotes a learner to a voter, once it has caught up.
     Promote {
-        /// The learner.
+        /// The learner's node number.
         #[arg(value_parser = parse_node_number)]
         node: u64,
         #[command(flatten)]
@@ -430,7 +433,7 @@ pub(crate) enum MemberTask {
     },
     /// Demotes a voter to a learner.
     Demote {
-        /// The node.
+        /// The node's number.
         #[arg(value_parser = parse_node_number)]
         node: u64,
         #[command(flatten)]
@@ -438,7 +441,7 @@ pub(crate) enum MemberTask {
     },
     /// Removes a node. It may be switched off once this command has succeeded.
     Remove {
-        /// The node.
+        /// The node's number.
         #[arg(value_parser = parse_node_number)]
         node: u64,
         #[command(flatten)]
@@ -449,12 +452,12 @@ pub(crate) enum MemberTask {
     /// A node that starts with a new address in its own configuration file announces that address
     /// to the cluster without this command.
     SetAddress {
-        /// The node.
+        /// The node's number.
         #[arg(value_parser = parse_node_number)]
         node: u64,
-        /// The address at which other nodes reach it: HOST:PORT
+        /// The address at which other nodes reach this node: HOST:PORT
         address: String,
-        /// The address at which clients reach it: HOST:PORT
+        /// The address at which clients reach this node: HOST:PORT
         #[arg(long, value_name = "HOST:PORT")]
         http: Option<String>,
         #[command(flatten)]
@@ -468,7 +471,8 @@ pub(crate) enum UserTask {
     List,
     /// Adds a user, or changes its permissions. The token of a new user is printed, once.
     Set {
-        /// The name of the user; for one with a certificate, its common name.
+        /// The name of the user. For a user with a certificate, this is the certificate's common
+        /// name.
         name: String,
         /// What the user may do: admin, health, read:PREFIX or write:PREFIX
         #[arg(required = true, value_name = "PERMISSION")]
@@ -510,7 +514,8 @@ pub(crate) enum UserTask {
 /// The options that all membership changes share.
 #[derive(Args)]
 pub(crate) struct ChangeOptions {
-    /// Changes nothing. Prints the number of voters and of tolerated failures, before and after.
+    /// Changes nothing, but prints how many voters the cluster has and how many failures it
+    /// tolerates, before and after the change.
     #[arg(long)]
     pub(crate) dry_run: bool,
     /// Waits until the change is complete, which requires any new node to be started.
@@ -530,6 +535,20 @@ pub(crate) enum LeaderTask {
         #[arg(value_parser = parse_node_number)]
         node: Option<u64>,
     },
+}
+
+/// A lease ID from the command line. The same digits can name two leases, because `kv` reads them
+/// as decimal and `etcdctl` as hexadecimal.
+#[derive(Clone, Copy)]
+pub(crate) struct LeaseIdArgument {
+    /// The ID as `kv` reads it.
+    pub(crate) id: i64,
+    /// The ID as `etcdctl` would read it, if the text has the form that `etcdctl` prints.
+    pub(crate) etcdctl_id: Option<i64>,
+}
+
+fn parse_lease_id_argument(text: &str) -> Result<LeaseIdArgument, String> {
+    lease_id(text).map(|id| LeaseIdArgument { id, etcdctl_id: lease_id_of_etcdctl(text) })
 }
 
 /// Parses the number of a node.

@@ -19,14 +19,15 @@ fn is_moved(body: &Value) -> bool {
 }
 
 /// Prints the settings that all nodes have in common.
-pub(crate) fn settings(client: &Client) -> Result<(), Failure> {
+pub(crate) fn print_settings(client: &Client) -> Result<(), Failure> {
     let config = client.read(client.request("GET", "/config", is_config))?;
     output::print(&config.to_string())?;
     Ok(())
 }
 
-/// Changes settings. The request is idempotent, so it is retried at the next node if one fails.
-pub(crate) fn set(client: &Client, settings: Vec<(String, u64)>) -> Result<(), Failure> {
+/// Changes cluster-wide settings. The request is idempotent, so if a node fails, the request is
+/// retried at the next node.
+pub(crate) fn change_settings(client: &Client, settings: Vec<(String, u64)>) -> Result<(), Failure> {
     let mut request = client.request("PUT", "/config", is_config);
     let mut fields = Map::new();
     for (name, value) in settings {
@@ -40,7 +41,7 @@ pub(crate) fn set(client: &Client, settings: Vec<(String, u64)>) -> Result<(), F
 }
 
 /// Prints each node's version, its current feature level, and the highest level that it supports.
-pub(crate) fn versions(client: &Client) -> Result<(), Failure> {
+pub(crate) fn print_versions(client: &Client) -> Result<(), Failure> {
     let nodes = query_every_node(client);
     let mut rows = vec![["node", "address", "version", "level", "supports"].map(str::to_owned).to_vec()];
     for node in &nodes {
@@ -54,9 +55,9 @@ pub(crate) fn versions(client: &Client) -> Result<(), Failure> {
             ],
             Err(_) => ["-"; 3].map(str::to_owned),
         };
-        rows.push(node.name().into_iter().chain(cells).collect());
+        rows.push([node.number_cell(), node.address_cell()].into_iter().chain(cells).collect());
     }
-    output::print_lines(output::table(&rows).iter().map(String::as_str))?;
+    output::print_lines(output::format_table(&rows).iter().map(String::as_str))?;
     require_all_answered(&nodes)
 }
 
@@ -67,13 +68,14 @@ pub(crate) fn finish_upgrade(client: &Client) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Asks the leader to hand over to `node`, or to any other node.
+/// Asks the leader to transfer the leadership to `node`. If `node` is `None`, the leader chooses
+/// its successor.
 pub(crate) fn move_leader(client: &Client, node: Option<u64>) -> Result<(), Failure> {
     let status = client.read(client.request("GET", "/status", paxos_client::answer::is_status))?;
-    let leader = status["leader"].as_u64().ok_or_else(|| Failure::Refused("nobody leads".into()))?;
+    let leader = status["leader"].as_u64().ok_or_else(|| Failure::Refused("the cluster has no leader".into()))?;
     let found = members_in(client, [&status].into_iter()).into_iter().find(|(number, _)| *number == leader);
     let (_, address) =
-        found.ok_or_else(|| Failure::Refused(format!("node {leader} leads, and has no known address")))?;
+        found.ok_or_else(|| Failure::Refused(format!("node {leader} is the leader, but its address is not known")))?;
     let path = node.map_or("/leader".to_owned(), |node| format!("/leader?node={node}"));
     let moved = client.endpoint(&address).ask(&client.request("POST", &path, is_moved))?;
     output::print(&moved.to_string())?;

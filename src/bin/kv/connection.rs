@@ -14,7 +14,7 @@ use ureq::tls::TlsConfig;
 
 /// The environment variable that lists the endpoints, if `--endpoint` is not given.
 const ENDPOINTS_VARIABLE: &str = "PAXOS_ENDPOINTS";
-/// The environment variable with the token.
+/// The environment variable with the user's authentication token.
 const TOKEN_VARIABLE: &str = "PAXOS_TOKEN";
 /// The environment variable with the path of the trusted CA certificates.
 const CA_VARIABLE: &str = "PAXOS_CA";
@@ -46,7 +46,8 @@ pub(crate) struct Connection {
     endpoints: Vec<Endpoints>,
     /// How long a request may take at one node, in milliseconds or as in 2s
     ///
-    /// The default is 5000, plus what a cluster with slow links or disks asks for.
+    /// The default is 5000, plus any extra time that the cluster reports it needs
+    /// because of slow links or disks.
     /// A backup must begin within this time, and may take longer to read.
     #[arg(
         long,
@@ -55,9 +56,9 @@ pub(crate) struct Connection {
         value_parser = duration::<u32>(MILLISECONDS, 1..=TIMEOUT_MS_MAX.into())
     )]
     timeout_ms: Option<u32>,
-    /// The file with the token that a cluster with users asks for
+    /// The file with your token, for a cluster that requires authentication
     ///
-    /// Without it, kv logs in with the variables PAXOS_USER and PAXOS_PASSWORD,
+    /// Without this option, kv logs in with the variables PAXOS_USER and PAXOS_PASSWORD,
     /// or else uses the token in the variable PAXOS_TOKEN.
     #[arg(long, global = true, value_name = "FILE", verbatim_doc_comment)]
     token_file: Option<PathBuf>,
@@ -70,10 +71,10 @@ pub(crate) struct Connection {
     /// The TLS client certificate to present instead of a token
     ///
     /// Without this option, the files named in the variables PAXOS_CERT and
-    /// PAXOS_CERT_KEY are presented. A token or a login takes precedence over those.
+    /// PAXOS_CERT_KEY are presented. A token or a login takes precedence over these files.
     #[arg(long, global = true, value_name = "FILE", requires = "cert_key", verbatim_doc_comment)]
     cert: Option<PathBuf>,
-    /// The private key of that certificate
+    /// The private key of the certificate in --cert
     #[arg(long, global = true, value_name = "FILE", requires = "cert")]
     cert_key: Option<PathBuf>,
 }
@@ -81,12 +82,22 @@ pub(crate) struct Connection {
 /// The addresses in one `--endpoint`. Some may still lack their scheme.
 type Endpoints = Vec<String>;
 
-/// How much of the cluster a command needs to be available. A login with a password needs a quorum.
+/// How much of the cluster must be available for a command to work. This decides how `kv` logs in
+/// with a password, since a login needs a quorum.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RequiredAvailability {
+    /// The command contacts no node, so `kv` does not log in.
     Nothing,
+    /// One node is enough, so `kv` continues if the cluster cannot process the login.
     AnyNode,
+    /// The command needs a quorum, so it fails if the login fails.
     Quorum,
+}
+
+/// The files of a TLS client certificate and of its private key.
+struct CertificatePaths {
+    certificate: PathBuf,
+    key: PathBuf,
 }
 
 impl Connection {
@@ -96,7 +107,7 @@ impl Connection {
         let uses_environment = self.token_file.is_none() && availability != RequiredAvailability::Nothing;
         let login = if uses_environment { Login::from_environment().map_err(Failure::Usage)? } else { None };
         let token = if login.is_none() { self.token().map_err(Failure::Usage)? } else { None };
-        let credentials = Credentials { token, tls: self.tls(&endpoints).map_err(Failure::Usage)? };
+        let credentials = Credentials { token, tls: self.tls_config(&endpoints).map_err(Failure::Usage)? };
         let new_client = || match self.timeout_ms {
             Some(timeout_ms) => Client::new(&endpoints, timeout_ms, credentials.clone()),
             None => Client::new(&endpoints, DEFAULT_TIMEOUT_MS, credentials.clone()).with_default_timeout(),
@@ -105,8 +116,8 @@ impl Connection {
         let anonymous = new_client();
         match login.token(&anonymous) {
             Ok(token) => Ok(new_client().with_login(token, move || login.token(&anonymous))),
-            // Continue without a login: these commands must work during an outage, and the cluster
-            // may not require authentication.
+            // Continue without a login: commands such as `kv status` must work during an outage,
+            // and the cluster may not require authentication.
             Err(Failure::Refused(why)) if availability == RequiredAvailability::AnyNode => {
                 output::note(&format!("{why}. Continuing without a login"));
                 Ok(anonymous)
@@ -136,29 +147,32 @@ impl Connection {
         Ok(token)
     }
 
-    fn ca(&self) -> Option<PathBuf> {
+    fn ca_path(&self) -> Option<PathBuf> {
         self.ca.clone().or_else(|| path_from_variable(CA_VARIABLE))
     }
 
-    /// Returns the paths of the client certificate and its key.
-    fn certificate(&self) -> Result<Option<(PathBuf, PathBuf)>, String> {
+    /// Returns the paths of the client certificate and its key, from the options or else from the
+    /// environment.
+    fn certificate_paths(&self) -> Result<Option<CertificatePaths>, String> {
+        let to_paths = |(certificate, key)| CertificatePaths { certificate, key };
         if self.cert.is_some() {
-            return Ok(self.cert.clone().zip(self.cert_key.clone()));
+            return Ok(self.cert.clone().zip(self.cert_key.clone()).map(to_paths));
         }
         match (path_from_variable(CERT_VARIABLE), path_from_variable(CERT_KEY_VARIABLE)) {
             (Some(_), None) => Err(format!("{CERT_VARIABLE} is set, but {CERT_KEY_VARIABLE} is not")),
             (None, Some(_)) => Err(format!("{CERT_KEY_VARIABLE} is set, but {CERT_VARIABLE} is not")),
-            (certificate, key) => Ok(certificate.zip(key)),
+            (certificate, key) => Ok(certificate.zip(key).map(to_paths)),
         }
     }
 
-    fn tls(&self, endpoints: &[String]) -> Result<TlsConfig, String> {
+    fn tls_config(&self, endpoints: &[String]) -> Result<TlsConfig, String> {
         if !endpoints.iter().any(|endpoint| endpoint.starts_with("https:")) {
             return Ok(TlsConfig::default());
         }
-        let own = self.certificate()?;
-        let own = own.as_ref().map(|(certificate, key)| (certificate.as_path(), key.as_path()));
-        tls::agent::of_files(self.ca().as_deref(), own)
+        let client_certificate = self.certificate_paths()?;
+        let client_certificate =
+            client_certificate.as_ref().map(|paths| (paths.certificate.as_path(), paths.key.as_path()));
+        tls::agent::of_files(self.ca_path().as_deref(), client_certificate)
     }
 
     /// Returns the endpoints from the command line, or else from the environment, or else the
@@ -173,7 +187,7 @@ impl Connection {
         if found.is_empty() {
             return Ok(vec![DEFAULT_ENDPOINT.into()]);
         }
-        let scheme = if self.ca().is_some() || self.certificate()?.is_some() { "https" } else { "http" };
+        let scheme = if self.ca_path().is_some() || self.certificate_paths()?.is_some() { "https" } else { "http" };
         let with_scheme = |found: String| if found.contains("://") { found } else { format!("{scheme}://{found}") };
         Ok(found.into_iter().map(with_scheme).collect())
     }
@@ -203,7 +217,7 @@ fn extract_token(text: &str) -> String {
 /// Adds a hint on how to pass a token, if the error `why` says that the node requires one.
 pub(crate) fn with_token_hint(why: String) -> String {
     match std::env::var(TOKEN_VARIABLE) {
-        _ if !Refusal::NoToken.is(&why) => why,
+        _ if !Refusal::NoToken.matches(&why) => why,
         Ok(token) if token.trim().is_empty() => format!("{why}. {TOKEN_VARIABLE} is set, but empty"),
         _ => format!("{why}. Put it into {TOKEN_VARIABLE}, or name its file with --token-file; `node token` makes one"),
     }
@@ -218,14 +232,14 @@ fn parse_nonempty_endpoints(listed: &str) -> Result<Endpoints, String> {
 /// Parses endpoints that are separated by commas or spaces.
 fn parse_endpoints(listed: &str) -> Result<Vec<String>, String> {
     let items = listed.split(|it: char| it == ',' || it.is_whitespace()).filter(|item| !item.is_empty());
-    let parse = |item: &str| if item.contains("://") { endpoint(item) } else { host_and_port(item) };
+    let parse = |item: &str| if item.contains("://") { parse_endpoint_url(item) } else { host_and_port(item) };
     items.map(|item| parse(item).map_err(|why| format!("{item:?}: {why}"))).collect()
 }
 
 /// Parses an endpoint without a scheme. A port is required, or any stray word would be accepted as
 /// a host.
 fn host_and_port(text: &str) -> Result<String, String> {
-    let url = endpoint(&format!("http://{text}")).unwrap_or_default();
+    let url = parse_endpoint_url(&format!("http://{text}")).unwrap_or_default();
     let address = url.trim_start_matches("http://");
     let has_port = address.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
     if has_port && !address.contains('@') {
@@ -240,7 +254,7 @@ fn host_and_port(text: &str) -> Result<String, String> {
 /// Parses the address of a node: `http://HOST:PORT` or `https://HOST:PORT`. A trailing `/kvstore/`
 /// is accepted, because a node prints its address in that form. Any other path is refused, since it
 /// would direct requests to the wrong keys.
-pub(super) fn endpoint(text: &str) -> Result<String, String> {
+pub(super) fn parse_endpoint_url(text: &str) -> Result<String, String> {
     let uri: warp::http::Uri = text.parse().map_err(|error| format!("{error}"))?;
     let target = uri.path_and_query().map_or("/", |target| target.as_str());
     // Check the text for `#`, because `Uri` silently drops a fragment.
@@ -249,7 +263,7 @@ pub(super) fn endpoint(text: &str) -> Result<String, String> {
         (Some(scheme @ ("http" | "https")), Some(authority)) if !authority.host().is_empty() && is_address => {
             Ok(format!("{scheme}://{authority}"))
         }
-        _ => Err("it must be http://HOST:PORT or https://HOST:PORT, or that with /kvstore/ after it, and nothing else"
+        _ => Err("it must be http://HOST:PORT or https://HOST:PORT, optionally followed by /kvstore/ and nothing else"
             .into()),
     }
 }
@@ -261,10 +275,10 @@ mod tests {
     #[test]
     fn an_endpoint_is_an_address_or_what_a_node_prints() {
         for text in ["http://a:1", "http://a:1/", "http://a:1/kvstore/"] {
-            assert_eq!(endpoint(text).as_deref(), Ok("http://a:1"), "{text}");
+            assert_eq!(parse_endpoint_url(text).as_deref(), Ok("http://a:1"), "{text}");
         }
-        assert_eq!(endpoint("https://a:1/kvstore/").as_deref(), Ok("https://a:1"));
-        assert_eq!(endpoint("http://[::1]:4000/kvstore/").as_deref(), Ok("http://[::1]:4000"));
+        assert_eq!(parse_endpoint_url("https://a:1/kvstore/").as_deref(), Ok("https://a:1"));
+        assert_eq!(parse_endpoint_url("http://[::1]:4000/kvstore/").as_deref(), Ok("http://[::1]:4000"));
         for text in [
             "a:1",
             "/",
@@ -284,7 +298,7 @@ mod tests {
             "http://a:1/#k",
             "http://a:1#k",
         ] {
-            assert!(endpoint(text).is_err(), "{text:?}: {:?}", endpoint(text));
+            assert!(parse_endpoint_url(text).is_err(), "{text:?}: {:?}", parse_endpoint_url(text));
         }
     }
 

@@ -1,7 +1,7 @@
 //! The output of `kv backup` and `kv save`: a stream, or a file that appears only once it is
 //! complete.
 
-#![allow(clippy::disallowed_types, reason = "this is where files are")]
+#![allow(clippy::disallowed_types, reason = "this module reads or writes files")]
 
 use super::output;
 use paxos_client::answer::Failure;
@@ -12,7 +12,7 @@ use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 use tempfile::{Builder, NamedTempFile};
 
-/// Names of the standard output.
+/// The file names that stand for the standard output.
 const STANDARD_OUTPUT: [&str; 4] = ["-", "/dev/stdout", "/dev/fd/1", "/proc/self/fd/1"];
 
 pub(crate) enum Destination {
@@ -21,7 +21,8 @@ pub(crate) enum Destination {
 }
 
 impl Destination {
-    /// Opens `file` for writing. `command` becomes part of the temporary file's name.
+    /// Opens `file` for writing. `force` allows replacing an existing file. `command` is `backup`
+    /// or `save`, and becomes part of the temporary file's name.
     pub(crate) fn open(file: &Path, force: bool, command: &str) -> Result<Destination, Failure> {
         if is_standard_output(file) {
             return Ok(Destination::Stream(Box::new(io::stdout())));
@@ -37,13 +38,16 @@ impl Destination {
     }
 }
 
-/// A temporary file that only its owner can read. It is deleted unless it is committed.
+/// An output file that is still being written under a temporary name, readable only by its owner.
+/// [`StagedFile::commit`] gives it its final name. Without that call, it is deleted on drop.
 pub(crate) struct StagedFile {
     temporary: NamedTempFile,
-    /// The name as it was typed, for messages.
+    /// The final file name as the user typed it, for error messages.
     name: PathBuf,
+    /// The final path, with symbolic links resolved.
     target: PathBuf,
     directory: PathBuf,
+    /// Whether an existing file at `target` may be replaced.
     force: bool,
 }
 
@@ -87,10 +91,10 @@ impl StagedFile {
 
 /// Prints the `summary` of what `command` has written to `file`. If the data went to the standard
 /// output, the summary goes to the standard error.
-pub(crate) fn report(file: &Path, command: &str, summary: &Value) -> Result<(), Failure> {
+pub(crate) fn print_summary(file: &Path, command: &str, summary: &Value) -> Result<(), Failure> {
     if file.extension().is_some_and(|it| ["gz", "zst", "xz", "bz2", "zip"].iter().any(|known| it == *known)) {
         output::note(&format!(
-            "the {command} is not compressed, despite its name: `kv {command} - | gzip > FILE` does that"
+            "the {command} is not compressed, despite its name: to compress it, run `kv {command} - | gzip > FILE`"
         ));
     }
     if is_standard_output(file) {

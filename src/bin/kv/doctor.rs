@@ -2,7 +2,7 @@
 
 use super::accept;
 use super::output::{self, Exit};
-use super::status::{ask, in_parallel, members_in};
+use super::status::{get_from_node, in_parallel, members_in};
 use paxos::diagnosis::{self, Answer, Diagnosis, Finding, Severity};
 use paxos::join_command::with_installed_names;
 use paxos_client::answer;
@@ -11,26 +11,29 @@ use paxos_runtime::cluster::peer_client::allowance_in;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Queries the endpoints, and every member that their answers name. Unlike `kv status`, this keeps
-/// the answers of two nodes with the same number apart.
+/// Fetches the status of each endpoint, and of every member that those statuses list. If two
+/// addresses report the same node number, both answers are kept, whereas `kv status` keeps one.
 fn query_all_nodes(client: &Client) -> Vec<Answer> {
     let mut nodes_by_address: BTreeMap<_, _> = client.endpoints.iter().map(|it| (it.address.clone(), None)).collect();
     let mut answers = Vec::new();
-    let mut allowance = Duration::ZERO;
+    // The time that the nodes add to their own timeouts because of slow links or disks.
+    let mut extra_timeout = Duration::ZERO;
     // A lagging endpoint may not know all members, so several rounds may be needed. Each round
     // queries all nodes again, so that the answers are equally fresh.
     for _ in 0..3 {
         answers = in_parallel(&Vec::from_iter(nodes_by_address.clone()), |(address, node)| {
             let endpoint = client.endpoint(address);
-            let status = diagnosis::ask(|path| ask(client, &endpoint, path, answer::is_status, allowance));
+            let status =
+                diagnosis::ask(|path| get_from_node(client, &endpoint, path, answer::is_status, extra_timeout));
             Answer { node: *node, address: address.clone(), status }
         });
         let mut statuses: Vec<_> = answers.iter().filter_map(|answer| answer.status.as_ref().ok()).collect();
         statuses.sort_by_key(|status| status["applied"].as_u64());
         let needed = statuses.iter().copied().map(allowance_in).max().unwrap_or_default();
-        // Behind a saturated link, a node that seems silent may only need more time.
-        let needs_more_time = statuses.len() < answers.len() && allowance.as_secs() == 0 && needed.as_secs() > 0;
-        allowance = needed;
+        // A node that did not answer may only be behind a saturated link. If the other nodes report
+        // longer timeouts than this round used, query again with the longer timeout.
+        let needs_more_time = statuses.len() < answers.len() && extra_timeout.as_secs() == 0 && needed.as_secs() > 0;
+        extra_timeout = needed;
         let members = statuses.into_iter().flat_map(|status| members_in(client, [status].into_iter()));
         nodes_by_address.extend(members.map(|(node, address)| (address, Some(node))));
         answers.iter_mut().for_each(|answer| answer.node = nodes_by_address[&answer.address]);
@@ -54,8 +57,8 @@ pub(crate) fn run(client: &Client, json: bool, accepted: &[&str]) -> Result<(), 
         };
         lines.extend([String::new(), format!("{label}: {title}")]);
         for text in [format!("  {detail}"), format!("  Remedy: {remedy} (In the runbook: {code})")] {
-            // Put each alternative on its own line. Escape the text first, so that a line break
-            // from a node cannot start a line.
+            // Start a new line for each sentence that begins with "If". Escape the text first, so
+            // that a line break in a node's answer cannot forge a line of the report.
             lines.extend(output::escape_for_terminal(&text).replace(". If ", ".\n    If ").lines().map(String::from));
         }
         if !is_accepted && *severity != Severity::Note {
@@ -63,7 +66,7 @@ pub(crate) fn run(client: &Client, json: bool, accepted: &[&str]) -> Result<(), 
         }
     }
     if json {
-        output::print(&serde_json::to_string(&diagnosis).expect("a diagnosis has a form in JSON"))?;
+        output::print(&serde_json::to_string(&diagnosis).expect("a diagnosis can be serialized as JSON"))?;
     } else {
         let lines: Vec<String> =
             lines.iter().map(|line| output::escape_for_terminal(&with_installed_names(line)).into_owned()).collect();

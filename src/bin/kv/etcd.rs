@@ -2,7 +2,7 @@
 //!
 //! The gateway encodes 64-bit numbers as strings, and omits fields that are zero or empty.
 
-use super::import_options::ImportTask;
+use super::import_options::{EtcdEndpoint, EtcdLogin, ImportTask};
 use super::output::Exit;
 use paxos::backup::format2::role_of;
 use paxos::model::mvcc::{Holder, KeyRange, LeaseId, Record, Revision, Roles};
@@ -14,13 +14,14 @@ use std::time::Duration;
 
 /// The longest answer that is read, in bytes. A longer page is requested again with fewer keys.
 const ANSWER_BYTES_MAX: u64 = 32 << 20;
-/// Pages grow or shrink towards this many bytes of keys and values.
+/// The target size of a page, in bytes of keys and values. The number of keys that is requested is
+/// adjusted after each page to approach this size.
 const PAGE_BYTES: usize = 2 << 20;
 /// The maximum number of keys in a page. etcd holds a whole page in memory, and the next keys may
 /// be large.
 const PAGE_KEYS_MAX: usize = 2048;
-/// How many times a request is sent before the import gives up. By the last attempt, a page has
-/// shrunk to one key.
+/// How many times a request is sent before the import gives up. Each retry asks for fewer keys, so
+/// that the last attempt asks for only one key.
 const ATTEMPTS: u32 = 6;
 /// The pause between two attempts.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -33,7 +34,7 @@ const WORKAROUND: &str = "Or save a snapshot of etcd, and give it to `kv restore
 enum RequestError {
     /// Another attempt may succeed.
     Transient(String),
-    /// The answer has more than [`ANSWER_BYTES_MAX`].
+    /// The answer is longer than [`ANSWER_BYTES_MAX`] bytes.
     TooLong,
     /// etcd refuses the request, with this message.
     Refused(String),
@@ -45,17 +46,31 @@ enum RequestError {
 /// A client for one etcd member.
 pub(super) struct EtcdClient {
     client: Client,
-    /// The name and the password of the user.
-    login: Option<(String, String)>,
+    /// The user to log in as. `None` if no user was given, or if etcd has authentication disabled.
+    login: Option<EtcdLogin>,
     token: Option<String>,
     /// How many keys the next page may have.
     page_keys: usize,
 }
 
+/// etcd's answer to a request that counts its keys.
+pub(super) struct KeyCount {
+    /// etcd's current revision, even if the keys were counted at an earlier revision.
+    pub(super) current_revision: Revision,
+    pub(super) keys: u64,
+}
+
+/// The keys that etcd has returned for one range request.
+pub(super) struct EtcdPage {
+    pub(super) records: Vec<Record>,
+    /// Whether the range has more keys after `records`.
+    pub(super) has_more: bool,
+}
+
 impl EtcdClient {
-    /// Checks that etcd answers at the given address, and logs in.
+    /// Checks that etcd answers at the address of `--from-etcd`, and logs in if a user is given.
     pub(super) fn connect(task: &ImportTask, timeout_ms: u32) -> Result<EtcdClient, Exit> {
-        let (address, tls) = task.address().map_err(Failure::Usage)?;
+        let EtcdEndpoint { address, tls } = task.etcd_endpoint().map_err(Failure::Usage)?;
         let login = task.login().map_err(Failure::Usage)?;
         let client = Client::new(std::slice::from_ref(&address), timeout_ms, Credentials { token: None, tls });
         let mut etcd = EtcdClient { client, login, token: None, page_keys: 16 };
@@ -81,17 +96,18 @@ impl EtcdClient {
         Ok(etcd)
     }
 
-    /// Returns the current revision, and the number of keys at `revision`. Revision 0 means the
-    /// current one.
-    pub(super) fn count(&mut self, revision: Revision) -> Result<(Revision, u64), Exit> {
+    /// Counts all keys in etcd at `revision`. Revision 0 means the current revision.
+    pub(super) fn count_keys(&mut self, revision: Revision) -> Result<KeyCount, Exit> {
         let body = json!({"key": "AA==", "range_end": "AA==", "count_only": true, "revision": revision.to_string()});
         let answer = self.call("/v3/kv/range", |_| body.clone())?;
-        let present = parse_number(&answer["header"]["revision"]).filter(|present| *present > 0);
-        present.zip(parse_number(&answer["count"]).map(i64::unsigned_abs)).ok_or_else(|| self.malformed())
+        let current_revision = parse_number(&answer["header"]["revision"]).filter(|current| *current > 0);
+        let keys = parse_number(&answer["count"]).map(i64::unsigned_abs);
+        let (current_revision, keys) = current_revision.zip(keys).ok_or_else(|| self.malformed())?;
+        Ok(KeyCount { current_revision, keys })
     }
 
-    /// Returns the first page of `range` at `revision`, and whether the range has more keys.
-    pub(super) fn page(&mut self, range: &KeyRange, revision: Revision) -> Result<(Vec<Record>, bool), Exit> {
+    /// Returns the first page of the keys in `range`, as they were at `revision`.
+    pub(super) fn read_page(&mut self, range: &KeyRange, revision: Revision) -> Result<EtcdPage, Exit> {
         let key = to_base64(&range.key);
         let end = to_base64(&range.end);
         let at = revision.to_string();
@@ -107,7 +123,7 @@ impl EtcdClient {
         if let Some(bytes_each) = records.iter().map(Record::size).sum::<usize>().checked_div(records.len()) {
             self.page_keys = (PAGE_BYTES / bytes_each).clamp(1, PAGE_KEYS_MAX.min(2 * self.page_keys));
         }
-        Ok((records, has_more))
+        Ok(EtcdPage { records, has_more })
     }
 
     /// Returns the IDs of all current leases.
@@ -143,7 +159,7 @@ impl EtcdClient {
     }
 
     fn log_in(&mut self) -> Result<(), RequestError> {
-        let Some((name, password)) = &self.login else { return Ok(()) };
+        let Some(EtcdLogin { name, password }) = &self.login else { return Ok(()) };
         let body = json!({"name": name, "password": password}).to_string();
         self.token = None;
         match self.send("POST", "/v3/auth/authenticate", body) {
@@ -192,8 +208,8 @@ impl EtcdClient {
             fetched.map_err(|failure| RequestError::Transient(Exit::from(failure).why.unwrap_or_default()))?;
         let bytes = bytes.ok_or(RequestError::TooLong)?;
         let answer: Value = serde_json::from_slice(&bytes).unwrap_or_default();
-        // Both versions of the gateway put these two fields in an error, but use different HTTP
-        // statuses.
+        // Every version of the gateway puts `code` and `message` in an error. The HTTP status
+        // differs between versions, so it does not identify the error.
         match (answer["code"].as_u64(), answer["message"].as_str()) {
             _ if status == 200 && answer.is_object() => Ok(answer),
             // gRPC's DEADLINE_EXCEEDED, RESOURCE_EXHAUSTED and UNAVAILABLE.
@@ -210,15 +226,16 @@ impl EtcdClient {
     fn explain(&self, error: RequestError) -> Exit {
         let (status, what) = match error {
             RequestError::Refused(why) if why.ends_with("has been compacted") => {
-                let remedy = "Stop what compacts it, such as Kubernetes' API servers, and import the present revision";
+                let remedy = "Stop the programs that compact etcd, such as Kubernetes' API servers, and import the current revision";
                 (5, format!("has compacted the revision that is being copied. {remedy}"))
             }
             RequestError::Refused(why) if why.ends_with("user name is empty") => {
                 (2, "has authentication enabled: give --etcd-user".into())
             }
-            RequestError::Refused(why) if why.ends_with("permission denied") => {
-                (2, "does not let this user read all keys and leases: give one with the role root".into())
-            }
+            RequestError::Refused(why) if why.ends_with("permission denied") => (
+                2,
+                "does not let this user read all keys and leases: give --etcd-user a user with the role root".into(),
+            ),
             RequestError::Refused(why) => (2, format!("refuses: {why}")),
             RequestError::NotFromGateway(404, _) => {
                 let remedy = "Start it with --enable-grpc-gateway, which is off if etcd has a configuration file";
@@ -231,7 +248,12 @@ impl EtcdClient {
             }
             RequestError::NotFromGateway(400, text) if text.starts_with("CommonName") => {
                 let cause = "has authentication enabled, so its JSON gateway rejects certificates with a common name";
-                (2, format!("{cause}. Give a certificate without one, and --etcd-user. {WORKAROUND}"))
+                (
+                    2,
+                    format!(
+                        "{cause}. Give a certificate without a common name, and log in with --etcd-user. {WORKAROUND}"
+                    ),
+                )
             }
             RequestError::NotFromGateway(status, text) => (1, format!("answers with status {status}: {text:?}")),
             RequestError::Transient(why)
@@ -241,9 +263,10 @@ impl EtcdClient {
                 (1, format!("is not reached by its own JSON gateway: {why}. {cause}. {WORKAROUND}"))
             }
             RequestError::Transient(why) => (1, format!("is unavailable: {why}")),
-            RequestError::TooLong => {
-                (2, format!("answers with more than {ANSWER_BYTES_MAX} bytes for one key or its leases"))
-            }
+            RequestError::TooLong => (
+                2,
+                format!("answers with more than {ANSWER_BYTES_MAX} bytes for a single key, or for its list of leases"),
+            ),
         };
         Exit::new(status, format!("etcd at {} {what}", self.client.endpoints[0].address))
     }
@@ -253,6 +276,8 @@ impl EtcdClient {
     }
 }
 
+/// Parses a number from the gateway, which sends it as a string or a number, and omits it if it is
+/// 0.
 fn parse_number(field: &Value) -> Option<i64> {
     match field {
         Value::Null => Some(0),
@@ -265,6 +290,7 @@ fn parse_list<T>(field: &Value, element: impl Fn(&Value) -> Option<T>) -> Option
     if field.is_null() { Some(Vec::new()) } else { field.as_array()?.iter().map(element).collect() }
 }
 
+/// Parses a role's permission into its key range and etcd's number for the kind of access.
 fn parse_permission(fields: &Value) -> Option<(KeyRange, i32)> {
     let bytes = |name: &str| if fields[name].is_null() { Some(Vec::new()) } else { from_base64(&fields[name]) };
     let kind =
@@ -281,7 +307,8 @@ fn parse_record(fields: &Value) -> Option<Record> {
         mod_revision: parse_number(&fields["mod_revision"])?,
         version,
         lease: parse_number(&fields["lease"])?,
-        // Derive `ver` as if the key had been written equally often in this store.
+        // etcd has no `ver`, this store's own version of a key. Use etcd's count of writes to the
+        // key, which is the `ver` that the same writes would have produced here.
         ver: version.unsigned_abs(),
     })
 }

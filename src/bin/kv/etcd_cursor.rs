@@ -1,14 +1,17 @@
 //! Chooses the range of each page that `kv import` reads from etcd.
 //!
-//! etcd counts all keys in a requested range, regardless of the limit. With unbounded ranges, an
-//! import would therefore take quadratic time. So each range covers only the keys that share some
-//! leading bits with its start. The keys of a full page show how many bits make a range of a few
-//! pages. Each exhausted range makes the next one wider, so that gaps between keys take few
-//! requests to cross.
+//! etcd counts all keys in a requested range, regardless of the limit. If every range reached to
+//! the end of the key space, an import would therefore take quadratic time. So each range covers
+//! only the keys that share a prefix, measured in bits, with the start of the range.
+//!
+//! After a full page, the prefix is made slightly shorter than the common prefix of that page's
+//! keys, so that the next range holds a few pages. Whenever a range has no more keys, the prefix is
+//! shortened further, so that a gap between keys takes few requests to cross.
 
 use paxos::model::mvcc::{KeyRange, Record};
 
-/// How many fewer leading bits define a range than the keys of the last full page had in common.
+/// After a full page, the prefix of the next range is this many bits shorter than the common prefix
+/// of the page's keys. Each bit doubles the width of the range.
 const SPARE_BITS: usize = 4;
 
 /// The position of the import in etcd's key space.
@@ -16,7 +19,8 @@ pub(super) struct Cursor {
     start: Vec<u8>,
     /// How many leading bits the keys of the next range share with `start`.
     bits: usize,
-    /// By how much `bits` is reduced if the next range is exhausted.
+    /// How many bits to subtract from `bits` once the next range has no more keys. It doubles each
+    /// time, so that the ranges widen quickly across a gap between keys.
     widening: usize,
 }
 
@@ -37,8 +41,9 @@ impl Cursor {
         KeyRange { key: self.start.clone().into(), end: KeyRange::prefix(&prefix).end }
     }
 
-    /// Moves past a `page` of [`Cursor::range`]. `has_more` says whether that range has further
-    /// keys. Returns `None` after the last range.
+    /// Returns the cursor for the next request, or `None` if all keys have been read. `page` is
+    /// etcd's answer for [`Cursor::range`], and `has_more` says whether that range has further
+    /// keys.
     pub(super) fn after(self, page: &[Record], has_more: bool) -> Option<Cursor> {
         if let Some((first, last)) = page.first().zip(page.last()).filter(|_| has_more) {
             let bits = common_bits(&first.key, &last.key).saturating_sub(SPARE_BITS);
@@ -60,9 +65,16 @@ fn common_bits(first: &[u8], second: &[u8]) -> usize {
 mod tests {
     use super::*;
 
-    /// Reads all keys from a simulated etcd. Returns the number of requests, and the total number
-    /// of keys that etcd had to count.
-    fn read(mut keys: Vec<Vec<u8>>, limit: usize) -> (usize, usize) {
+    /// The work that a simulated etcd did to serve an import.
+    #[derive(Debug, PartialEq)]
+    struct ImportCost {
+        requests: usize,
+        /// The number of keys that etcd had to count, summed over all requests.
+        counted: usize,
+    }
+
+    /// Reads all `keys` from a simulated etcd, in pages of at most `limit` keys.
+    fn simulate_import(mut keys: Vec<Vec<u8>>, limit: usize) -> ImportCost {
         keys.sort();
         keys.dedup();
         let records: Vec<_> = keys.into_iter().map(|key| Record { key: key.into(), ..Record::default() }).collect();
@@ -81,7 +93,7 @@ mod tests {
             next = cursor.after(page, count > limit);
         }
         assert!(read == records, "{} of {} keys were read", read.len(), records.len());
-        (requests, counted)
+        ImportCost { requests, counted }
     }
 
     #[test]
@@ -92,9 +104,9 @@ mod tests {
         };
         let keys: Vec<_> = std::iter::successors(Some(vec![Vec::new()]), longer).skip(1).take(4).flatten().collect();
         for (step, limit) in [(1, 1), (1, 2), (1, 7), (5, 1), (5, 3), (37, 2), (2000, 1)] {
-            read(keys.iter().step_by(step).cloned().collect(), limit);
+            simulate_import(keys.iter().step_by(step).cloned().collect(), limit);
         }
-        assert_eq!(read(Vec::new(), 1), (1, 0));
+        assert_eq!(simulate_import(Vec::new(), 1), ImportCost { requests: 1, counted: 0 });
     }
 
     #[test]
@@ -111,7 +123,7 @@ mod tests {
             |number| format!("/registry/pods/team-{}/web-{:x}", number % 70, scattered(number)).into(),
         ];
         for (kind, key) in kinds.into_iter().enumerate() {
-            let (requests, counted) = read((0..KEYS as u64).map(key).collect(), LIMIT);
+            let ImportCost { requests, counted } = simulate_import((0..KEYS as u64).map(key).collect(), LIMIT);
             // Ranges without an end would count each key 500 times.
             assert!(requests <= 3 * KEYS / LIMIT && counted <= 50 * KEYS, "kind {kind}: {requests}, {counted}");
         }

@@ -1,13 +1,13 @@
 //! `kv import`: copies a running etcd into an empty cluster.
 //!
-//! The command first reads etcd into a temporary backup, and then restores that backup. So etcd has
-//! to keep the revision only while it is being read, and nothing is written unless all data was
-//! read and fits.
+//! The command first reads etcd into a temporary backup, and then restores that backup. So etcd
+//! must keep the copied revision uncompacted only during the first step. Nothing is written to the
+//! cluster unless all data was read, and fits into the cluster.
 
-#![allow(clippy::disallowed_types, reason = "this is where files are")]
+#![allow(clippy::disallowed_types, reason = "this module reads or writes files")]
 
 use super::backup_input::BackupInput;
-use super::etcd::EtcdClient;
+use super::etcd::{EtcdClient, EtcdPage, KeyCount};
 use super::etcd_cursor::Cursor;
 use super::import_options::ImportTask;
 use super::output::{self, Exit};
@@ -32,7 +32,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// Runs the import, and prints a summary.
 pub(crate) fn run(client: &Client, task: &ImportTask) -> Result<(), Exit> {
     let mut etcd = EtcdClient::connect(task, client.timeout_ms).map_err(with_nothing_written)?;
-    // Check this early: the restore would refuse, too, but only after all of etcd was read.
+    // Check the feature level now. The restore checks it too, but only after all of etcd was read.
     if restore::is_below_level_2(client) {
         let why = "an import needs feature level 2. Upgrade all nodes, and run `kv upgrade finish`";
         return Err(with_nothing_written(Exit::new(1, why)));
@@ -46,17 +46,19 @@ pub(crate) fn run(client: &Client, task: &ImportTask) -> Result<(), Exit> {
         read_into_backup(&mut etcd, task.revision, roles.unwrap_or_default()).map_err(with_nothing_written)?;
     let mut progress = Progress::new("wrote", summary.keys, "keys");
     let bad_copy = |why| Failure::Refused(format!("nothing was written, since the copy of etcd {why}"));
-    let next = format!("the same `kv import` and `--resume --revision {}`", summary.revision);
+    let resume_command = format!("the same `kv import` and `--resume --revision {}`", summary.revision);
     let resume = task.resume.then_some(InputKind::Etcd);
     let restored =
-        restore::load(client, BackupInput::from(file), bad_copy, resume, &next, &mut |done| progress.show(done))?;
+        restore::restore_from_input(client, BackupInput::from(file), bad_copy, resume, &resume_command, &mut |done| {
+            progress.show(done)
+        })?;
     warn_of_writes(&mut etcd, summary.revision);
     match &copied {
         Ok(0) => {}
         Ok(_) => output::note(
-            "warning: the cluster is open to everybody. etcd's users and roles are copied without passwords, which only \
-             a snapshot has. Set them with `etcdctl user passwd`, and run `etcdctl auth enable`. `node` needs \
-             --etcd-auth for that",
+            "warning: the cluster is open to everybody. etcd's users and roles are copied without passwords, since \
+             etcd's API does not reveal them; only a snapshot has them. Set the passwords with `etcdctl user passwd`, \
+             and run `etcdctl auth enable`. For these commands, `node` must run with --etcd-auth",
         ),
         Err(why) => output::note(&format!("etcd's users and roles are not copied: {why}")),
     }
@@ -100,7 +102,8 @@ struct ImportSummary {
     revision: Revision,
     /// The number of keys that were copied.
     keys: u64,
-    /// The number of keys that were skipped because their lease ended after the revision.
+    /// The number of keys that existed at `revision`, but were skipped because their lease has
+    /// expired or been revoked since.
     expired: u64,
     /// The TTL of each lease, or `None` if it has ended.
     leases: BTreeMap<LeaseId, Option<i64>>,
@@ -113,8 +116,8 @@ fn read_into_backup(
     revision: Option<Revision>,
     roles: Roles,
 ) -> Result<(File, ImportSummary), Exit> {
-    let (present, count) = etcd.count(revision.unwrap_or(0))?;
-    let revision = revision.unwrap_or(present);
+    let KeyCount { current_revision, keys: count } = etcd.count_keys(revision.unwrap_or(0))?;
+    let revision = revision.unwrap_or(current_revision);
     let keys = if count == 1 { "key" } else { "keys" };
     output::note(&format!("etcd has {count} {keys} at revision {revision}"));
     let file = tempfile::tempfile().map_err(temporary_file_error)?;
@@ -122,7 +125,7 @@ fn read_into_backup(
     let beginning =
         Preamble { revision, accounts: roles.holders.iter().map(account).collect(), roles, ..Preamble::default() };
     check_users(&beginning.accounts, &beginning.roles, false).map_err(|why| Exit::new(2, format!("etcd {why}")))?;
-    let writer = Writer::with(BufWriter::new(&file), "etcd", &beginning).map_err(temporary_file_error)?;
+    let writer = Writer::with_preamble(BufWriter::new(&file), "etcd", &beginning).map_err(temporary_file_error)?;
     let mut copier = Copier { etcd, writer, summary: ImportSummary { revision, ..ImportSummary::default() } };
     copier.copy_keys(count)?;
     copier.copy_leases()?;
@@ -132,7 +135,10 @@ fn read_into_backup(
 
 fn temporary_file_error(error: io::Error) -> Exit {
     let directory = std::env::temp_dir();
-    Exit::new(1, format!("cannot write a file in {}: {error}. TMPDIR names another directory", directory.display()))
+    Exit::new(
+        1,
+        format!("cannot write a file in {}: {error}. Set TMPDIR to use another directory", directory.display()),
+    )
 }
 
 /// Copies etcd's keys and leases into a temporary backup.
@@ -146,14 +152,14 @@ impl Copier<'_> {
     /// Copies all keys and their leases. `count` is the number of keys that etcd has reported.
     fn copy_keys(&mut self, count: u64) -> Result<(), Exit> {
         let mut progress = Progress::new("read", count, "keys");
-        let mut next = Some(Cursor::new());
-        while let Some(cursor) = next {
-            let (records, has_more) = self.etcd.page(&cursor.range(), self.summary.revision)?;
-            next = cursor.after(&records, has_more);
+        let mut next_cursor = Some(Cursor::new());
+        while let Some(cursor) = next_cursor {
+            let EtcdPage { records, has_more } = self.etcd.read_page(&cursor.range(), self.summary.revision)?;
+            next_cursor = cursor.after(&records, has_more);
             records.into_iter().try_for_each(|record| self.copy_key(record))?;
             let read = self.summary.keys + self.summary.expired;
-            if read > count || next.is_none() && read < count {
-                return Err(Exit::new(1, format!("etcd has counted {count} keys, and has sent {read}")));
+            if read > count || next_cursor.is_none() && read < count {
+                return Err(Exit::new(1, format!("etcd reported that it has {count} keys, but has sent {read}")));
             }
             progress.show(read);
         }
@@ -213,12 +219,12 @@ impl Copier<'_> {
     }
 }
 
-/// Warns if etcd has changed since the revision that was `copied`.
+/// Warns if etcd has changed since `copied`, the revision at which its keys were read.
 fn warn_of_writes(etcd: &mut EtcdClient, copied: Revision) {
-    match etcd.count(0) {
-        Ok((present, _)) if present == copied => {}
-        Ok((present, _)) => output::note(&format!(
-            "warning: etcd is at revision {present}, and its changes after revision {copied} are not copied. A client \
+    match etcd.count_keys(0) {
+        Ok(KeyCount { current_revision, .. }) if current_revision == copied => {}
+        Ok(KeyCount { current_revision, .. }) => output::note(&format!(
+            "warning: etcd is at revision {current_revision}, and its changes after revision {copied} are not copied. A client \
              has written to it, or a lease has ended"
         )),
         Err(Exit { why, .. }) => output::note(&format!(
@@ -228,11 +234,13 @@ fn warn_of_writes(etcd: &mut EtcdClient, copied: Revision) {
     }
 }
 
-/// Prints the progress of a step periodically, and once more at its end.
+/// Prints lines such as `read 500 of 2000 keys`: periodically, and once more when the total is
+/// reached.
 struct Progress {
     verb: &'static str,
     total: u64,
     unit: &'static str,
+    /// The count in the last line that was printed.
     shown: u64,
     shown_at: Instant,
 }

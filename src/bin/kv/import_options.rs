@@ -1,12 +1,12 @@
 //! The options of `kv import`: where etcd is, and how to log in there.
 
-use super::connection::endpoint;
+use super::connection::parse_endpoint_url;
 use clap::Args;
 use paxos::{text_file, tls};
 use std::path::PathBuf;
 use ureq::tls::TlsConfig;
 
-/// The variable with the password of etcd's user, as `etcdctl` names it.
+/// The environment variable with the password of the etcd user. `etcdctl` reads the same variable.
 const PASSWORD: &str = "ETCDCTL_PASSWORD";
 
 #[derive(Args)]
@@ -22,7 +22,7 @@ pub(crate) struct ImportTask {
     /// The TLS client certificate to present to etcd.
     #[arg(long, value_name = "FILE", requires = "etcd_key")]
     pub(crate) etcd_cert: Option<PathBuf>,
-    /// The private key of that certificate.
+    /// The private key of the certificate in --etcd-cert.
     #[arg(long, value_name = "FILE", requires = "etcd_cert")]
     etcd_key: Option<PathBuf>,
     /// A user of etcd with the role root.
@@ -31,7 +31,7 @@ pub(crate) struct ImportTask {
     /// --etcd-password-file, or the variable ETCDCTL_PASSWORD.
     #[arg(long, value_name = "NAME[:PASSWORD]")]
     pub(crate) etcd_user: Option<String>,
-    /// The file with the password of that user.
+    /// The file with the password of the user in --etcd-user.
     #[arg(long, value_name = "FILE", requires = "etcd_user")]
     etcd_password_file: Option<PathBuf>,
     /// Copies the keys as they were at this revision of etcd, instead of the present one.
@@ -42,29 +42,44 @@ pub(crate) struct ImportTask {
     pub(crate) resume: bool,
 }
 
+/// Where and how to connect to etcd.
+pub(crate) struct EtcdEndpoint {
+    /// The address, beginning with `http://` or `https://`.
+    pub(crate) address: String,
+    pub(crate) tls: TlsConfig,
+}
+
+/// The name and the password of an etcd user.
+pub(crate) struct EtcdLogin {
+    pub(crate) name: String,
+    pub(crate) password: String,
+}
+
 impl ImportTask {
     /// Returns etcd's address with its scheme, and the TLS configuration for it.
-    pub(crate) fn address(&self) -> Result<(String, TlsConfig), String> {
+    pub(crate) fn etcd_endpoint(&self) -> Result<EtcdEndpoint, String> {
         let has_certificates = self.etcd_cacert.is_some() || self.etcd_cert.is_some();
         let scheme = match (self.from_etcd.contains("://"), has_certificates) {
             (true, _) => "",
             (false, true) => "https://",
             (false, false) => "http://",
         };
-        let address = endpoint(&format!("{scheme}{}", self.from_etcd)).ok().filter(|found| !found.contains([',', '@']));
-        let address = address.ok_or("--from-etcd takes one address: HOST:PORT, or that after http:// or https://")?;
+        let address =
+            parse_endpoint_url(&format!("{scheme}{}", self.from_etcd)).ok().filter(|found| !found.contains([',', '@']));
+        let address =
+            address.ok_or("--from-etcd takes one address: HOST:PORT, http://HOST:PORT or https://HOST:PORT")?;
         if address.starts_with("https:") {
-            let own = self.etcd_cert.as_deref().zip(self.etcd_key.as_deref());
-            Ok((address, tls::agent::of_files(self.etcd_cacert.as_deref(), own)?))
+            let client_certificate = self.etcd_cert.as_deref().zip(self.etcd_key.as_deref());
+            Ok(EtcdEndpoint { address, tls: tls::agent::of_files(self.etcd_cacert.as_deref(), client_certificate)? })
         } else if has_certificates {
             Err(format!("certificates are given, but {address} has no TLS: write https://"))
         } else {
-            Ok((address, TlsConfig::default()))
+            Ok(EtcdEndpoint { address, tls: TlsConfig::default() })
         }
     }
 
     /// Returns the name and the password of etcd's user, if one is given.
-    pub(crate) fn login(&self) -> Result<Option<(String, String)>, String> {
+    pub(crate) fn login(&self) -> Result<Option<EtcdLogin>, String> {
         let Some(user) = &self.etcd_user else { return Ok(None) };
         let (name, password) = match (&self.etcd_password_file, user.split_once(':')) {
             (Some(file), _) => {
@@ -80,6 +95,6 @@ impl ImportTask {
                 (user.as_str(), std::env::var(PASSWORD).map_err(lacking)?)
             }
         };
-        Ok(Some((name.to_owned(), password)))
+        Ok(Some(EtcdLogin { name: name.to_owned(), password }))
     }
 }

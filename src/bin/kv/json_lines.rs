@@ -3,7 +3,7 @@
 //! A line has `key` or `key_base64`, `val` or `val_base64`, and a `lease` if the key had one. The
 //! output of `kv list` and `kv get` can be read, too.
 
-#![allow(clippy::disallowed_types, reason = "this is where files are")]
+#![allow(clippy::disallowed_types, reason = "this module reads or writes files")]
 
 use super::output;
 use super::pages::Entry;
@@ -20,7 +20,8 @@ use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 use text_file::Utf8Reader;
 
-/// The longest line, in bytes. The largest value has 10 MiB, and an escape takes six bytes.
+/// The maximum length of a line, in bytes. It allows for the largest value, 10 MiB, even if JSON
+/// escapes every byte as six characters (`\u0000`).
 const LINE_BYTES_MAX: u64 = 64 << 20;
 const FIELDS: [&str; 5] = ["key", "key_base64", "val", "val_base64", "lease"];
 /// Fields that `kv list` prints, but that a load ignores, since the cluster assigns them on each
@@ -29,7 +30,7 @@ const IGNORED_FIELDS: [&str; 4] = ["ver", "version", "create_revision", "mod_rev
 const EXAMPLE: &str = r#"{"key": "a", "val": "1"}"#;
 
 /// Formats an entry as a line for `kv save`.
-pub(crate) fn line(entry: &Entry) -> String {
+pub(crate) fn format_line(entry: &Entry) -> String {
     let mut object = json!({});
     set_bytes(&mut object, "key", &entry.key);
     set_bytes(&mut object, "val", &entry.val);
@@ -54,7 +55,7 @@ pub(crate) fn name_of(file: &Path) -> String {
 }
 
 /// Reads a whole file, so that an error in its last line is found before the first is loaded.
-pub(crate) fn read(file: &Path) -> Result<Vec<KeyLine>, Failure> {
+pub(crate) fn read_key_lines(file: &Path) -> Result<Vec<KeyLine>, Failure> {
     let name = name_of(file);
     let unreadable = |error: io::Error| Failure::Refused(format!("{name} cannot be read: {error}"));
     let mut input: Box<dyn Read> =
@@ -63,8 +64,8 @@ pub(crate) fn read(file: &Path) -> Result<Vec<KeyLine>, Failure> {
     input.by_ref().take(2).read_to_end(&mut magic).map_err(unreadable)?;
     match magic[..] {
         [0x1f, 0x8b] => return Err(Failure::Usage(format!("{name} is compressed: use `gzip -dc FILE | kv load -`"))),
-        // Print a note, since some Windows shells also garble non-ASCII characters when they write
-        // UTF-16.
+        // These bytes begin UTF-16 text. Tell the user about the conversion, since some Windows
+        // shells garble non-ASCII characters when they write UTF-16.
         [0xff, 0xfe] | [0xfe, 0xff] | [1..=255, 0] | [0, 1..=255] => {
             output::note(&format!("{name} is in UTF-16, so its keys and values are converted to UTF-8"));
         }
@@ -107,7 +108,7 @@ fn parse(number: usize, bytes: &[u8]) -> Result<Option<KeyLine>, String> {
         return Ok(None);
     }
     let Fields(fields) = serde_json::from_str(text).map_err(|error| not_an_object(&error))?;
-    // `kv list --print-revision` begins with such a line.
+    // Skip the line `{"revision": N}`, which `kv list --print-revision` prints first.
     if fields.len() == 1 && fields.contains_key("revision") {
         return Ok(None);
     }
@@ -146,7 +147,8 @@ fn bytes_of(fields: &Map<String, Value>, name: &str) -> Result<Vec<u8>, String> 
     }
 }
 
-/// An object in which no field occurs twice. `Value` would silently keep the last one.
+/// A JSON object whose deserialization fails if a field occurs twice. `Value` would silently keep
+/// the last occurrence.
 struct Fields(Map<String, Value>);
 
 impl<'de> Deserialize<'de> for Fields {

@@ -8,16 +8,16 @@ use paxos_client::nodes::{Client, encode, with};
 use paxos_client::{Error, HistoryError};
 use serde_json::Value;
 
-/// How many times a listing is started before the command reports that compactions keep overtaking
-/// it.
+/// The maximum number of attempts to list the keys. An attempt fails if the cluster compacts the
+/// revision that is being listed before the last page is read.
 const ATTEMPTS: u32 = 3;
 
 pub(crate) fn run(client: &Client, prefix: &str, start: &str, limit: Option<u64>) -> Result<(), Exit> {
     let mut query = Query { limit: limit.unwrap_or(u64::MAX), keys_only: true, ..Query::prefix(prefix) };
     query.start = query.start.max(start.into());
     if query.is_empty() {
-        // Use the legacy route for an empty query: `/range` reads the limit 0 as no limit, and a
-        // node must still check the permission.
+        // No key can match, but a node must still check the user's permission. Ask the legacy route
+        // `/kvstore/`, because `/range` would read the limit 0 as no limit.
         return Ok(print_legacy(client, prefix, start, limit)?);
     }
     let keys = match all_keys(client, &query) {
@@ -32,7 +32,7 @@ pub(crate) fn run(client: &Client, prefix: &str, start: &str, limit: Option<u64>
 }
 
 fn lacks_range_route(why: &str) -> bool {
-    Refusal::LevelTooLow.is(why) || Refusal::UnknownRoute.is(why)
+    Refusal::LevelTooLow.matches(why) || Refusal::UnknownRoute.matches(why)
 }
 
 fn all_keys(client: &Client, query: &Query) -> Result<Vec<Vec<u8>>, Error> {
@@ -53,8 +53,8 @@ fn all_keys(client: &Client, query: &Query) -> Result<Vec<Vec<u8>>, Error> {
     }
 }
 
-/// Lists through `/kvstore/`, which omits keys with empty values. Below feature level 2 there are
-/// no such keys, and no other route.
+/// Prints the keys that the legacy route `/kvstore/` lists. Below feature level 2, it is the only
+/// route for listing. It omits keys with empty values, but those cannot exist below level 2.
 fn print_legacy(client: &Client, prefix: &str, start: &str, limit: Option<u64>) -> Result<(), Failure> {
     let mut path = format!("/kvstore/?prefix={}&start={}", encode(prefix), encode(start));
     if let Some(limit) = limit {

@@ -1,7 +1,7 @@
 //! `kv lease`: grants, renews, revokes and shows leases. The keys of a lease are deleted when it
 //! ends.
 
-use super::cli::LeaseTask;
+use super::cli::{LeaseIdArgument, LeaseTask};
 use super::output::{self, Exit};
 use paxos_client::Store;
 use paxos_client::answer::Failure;
@@ -16,7 +16,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(crate) fn run(store: &Store, task: LeaseTask) -> Result<(), Exit> {
     let id = match task {
-        LeaseTask::Renew { id, .. } | LeaseTask::Revoke { id: (id, _) } | LeaseTask::Show { id } => Some(id),
+        LeaseTask::Renew { id, .. } | LeaseTask::Revoke { id: LeaseIdArgument { id, .. } } | LeaseTask::Show { id } => {
+            Some(id)
+        }
         LeaseTask::Grant { .. } | LeaseTask::List => None,
     };
     perform(store, task).map_err(|exit| with_hexadecimal_hint(store.client(), id, exit))
@@ -45,16 +47,18 @@ fn refuse_ambiguous(client: &Client, decimal: i64, hexadecimal: i64) -> Result<(
     Ok(())
 }
 
-/// Adds a hint to a usage error if the digits of `id` name a live lease only when read as
-/// hexadecimal. A lock's key ends in such digits, without the leading zeros that would mark them as
-/// hexadecimal.
+/// Adds a hint to the usage error `exit` if no lease has the decimal ID `id`, but a lease exists
+/// whose hexadecimal ID has the same digits. A user may have copied such digits from the end of a
+/// lock's key, which has the lease's ID in hexadecimal, without `0x` or leading zeros.
 pub(crate) fn with_hexadecimal_hint(client: &Client, id: Option<i64>, mut exit: Exit) -> Exit {
     if let (2, Some(id), Some(why)) = (exit.status, id, &mut exit.why)
         && let Ok(other @ 10..) = i64::from_str_radix(&id.to_string(), 16)
         && exists(client, other) == Ok(true)
         && exists(client, id) == Ok(false)
     {
-        *why += &format!(". Digits alone are decimal: for the lease with this ID in hexadecimal, write 0x{id}");
+        *why += &format!(
+            ". The ID was read as decimal, but a lease has these digits as its hexadecimal ID. For that lease, write 0x{id}"
+        );
     }
     exit
 }
@@ -79,7 +83,7 @@ fn perform(store: &Store, task: LeaseTask) -> Result<(), Exit> {
             }
             return Err(Exit::new(1, format!("lease {id} has ended, or this user may not renew it any more")));
         }
-        LeaseTask::Revoke { id: (id, etcdctl_id) } => {
+        LeaseTask::Revoke { id: LeaseIdArgument { id, etcdctl_id } } => {
             refuse_ambiguous(store.client(), id, etcdctl_id.unwrap_or(id))?;
             store.revoke(id)?;
             output::print_written(&json!({"lease": id}));
@@ -94,7 +98,7 @@ fn perform(store: &Store, task: LeaseTask) -> Result<(), Exit> {
             output::print(&shown.to_string())?;
         }
         LeaseTask::List => {
-            // On a terminal, also show the ID for etcdctl, which would read the decimal digits as
+            // On a terminal, also show each ID in hexadecimal, since etcdctl reads all lease IDs as
             // hexadecimal.
             let is_terminal = io::stdout().is_terminal();
             let line = |id: i64| match (is_terminal, id < 0) {

@@ -17,13 +17,14 @@ use std::path::PathBuf;
 use std::thread;
 use std::time::Duration;
 
-/// The maximum number of keys in a batch. The operations of a nested transaction count towards the
-/// cluster's limit.
+/// The maximum number of keys in a batch. Each key is a nested transaction with up to two
+/// operations, and those two also count towards the cluster's limit on operations.
 const BATCH_KEYS: usize = OPERATIONS_MAX - 2;
 /// The maximum size of a batch, in bytes. It is well below the default request limit, so that other
 /// clients are not starved.
 const BATCH_BYTES: usize = 512 << 10;
-/// How many times a batch is sent. With the pauses between them, the attempts outlast an election.
+/// The maximum number of attempts to send a batch. Together with the pauses between them, the
+/// attempts take longer than a leader election.
 const ATTEMPTS: u32 = 10;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
@@ -41,21 +42,22 @@ pub(crate) struct LoadTask {
     ignore_leases: bool,
 }
 
-/// The number of keys with each outcome.
+/// How many keys the load has created, overwritten or left unchanged.
 #[derive(Default)]
 struct Counts {
     created: u64,
     overwritten: u64,
+    /// Keys that were left unchanged, because they already existed.
     kept: u64,
     /// Overwritten keys that had a lease in the cluster.
     detached: u64,
 }
 
 pub(crate) fn run(client: &Client, task: &LoadTask) -> Result<(), Exit> {
-    let mut lines = json_lines::read(&task.file)?;
+    let mut lines = json_lines::read_key_lines(&task.file)?;
     let leased = lines.iter().filter(|line| line.has_lease).count() as u64;
-    // Skip leased keys by default: a copy of a lock or a service registration has no owner, and
-    // would never expire.
+    // Skip leased keys by default. Such a key is typically a lock or a service registration, and
+    // its copy would have no lease, so it would never expire.
     lines.retain(|line| task.ignore_leases || !line.has_lease);
 
     let _interrupt_message =
@@ -79,7 +81,7 @@ pub(crate) fn run(client: &Client, task: &LoadTask) -> Result<(), Exit> {
     for (count, what) in [
         (kept, "kept, because they exist (--overwrite replaces them)"),
         (skipped, "skipped, because they had a lease (--ignore-leases loads them)"),
-        (leased - skipped, "that had a lease in the file, which was ignored"),
+        (leased - skipped, "loaded without the lease that they had in the file"),
         (detached, "overwritten and detached from their leases, so that they no longer expire"),
     ] {
         if count > 0 {
@@ -89,6 +91,7 @@ pub(crate) fn run(client: &Client, task: &LoadTask) -> Result<(), Exit> {
     Ok(())
 }
 
+/// Writes the lines of a file to the cluster in batches, all in one session.
 struct Loader<'a> {
     client: &'a Client,
     session: String,
@@ -104,11 +107,11 @@ fn size(line: &KeyLine) -> usize {
     2 * line.key.len() + line.val.len()
 }
 
-fn get(line: &KeyLine) -> Value {
+fn get_operation(line: &KeyLine) -> Value {
     json!({"get": {"key": to_base64(&line.key), "keys_only": true}})
 }
 
-fn put(line: &KeyLine) -> Value {
+fn put_operation(line: &KeyLine) -> Value {
     json!({"put": {"key": to_base64(&line.key), "val": to_base64(&line.val)}})
 }
 
@@ -118,10 +121,10 @@ impl Loader<'_> {
             let batch = self.next_batch(rest);
             match self.write(batch) {
                 Ok(()) => rest = &rest[batch.len()..],
-                // Halve the batch. Each node may have its own limits, which not every user may
-                // read. Halving finds those limits, and also isolates a line that is refused for
-                // another reason.
-                Err(Failure::Usage(why)) if batch.len() > 1 && Refusal::TooLarge.is(&why) => {
+                // The node rejected the batch, so retry with half of it. `kv` cannot look up the
+                // request limits: they may differ between nodes, and not every user may read them.
+                // Halving finds a size that fits, and also isolates a single line that is invalid.
+                Err(Failure::Usage(why)) if batch.len() > 1 && Refusal::TooLarge.matches(&why) => {
                     self.batch_bytes = batch.iter().map(size).sum::<usize>() / 2;
                 }
                 Err(Failure::Usage(_)) if batch.len() > 1 => self.batch_keys = batch.len() / 2,
@@ -149,7 +152,8 @@ impl Loader<'_> {
         };
         let Counts { created, overwritten, kept, .. } = self.counts;
         let why = why.unwrap_or_default();
-        let progress = format!("Of the keys before, {created} were created, {overwritten} overwritten and {kept} kept");
+        let progress =
+            format!("Of the keys in earlier lines, {created} were created, {overwritten} overwritten and {kept} kept");
         Exit::new(status, format!("{file_name}, {place}: {why}. {progress}. It is safe to run the load again"))
     }
 
@@ -178,22 +182,23 @@ impl Loader<'_> {
     /// Builds the transaction that loads one key.
     fn txn_of(&self, line: &KeyLine) -> Value {
         if self.overwrite {
-            return json!({"success": [get(line), put(line)]});
+            return json!({"success": [get_operation(line), put_operation(line)]});
         }
-        json!({"compare": [{"key": to_base64(&line.key), "op": "=", "create_revision": 0}], "success": [put(line)]})
+        json!({"compare": [{"key": to_base64(&line.key), "op": "=", "create_revision": 0}], "success": [put_operation(line)]})
     }
 
-    /// Loads one key with the smallest possible request, since it may be at the cluster's limits.
+    /// Loads one key with the smallest possible request, since the key and its value may only just
+    /// fit the cluster's limit on the size of a request.
     fn write_alone(&mut self, line: &KeyLine) -> Result<Value, Failure> {
         if self.overwrite {
-            let previous = self.client.read(self.request(&json!({"success": [get(line)]})))?;
-            self.send(&json!({"success": [put(line)]}))?;
+            let previous = self.client.read(self.request(&json!({"success": [get_operation(line)]})))?;
+            self.send(&json!({"success": [put_operation(line)]}))?;
             return Ok(previous);
         }
         self.send(&self.txn_of(line)).map_err(|failure| match failure {
-            Failure::Usage(why) if Refusal::TooLarge.is(&why) => {
-                Failure::Usage(format!("{why}. Without --overwrite, the key counts twice"))
-            }
+            Failure::Usage(why) if Refusal::TooLarge.matches(&why) => Failure::Usage(format!(
+                "{why}. Without --overwrite, the key is sent twice, so it counts twice towards this limit"
+            )),
             other => other,
         })
     }
@@ -204,7 +209,9 @@ impl Loader<'_> {
         request
     }
 
-    /// Sends a transaction until it has an outcome. The session applies it at most once.
+    /// Sends a transaction, and retries if it is refused or its outcome is unknown. All attempts
+    /// have the same session and sequence number, so the cluster applies the transaction at most
+    /// once.
     fn send(&mut self, txn: &Value) -> Result<Value, Failure> {
         self.sequence += 1;
         // The error of an earlier attempt whose outcome is unknown.

@@ -1,10 +1,10 @@
 //! `kv lock`: runs a command while it holds a lock.
 //!
-//! If the lock may be lost, the command gets SIGTERM while part of the TTL is still left, and
-//! SIGKILL at the earliest time the lease can expire. So the command never overlaps with that of
-//! the next holder, unless `kv` itself is paused.
+//! If `kv` cannot renew the lock's lease in time, the command gets SIGTERM while part of the TTL is
+//! still left, and SIGKILL at the earliest time the lease can expire. So the command never runs at
+//! the same time as the next lock holder's command, unless `kv` itself is paused.
 
-#![allow(clippy::disallowed_methods, reason = "a lease is valid by the clock")]
+#![allow(clippy::disallowed_methods, reason = "the validity of a lease depends on the clock")]
 
 use super::cli::LockTask;
 use super::output::{self, Exit};
@@ -17,7 +17,8 @@ use std::process::{Command, ExitStatus};
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
-// As with `timeout` and `env`, `kv` uses exit statuses for its own errors that commands rarely use.
+// The exit statuses for the errors of `kv lock` itself. Like `timeout` and `env`, it uses high
+// numbers, so that scripts can tell them from the statuses of the command that it runs.
 const BUSY: u8 = 123;
 const LOST: u8 = 124;
 pub(crate) const FAILED: u8 = 125;
@@ -28,8 +29,8 @@ const NOT_FOUND: u8 = 127;
 const GRACE_DIVISOR: u32 = 5;
 /// How often the lock's remaining time is checked.
 const TICK: Duration = Duration::from_millis(20);
-/// If the command has exited but its child processes still run after this time, `kv` explains why
-/// it keeps running.
+/// How long the command's child processes may outlive it before `kv` prints that it is still
+/// holding the lock for them.
 const NOTE_AFTER: Duration = Duration::from_secs(2);
 
 fn status_for_signal(signal: c_int) -> u8 {
@@ -38,7 +39,8 @@ fn status_for_signal(signal: c_int) -> u8 {
 
 pub(crate) fn run(store: &Store, task: &LockTask) -> Result<(), Exit> {
     let name = &task.name;
-    let signals = process::signals().map_err(|error| Exit::new(FAILED, format!("cannot handle signals: {error}")))?;
+    let signals =
+        process::catch_signals().map_err(|error| Exit::new(FAILED, format!("cannot handle signals: {error}")))?;
     let lock = acquire(store, task, &signals)?;
     let mut command = Command::new(&task.command[0]);
     command
@@ -54,7 +56,7 @@ pub(crate) fn run(store: &Store, task: &LockTask) -> Result<(), Exit> {
         Ok(Some(status)) => status,
         Ok(None) => return Err(Exit::new(LOST, format!("the lock {name} may be lost, so the command was terminated"))),
         Err(error) => {
-            process.signal(SIGKILL);
+            process.send_signal(SIGKILL);
             return Err(Exit::new(LOST, format!("the command was killed, since waiting for it failed: {error}")));
         }
     };
@@ -93,7 +95,7 @@ fn acquire(store: &Store, task: &LockTask, signals: &Receiver<c_int>) -> Result<
 /// command had to be terminated because the lock may be lost.
 fn supervise(process: &mut Process, lock: &Lock, signals: &Receiver<c_int>) -> io::Result<Option<ExitStatus>> {
     let grace = lock.ttl() / GRACE_DIVISOR;
-    let pause = |process: &mut Process| {
+    let forward_next_signal = |process: &mut Process| {
         if let Some(signal) = signals.recv_timeout(TICK).ok().filter(|signal| *signal != SIGCHLD) {
             process.forward(signal);
         }
@@ -101,27 +103,28 @@ fn supervise(process: &mut Process, lock: &Lock, signals: &Receiver<c_int>) -> i
     let mut exited_at = None;
     let mut has_noted = false;
     loop {
-        if let Some(status) = process.status()? {
+        if let Some(status) = process.poll_exit_status()? {
             return Ok(Some(status));
         }
         if process.has_exited() && !has_noted && exited_at.get_or_insert_with(Instant::now).elapsed() > NOTE_AFTER {
             output::note("the command has ended; the lock is held until the processes that it started have ended, too");
             has_noted = true;
         }
-        // One tick may pass before each of the two signals.
+        // Stop the command early enough to kill it before the lease expires. SIGTERM and SIGKILL
+        // may each be sent up to one `TICK` late.
         if lock.remaining() <= grace + 2 * TICK {
             break;
         }
-        pause(process);
+        forward_next_signal(process);
     }
     let terminated_at = Instant::now();
-    process.signal(SIGTERM);
+    process.send_signal(SIGTERM);
     // Limit the wait, since `kv` may lack the permission to signal another user's process.
-    while process.status()?.is_none() && !(process.has_exited() && terminated_at.elapsed() > 2 * grace) {
+    while process.poll_exit_status()?.is_none() && !(process.has_exited() && terminated_at.elapsed() > 2 * grace) {
         if terminated_at.elapsed() >= grace {
             process.kill();
         }
-        pause(process);
+        forward_next_signal(process);
     }
     Ok(None)
 }

@@ -9,9 +9,11 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
 
+/// The environment variables with the user's name and password.
 const USER: &str = "PAXOS_USER";
 const PASSWORD: &str = "PAXOS_PASSWORD";
-/// How long to wait for one endpoint before also trying the next. Checking a password is slow.
+/// How long to wait for one endpoint's answer before also trying the next endpoint. The wait is
+/// long because a node checks a password slowly.
 const NEXT_ENDPOINT_AFTER: Duration = Duration::from_secs(1);
 const ANSWER_BYTES_MAX: u64 = 64 << 10;
 /// gRPC's status codes for a wrong password, and for a cluster without authentication.
@@ -35,8 +37,8 @@ impl Login {
     pub(crate) fn from_environment() -> Result<Option<Login>, String> {
         let user = variable(USER)?.filter(|user| !user.is_empty());
         match (user, variable(PASSWORD)?) {
-            // Strip the final line break of a secret that was created from a file. Members strip
-            // it, too.
+            // Strip a final line break, which the password has if it was copied from a file. The
+            // nodes strip it from their own copy, too.
             (Some(user), Some(password)) => {
                 Ok(Some(Login { user, password: password.trim_end_matches(['\r', '\n']).into() }))
             }
@@ -46,8 +48,8 @@ impl Login {
         }
     }
 
-    /// Logs in at the first endpoint that gives a definite answer. Returns no token if
-    /// authentication is disabled.
+    /// Logs in, and returns the token, or `None` if authentication is disabled. Tries the endpoints
+    /// until one accepts or rejects the password.
     pub(crate) fn token(&self, client: &Client) -> Result<Option<String>, Failure> {
         let (sender, answers) = mpsc::channel();
         let mut sender = Some(sender);
@@ -59,7 +61,8 @@ impl Login {
                 // The thread is detached, so that a node that hangs does not delay the command.
                 thread::spawn(move || sender.send(authenticate(&endpoint, &request)));
             } else {
-                // The channel now closes when the last attempt ends.
+                // All endpoints have been tried. Drop this sender, so that the channel closes when
+                // the last attempt ends.
                 sender = None;
             }
             match answers.recv_timeout(NEXT_ENDPOINT_AFTER) {

@@ -61,8 +61,8 @@ pub(crate) fn main() -> ExitCode {
     };
     let done = match connection.client(availability) {
         Ok(client) => run(&client.into(), command),
-        // Use a distinct status for `kv lock`, since the command that it runs may itself exit with
-        // 1.
+        // `kv lock` reports this failure with its own exit status instead of 1, since the command
+        // that it runs may exit with 1, too.
         Err(Failure::Refused(why)) if matches!(command, Task::Lock(_)) => Err(Exit::new(lock::FAILED, why)),
         Err(failure) => Err(failure.into()),
     };
@@ -98,13 +98,15 @@ fn run(store: &Store, command: Task) -> Result<(), Exit> {
         }
         Task::Save(task) => return save::run(client, &task),
         Task::Load(task) => return load::run(client, &task),
-        Task::Txn { file, base64 } => return records::txn(client, &file, base64),
+        Task::Txn { file, base64 } => return records::run_txn(client, &file, base64),
         Task::Compact { revision } => return records::compact(store, revision),
         Task::Lease { task } => return lease::run(store, task),
         Task::Lock(task) => return lock::run(store, &task),
-        Task::Status { table, wide } if table || wide || io::stdout().is_terminal() => status::table(client, wide),
-        Task::Status { .. } => status::lines(client),
-        Task::Doctor { json, accept } => return doctor::run(client, json, &accept::codes(&accept)?),
+        Task::Status { table, wide } if table || wide || io::stdout().is_terminal() => {
+            status::print_table(client, wide)
+        }
+        Task::Status { .. } => status::print_json_lines(client),
+        Task::Doctor { json, accept } => return doctor::run(client, json, &accept::accepted_codes(&accept)?),
         Task::Backup { file, into, keep, force, local, data } => {
             let of_node = if local { backup::Source::Node(client) } else { backup::Source::Cluster(client) };
             let source = data.as_deref().map_or(of_node, backup::Source::Directory);
@@ -119,14 +121,14 @@ fn run(store: &Store, command: Task) -> Result<(), Exit> {
             Ok(())
         }
         Task::Import(task) => return import::run(client, &task),
-        Task::Watch { key: Some(key), revision: None, previous: false, .. } => watch::watch(client, &key),
+        Task::Watch { key: Some(key), revision: None, previous: false, .. } => watch::watch_entry(client, &key),
         Task::Watch { key, prefix, revision, previous } => {
             let keys = key.map_or_else(|| Keys::prefix(prefix.unwrap_or_default()), Keys::from);
-            return watch::events(store, &keys, revision.unwrap_or(0), previous);
+            return watch::watch_events(store, &keys, revision.unwrap_or(0), previous);
         }
-        Task::Config { task: ConfigTask::Get } => cluster::settings(client),
-        Task::Config { task: ConfigTask::Set { settings } } => cluster::set(client, settings),
-        Task::Upgrade { task: UpgradeTask::Status } => cluster::versions(client),
+        Task::Config { task: ConfigTask::Get } => cluster::print_settings(client),
+        Task::Config { task: ConfigTask::Set { settings } } => cluster::change_settings(client, settings),
+        Task::Upgrade { task: UpgradeTask::Status } => cluster::print_versions(client),
         Task::Upgrade { task: UpgradeTask::Finish } => cluster::finish_upgrade(client),
         Task::Member { task } => member::run(client, task),
         Task::User { task } => user::run(client, task),
@@ -156,8 +158,8 @@ fn get(client: &Client, key: &str, local: bool, raw: bool) -> Result<(), Failure
         }
         client.read_or_error(request, codes)
     };
-    // Ask for text first: nodes below feature level 2 have only text, and earlier releases know no
-    // other encoding.
+    // Ask for the value as text first, and as base64 only if it is not UTF-8. Nodes below feature
+    // level 2 store only text, and earlier releases do not support base64.
     let mut entry = read(client.key_request("GET", key), &["not_text"])?;
     if !answer::is_entry(&entry) {
         entry = decoded(key, read(binary_request(client, "GET", key), &[])?);
@@ -181,7 +183,7 @@ fn put(
 ) -> Result<(), Failure> {
     let val = match file {
         Some(file) if options.binary => to_base64(&value::read_bytes(file)?),
-        Some(file) => value::read(file)?,
+        Some(file) => value::read_text(file)?,
         None => val.unwrap_or_default(),
     };
     let mut request = if options.binary { binary_request(client, "PUT", key) } else { client.key_request("PUT", key) };

@@ -20,24 +20,31 @@ fn is_change(body: &Value) -> bool {
 
 pub(crate) fn run(client: &Client, task: MemberTask) -> Result<(), Failure> {
     match task {
-        MemberTask::List => list(client),
+        MemberTask::List => print_members(client),
         MemberTask::Add { address, http, learner, options } => {
             let role = if learner { "learner" } else { "voter" };
             let body = [("rpc", Some(json!(address))), ("http", http.map(Value::from)), ("role", Some(json!(role)))];
-            change(client, "POST", "/members", body.into(), &options)
+            request_change(client, "POST", "/members", body.into(), &options)
         }
         MemberTask::Replace { node, address, http, options } => {
             let body =
                 [("rpc", Some(json!(address))), ("http", http.map(Value::from)), ("replaces", Some(json!(node)))];
-            change(client, "POST", "/members", body.into(), &options)
+            request_change(client, "POST", "/members", body.into(), &options)
         }
-        MemberTask::Promote { node, options } => set(client, node, [("role", Some(json!("voter")))].into(), &options),
-        MemberTask::Demote { node, options } => set(client, node, [("role", Some(json!("learner")))].into(), &options),
-        MemberTask::SetAddress { node, address, http, options } => {
-            set(client, node, [("rpc", Some(json!(address))), ("http", http.map(Value::from))].into(), &options)
+        MemberTask::Promote { node, options } => {
+            update_member(client, node, [("role", Some(json!("voter")))].into(), &options)
         }
+        MemberTask::Demote { node, options } => {
+            update_member(client, node, [("role", Some(json!("learner")))].into(), &options)
+        }
+        MemberTask::SetAddress { node, address, http, options } => update_member(
+            client,
+            node,
+            [("rpc", Some(json!(address))), ("http", http.map(Value::from))].into(),
+            &options,
+        ),
         MemberTask::Remove { node, options } => {
-            change(client, "DELETE", &format!("/members/{node}"), Vec::new(), &options)
+            request_change(client, "DELETE", &format!("/members/{node}"), Vec::new(), &options)
         }
     }
 }
@@ -45,13 +52,13 @@ pub(crate) fn run(client: &Client, task: MemberTask) -> Result<(), Failure> {
 /// The fields of a request body. Fields without a value are omitted.
 type Fields = Vec<(&'static str, Option<Value>)>;
 
-fn set(client: &Client, node: u64, fields: Fields, options: &ChangeOptions) -> Result<(), Failure> {
-    change(client, "PUT", &format!("/members/{node}"), fields, options)
+fn update_member(client: &Client, node: u64, fields: Fields, options: &ChangeOptions) -> Result<(), Failure> {
+    request_change(client, "PUT", &format!("/members/{node}"), fields, options)
 }
 
 /// Requests a membership change, prints the next steps, and with `--wait` waits until the change is
 /// complete.
-fn change(
+fn request_change(
     client: &Client,
     method: &'static str,
     path: &str,
@@ -74,7 +81,7 @@ fn change(
     if let Some(state) = changed["initial_cluster_state"].as_str() {
         output::note(&format!(
             "start paxos-etcd at that address, on an empty data directory and with --initial-cluster-state {state}. \
-             The Compose file and the chart set that already"
+             The Compose file and the Helm chart already set this option"
         ));
     } else if let Some(command) = changed["command"].as_str() {
         let has_tls = command.ends_with(" FILE");
@@ -82,8 +89,8 @@ fn change(
             let addresses: Vec<&str> = ["rpc", "http"].iter().filter_map(|name| fields.get(*name)?.as_str()).collect();
             output::note(&format!("make the new node's certificate with: {}", certs_command(None, node, &addresses)));
             output::note(
-                "run that where tls/ca.key is, or with --into for the CA's directory. CONFIG is the cluster's configuration \
-                 file. Copy the new node's two files, ca.pem and revoked.pem to its host",
+                "run this command in the directory that has tls/ca.key, or name the CA's directory with --into. CONFIG is the cluster's configuration \
+                 file. Then copy the new node's certificate and key, ca.pem and revoked.pem to its host",
             );
         }
         output::note(&format!("start the new node with: {command}"));
@@ -96,17 +103,18 @@ fn change(
         }
     }
     if options.wait && !options.dry_run {
-        wait(client, &changed["node"])?;
+        wait_for_change(client, &changed["node"])?;
     }
     Ok(())
 }
 
 /// Waits until no membership change is in progress, and `node` has reached its target role.
-fn wait(client: &Client, node: &Value) -> Result<(), Failure> {
+fn wait_for_change(client: &Client, node: &Value) -> Result<(), Failure> {
     let mut has_noted = false;
     loop {
         let answer = client.poll(client.request("GET", "/members?settled=true", is_members))?;
         let member = answer["members"].as_array().into_iter().flatten().find(|member| member["node"] == *node);
+        // The field `then` is the role that the member will get once it has caught up.
         let target_role = member.map_or(&Value::Null, |member| &member["then"]);
         if answer["complete"] == true && target_role.is_null() {
             return Ok(());
@@ -120,7 +128,7 @@ fn wait(client: &Client, node: &Value) -> Result<(), Failure> {
 
 /// Prints a table of the members, with their replicated configuration and the status that each
 /// reports.
-fn list(client: &Client) -> Result<(), Failure> {
+fn print_members(client: &Client) -> Result<(), Failure> {
     let answer = client.read(client.request("GET", "/members", is_members))?;
     let nodes = query_every_node(client);
     let decided = |node: &NodeStatus| node.status.as_ref().ok().and_then(|status| status["decided"].as_u64());
@@ -141,5 +149,5 @@ fn list(client: &Client) -> Result<(), Failure> {
         row.push(version.unwrap_or_else(|| "-".into()));
         rows.push(row);
     }
-    output::print_lines(output::table(&rows).iter().map(String::as_str))
+    output::print_lines(output::format_table(&rows).iter().map(String::as_str))
 }

@@ -27,7 +27,7 @@ pub(crate) fn escape_for_terminal(text: &str) -> Cow<'_, str> {
     text.chars().map(escape).collect::<String>().into()
 }
 
-fn write(bytes: &[u8]) -> io::Result<()> {
+fn write_stdout(bytes: &[u8]) -> io::Result<()> {
     let mut output = io::stdout().lock();
     output.write_all(bytes)?;
     output.flush()
@@ -41,11 +41,11 @@ fn write_lines<'a>(lines: impl IntoIterator<Item = &'a str>) -> io::Result<()> {
         text += &if is_terminal { escape_for_terminal(line) } else { line.into() };
         text.push('\n');
     }
-    write(text.as_bytes())
+    write_stdout(text.as_bytes())
 }
 
 /// Writes a line to the standard output.
-pub(crate) fn line(text: &str) -> io::Result<()> {
+pub(crate) fn write_line(text: &str) -> io::Result<()> {
     write_lines([text])
 }
 
@@ -70,20 +70,20 @@ impl Exit {
     }
 }
 
-pub(crate) const NOT_TEXT: &str =
-    "a key or a value is not UTF-8. `kv list`, `kv get`, `kv watch --prefix` and `kv txn --base64` show any bytes";
+pub(crate) const NOT_TEXT: &str = "a key or a value is not UTF-8. `kv list`, `kv get`, `kv watch --prefix` and `kv txn --base64` can show binary data";
 
 impl From<Failure> for Exit {
     /// Maps a failure to its exit status. For a conflict, also prints the key's current entry.
     fn from(failure: Failure) -> Exit {
         match failure {
             Failure::Refused(why) | Failure::Declined(why) => Exit::new(1, why),
-            // Replace the node's advice, which is meant for HTTP clients.
-            Failure::Usage(why) if Refusal::NotText.is(&why) => Exit::new(2, NOT_TEXT),
+            // The node's message suggests `?encoding=base64`, which helps only HTTP clients. Name
+            // the commands of `kv` that print binary data instead.
+            Failure::Usage(why) if Refusal::NotText.matches(&why) => Exit::new(2, NOT_TEXT),
             Failure::Usage(why) => Exit::new(2, why),
             Failure::Conflict(entry) => {
-                let _ = line(&entry.to_string());
-                Exit::new(3, "the version is not greater than the present one")
+                let _ = write_line(&entry.to_string());
+                Exit::new(3, "the given version is not greater than the key's current version")
             }
             Failure::Unknown(why) | Failure::SessionLost(why) => Exit::new(4, why),
         }
@@ -121,7 +121,8 @@ pub(crate) enum Printed {
 /// printing anything.
 pub(crate) fn is_stdout_closed() -> bool {
     let output = io::stdout();
-    // macOS reports nothing unless an event is asked for.
+    // Ask for the event `OUT` although it is not needed: macOS reports a closed pipe only if some
+    // event is requested.
     let mut polled = [PollFd::new(&output, PollFlags::OUT)];
     poll(&mut polled, Some(&Timespec::default())).is_ok()
         && polled[0].revents().intersects(PollFlags::ERR | PollFlags::HUP)
@@ -135,25 +136,26 @@ fn printed(result: io::Result<()>) -> Result<Printed, Failure> {
     }
 }
 
-/// Prints one line of a read's result.
+/// Prints one line of a result to the standard output. Unlike [`print_written`], this returns an
+/// error if the line cannot be printed, unless the reader has closed the pipe.
 pub(crate) fn print(text: &str) -> Result<Printed, Failure> {
-    printed(line(text))
+    printed(write_line(text))
 }
 
-/// Prints several lines of a read's result.
+/// Prints lines to the standard output. A pipe that the reader has closed is not an error.
 pub(crate) fn print_lines<'a>(lines: impl IntoIterator<Item = &'a str>) -> Result<(), Failure> {
     printed(write_lines(lines)).map(|_| ())
 }
 
-/// Prints exactly these bytes.
+/// Writes `bytes` to the standard output, without escaping them or adding a line break.
 pub(crate) fn print_raw(bytes: &[u8]) -> Result<Printed, Failure> {
-    printed(write(bytes))
+    printed(write_stdout(bytes))
 }
 
 /// Prints the result of a write to the store. If printing fails, the store has still carried out
 /// the write, so the command succeeds.
 pub(crate) fn print_written(result: &Value) {
-    if let Err(error) = line(&result.to_string()) {
+    if let Err(error) = write_line(&result.to_string()) {
         note(&format!("the write was done, but its result cannot be printed: {error}"));
     }
 }
@@ -169,7 +171,7 @@ pub(crate) fn format_note(text: &str) -> String {
 }
 
 /// Formats rows as a table with aligned columns. The first row is the header.
-pub(crate) fn table(rows: &[Vec<String>]) -> Vec<String> {
+pub(crate) fn format_table(rows: &[Vec<String>]) -> Vec<String> {
     let rows: Vec<Vec<Cow<str>>> =
         rows.iter().map(|row| row.iter().map(|cell| escape_for_terminal(cell)).collect()).collect();
     let columns = rows.first().map_or(0, Vec::len);
@@ -199,6 +201,6 @@ mod tests {
     #[test]
     fn the_columns_of_a_table_are_aligned() {
         let rows = [["node", "error"], ["0", ""], ["12345", "a\nb"]].map(|row| row.map(str::to_owned).to_vec());
-        assert_eq!(table(&rows), ["node   error", "0", "12345  a\\u000ab"]);
+        assert_eq!(format_table(&rows), ["node   error", "0", "12345  a\\u000ab"]);
     }
 }

@@ -16,16 +16,17 @@ const PAGE_KEYS_MAX: u64 = 10_000;
 /// The maximum factor by which a page grows over the previous one. After a failure, a page shrinks
 /// by this factor.
 const GROWTH_FACTOR: u64 = 8;
-/// Pages grow or shrink towards this many bytes of keys and values.
+/// The target size of a page, in bytes of keys and values. The number of keys that is requested is
+/// adjusted after each page to approach this size.
 const PAGE_BYTES: u64 = 4 << 20;
 /// The maximum length of a request's path, in bytes. Nodes accept 64 KiB, but proxies accept less.
 const PATH_BYTES_MAX: usize = 4000;
-/// How many times a page after the first is requested. With the pauses between them, the attempts
-/// outlast an election.
+/// The maximum number of attempts to read a page, except for the first page, which is not retried.
+/// Together with the pauses between them, the attempts take longer than a leader election.
 const ATTEMPTS: u32 = 10;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
-/// As the end of a range, this key means that the range is unbounded. As its start, it is the
-/// smallest key.
+/// The key `\0`. As in etcd, a range that starts with it begins at the smallest key, and a range
+/// that ends with it has no upper bound.
 const ZERO_KEY: [u8; 1] = [0];
 
 /// A key with the fields that `kv` prints.
@@ -84,7 +85,7 @@ fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     }
 }
 
-/// Returns the smallest key after `key` that a node accepts.
+/// Returns the smallest key that is greater than `key` and no longer than [`KEY_BYTES_MAX`].
 fn successor(key: &[u8]) -> Vec<u8> {
     if key.len() < KEY_BYTES_MAX { [key, &ZERO_KEY].concat() } else { prefix_end(key) }
 }
@@ -93,6 +94,7 @@ fn is_range(body: &Value) -> bool {
     body["revision"].is_i64() && body["records"].is_array()
 }
 
+/// Reads the keys of a [`Query`] one page at a time.
 pub(crate) struct Pages<'a> {
     client: &'a Client,
     /// The part of the query that is still to be read.
@@ -124,8 +126,9 @@ impl Pages<'_> {
             body["records"].as_array().into_iter().flatten().map(Entry::from_record).collect();
         let entries = entries.ok_or_else(|| Failure::Refused("the answer has a record that cannot be read".into()))?;
         self.has_begun = true;
-        // Keep a requested revision: the answer has the current revision even for a read of an
-        // earlier one.
+        // Read all further pages at the same revision. Take it from the answer only if the query
+        // has none, since an answer reports the current revision even for a read of an earlier
+        // revision.
         self.rest.revision = self.rest.revision.or(body["revision"].as_i64());
         match entries.last() {
             Some(last) if body["more"] == true => {
@@ -146,12 +149,13 @@ impl Pages<'_> {
         loop {
             match self.client.read_or_error(self.request(), &["compacted"]) {
                 Ok(mut body) => return Ok(body.pointer_mut("/responses/0/get").map(Value::take).unwrap_or(body)),
-                // Retry only later pages. If even the first page fails, the endpoints are probably
-                // wrong.
+                // Retry only after the first page has been read. If the first page fails, the
+                // endpoints are probably wrong.
                 Err(Failure::Refused(_)) if self.has_begun && attempt < ATTEMPTS => thread::park_timeout(RETRY_PAUSE),
                 Err(failure) => return Err(failure),
             }
-            // Shrink the page: large values may have followed small ones, and made it too slow.
+            // Ask for fewer keys. The page size was based on earlier values, and if the next values
+            // are much larger, the request may have timed out.
             self.page_keys = self.page_keys.div_ceil(GROWTH_FACTOR);
             attempt += 1;
         }

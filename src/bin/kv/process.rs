@@ -1,9 +1,9 @@
 //! Runs the command of `kv lock` as a child process, and forwards signals to it.
 //!
-//! The command gets its own process group, so that a signal also reaches its descendants. In the
-//! foreground of a terminal, the command stays in the group of `kv`, since another group could not
-//! read from the terminal. In that case, each descendant gets the signal once its parent has
-//! exited.
+//! The command gets its own process group, so that a signal also reaches its descendants. But if
+//! `kv` runs in the foreground of a terminal, the command stays in the group of `kv`, since another
+//! group could not read from the terminal. `kv` then signals each descendant separately, once that
+//! descendant's parent has exited.
 //!
 //! The other commands of `kv` only print their [`InterruptMessage`] when a signal ends them.
 
@@ -22,16 +22,18 @@ use tokio::signal::unix::{SignalKind, signal};
 const FORWARDED_SIGNALS: [c_int; 6] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2];
 
 fn is_ignored(signal: c_int) -> bool {
-    // SAFETY: zeros are a valid `sigaction`, and without a new action the call only fills it in.
+    // SAFETY: all zeros are a valid `sigaction` struct. With a null pointer as the new action,
+    // `libc::sigaction` only writes the current action into `action`.
     unsafe {
         let mut action: libc::sigaction = mem::zeroed();
         libc::sigaction(signal, ptr::null(), &mut action) == 0 && action.sa_sigaction == libc::SIG_IGN
     }
 }
 
-/// Catches SIGCHLD and the signals that are forwarded. A signal that is ignored, as under `nohup`,
-/// stays ignored for the command, too.
-pub(crate) fn signals() -> io::Result<Receiver<c_int>> {
+/// Catches SIGCHLD and the [`FORWARDED_SIGNALS`], and returns a channel that receives their
+/// numbers. A signal that `kv` was started to ignore, as under `nohup`, is not caught, so the
+/// command ignores it, too.
+pub(crate) fn catch_signals() -> io::Result<Receiver<c_int>> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
     // Remove the handler of `end_on_signals` first, or `tokio` would call it, too.
     set_termination_handler(libc::SIG_DFL);
@@ -48,11 +50,12 @@ pub(crate) fn signals() -> io::Result<Receiver<c_int>> {
 
 /// Sends `signal` to a process, or to a group if `id` is negative. Returns whether any process
 /// received it.
-fn send(id: pid_t, signal: c_int) -> bool {
-    // SAFETY: the call touches no memory.
+fn send_signal_to(id: pid_t, signal: c_int) -> bool {
+    // SAFETY: `kill` takes no pointers, and touches no memory of this process.
     unsafe { libc::kill(id, signal) == 0 }
 }
 
+/// The running command of `kv lock`, together with its descendants.
 pub(crate) struct Process {
     id: pid_t,
     status: Option<ExitStatus>,
@@ -66,33 +69,36 @@ pub(crate) struct Process {
 impl Process {
     /// Starts the command. On Linux it is killed if the calling thread ends.
     pub(crate) fn spawn(mut command: Command) -> io::Result<Process> {
-        // SAFETY: these calls only read the state of the process.
+        // SAFETY: `tcgetpgrp` and `getpgrp` take no pointers, and only read the state of the
+        // process.
         let has_own_group = (0..3).all(|descriptor| unsafe { libc::tcgetpgrp(descriptor) != libc::getpgrp() });
         if has_own_group {
             command.process_group(0);
         }
         platform::kill_with_parent(&mut command);
-        // Reap orphans here. If process 1 does not reap them, a zombie would stay in the group
-        // forever.
+        // Make `kv` the parent of the command's orphaned descendants, so that it can reap them.
+        // Otherwise process 1 would inherit them, and if it did not reap them, a zombie would stay
+        // in the command's process group forever.
         platform::adopt_orphans();
         let id = command.spawn()?.id() as pid_t;
         Ok(Process { id, status: None, has_own_group, termination_signal: None, orphans: Vec::new() })
     }
 
-    /// Sends a signal to the command, or to its group.
-    pub(crate) fn signal(&mut self, signal: c_int) {
+    /// Sends `signal` to the command, or to its process group if it has its own, and to its known
+    /// orphaned descendants.
+    pub(crate) fn send_signal(&mut self, signal: c_int) {
         self.termination_signal = matches!(signal, SIGHUP | SIGINT | SIGQUIT | SIGTERM | SIGKILL)
             .then_some(signal)
             .or(self.termination_signal);
         let own = if self.has_own_group { Some(-self.id) } else { self.status.is_none().then_some(self.id) };
-        own.iter().chain(&self.orphans).for_each(|id| _ = send(*id, signal));
+        own.iter().chain(&self.orphans).for_each(|id| _ = send_signal_to(*id, signal));
     }
 
     /// Forwards a signal that `kv` received. A terminal sends SIGINT and SIGQUIT to the command
     /// directly, so those are not sent twice.
     pub(crate) fn forward(&mut self, signal: c_int) {
         if self.has_own_group || !matches!(signal, SIGINT | SIGQUIT) {
-            self.signal(signal);
+            self.send_signal(signal);
         } else {
             self.termination_signal = Some(signal);
         }
@@ -101,7 +107,7 @@ impl Process {
     fn reap(&mut self) -> io::Result<()> {
         loop {
             let mut status = 0;
-            // SAFETY: the call writes one integer.
+            // SAFETY: `waitpid` writes only to `status`, which is a valid integer.
             match unsafe { libc::waitpid(-1, &mut status, libc::WNOHANG) } {
                 -1 if self.status.is_none() => return Err(io::Error::last_os_error()),
                 ..=0 => return Ok(()),
@@ -111,17 +117,18 @@ impl Process {
         }
     }
 
-    /// Returns the exit status once the command has exited. After a signal, all its descendants
-    /// must have exited, too: a script dies at once, but a service that it started may take longer.
-    pub(crate) fn status(&mut self) -> io::Result<Option<ExitStatus>> {
+    /// Returns the command's exit status, or `None` while it runs. If the command was asked to
+    /// terminate, or died from a signal, this also returns `None` until all its descendants have
+    /// exited: a script dies at once, but a service that it started may take longer.
+    pub(crate) fn poll_exit_status(&mut self) -> io::Result<Option<ExitStatus>> {
         self.reap()?;
         let Some(signal) = self.status.and_then(|status| self.termination_signal.or(status.signal())) else {
             return Ok(self.status);
         };
-        let has_group = self.has_own_group && send(-self.id, 0);
+        let has_group = self.has_own_group && send_signal_to(-self.id, 0);
         let known = mem::replace(&mut self.orphans, platform::children(if self.has_own_group { self.id } else { -1 }));
         if matches!(signal, SIGHUP | SIGTERM | SIGKILL) || self.has_own_group && self.termination_signal.is_some() {
-            self.orphans.iter().filter(|id| !known.contains(id)).for_each(|id| _ = send(*id, signal));
+            self.orphans.iter().filter(|id| !known.contains(id)).for_each(|id| _ = send_signal_to(*id, signal));
         }
         Ok(self.status.filter(|_| !has_group && self.orphans.is_empty()))
     }
@@ -133,10 +140,11 @@ impl Process {
 
     /// Kills the command and its remaining descendants.
     pub(crate) fn kill(&mut self) {
-        self.signal(SIGKILL);
+        self.send_signal(SIGKILL);
         if self.status.is_none() {
-            // The command may have left its group.
-            send(self.id, SIGKILL);
+            // Also kill the command by its own process ID, since it may have left its process
+            // group.
+            send_signal_to(self.id, SIGKILL);
         }
     }
 }
@@ -146,7 +154,7 @@ static INTERRUPT_MESSAGE: OnceLock<String> = OnceLock::new();
 
 /// Ends the process as `signal` does by default.
 extern "C" fn exit_by_signal(signal: c_int) {
-    // SAFETY: a signal handler may make these calls.
+    // SAFETY: `getpid`, `_exit`, `signal` and `raise` are async-signal-safe.
     unsafe {
         if libc::getpid() == 1 {
             libc::_exit(128 + signal);
@@ -171,12 +179,12 @@ pub(crate) fn end_on_signals() {
 pub(crate) struct InterruptMessage;
 
 impl InterruptMessage {
-    /// Installs the signal handlers that print `line`. If this is called again, the first `line`
-    /// stays.
+    /// Installs signal handlers that print `line` and then end the process. The line can be set
+    /// only once: later calls keep the `line` of the first call.
     pub(crate) fn install(line: String) -> InterruptMessage {
         extern "C" fn print_and_exit(signal: c_int) {
             let line = INTERRUPT_MESSAGE.get().map_or("", String::as_str);
-            // SAFETY: a signal handler may make this call, and the line is never freed.
+            // SAFETY: `write` is async-signal-safe, and `line` is static, so it is never freed.
             unsafe { libc::write(2, line.as_ptr().cast(), line.len()) };
             exit_by_signal(signal);
         }
@@ -194,7 +202,7 @@ impl Drop for InterruptMessage {
 
 fn set_termination_handler(handler: libc::sighandler_t) {
     for signal in TERMINATION_SIGNALS.into_iter().filter(|signal| !is_ignored(*signal)) {
-        // SAFETY: the handler is the default, or a function that is safe in a signal.
+        // SAFETY: every caller passes `SIG_DFL` or an async-signal-safe function as `handler`.
         unsafe { libc::signal(signal, handler) };
     }
 }

@@ -8,7 +8,7 @@ use paxos_client::{Keys, Operation, Response, Store, Txn};
 use serde_json::json;
 
 /// Formats an entry as `kv get` prints it.
-fn line(entry: &Entry) -> String {
+fn format_entry(entry: &Entry) -> String {
     let mut object = json!({"ver": entry.ver});
     set_bytes(&mut object, "key", &entry.key);
     set_bytes(&mut object, "val", &entry.val);
@@ -18,7 +18,7 @@ fn line(entry: &Entry) -> String {
 pub(crate) fn get_prefix(client: &Client, prefix: &str, revision: Option<i64>, local: bool) -> Result<(), Exit> {
     let mut pages = Pages::new(client, Query { revision, local, ..Query::prefix(prefix) });
     while let Some(page) = pages.next_page()? {
-        let lines: Vec<String> = page.iter().map(line).collect();
+        let lines: Vec<String> = page.iter().map(format_entry).collect();
         output::print_lines(lines.iter().map(String::as_str))?;
         if output::is_stdout_closed() {
             break;
@@ -34,7 +34,7 @@ pub(crate) fn get_at(client: &Client, key: &str, revision: i64, local: bool, raw
     if raw {
         output::print_raw(&entry.val)?;
     } else {
-        output::print(&line(&entry))?;
+        output::print(&format_entry(&entry))?;
     }
     Ok(())
 }

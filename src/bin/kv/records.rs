@@ -2,7 +2,7 @@
 
 use super::output::{self, Exit};
 use super::refusals::Refusal;
-use super::value;
+use super::value::{self, FileInput};
 use paxos_client::answer::Failure;
 use paxos_client::nodes::{Client, to_base64};
 use paxos_client::{Error, Event, Record, Store};
@@ -12,7 +12,8 @@ use std::path::Path;
 /// The maximum number of bytes that are read for a transaction. Nodes have a much lower limit.
 const TXN_BYTES_MAX: usize = 16 << 20;
 
-/// Sets the field `name` if the bytes are text, and otherwise `NAME_base64`.
+/// Stores `bytes` in the JSON `object`: in the field `name` if they are UTF-8, and otherwise as
+/// base64 in the field `{name}_base64`.
 pub(crate) fn set_bytes(object: &mut Value, name: &str, bytes: &[u8]) {
     match str::from_utf8(bytes) {
         Ok(text) => object[name] = text.into(),
@@ -20,7 +21,7 @@ pub(crate) fn set_bytes(object: &mut Value, name: &str, bytes: &[u8]) {
     }
 }
 
-fn record(record: &Record) -> Value {
+fn record_to_json(record: &Record) -> Value {
     let Record { ver, create_revision, mod_revision, version, lease, .. } = record;
     let mut object = json!({
         "ver": ver,
@@ -35,11 +36,11 @@ fn record(record: &Record) -> Value {
 }
 
 /// Converts an event to the JSON that is printed.
-pub(crate) fn event(event: &Event) -> Value {
-    let mut object = record(&event.record);
+pub(crate) fn event_to_json(event: &Event) -> Value {
+    let mut object = record_to_json(&event.record);
     object["type"] = if event.deleted { "delete" } else { "put" }.into();
     if let Some(previous) = &event.previous {
-        object["previous"] = record(previous);
+        object["previous"] = record_to_json(previous);
     }
     object
 }
@@ -51,18 +52,20 @@ pub(crate) fn list(store: &Store, prefix: &str, revision: Option<i64>, print_rev
     };
     let first = print_revision.then(|| json!({"revision": listing.revision}));
     let lines: Vec<String> =
-        first.into_iter().chain(listing.records.iter().map(record)).map(|line| line.to_string()).collect();
+        first.into_iter().chain(listing.records.iter().map(record_to_json)).map(|line| line.to_string()).collect();
     Ok(output::print_lines(lines.iter().map(String::as_str))?)
 }
 
 /// Returns whether all operations of a transaction are reads.
 fn is_read_only(txn: &Value) -> bool {
     let mut operations = ["success", "failure"].iter().filter_map(|branch| txn[branch].as_array()).flatten();
-    operations.all(|one| one.get("put").is_none() && one.get("delete").is_none() && is_read_only(&one["txn"]))
+    operations.all(|operation| {
+        operation.get("put").is_none() && operation.get("delete").is_none() && is_read_only(&operation["txn"])
+    })
 }
 
-pub(crate) fn txn(client: &Client, file: &Path, base64: bool) -> Result<(), Exit> {
-    let (name, bytes) = value::input(file, TXN_BYTES_MAX)?;
+pub(crate) fn run_txn(client: &Client, file: &Path, base64: bool) -> Result<(), Exit> {
+    let FileInput { name, bytes } = value::read_input(file, TXN_BYTES_MAX)?;
     let wrong = |why: String| Failure::Usage(format!("{name} does not contain a valid transaction: {why}"));
     if bytes.len() > TXN_BYTES_MAX {
         return Err(wrong(format!("it is longer than {TXN_BYTES_MAX} bytes")).into());
@@ -89,7 +92,7 @@ pub(crate) fn txn(client: &Client, file: &Path, base64: bool) -> Result<(), Exit
 pub(crate) fn compact(store: &Store, revision: i64) -> Result<(), Exit> {
     match store.compact(revision) {
         // The history is already compacted that far, which counts as success.
-        Err(Error::Wrong(why)) if Refusal::Compacted.is(&why) => {}
+        Err(Error::Wrong(why)) if Refusal::Compacted.matches(&why) => {}
         done => done?,
     }
     output::print_written(&json!({"compacted": revision}));

@@ -4,6 +4,7 @@
 //! type keeps no code. `kv` must work with every release, so later releases must keep these phrases
 //! in their messages.
 
+/// A reason for which a node rejects a request, and which `kv` handles specially.
 #[derive(Clone, Copy)]
 pub(crate) enum Refusal {
     RestoreUnfinished,
@@ -18,7 +19,8 @@ pub(crate) enum Refusal {
 }
 
 impl Refusal {
-    pub(crate) fn is(self, why: &str) -> bool {
+    /// Returns whether `why`, a node's error message, reports this kind of refusal.
+    pub(crate) fn matches(self, why: &str) -> bool {
         why.contains(match self {
             Refusal::RestoreUnfinished => "--resume",
             Refusal::NoToken => "needs a token",

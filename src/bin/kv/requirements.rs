@@ -10,10 +10,12 @@ use paxos_client::answer::Failure;
 use paxos_client::nodes::Client;
 use serde_json::Value;
 
-/// A node leaves a tenth of its file system free, but at most this many bytes.
+/// The most space that a node keeps free on its file system, in bytes. Up to this limit, it keeps a
+/// tenth of the free space.
 const MARGIN_BYTES_MAX: u64 = 64 << 20;
 
-/// The approximate size of an empty store's data directory, in bytes: its journal and its reserve.
+/// The approximate size of a data directory without keys, in bytes. It consists of the write-ahead
+/// journal, and of a file that reserves space for when the disk is full.
 const EMPTY_STORE_BYTES: u64 = 12 << 20;
 
 /// The requirements that a backup places on a cluster.
@@ -37,9 +39,9 @@ impl Requirements {
         self.bytes += paxos_runtime::storage::bytes_on_disk(bytes).start();
     }
 
-    /// Fails with a list of all unmet requirements. `is_enforced` says whether the backup enforces
-    /// permissions. A run that `resumes` restores the keys even if it is not allowed to add the
-    /// users.
+    /// Fails with a list of all requirements that the cluster does not meet. `is_enforced` says
+    /// whether the backup has authentication enabled. `resumes` is true for `--resume`, which goes
+    /// on to restore the keys even if the caller lacks the permission to add the backup's users.
     pub(super) fn check(&self, client: &Client, is_enforced: bool, resumes: bool) -> Result<(), Failure> {
         let statuses: Vec<Value> = query_every_node(client).into_iter().filter_map(|node| node.status.ok()).collect();
         let mut problems: Vec<String> = statuses.iter().filter_map(|status| self.node_space_problem(status)).collect();
@@ -48,7 +50,8 @@ impl Requirements {
             problems.push(format!("roles and passwords need feature level {LEVEL_3}: run `kv upgrade finish`"));
         }
         if !self.accounts.is_empty() {
-            // Earlier releases do not report this field, so assume that they accept certificates.
+            // Earlier releases do not report `takes_certificates`. Assume that such nodes accept
+            // client certificates.
             let takes_certificates = statuses.iter().any(|status| status["takes_certificates"] != false);
             let needs_tokens = is_enforced && !takes_certificates && !statuses.is_empty();
             problems.extend(self.user_problem(client, needs_tokens, resumes));
@@ -60,6 +63,8 @@ impl Requirements {
         }
     }
 
+    /// Returns an error message if the keys do not fit into the store of the node that reported
+    /// `status`. Prints a warning if they nearly fill it.
     fn node_space_problem(&self, status: &Value) -> Option<String> {
         let node = &status["node"];
         let limit = status["sizes"]["store_limit_bytes"].as_u64()? / 10 * 9;
@@ -75,8 +80,9 @@ impl Requirements {
         (self.bytes >= limit).then_some(why)
     }
 
-    /// Checks the space for nodes that share a file system, since each of them counts all its free
-    /// space as its own.
+    /// Returns an error message if several nodes share a file system that cannot hold a copy of the
+    /// keys for each of them. The check of a single node misses this, since each node counts all
+    /// the free space as its own.
     fn shared_space_problem(&self, statuses: &[Value]) -> Option<String> {
         statuses.iter().map(|status| &status["file_system"]).find_map(|disk| {
             let sharing = statuses.iter().filter(|other| other["file_system"]["id"] == disk["id"]);
@@ -88,7 +94,7 @@ impl Requirements {
             (nodes > 1 && nodes * self.bytes >= usable).then(|| {
                 format!(
                     "the keys take at least {} MiB at each of {nodes} nodes on one file system, which has space for {} MiB. \
-                     Free some",
+                     Free some space there",
                     self.bytes.div_ceil(1 << 20),
                     usable >> 20
                 )
@@ -96,8 +102,9 @@ impl Requirements {
         })
     }
 
-    /// Checks that the backup's users can be added, and that an administrator can still log in
-    /// afterwards. `needs_tokens` says whether a user without a token will be locked out.
+    /// Returns an error message if the caller may not add the backup's users, or if no
+    /// administrator could log in afterwards. `needs_tokens` says that no node accepts client
+    /// certificates, so that a user without a token or a password will be locked out.
     fn user_problem(&self, client: &Client, needs_tokens: bool, resumes: bool) -> Option<String> {
         let has_users = match fetch_users(client) {
             Ok(users) => users["users"].as_array().is_some_and(|users| !users.is_empty()),
@@ -111,17 +118,19 @@ impl Requirements {
         let is_admin = |it: &&Account| {
             Required::Admin.is_granted_by(&it.permissions) || self.roles.allow(&it.name, &Required::Admin)
         };
-        let (with_tokens, others): (Vec<&Account>, Vec<&Account>) =
+        let (with_tokens, certificate_only): (Vec<&Account>, Vec<&Account>) =
             self.accounts.iter().partition(|it| !it.tokens.is_empty() || has_password(it));
-        if !needs_tokens || others.is_empty() {
+        if !needs_tokens || certificate_only.is_empty() {
             return None;
         }
-        let names: Vec<&str> = others.iter().map(|account| &*account.name).collect();
+        let names: Vec<&str> = certificate_only.iter().map(|account| &*account.name).collect();
         let why = format!("these users have only certificates, and no node has `tls.client_ca`: {}", names.join(", "));
         if has_users || with_tokens.iter().any(is_admin) {
             output::note(&format!("warning: {why}"));
             return None;
         }
-        Some(format!("nobody could administer the cluster, since {why}. Set that option, or run `node token` first"))
+        Some(format!(
+            "nobody could administer the cluster, since {why}. Set `tls.client_ca`, or run `node token` first"
+        ))
     }
 }

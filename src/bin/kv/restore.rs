@@ -23,25 +23,27 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
-/// Entries are collected until they have about this many bytes, and then sent as one request.
+/// The target size of one restore request, in bytes of keys and values.
 const REQUEST_BYTES: usize = 256 << 10;
-/// How many times a request is sent to all nodes in turn before the restore gives up.
+/// The maximum number of attempts to send a request. Each attempt tries all nodes in turn.
 const ROUNDS: u64 = 10;
-/// The pause between two such rounds.
+/// The pause between two attempts to send a request.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// The kinds of lines, in the order in which they are restored. The version floor, the settings and
-/// the users follow.
+/// The stages of a restore, in order. Each stage writes one kind of line of the backup. After the
+/// last stage, the restore sets the version floor (the version that absent keys report), the
+/// settings and the users.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
     Values,
-    /// Leases come late, since their TTL starts to run when they are restored.
+    /// Leases are restored after the keys without a lease, since a lease's TTL starts to run as
+    /// soon as it is restored.
     Leases,
     LeasedValues,
-    /// Once the cluster has tombstones, it may garbage-collect them, even during the restore. That
-    /// raises the floor, and the cluster then rejects entries with older versions. A rejected value
-    /// would be lost. A rejected tombstone is harmless: the key reads as deleted, just as if its
-    /// tombstone had been collected.
+    /// Tombstones (deleted keys) come last, because the cluster may garbage-collect them even
+    /// during the restore. That raises the version floor, below which the cluster rejects restored
+    /// entries. A rejected value would be lost. A rejected tombstone is harmless: the key reads as
+    /// deleted, just as if its tombstone had been collected.
     Tombstones,
 }
 
@@ -64,7 +66,7 @@ fn stage_of(line: &Line) -> Option<(Stage, usize)> {
 /// What the first pass over a backup file has found.
 struct BackupContents {
     head: Head,
-    /// `None` in format 1.
+    /// The backup's revision, settings and authentication state. A backup of format 1 has none.
     state: Option<State>,
     users: Vec<Line>,
     stages: BTreeSet<Stage>,
@@ -73,13 +75,14 @@ struct BackupContents {
 /// Restores the backup in `path`, and returns a summary.
 pub(crate) fn restore(client: &Client, path: &Path, resume: bool) -> Result<Value, Failure> {
     let bad_file = |why: String| Failure::Refused(format!("nothing was written, since {} {why}", path.display()));
-    // The arguments are safe to print, since no option contains a secret.
+    // Build the command that resumes this restore: the same arguments, with `--resume`. They are
+    // safe to print, since no option contains a secret.
     let mut words: Vec<String> = std::env::args_os().skip(1).map(|it| word(&it.to_string_lossy())).collect();
     if let Some(at) = words.iter().position(|it| it == "restore").filter(|_| !resume) {
         words.insert(at + 1, "--resume".into());
     }
     let resume_command = format!("`kv {}`", words.join(" "));
-    load(
+    restore_from_input(
         client,
         BackupInput::open(path).map_err(bad_file)?,
         bad_file,
@@ -91,10 +94,11 @@ pub(crate) fn restore(client: &Client, path: &Path, resume: bool) -> Result<Valu
 
 /// Restores `input`, and returns a summary.
 ///
-/// The cluster must be empty, unless `resume` names the kind of input of an interrupted run. `resume_command`
-/// is the command that resumes this run if it is interrupted. `progress` is called with the number
-/// of keys done so far.
-pub(super) fn load(
+/// With `resume` set to `None`, the cluster must be empty. Otherwise this call continues an
+/// interrupted run, whose input was of the given kind. `bad_file` builds the error for invalid
+/// input. Error messages suggest `resume_command` if this run is interrupted. `progress` is called
+/// with the number of keys processed so far.
+pub(super) fn restore_from_input(
     client: &Client,
     mut input: BackupInput,
     bad_file: impl Fn(String) -> Failure,
@@ -115,22 +119,23 @@ pub(super) fn load(
     })?;
     let contents = BackupContents { head, state, users, stages };
     let earlier = match resume {
-        Some(input_kind) => {
-            input.text().map_err(&bad_file).and_then(|text| resume::check(client, text, &bad_file, input_kind))
-        }
+        Some(input_kind) => input
+            .text_reader()
+            .map_err(&bad_file)
+            .and_then(|text| resume::check_earlier_run(client, text, &bad_file, input_kind)),
         None => refuse_unless_empty(client).map(|()| EarlierRun::Resumable),
     };
     let summary = earlier.and_then(|earlier| match earlier {
         EarlierRun::Resumable => {
             let is_enforced = contents.state.as_ref().is_some_and(|state| state.users == Users::Enforced);
             requirements.check(client, is_enforced, resume.is_some())?;
-            write(client, &mut input, &contents, resume_command, progress)
+            write_to_cluster(client, &mut input, &contents, resume_command, progress)
         }
         EarlierRun::Complete { keys, floor } => {
             if contents.state.as_ref().is_some_and(|state| state.users == Users::Enforced) {
                 warn_if_open(client, "this run has restored no users");
             }
-            Ok(summary(&contents, 0, keys, floor))
+            Ok(summary_json(&contents, 0, keys, floor))
         }
     });
     let summary = summary.map_err(|failure| match failure {
@@ -142,7 +147,7 @@ pub(super) fn load(
     Ok(summary)
 }
 
-fn write(
+fn write_to_cluster(
     client: &Client,
     input: &mut BackupInput,
     contents: &BackupContents,
@@ -167,9 +172,9 @@ fn write(
                 .into(),
         ),
         Failure::Usage(why) => Failure::Usage(format!(
-            "{restored} {entries_were} restored; the cluster permanently refuses the next ones: {why}. Give this restore \
-             up: stop the nodes, move their data directories aside (`logcat DIR` shows what one holds), and begin \
-             again without the cause"
+            "{restored} {entries_were} restored; the cluster permanently refuses the next entries: {why}. This \
+             restore cannot be resumed: stop the nodes, move their data directories aside (`logcat DIR` shows what a \
+             directory holds), fix the cause, and begin again"
         )),
         Failure::Refused(why) | Failure::Declined(why) if !has_written => {
             Failure::Refused(format!("nothing was written: {why}"))
@@ -178,10 +183,10 @@ fn write(
             Failure::Unknown(format!("{restored} {entries_were} restored; resume with {resume_command}: {why}"))
         }
     })?;
-    Ok(summary(contents, restored, present, floor))
+    Ok(summary_json(contents, restored, present, floor))
 }
 
-fn summary(contents: &BackupContents, restored: u64, present: u64, floor: u64) -> Value {
+fn summary_json(contents: &BackupContents, restored: u64, present: u64, floor: u64) -> Value {
     json!({"cluster": contents.head.cluster, "restored": restored, "present": present, "floor": floor})
 }
 
@@ -207,22 +212,28 @@ fn users_hint(client: &Client, contents: &BackupContents) -> String {
     let is_protected = contents.state.as_ref().is_some_and(|state| matches!(state.users, Users::Enforced));
     match (!contents.users.is_empty()).then(|| fetch_users(client)) {
         Some(Err(Failure::Usage(_))) => {
-            ". The cluster has users, and you are not an administrator. If this backup has brought them, its \
-             restore is complete, since they come last: use the tokens of the old cluster"
+            ". The cluster has users, and you are not an administrator. If these users came from this backup, its \
+             restore is complete, since users are restored last: use the tokens of the old cluster"
         }
         Some(Ok(users)) if users["needs_rights"] == true => "",
-        Some(_) if is_protected => ". Until the backup's users are restored, which come last, everybody can read it",
+        Some(_) if is_protected => {
+            ". The backup's users are restored last, and until then everybody can read the restored data"
+        }
         _ => "",
     }
     .into()
 }
 
-/// Warns after a restore if the cluster is not protected as the old one may have been.
+/// Warns if the restored cluster is open to everybody, although the backed-up cluster may have
+/// required authentication. `users` is what the backup says about its users.
 fn warn_of_users(client: &Client, users: Option<Users>) {
     match users {
-        // The new cluster is protected if the old one was.
+        // The backup has the old cluster's complete authentication state, so no protection was
+        // lost.
         Some(Users::None | Users::Prepared | Users::Enforced) => return,
-        Some(_) => output::note("warning: the users were left out of this backup, since no administrator took it"),
+        Some(_) => {
+            output::note("warning: the users were left out of this backup, since it was not taken by an administrator")
+        }
         None => {}
     }
     warn_if_open(client, "the backup has no users");
@@ -247,7 +258,7 @@ fn read_all(
     bad_file: impl Fn(String) -> Failure,
     mut each: impl FnMut(Line) -> Result<(), Failure>,
 ) -> Result<(Head, Option<State>), Failure> {
-    let mut reader = input.text().and_then(Reader::new).map_err(&bad_file)?;
+    let mut reader = input.text_reader().and_then(Reader::new).map_err(&bad_file)?;
     reader.by_ref().try_for_each(|line| each(line.map_err(&bad_file)?))?;
     Ok((reader.head, reader.state))
 }
@@ -277,8 +288,8 @@ fn read_stage(
 }
 
 /// Fails unless the cluster is empty, meaning that no key was ever written or deleted. To find out,
-/// it starts a backup of the cluster: the backup must have no entries, and its version floor must
-/// be 0.
+/// this starts a backup of the cluster. The backup must have no entries, and its version floor,
+/// which rises when deleted keys are garbage-collected, must be 0.
 pub(super) fn refuse_unless_empty(client: &Client) -> Result<(), Failure> {
     let failed = |why| Failure::Refused(format!("nothing was written; the backup of the cluster {why}"));
     let mut reader = Reader::new(BufReader::new(backup::begin(client, "")?)).map_err(failed)?;
@@ -313,8 +324,9 @@ struct Restore<'a> {
 }
 
 impl Restore<'_> {
-    /// Restores everything, and returns the cluster's resulting version floor. The users come last,
-    /// so that the credentials with which the restore began stay valid until its end.
+    /// Restores the whole backup, and returns the cluster's resulting version floor: the version
+    /// that absent keys report. The users are restored last, so that the credentials with which the
+    /// restore began stay valid until its end.
     fn run(
         &mut self,
         input: &mut BackupInput,
@@ -323,8 +335,9 @@ impl Restore<'_> {
         let begin = json!({"begin": {"revision": state.as_ref().map_or(0, |state| state.revision)}});
         let has_revisions = match self.send_part(begin, |body| body["revision"].is_i64()) {
             Ok(_) => true,
-            // Below feature level 2 there is no revision to raise. If the refusal has another
-            // cause, the next requests fail, too.
+            // The `begin` request raises the cluster's revision, so a cluster below feature level
+            // 2, which has no revisions, rejects it. A backup of format 1 can be restored anyway.
+            // If the rejection has another cause, the next requests fail, too.
             Err(Failure::Usage(_)) if state.is_none() => false,
             Err(failure) => return Err(failure),
         };
@@ -342,7 +355,7 @@ impl Restore<'_> {
             self.write_settings(&state.settings)?;
         }
         if has_revisions {
-            self.end(users, state.as_ref().is_some_and(|state| state.users == Users::Enforced))?;
+            self.finish_with_users(users, state.as_ref().is_some_and(|state| state.users == Users::Enforced))?;
         }
         Ok(floor["floor"].as_u64().unwrap_or_default())
     }
@@ -363,14 +376,14 @@ impl Restore<'_> {
                     // Serialize directly: converting to `Value` first would take longer than
                     // reading the lines.
                     let body = serde_json::to_string(&BTreeMap::from([(name, batch)]));
-                    let sent = sender.send(body.expect("every line has a form in JSON"));
+                    let sent = sender.send(body.expect("every line can be serialized as JSON"));
                     sent.map_err(|_| Failure::Refused("a write has failed".into()))
                 })
             };
             let reader = thread::Builder::new().spawn_scoped(scope, read);
             let reader =
                 reader.map_err(|error| Failure::Refused(format!("cannot start a thread to read the file: {error}")))?;
-            // A failure drops the receiver, which ends the reader.
+            // If a write fails, the channel's receiver is dropped, which stops the reading thread.
             bodies.into_iter().try_for_each(|body| self.write_batch(&body))?;
             reader.join().unwrap_or_else(|panic| resume_unwind(panic))
         })
@@ -381,7 +394,7 @@ impl Restore<'_> {
         let answer = match self.send_part(body, is_done) {
             // The old cluster allowed larger requests. Raise the limit for now; the backup's own
             // setting is restored after the keys.
-            Err(Failure::Usage(why)) if body.len() > REQUEST_BYTES_MAX && Refusal::TooLarge.is(&why) => {
+            Err(Failure::Usage(why)) if body.len() > REQUEST_BYTES_MAX && Refusal::TooLarge.matches(&why) => {
                 let most = RequestLimits::CEILING.bytes;
                 output::note(&format!("max_request_bytes is raised to {most} for a large value"));
                 self.write_settings(&[("max_request_bytes".to_owned(), most as u64)].into())?;
@@ -401,8 +414,8 @@ impl Restore<'_> {
     fn write_settings(&mut self, settings: &BTreeMap<String, u64>) -> Result<(), Failure> {
         let is_config = |body: &Value| body["settings"].is_object();
         let present = self.client.read(self.client.request("GET", "/config", is_config)).unwrap_or_default();
-        // A backup from below feature level 3 has this value as a default, not because anybody
-        // chose it.
+        // Skip `history_mib` if it is only the default of a cluster below feature level 3, and not
+        // a value that somebody chose. The backup of such a cluster lacks `max_txn_ops`.
         let is_unset = |name: &str, value| {
             (name, value << 20) == ("history_mib", HISTORY_BYTES) && !settings.contains_key("max_txn_ops")
         };
@@ -418,19 +431,21 @@ impl Restore<'_> {
     }
 
     /// Ends the restore, and adds the backup's users and roles.
-    fn end(&mut self, users: &[Line], enforced: bool) -> Result<(), Failure> {
+    fn finish_with_users(&mut self, users: &[Line], enforced: bool) -> Result<(), Failure> {
         let (roles, accounts): (Vec<_>, Vec<_>) = users.iter().partition(|line| matches!(line, Line::Roles(_)));
         let mut body = json!({"end": {"users": accounts, "enforced": enforced}});
         roles.into_iter().for_each(|roles| body["end"]["roles"] = json!(roles));
         let answer = self.send_part(body, |body| body["kept"].is_array()).map_err(|failure| match failure {
             Failure::Usage(why) if !users.is_empty() => Failure::Refused(format!(
-                "only the users are refused, which is no loss if an earlier run has brought them. They need the \
-                 token of an administrator of this cluster, which `node token` makes: {why}"
+                "only the users are refused, which is no loss if an earlier run has restored them. Restoring users \
+                 needs the token of an administrator of this cluster, which `node token` makes: {why}"
             )),
             other => other,
         })?;
         for name in answer["kept"].as_array().into_iter().flatten() {
-            output::note(&format!("warning: the user {name} keeps the tokens and permissions that it has here"));
+            output::note(&format!(
+                "warning: the user {name} keeps the tokens and permissions that it already has in this cluster"
+            ));
         }
         Ok(())
     }

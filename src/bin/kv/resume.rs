@@ -15,7 +15,8 @@ use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
 use std::sync::Arc;
 
-/// A restore at feature level 2 first raises the revision at least this far above the backup's.
+/// From feature level 2 on, a restore begins by raising the cluster's revision to at least the
+/// backup's revision plus this amount.
 const RAISED_REVISION: Revision = 1 << 30;
 
 /// Where the input comes from.
@@ -26,16 +27,18 @@ pub(super) enum InputKind {
     Etcd,
 }
 
-/// The state in which an earlier run has left the cluster.
+/// The state in which an earlier run of the restore has left the cluster.
 pub(super) enum EarlierRun {
     /// The run was interrupted, or resuming would only repeat its writes.
     Resumable,
-    /// The run has finished. Resuming would undo later changes to users, settings and leases, and
-    /// compact the history.
+    /// The restore has finished. Resuming would undo later changes to users, settings and leases,
+    /// and compact the history. `keys` counts the keys of the input. `floor` is the cluster's
+    /// version floor: the version that absent keys report.
     Complete { keys: u64, floor: u64 },
 }
 
-/// Reads the keys of a backup in order, and collects the leases and token hashes that it passes.
+/// Reads the keys of a backup in order. On the way, it collects the IDs of the backup's leases, and
+/// the hashes of its users' tokens and passwords.
 struct BackupKeys<R, F> {
     reader: Reader<R>,
     /// Builds the error for a backup that cannot be read.
@@ -56,7 +59,7 @@ impl<R: BufRead, F: Fn(String) -> Failure> BackupKeys<R, F> {
     }
 
     /// Returns the next key, which may be a tombstone. Records of format 1 have no revisions.
-    fn next(&mut self) -> Result<Option<Record>, Failure> {
+    fn next_record(&mut self) -> Result<Option<Record>, Failure> {
         for line in &mut self.reader {
             match line.map_err(&self.unreadable)? {
                 Line::Key(key) => return Ok(Some(key.record().clone())),
@@ -79,8 +82,9 @@ impl<R: BufRead, F: Fn(String) -> Failure> BackupKeys<R, F> {
     }
 }
 
-/// Fails unless everything in the cluster is part of `input`. Returns how far the earlier run got.
-pub(super) fn check(
+/// Compares the cluster with `input`, the backup to restore, and returns whether an earlier restore
+/// of it has finished or can be resumed. Fails if the cluster has data that is not in `input`.
+pub(super) fn check_earlier_run(
     client: &Client,
     input: impl BufRead,
     bad_input: impl Fn(String) -> Failure,
@@ -88,7 +92,8 @@ pub(super) fn check(
 ) -> Result<EarlierRun, Failure> {
     let mut input = BackupKeys::new(input, bad_input)?;
     let bad_backup = |why| Failure::Refused(format!("nothing was written: the backup of the cluster {why}"));
-    // Earlier releases do not know this parameter, and back up an unfinished restore without it.
+    // `unfinished=true` allows a backup during an unfinished restore. Earlier releases reject this
+    // parameter, but allow such a backup anyway, so retry without it.
     let stream = match backup::begin(client, "unfinished=true") {
         Err(Failure::Usage(_)) => backup::begin(client, ""),
         begun => begun,
@@ -99,21 +104,21 @@ pub(super) fn check(
     })?;
     let mut cluster = BackupKeys::new(BufReader::new(stream), bad_backup)?;
     let revision = input.revision();
-    let refusal = |record: &Record| refusal(input_kind, revision, record);
+    let refusal = |record: &Record| key_mismatch_error(input_kind, revision, record);
     let has_revisions = revision.and(cluster.revision()).is_some();
-    let is_raised = cluster.revision() >= Some(RAISED_REVISION);
-    let may_have_ended_leases = input_kind == InputKind::Etcd && is_raised;
-    // `first_missing` is the first key without a lease that the cluster lacks. `leased_extras` are the
-    // cluster's leased keys that the input lacks.
+    let is_revision_raised = cluster.revision() >= Some(RAISED_REVISION);
+    let may_have_ended_leases = input_kind == InputKind::Etcd && is_revision_raised;
+    // The first key of the input that has no lease and that the cluster lacks.
     let mut first_missing = None;
+    // The cluster's keys that have a lease and that the input lacks.
     let mut leased_extras = Vec::<Record>::new();
     let mut keys = 0;
-    let mut next_present = cluster.next()?;
+    let mut next_present = cluster.next_record()?;
     let floor = cluster.reader.head.floor;
     let is_empty = next_present.is_none() && floor == 0;
-    let mut has_all = floor >= input.reader.head.floor;
+    let mut has_all_keys = floor >= input.reader.head.floor;
     loop {
-        let wanted = input.next()?;
+        let wanted = input.next_record()?;
         while let Some(extra) = next_present.take_if(|it| wanted.as_ref().is_none_or(|wanted| it.key < wanted.key)) {
             if !may_have_ended_leases || extra.exists() && (extra.lease == 0 || Some(extra.mod_revision) > revision) {
                 return Err(refusal(&extra));
@@ -121,64 +126,73 @@ pub(super) fn check(
             if extra.exists() {
                 leased_extras.push(Record { key: extra.key, lease: extra.lease, ..Record::default() });
             }
-            next_present = cluster.next()?;
+            next_present = cluster.next_record()?;
         }
         let Some(wanted) = wanted else { break };
         keys += 1;
         match next_present.take_if(|present| present.key == wanted.key) {
-            Some(present) if is_restored(&wanted, &present, has_revisions) => next_present = cluster.next()?,
+            Some(present) if is_restored(&wanted, &present, has_revisions) => next_present = cluster.next_record()?,
             Some(present) if input_kind == InputKind::File && present.ver >= wanted.ver => {
                 return Err(conflict(&present));
             }
             Some(present) => return Err(refusal(&present)),
             None if wanted.exists() && wanted.lease == 0 => first_missing = first_missing.or(Some(wanted)),
-            // The cluster may have collected a tombstone.
-            None => has_all &= !wanted.exists() && wanted.ver <= floor,
+            // The cluster lacks a leased key or a tombstone. A missing tombstone still counts as
+            // restored if the cluster may have garbage-collected it, which raises `floor` to at
+            // least its version.
+            None => has_all_keys &= !wanted.exists() && wanted.ver <= floor,
         }
     }
-    // An extra key is harmless only if its lease has ended in etcd, since that lease will then
-    // expire here, too.
+    // A leased key that the input lacks is harmless only if its lease has ended in etcd. Then
+    // nobody renews the lease, so the key will expire in this cluster, too.
     if let Some(extra) = leased_extras.iter().find(|extra| input.leases.contains(&extra.lease)) {
         return Err(refusal(extra));
     }
-    // A restore raises the revision according to the clock. If the backup's own cluster was
-    // restored shortly before, the revision rises only a little.
-    let follows_clock = is_raised
+    // A restore raises the cluster's revision to a value that depends on the current time. Usually
+    // that is far above the backup's revision. But if the backed-up cluster was itself restored
+    // shortly before, its revision was raised in the same way, and the difference may be small.
+    let follows_clock = is_revision_raised
         && revision >= Some(RAISED_REVISION)
         && is_unfinished(client)?.is_some_and(|is_unfinished| is_unfinished || input_kind == InputKind::File);
     let jump_min = if follows_clock { 1 } else { RAISED_REVISION };
-    // Equal keys do not prove that a restore began: the cluster from which the backup was taken has
-    // them, too.
+    // Use the raised revision as the evidence that a restore began here. Matching keys are no
+    // evidence, since the cluster from which the backup was taken has the same keys.
     let never_begun =
         revision.zip(cluster.revision()).is_some_and(|(backup, now)| now.saturating_sub(backup) < jump_min);
-    let has_users = !input.token_hashes.is_disjoint(&cluster.token_hashes);
+    let has_restored_users = !input.token_hashes.is_disjoint(&cluster.token_hashes);
     // If the backup has no keys, an empty cluster may be the one from which it was taken.
-    if never_begun && (!is_empty || has_users || keys == 0) {
+    if never_begun && (!is_empty || has_restored_users || keys == 0) {
         let is_new = is_empty && cluster.token_hashes.is_empty() && cluster.leases.is_empty();
-        let remedy = if is_new { "To begin one, leave out --resume" } else { "Use an empty cluster" };
+        let remedy = if is_new { "To begin a restore, leave out --resume" } else { "Use an empty cluster" };
         let why = format!("no restore of this data was begun in this cluster. {remedy}");
         return Err(Failure::Refused(format!("nothing was written: {why}")));
     }
-    // An import brings no users and no settings, so it may continue with keys that etcd has gained
-    // since.
-    let is_idle =
+    // Only the restore of a file can count as finished here. An import may always be resumed, to
+    // add keys that etcd has gained since: it has no users or settings to overwrite.
+    let has_no_restore_running =
         input_kind == InputKind::File && cluster.revision().is_some() && is_unfinished(client)? == Some(false);
-    let has_ended = has_users || is_idle && has_revisions && !never_begun;
+    let has_ended = has_restored_users || has_no_restore_running && has_revisions && !never_begun;
     match first_missing {
-        // A restore writes these values before anything that raises the floor, and before it ends.
-        // So a client has deleted the key, or the cluster has restored another backup.
+        // A restore writes all keys without a lease before it raises the version floor (the version
+        // that absent keys report), and before it ends. So if such a key is missing now, a client
+        // has deleted it, or the cluster was restored from another backup.
         Some(first_missing) if floor > 0 || has_ended => Err(refusal(&first_missing)),
         None if has_ended => {
-            if !has_all || !has_users && !input.token_hashes.is_empty() {
+            if !has_all_keys || !has_restored_users && !input.token_hashes.is_empty() {
                 output::note(
-                    "warning: nothing was written, since a restore has ended here. The cluster lacks tokens or keys of \
-                     this backup: they were removed since, or that restore was of another backup",
+                    "warning: nothing was written, since a restore has already finished in this cluster. The cluster \
+                     lacks tokens or keys of this backup: either they were removed afterwards, or another backup was \
+                     restored",
                 );
             }
             Ok(EarlierRun::Complete { keys, floor })
         }
-        // A restore of format 1 may have begun below feature level 2, where nothing records it.
-        None if is_idle && has_all && (is_raised || !is_empty) => Ok(EarlierRun::Complete { keys, floor }),
+        // A backup of format 1 may have been restored below feature level 2, where the cluster does
+        // not record that a restore has begun or ended. So treat it as finished if no key is
+        // missing.
+        None if has_no_restore_running && has_all_keys && (is_revision_raised || !is_empty) => {
+            Ok(EarlierRun::Complete { keys, floor })
+        }
         _ => Ok(EarlierRun::Resumable),
     }
 }
@@ -201,7 +215,8 @@ fn is_restored(wanted: &Record, present: &Record, has_revisions: bool) -> bool {
     }
 }
 
-fn refusal(input_kind: InputKind, revision: Option<Revision>, record: &Record) -> Failure {
+/// Builds the error for a `record` of the cluster that does not match the input.
+fn key_mismatch_error(input_kind: InputKind, revision: Option<Revision>, record: &Record) -> Failure {
     let why = match input_kind {
         InputKind::File => {
             "the backup, so the cluster is in use or has a part of another backup. Restore into an empty \
@@ -209,7 +224,7 @@ fn refusal(input_kind: InputKind, revision: Option<Revision>, record: &Record) -
                 .into()
         }
         InputKind::Etcd => format!(
-            "etcd at revision {}. Add --revision with the one that the interrupted import has printed, or use an empty \
+            "etcd at revision {}. Add --revision with the revision that the interrupted import has printed, or use an empty \
              cluster",
             revision.unwrap_or_default()
         ),

@@ -4,7 +4,7 @@
 //! Nothing is deleted before the new backup is durable. A backup is deleted only if it is a regular
 //! file, its name matches [`NAME_PATTERN`], and it is from the same cluster.
 
-#![allow(clippy::disallowed_types, reason = "this is where files are")]
+#![allow(clippy::disallowed_types, reason = "this module reads or writes files")]
 #![allow(clippy::disallowed_methods, reason = "a backup is named after the time")]
 
 use super::backup::{self, Source};
@@ -31,10 +31,10 @@ pub(crate) fn run(source: Source<'_>, directory: &Path, keep: Option<u64>) -> Re
         .map_err(|error| file_failure("--into needs an existing directory: cannot read", directory, &error))?;
     let name = name_at(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
     let file = directory.join(&name);
-    let mut summary = backup::backup(source, &file, false)?;
-    let expired = keep.map_or(Ok(Vec::new()), |keep| expired(directory, &name, &summary["cluster"], keep));
+    let mut summary = backup::write_backup(source, &file, false)?;
+    let expired = keep.map_or(Ok(Vec::new()), |keep| files_to_delete(directory, &name, &summary["cluster"], keep));
     let expired =
-        expired.map_err(|error| file_failure("the backup is complete, but cannot list", directory, &error))?;
+        expired.map_err(|error| file_failure("the backup is complete, but kv cannot list", directory, &error))?;
 
     let mut deleted = Vec::new();
     let mut outcome = Ok(());
@@ -44,7 +44,7 @@ pub(crate) fn run(source: Source<'_>, directory: &Path, keep: Option<u64>) -> Re
             Ok(()) => deleted.push(name),
             // A concurrent run has already deleted the file.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => outcome = Err(file_failure("the backup is complete, but cannot delete", &old, &error)),
+            Err(error) => outcome = Err(file_failure("the backup is complete, but kv cannot delete", &old, &error)),
         }
     }
     summary["file"] = file.display().to_string().into();
@@ -67,12 +67,14 @@ pub(crate) fn file_to_restore(path: &Path) -> Result<PathBuf, Failure> {
     names.sort();
     let newest = names.pop().ok_or_else(|| refused("is a directory without files of `kv backup --into`".into()))?;
     let file = path.join(&newest);
-    // A scheduled job may already have backed up the new, empty cluster. That backup would hide the
-    // real ones.
+    // Do not pick an empty backup. A scheduled job may already have backed up the new, empty
+    // cluster, and that newest file is not the one that the user wants to restore.
     if has_no_keys(&file) {
         let older = names.iter().rev().find(|name| !has_no_keys(&path.join(name)));
         let advice = older.map_or(String::new(), |name| format!(". The newest one with keys is {name}"));
-        return Err(refused(format!("has the empty backup {newest} as its newest. Name the file to restore{advice}")));
+        return Err(refused(format!(
+            "has an empty backup as its newest file, {newest}. Name the file to restore{advice}"
+        )));
     }
     output::note(&format!("restoring {}", file.display()));
     Ok(file)
@@ -91,15 +93,15 @@ fn reader_of(file: &Path) -> Option<Reader<BufReader<File>>> {
 
 /// Returns the files to delete so that `keep` backups remain, including `newest`. Also returns
 /// abandoned temporary files.
-fn expired(directory: &Path, newest: &str, cluster: &Value, keep: u64) -> io::Result<Vec<String>> {
+fn files_to_delete(directory: &Path, newest: &str, cluster: &Value, keep: u64) -> io::Result<Vec<String>> {
     let mut older = Vec::new();
     let mut abandoned = Vec::new();
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
         let Ok(name) = entry.file_name().into_string() else { continue };
         let Some(metadata) = entry.metadata().ok().filter(fs::Metadata::is_file) else { continue };
-        // Ignore names after `newest`, as left by a wrong clock, so that they do not push out the
-        // recent backups.
+        // Ignore backups that are dated later than `newest`, as a wrong clock can produce. Counting
+        // them towards `keep` would cause recent backups to be deleted.
         if is_backup_name(&name) && name.as_str() < newest && is_backup_of(&entry.path(), cluster) {
             older.push(name);
         } else if is_temporary_name(&name) && metadata.modified()?.elapsed().is_ok_and(|age| age > ABANDONED_AFTER) {

@@ -16,7 +16,7 @@ pub(crate) struct SaveTask {
     /// The file. It appears only when it is complete, and only its owner may read it. `-` is the
     /// standard output.
     file: PathBuf,
-    /// Saves only keys that begin with this.
+    /// Saves only keys that begin with this prefix.
     #[arg(long, default_value = "")]
     prefix: String,
     /// Saves the keys as they were at this revision.
@@ -29,18 +29,18 @@ pub(crate) struct SaveTask {
 
 pub(crate) fn run(client: &Client, task: &SaveTask) -> Result<(), Exit> {
     let summary = match Destination::open(&task.file, task.force, "save")? {
-        Destination::Stream(mut stream) => write(client, task, &mut stream)?,
+        Destination::Stream(mut stream) => write_keys(client, task, &mut stream)?,
         Destination::File(mut staged) => {
-            let summary = write(client, task, staged.file())?;
+            let summary = write_keys(client, task, staged.file())?;
             staged.commit()?;
             summary
         }
     };
-    Ok(destination::report(&task.file, "save", &summary)?)
+    Ok(destination::print_summary(&task.file, "save", &summary)?)
 }
 
 /// Writes each page as it arrives, and returns a summary.
-fn write(client: &Client, task: &SaveTask, file: &mut dyn Write) -> Result<Value, Exit> {
+fn write_keys(client: &Client, task: &SaveTask, file: &mut dyn Write) -> Result<Value, Exit> {
     let is_standard_output = destination::is_standard_output(&task.file);
     let is_terminal = is_standard_output && io::stdout().is_terminal();
     let name = if is_standard_output { "the standard output".into() } else { task.file.display().to_string() };
@@ -50,7 +50,7 @@ fn write(client: &Client, task: &SaveTask, file: &mut dyn Write) -> Result<Value
     while let Some(page) = pages.next_page().map_err(|error| interrupted(error, saved))? {
         let mut text = String::new();
         for entry in &page {
-            let line = json_lines::line(entry);
+            let line = json_lines::format_line(entry);
             text += &if is_terminal { output::escape_for_terminal(&line) } else { line.as_str().into() };
             text.push('\n');
         }

@@ -12,7 +12,8 @@ pub(crate) struct Selection {
     /// Selects all keys that begin with PREFIX. `KEY --prefix` does the same, as in etcdctl.
     #[arg(long, value_name = "PREFIX")]
     prefix: Option<Option<String>>,
-    /// Selects every key if there is no prefix, or if it is empty.
+    /// Allows the command to select every key. It is required if no key is given, and the prefix is
+    /// absent or empty.
     #[arg(long)]
     all: bool,
 }
@@ -32,7 +33,8 @@ impl Selection {
             (Some(prefix), Some(None)) | (None, Some(Some(prefix))) => prefix,
             (None, Some(None) | None) => String::new(),
         };
-        // An unset variable in a script must not select everything.
+        // Require `--all` for an empty prefix, so that `--prefix "$UNSET"` in a script cannot
+        // select every key by accident.
         if prefix.is_empty() && !self.all {
             return wrong("an empty prefix selects every key; add --all if you mean that");
         }

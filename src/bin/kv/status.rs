@@ -10,21 +10,23 @@ use std::time::Duration;
 
 /// The timeout for one status request, in milliseconds. A healthy node answers at once.
 const STATUS_TIMEOUT_MS: u32 = 2000;
-/// The columns of the table. Those from the third to the sixth are fields of `/status`.
+/// The columns of `kv status --table`. The columns from `role` to `applied` show the fields of
+/// `/status` with the same names.
 const COLUMNS: [&str; 8] = ["node", "address", "role", "leader", "decided", "applied", "ready", "error"];
-/// The columns that `--wide` puts before the last one.
+/// The columns that `--wide` inserts before the `error` column.
 const WIDE_COLUMNS: [&str; 3] = ["level", "revision", "compacted"];
 
-/// Sends `GET path` to one node. A slow cluster gets its `allowance` on top of the usual time.
-pub(crate) fn ask(
+/// Sends `GET path` to one node. `extra_timeout` is added to the usual timeout, for a cluster with
+/// slow links or disks. `expected` checks that the answer has the right form.
+pub(crate) fn get_from_node(
     client: &Client,
     endpoint: &Endpoint,
     path: &str,
     expected: fn(&Value) -> bool,
-    allowance: Duration,
+    extra_timeout: Duration,
 ) -> Result<Value, String> {
     let mut request = client.request("GET", path, expected);
-    request.timeout_ms = client.timeout_ms.min(STATUS_TIMEOUT_MS + 1000 * allowance.as_secs() as u32);
+    request.timeout_ms = client.timeout_ms.min(STATUS_TIMEOUT_MS + 1000 * extra_timeout.as_secs() as u32);
     endpoint.ask(&request).map_err(|failure| match failure {
         Failure::Refused(why)
         | Failure::Declined(why)
@@ -39,8 +41,8 @@ pub(crate) fn ask(
 pub(crate) fn in_parallel<A: Sync, T: Send>(targets: &[A], query: impl Fn(&A) -> T + Sync) -> Vec<T> {
     let query = &query;
     thread::scope(|scope| {
-        let answers: Vec<_> = targets.iter().map(|one| scope.spawn(move || query(one))).collect();
-        answers.into_iter().map(|answer| answer.join().expect("no question panics")).collect()
+        let answers: Vec<_> = targets.iter().map(|target| scope.spawn(move || query(target))).collect();
+        answers.into_iter().map(|answer| answer.join().expect("no query thread panics")).collect()
     })
 }
 
@@ -54,9 +56,10 @@ fn require_no_silent_nodes(silent: usize, nodes: usize) -> Result<(), Failure> {
 }
 
 /// Prints a line for each endpoint: its address, and its status as JSON.
-pub(crate) fn lines(client: &Client) -> Result<(), Failure> {
-    let statuses =
-        in_parallel(&client.endpoints, |endpoint| ask(client, endpoint, "/status", answer::is_status, Duration::ZERO));
+pub(crate) fn print_json_lines(client: &Client) -> Result<(), Failure> {
+    let statuses = in_parallel(&client.endpoints, |endpoint| {
+        get_from_node(client, endpoint, "/status", answer::is_status, Duration::ZERO)
+    });
     let line = |(endpoint, status): (&Endpoint, &Result<Value, String>)| {
         format!("{} {}", endpoint.address, status.as_ref().map_or_else(String::clone, Value::to_string))
     };
@@ -74,9 +77,10 @@ pub(crate) struct NodeStatus {
 }
 
 impl NodeStatus {
-    /// Asks the node at `endpoint`, which should have the number `expected`.
-    fn ask(client: &Client, endpoint: &Endpoint, expected: Option<u64>) -> NodeStatus {
-        let mut status = ask(client, endpoint, "/status", answer::is_status, Duration::ZERO);
+    /// Fetches the status of the node at `endpoint`. If the node's number is not `expected`, the
+    /// result holds an error instead of the status.
+    fn fetch(client: &Client, endpoint: &Endpoint, expected: Option<u64>) -> NodeStatus {
+        let mut status = get_from_node(client, endpoint, "/status", answer::is_status, Duration::ZERO);
         let found = status.as_ref().ok().and_then(|status| status["node"].as_u64());
         if let (Some(found), Some(expected)) = (found, expected)
             && found != expected
@@ -87,15 +91,19 @@ impl NodeStatus {
     }
 
     /// Checks whether the node is ready. The error says why it is not.
-    fn ready(&self, client: &Client) -> Result<(), String> {
-        let allowance = allowance_in(self.status.as_ref().map_err(String::clone)?);
-        ask(client, &self.endpoint, "/readyz", answer::is_ready, allowance).map(|_| ())
+    fn check_ready(&self, client: &Client) -> Result<(), String> {
+        let extra_timeout = allowance_in(self.status.as_ref().map_err(String::clone)?);
+        get_from_node(client, &self.endpoint, "/readyz", answer::is_ready, extra_timeout).map(|_| ())
     }
 
-    /// Returns the node's number and address as table cells.
-    pub(crate) fn name(&self) -> [String; 2] {
-        let number = self.number.map_or("-".to_owned(), |number| number.to_string());
-        [number, self.endpoint.address.split("://").last().unwrap_or_default().to_owned()]
+    /// Returns the node's number as a table cell, or `-` if the number is unknown.
+    pub(crate) fn number_cell(&self) -> String {
+        self.number.map_or("-".to_owned(), |number| number.to_string())
+    }
+
+    /// Returns the node's address, without the scheme, as a table cell.
+    pub(crate) fn address_cell(&self) -> String {
+        self.endpoint.address.split("://").last().unwrap_or_default().to_owned()
     }
 
     fn cells(&self, ready: &Result<(), String>, wide: bool) -> Vec<String> {
@@ -105,10 +113,10 @@ impl NodeStatus {
             other => other.to_string(),
         };
         let field = |name: &&str| text(self.status.as_ref().map_or(&Value::Null, |status| &status[*name]));
-        let mut cells = self.name().to_vec();
+        let mut cells = vec![self.number_cell(), self.address_cell()];
         cells.extend(COLUMNS[2..6].iter().map(field));
-        // The JSON field `role` keeps the three values that existing programs know, so learners are
-        // reported in a separate field.
+        // For compatibility with existing programs, the field `role` of `/status` never says
+        // `learner`. A learner sets the separate field `learner` instead.
         if self.status.as_ref().is_ok_and(|status| status["learner"] == true && status["role"] != "leader") {
             cells[2] = "learner".into();
         }
@@ -121,8 +129,8 @@ impl NodeStatus {
         cells
     }
 
-    /// Returns the text of the `error` column: why the node is not ready, and which peers it
-    /// refuses.
+    /// Returns the text of the `error` column: why the node is not ready, and why it rejects
+    /// connections with any of its peers.
     fn notes(&self, ready: &Result<(), String>) -> String {
         let refuses = self.status.as_ref().ok().and_then(|status| status["refuses"].as_array());
         let refuses = refuses.into_iter().flatten().filter_map(|peer| peer["why"].as_str());
@@ -144,7 +152,7 @@ pub(crate) fn members_in<'a>(client: &Client, mut statuses: impl Iterator<Item =
 
 /// Queries every member of the cluster, and every endpoint that is not a member.
 pub(crate) fn query_every_node(client: &Client) -> Vec<NodeStatus> {
-    let mut nodes = in_parallel(&client.endpoints, |endpoint| NodeStatus::ask(client, endpoint, None));
+    let mut nodes = in_parallel(&client.endpoints, |endpoint| NodeStatus::fetch(client, endpoint, None));
     let mut others = Vec::new();
     for (number, address) in members(client, &nodes) {
         if let Some(silent) = nodes.iter_mut().find(|node| node.number.is_none() && node.endpoint.address == address) {
@@ -153,7 +161,7 @@ pub(crate) fn query_every_node(client: &Client) -> Vec<NodeStatus> {
             others.push((number, client.endpoint(&address)));
         }
     }
-    nodes.extend(in_parallel(&others, |(number, endpoint)| NodeStatus::ask(client, endpoint, Some(*number))));
+    nodes.extend(in_parallel(&others, |(number, endpoint)| NodeStatus::fetch(client, endpoint, Some(*number))));
     // Two endpoints may be addresses of the same node, which gets only one row.
     nodes.sort_by_key(|node| (node.number.is_none(), node.number));
     nodes.dedup_by(|later, first| later.number.is_some() && later.number == first.number);
@@ -161,15 +169,16 @@ pub(crate) fn query_every_node(client: &Client) -> Vec<NodeStatus> {
 }
 
 /// Prints a table with a row for each node.
-pub(crate) fn table(client: &Client, wide: bool) -> Result<(), Failure> {
+pub(crate) fn print_table(client: &Client, wide: bool) -> Result<(), Failure> {
     let nodes = query_every_node(client);
     let more: &[&str] = if wide { &WIDE_COLUMNS } else { &[] };
     let mut rows = vec![[&COLUMNS[..7], more, &COLUMNS[7..]].concat().into_iter().map(str::to_owned).collect()];
-    let ready = in_parallel(&nodes, |node| node.ready(client));
-    // Query the status again, so that the row of a ready node is not older than its readiness.
-    let nodes = in_parallel(&nodes, |node| NodeStatus::ask(client, &node.endpoint, node.number));
+    let ready = in_parallel(&nodes, |node| node.check_ready(client));
+    // Fetch the statuses again. A node may have become ready since the first query, and its row
+    // would then show `ready` beside an outdated status.
+    let nodes = in_parallel(&nodes, |node| NodeStatus::fetch(client, &node.endpoint, node.number));
     rows.extend(nodes.iter().zip(&ready).map(|(node, ready)| node.cells(ready, wide)));
-    output::print_lines(output::table(&rows).iter().map(String::as_str))?;
+    output::print_lines(output::format_table(&rows).iter().map(String::as_str))?;
     require_all_answered(&nodes)
 }
 

@@ -22,14 +22,14 @@ fn is_open(body: &Value) -> bool {
 
 pub(crate) fn run(client: &Client, task: UserTask) -> Result<(), Failure> {
     let answer = match task {
-        UserTask::List => return list(client),
-        UserTask::Set { name, rights, certificate_only } => {
-            rights.iter().try_for_each(|permission| validate_permission(permission))?;
+        UserTask::List => return print_users(client),
+        UserTask::Set { name, rights: permissions, certificate_only } => {
+            permissions.iter().try_for_each(|permission| validate_permission(permission))?;
             let token = if certificate_only { "none" } else { "keep" };
-            set(client, &name, &json!({"rights": rights, "token": token}))?
+            put_user(client, &name, &json!({"rights": permissions, "token": token}))?
         }
-        UserTask::Token { name, add: true, .. } => set(client, &name, &json!({"token": "add"}))?,
-        UserTask::Token { name, drop_old: true, .. } => set(client, &name, &json!({"token": "drop_old"}))?,
+        UserTask::Token { name, add: true, .. } => put_user(client, &name, &json!({"token": "add"}))?,
+        UserTask::Token { name, drop_old: true, .. } => put_user(client, &name, &json!({"token": "drop_old"}))?,
         UserTask::Token { name, .. } => replace_token(client, &name)?,
         UserTask::Enforce { off } => {
             let mut request = client.request("PUT", "/users", |body| body["needs_rights"].is_boolean());
@@ -45,9 +45,9 @@ pub(crate) fn run(client: &Client, task: UserTask) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Rejects several permissions in one argument, which a node would read as one prefix. The argument
-/// is deliberately not split: a prefix that a script got from untrusted input could then add
-/// `admin`.
+/// Rejects an argument with several permissions, such as `read:a,write:b`, which a node would read
+/// as one permission with the prefix `a,write:b`. Splitting the argument would be unsafe: if a
+/// script takes a prefix from untrusted input, the prefix `a,admin` would grant `admin`.
 fn validate_permission(permission: &str) -> Result<(), Failure> {
     let is_permission = |text: &str| text.parse::<Permission>().is_ok();
     if permission.split(|it: char| it == ',' || it == ';' || it.is_whitespace()).skip(1).any(is_permission) {
@@ -55,29 +55,31 @@ fn validate_permission(permission: &str) -> Result<(), Failure> {
         return Err(Failure::Usage(why));
     }
     let prefix = permission.split_once(':').map_or("", |(_, prefix)| prefix);
-    let is_odd = prefix.trim() != prefix || prefix.contains(|it: char| it == ',' || it == '*' || it.is_control());
-    if is_permission(permission) && is_odd {
+    let looks_like_mistake =
+        prefix.trim() != prefix || prefix.contains(|it: char| it == ',' || it == '*' || it.is_control());
+    if is_permission(permission) && looks_like_mistake {
         let literal = "a comma, a * or white space is taken literally";
         output::note(&format!("warning: {permission:?} is one prefix, in which {literal}"));
     }
     Ok(())
 }
 
-/// Replaces a user's token. The request omits the permissions, since they may change concurrently.
-/// They are sent only to nodes before 0.3.0, which require them.
+/// Replaces a user's token. The request omits the user's permissions, so that it cannot undo a
+/// concurrent change to them. Only if the node requires the permissions, as those before 0.3.0 do,
+/// is the request repeated with them.
 fn replace_token(client: &Client, name: &str) -> Result<Value, Failure> {
     let users = client.read(client.request("GET", "/users", is_users))?;
     let user = users["users"].as_array().into_iter().flatten().find(|user| user["user"] == name);
     let user = user.ok_or_else(|| Failure::Usage(format!("there is no user {name:?}")))?;
-    match set(client, name, &json!({"token": "new"})) {
-        Err(Failure::Usage(why)) if Refusal::PermissionsMissing.is(&why) => {
-            set(client, name, &json!({"rights": user["rights"], "token": "new"}))
+    match put_user(client, name, &json!({"token": "new"})) {
+        Err(Failure::Usage(why)) if Refusal::PermissionsMissing.matches(&why) => {
+            put_user(client, name, &json!({"rights": user["rights"], "token": "new"}))
         }
         done => done,
     }
 }
 
-fn set(client: &Client, name: &str, body: &Value) -> Result<Value, Failure> {
+fn put_user(client: &Client, name: &str, body: &Value) -> Result<Value, Failure> {
     let mut request = client.request("PUT", &format!("/users/{}", encode(name)), is_user);
     request.body = body.to_string();
     // Do not retry: a second request would create another token, and revoke the token in the first
@@ -86,24 +88,25 @@ fn set(client: &Client, name: &str, body: &Value) -> Result<Value, Failure> {
 }
 
 /// Prints a line for each user.
-fn list(client: &Client) -> Result<(), Failure> {
+fn print_users(client: &Client) -> Result<(), Failure> {
     let answer = client.read(client.request("GET", "/users", is_users))?;
     if answer["needs_rights"] == false {
         output::note(if answer["users"] == json!([]) {
             "there are no users: whoever reaches a node may do everything"
         } else {
-            "permissions are not enforced: whoever reaches a node may read and write. `kv user enforce` ends that"
+            "permissions are not enforced: whoever reaches a node may read and write. Run `kv user enforce` to enforce them"
         });
     }
     let mut rows = vec![["user", "token", "rights"].map(str::to_owned).to_vec()];
     for user in answer["users"].as_array().into_iter().flatten() {
-        let rights: Vec<&str> = user["rights"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+        let permissions: Vec<&str> =
+            user["rights"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
         let token = match (user["has_token"] == true, user["tokens"] == 2) {
             (_, true) => "two",
             (true, false) => "yes",
             (false, false) => "no",
         };
-        rows.push(vec![user["user"].as_str().unwrap_or_default().into(), token.into(), rights.join(" ")]);
+        rows.push(vec![user["user"].as_str().unwrap_or_default().into(), token.into(), permissions.join(" ")]);
     }
-    output::print_lines(output::table(&rows).iter().map(String::as_str))
+    output::print_lines(output::format_table(&rows).iter().map(String::as_str))
 }

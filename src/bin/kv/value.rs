@@ -1,6 +1,6 @@
 //! `kv put --file`: reads a value from a file or from the standard input.
 
-#![allow(clippy::disallowed_types, reason = "this is where files are")]
+#![allow(clippy::disallowed_types, reason = "this module reads or writes files")]
 
 use super::output;
 use paxos::VALUE_MAX;
@@ -9,9 +9,16 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-/// Reads at most `limit` + 1 bytes of a file; `-` is the standard input. Returns the file's name
-/// for messages, and the bytes.
-pub(crate) fn input(path: &Path, limit: usize) -> Result<(String, Vec<u8>), Failure> {
+/// The contents of a file or of the standard input.
+pub(crate) struct FileInput {
+    /// How messages refer to the input.
+    pub(crate) name: String,
+    pub(crate) bytes: Vec<u8>,
+}
+
+/// Reads a file, or the standard input if `path` is `-`. Stops after `limit` + 1 bytes, so that the
+/// caller can detect input that is too long.
+pub(crate) fn read_input(path: &Path, limit: usize) -> Result<FileInput, Failure> {
     let (name, input): (_, Box<dyn Read>) = if path == Path::new("-") {
         ("the standard input".to_owned(), Box::new(io::stdin()))
     } else {
@@ -22,13 +29,14 @@ pub(crate) fn input(path: &Path, limit: usize) -> Result<(String, Vec<u8>), Fail
     let mut bytes = Vec::new();
     let read = input.take(limit as u64 + 1).read_to_end(&mut bytes);
     read.map_err(|error| Failure::Refused(format!("{name} cannot be read: {error}")))?;
-    Ok((name, bytes))
+    Ok(FileInput { name, bytes })
 }
 
-/// Reads a value that is text, byte for byte.
-pub(crate) fn read(path: &Path) -> Result<String, Failure> {
-    let (name, bytes) = input(path, VALUE_MAX)?;
-    let text = text(bytes).map_err(|why| Failure::Usage(format!("{name} {why}")))?;
+/// Reads a file as a value that must be UTF-8. Line breaks and a byte order mark are kept as they
+/// are.
+pub(crate) fn read_text(path: &Path) -> Result<String, Failure> {
+    let FileInput { name, bytes } = read_input(path, VALUE_MAX)?;
+    let text = to_text_value(bytes).map_err(|why| Failure::Usage(format!("{name} {why}")))?;
     if text.starts_with('\u{feff}') {
         output::note(&format!("{name} begins with a byte order mark, which is now part of the value"));
     }
@@ -37,7 +45,7 @@ pub(crate) fn read(path: &Path) -> Result<String, Failure> {
 
 /// Reads a value that may have any bytes.
 pub(crate) fn read_bytes(path: &Path) -> Result<Vec<u8>, Failure> {
-    let (name, bytes) = input(path, VALUE_MAX)?;
+    let FileInput { name, bytes } = read_input(path, VALUE_MAX)?;
     check_length(&bytes).map_err(|why| Failure::Usage(format!("{name} {why}")))?;
     Ok(bytes)
 }
@@ -53,7 +61,7 @@ fn check_length(bytes: &[u8]) -> Result<(), String> {
 }
 
 /// Checks that a file's bytes are a valid text value, and converts them.
-fn text(bytes: Vec<u8>) -> Result<String, String> {
+fn to_text_value(bytes: Vec<u8>) -> Result<String, String> {
     check_length(&bytes)?;
     let is_utf16 = bytes.starts_with(&[0xff, 0xfe]) || bytes.starts_with(&[0xfe, 0xff]);
     String::from_utf8(bytes).map_err(|error| {
@@ -69,15 +77,15 @@ mod tests {
     #[test]
     fn a_value_is_the_text_of_the_file_or_the_message_names_the_cause() {
         let taken = "\u{feff}a\r\nb\u{0}\n";
-        assert_eq!(text(taken.into()).as_deref(), Ok(taken));
-        assert!(text(vec![b'v'; VALUE_MAX]).is_ok());
+        assert_eq!(to_text_value(taken.into()).as_deref(), Ok(taken));
+        assert!(to_text_value(vec![b'v'; VALUE_MAX]).is_ok());
         for (bytes, cause) in [
             (Vec::new(), "delete"),
             (vec![b'v'; VALUE_MAX + 1], "1048576"),
             (vec![0xff, 0xfe, b'a', 0], "UTF-16"),
             (vec![b'a', 0xe9], "index 1"),
         ] {
-            let why = text(bytes).expect_err("it is refused");
+            let why = to_text_value(bytes).expect_err("it is refused");
             assert!(why.contains(cause), "{why}");
         }
     }

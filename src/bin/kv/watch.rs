@@ -17,9 +17,9 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Prints the entry of a key now, and whenever it changes or the cluster was restored. Returns when
 /// the reader of the standard output has closed it.
-pub(crate) fn watch(client: &Client, key: &str) -> Result<(), Failure> {
+pub(crate) fn watch_entry(client: &Client, key: &str) -> Result<(), Failure> {
     let mut poller = Poller::new(key);
-    // If no node answers at the start, the endpoints are probably wrong.
+    // Do not retry the first poll: if no node answers it, the endpoints are probably wrong.
     let mut polled = Ok(poller.poll(client)?);
     let mut pause = PAUSE;
     loop {
@@ -54,9 +54,9 @@ pub(crate) fn watch(client: &Client, key: &str) -> Result<(), Failure> {
     }
 }
 
-/// Prints every event from `revision` on. Returns when the reader of the standard output has closed
-/// it.
-pub(crate) fn events(store: &Store, keys: &Keys, revision: i64, previous: bool) -> Result<(), Exit> {
+/// Prints every change of `keys` from `revision` on. With `previous`, each event includes the key's
+/// previous record. Returns when the reader of the standard output has closed the pipe.
+pub(crate) fn watch_events(store: &Store, keys: &Keys, revision: i64, previous: bool) -> Result<(), Exit> {
     let mut changes = store.watch_keys(keys, revision, previous)?;
     let mut is_waiting = false;
     while !output::is_stdout_closed() {
@@ -64,7 +64,7 @@ pub(crate) fn events(store: &Store, keys: &Keys, revision: i64, previous: bool) 
             Ok(change) => {
                 is_waiting = false;
                 let events = change.iter().flat_map(|change| &change.events);
-                let lines: Vec<String> = events.map(|event| records::event(event).to_string()).collect();
+                let lines: Vec<String> = events.map(|event| records::event_to_json(event).to_string()).collect();
                 output::print_lines(lines.iter().map(String::as_str))?;
             }
             Err(HistoryError::Failed(Error::NotDone(why))) => {

@@ -71,12 +71,13 @@ struct Cli {
     /// Makes a restore or a recovery begin above this revision, which clients may have seen.
     #[arg(long, global = true, value_name = "REVISION", value_parser = clap::value_parser!(i64).range(0..=RevisionJump::known_revision_max()))]
     revision_floor: Option<i64>,
-    /// For fault injection: the journal grows, wraps around and takes checkpoints every few
-    /// commits.
+    /// For fault injection tests: makes the journal so small that it grows, wraps around and takes
+    /// a checkpoint every few commits.
     #[arg(long, global = true, hide = true)]
     small_journal: bool,
-    /// The number and the host of a member that was added while this node was down, for
-    /// certificates that name only hosts. Repeat the option for each such member.
+    /// The number and the host of a member that was added while this node was down. It is needed to
+    /// verify that member's certificate if the certificate names only a host. Repeat the option for
+    /// each such member.
     #[arg(long, value_name = "N=HOST", value_parser = parse_node_and_address, value_delimiter = ',')]
     peer_host: Vec<(u64, String)>,
     /// The interval between progress notifications for idle etcd watches that request them.
@@ -94,8 +95,8 @@ struct LimitFlags {
     /// 80% of the machine's memory.
     #[arg(long, global = true, value_name = "MIB", value_parser = clap::value_parser!(u64).range(64..=1 << 30))]
     memory_max_mib: Option<u64>,
-    /// The maximum number of entries in each list of a transaction. Overrides the cluster's
-    /// `max_txn_ops`.
+    /// The maximum number of comparisons in a transaction, and of operations in each of its
+    /// branches. Overrides the cluster's `max_txn_ops`.
     #[arg(long, global = true, value_name = "N", value_parser = RangedU64ValueParser::<usize>::new().range(1..=RequestLimits::CEILING.operations as u64))]
     max_txn_ops: Option<usize>,
     /// The maximum size of the keys and values in a request, in bytes. Overrides the cluster's
@@ -147,7 +148,8 @@ enum Task {
         /// The node in the file, counted from 0.
         #[arg(required_unless_present = "force")]
         index: Option<usize>,
-        /// Unfences a node that has detected another cluster with the same name, and keeps its own.
+        /// Lets a node vote and serve again after it detected another cluster with the same name.
+        /// The node stays in its own cluster.
         #[arg(long)]
         force: bool,
     },
@@ -163,7 +165,7 @@ enum Task {
         from: PathBuf,
         /// The node that activates the token, counted from 0.
         index: Option<usize>,
-        /// The user.
+        /// The user who gets the token.
         #[arg(long, value_name = "NAME", default_value = "admin")]
         user: String,
         /// Does not begin to enforce permissions, so that all users can get their tokens first.
@@ -202,10 +204,10 @@ enum Task {
         /// The number of this node.
         #[arg(long)]
         node: u64,
-        /// The address at which other nodes reach it: host:port.
+        /// The address at which other nodes reach this node: host:port.
         #[arg(long)]
         rpc: String,
-        /// The address at which clients reach it: host:port.
+        /// The address at which clients reach this node: host:port.
         #[arg(long)]
         http: String,
         /// This node's data directory. It must not be shared with another node.
@@ -224,8 +226,8 @@ enum Task {
         /// addresses at once. Repeat the option for each other node.
         #[arg(long, value_name = "N=HOST:PORT", value_parser = parse_node_and_address, value_delimiter = ',')]
         peer: Vec<(u64, String)>,
-        /// A member's number and its host, for certificates that name only hosts. Used until the
-        /// node has received the log. Repeat the option for each member.
+        /// The number and the host of a member. Until this node has received the log, it needs them
+        /// to verify a certificate that names only a host. Repeat the option for each member.
         #[arg(long, value_name = "N=HOST", value_parser = parse_node_and_address, value_delimiter = ',')]
         peer_host: Vec<(u64, String)>,
         /// A configuration file with the other options, such as `tls`. Its `cluster` is ignored.
@@ -240,7 +242,7 @@ enum Task {
     Recover {
         /// The configuration file; or the data directory of a node that joined without one.
         from: PathBuf,
-        /// The node whose data is taken, counted from 0.
+        /// The number of the node whose data is recovered, counted from 0.
         index: Option<usize>,
         /// The data directory of the new cluster's first node.
         #[arg(long, value_name = "DIR")]
@@ -274,7 +276,7 @@ fn parse_node_count(text: &str) -> Result<usize, String> {
 
 /// Prints a usage error and exits, as clap does for invalid arguments.
 fn exit_with_usage_error(kind: ErrorKind, why: &str) -> ! {
-    Cli::command().bin_name(recovered_members::command("").trim_end()).error(kind, why).exit()
+    Cli::command().bin_name(recovered_members::node_command_line("").trim_end()).error(kind, why).exit()
 }
 
 pub(crate) fn main() -> ExitCode {
@@ -282,7 +284,7 @@ pub(crate) fn main() -> ExitCode {
     if cli.command.is_some() && cli.config.is_some() {
         // Reject a configuration file before a subcommand. clap's `args_conflicts_with_subcommands`
         // would do that too, but it would also forbid the logging flags before a subcommand.
-        exit_with_usage_error(ErrorKind::ArgumentConflict, "a configuration file goes after the command");
+        exit_with_usage_error(ErrorKind::ArgumentConflict, "the configuration file must come after the subcommand");
     }
     if let Some(Task::Init { config, index: None, .. }) = &cli.command
         && !config.is_dir()

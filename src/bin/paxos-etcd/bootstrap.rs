@@ -1,5 +1,6 @@
-//! Determines which node a data directory belongs to. etcd's `--initial-*` flags decide that at the
-//! first start, and `bootstrap.json` beside the store records the result.
+//! Determines the identity of a member: its cluster, its node number and its initial peers. etcd's
+//! `--initial-*` flags decide the identity at the first start, and the file `bootstrap.json` in the
+//! data directory records it.
 
 use super::discovery;
 use super::flags::Flags;
@@ -8,7 +9,7 @@ use super::urls::{self, Url};
 use paxos::model::identity::lineage;
 use paxos_runtime::addresses::NodeSockets;
 use paxos_runtime::options::Options;
-use paxos_runtime::transport::joining::{JoinInfo, find_join_info, is_new_to_all};
+use paxos_runtime::transport::joining::{InitialMemberId, JoinInfo, find_join_info, is_new_to_all};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
@@ -20,17 +21,21 @@ pub(crate) struct Bootstrap {
     pub(crate) node: u64,
     /// The member's peer URLs at its first start, separated by commas.
     pub(crate) peer_urls: String,
-    /// The first advertised address, if `peer_urls` came from an SRV record. The two may be spelled
-    /// differently even though the member has not moved.
+    /// The first address in `--initial-advertise-peer-urls` at the first start, if `peer_urls` came
+    /// from an SRV record. It is recorded because it may differ from the SRV target, for example as
+    /// an IP address instead of a name, without meaning that the member has moved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) advertised_at_discovery: Option<String>,
     /// The name and the peer URLs of each initial member, ordered by node number. Empty if this
     /// member joined later.
-    pub(crate) founders: Vec<(String, String)>,
+    #[serde(rename = "founders")]
+    pub(crate) initial_members: Vec<(String, String)>,
     /// The names of the other members at this member's first start.
-    pub(crate) others: Vec<String>,
+    #[serde(rename = "others")]
+    pub(crate) other_names: Vec<String>,
     /// The digest of the etcd snapshot that the initial members restore.
-    pub(crate) snapshot: Option<u64>,
+    #[serde(rename = "snapshot")]
+    pub(crate) snapshot_digest: Option<u64>,
     /// The ID of the cluster, if this member joined later.
     pub(crate) cluster_id: u64,
     /// The hosts of the members at the time when this member joined, by node number.
@@ -48,6 +53,7 @@ pub(crate) fn cluster_name_for_token(token: &str) -> String {
 }
 
 /// Returns whether the member may bootstrap a new cluster on an empty data directory.
+/// `lacks_marker` says that the file named by `--bootstrap-once` does not exist.
 fn may_bootstrap(flags: &Flags, lacks_marker: bool) -> Result<bool, String> {
     let state = flags.one_of("initial-cluster-state", &["new", "existing"])?;
     Ok(if flags.given("bootstrap-once").is_some() { lacks_marker } else { state == "new" })
@@ -78,8 +84,8 @@ impl Bootstrap {
             node: members.keys().take_while(|other| **other != initial.own_name).count() as u64,
             peer_urls: urls::joined(initial.own_urls()),
             advertised_at_discovery: is_from_dns.then(|| advertised[0].address.clone()),
-            founders: members.iter().map(|(name, urls)| (name.clone(), urls::joined(urls))).collect(),
-            others: initial.others().map(|(name, _)| name.clone()).collect(),
+            initial_members: members.iter().map(|(name, urls)| (name.clone(), urls::joined(urls))).collect(),
+            other_names: initial.others().map(|(name, _)| name.clone()).collect(),
             ..Bootstrap::default()
         };
         let other_urls = initial.others().flat_map(|(_, urls)| urls).filter(has_own_scheme);
@@ -91,37 +97,54 @@ impl Bootstrap {
             return Ok(initial_member);
         }
         if others.is_empty() {
-            return Err("--initial-cluster-state is existing, and --initial-cluster has no other member to ask".into());
+            return Err(
+                "--initial-cluster-state is existing, but --initial-cluster lists no other member to join through"
+                    .into(),
+            );
         }
         // `member add` may have named the member by its SRV record, or by its advertised URL.
         own.extend(initial_member.advertised_at_discovery.clone().filter(|advertised| *advertised != own[0]));
-        let join_info =
-            find_join_info(&others, &own, (initial_member.digest_of_initial_members(), initial_member.node), config)
-                .await?;
+        let join_info = find_join_info(
+            &others,
+            &own,
+            InitialMemberId::new(initial_member.digest_of_initial_members(), initial_member.node),
+            config,
+        )
+        .await?;
         let JoinInfo { cluster, cluster_id, node, hosts } = join_info;
         tracing::info!(cluster, node, "this node joins a cluster");
-        Ok(Bootstrap { cluster, node, founders: Vec::new(), cluster_id, hosts, ..initial_member })
+        Ok(Bootstrap { cluster, node, initial_members: Vec::new(), cluster_id, hosts, ..initial_member })
     }
 
-    /// Returns whether all `others` report that they have no cluster yet. They may be asking this
-    /// member the same question, so it listens meanwhile.
+    /// Returns whether the members at the addresses `others` all report that they have no cluster
+    /// yet. They may be asking this member the same question, so this member listens on its peer
+    /// port meanwhile. `own` is its peer address.
     async fn is_new_to(&self, others: &[String], own: &str, config: &Options) -> Result<bool, String> {
         let listeners = NodeSockets::bind_without_warning(config, 0).await?.peers;
-        is_new_to_all(others, (own, &listeners), (self.digest_of_initial_members(), self.node), config).await
+        is_new_to_all(
+            others,
+            own,
+            &listeners,
+            InitialMemberId::new(self.digest_of_initial_members(), self.node),
+            config,
+        )
+        .await
     }
 
-    /// Returns a digest of the list of initial members and of their snapshot, or 0 if this member
-    /// joined later.
+    /// Returns a digest of the list of initial members, and of the etcd snapshot that they restore,
+    /// if any. Returns 0 if this member joined an existing cluster.
     pub(crate) fn digest_of_initial_members(&self) -> u64 {
-        let entries =
-            self.founders.iter().flat_map(|(name, urls)| urls.split(',').map(move |url| format!("{name}={url}")));
+        let entries = self
+            .initial_members
+            .iter()
+            .flat_map(|(name, urls)| urls.split(',').map(move |url| format!("{name}={url}")));
         let mut entries = Vec::from_iter(entries);
         entries.sort();
-        entries.extend(self.snapshot.map(|digest| digest.to_string()));
+        entries.extend(self.snapshot_digest.map(|digest| digest.to_string()));
         if entries.is_empty() { 0 } else { digest(&entries.join(",")).max(1) }
     }
 }
 
 pub(crate) fn digest(text: &str) -> u64 {
-    u64::from_be_bytes(*Sha256::digest(text).first_chunk().expect("the hash is longer"))
+    u64::from_be_bytes(*Sha256::digest(text).first_chunk().expect("a SHA-256 hash has at least 8 bytes"))
 }

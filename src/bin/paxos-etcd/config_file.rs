@@ -5,7 +5,8 @@ use super::flags::Values;
 use super::table::{self, Flag, Handling};
 use super::yaml::{self, Yaml};
 
-/// The paths of the keys whose values are nested maps.
+/// The sections of the configuration file, that is, the keys whose values are nested maps. A dot
+/// separates the levels of nesting.
 const SECTIONS: [&str; 9] = [
     "client-transport-security",
     "peer-transport-security",
@@ -14,8 +15,8 @@ const SECTIONS: [&str; 9] = [
     "discovery-config.client",
     "discovery-config.client.secure",
     "discovery-config.client.auth",
-    // etcd also accepts the names of its Go struct fields. They are the only way to name a
-    // revocation list in a file.
+    // etcd also accepts the names of its Go struct fields as keys. These two sections are the only
+    // way to set a certificate revocation list in a configuration file.
     "clienttlsinfo",
     "peertlsinfo",
 ];
@@ -89,8 +90,8 @@ fn text_of(flag: Flag, value: &Yaml) -> Result<String, String> {
     }
 }
 
-/// Returns whether etcd treats `value` differently from an absent key. `text` is the value in its
-/// command-line form.
+/// Returns whether `key` counts as set. etcd treats null, and most empty values, like an absent
+/// key. `text` is `value` in its command-line form.
 fn is_given(key: &str, value: &Yaml, text: &str) -> bool {
     match value {
         Yaml::Null => false,
@@ -108,7 +109,8 @@ pub(crate) fn read(file: &str, notes: &mut Vec<String>) -> Result<Values, String
     Ok(values)
 }
 
-/// Adds the flags of `map`, which is at the path `section`, to `values`.
+/// Reads the flags in `map` into `values`. `section` is the dotted path of `map` in the file, and
+/// is empty at the top level.
 fn read_section(section: &str, map: &Yaml, values: &mut Values, notes: &mut Vec<String>) -> Result<(), String> {
     let entries = match map {
         Yaml::Null => return Ok(()),
@@ -123,14 +125,15 @@ fn read_section(section: &str, map: &Yaml, values: &mut Values, notes: &mut Vec<
         if SECTIONS.contains(&&*path) {
             read_section(&path, value, values, notes)?;
         } else if let Some(flag) = flag_in(section, key) {
-            // Some flags are not keys of etcd's file, so etcd starts whatever their value is.
+            // Some flags are not valid keys in etcd's configuration file. etcd ignores such a key
+            // even if its value is a map, so only warn about it.
             if matches!(value, Yaml::Map(_)) && !flag.row.affects_security && flag.row.handling != Handling::Honoured {
                 notes.push(format!("the key {path:?} of the configuration file has no effect"));
                 continue;
             }
             let text = text_of(flag, value)?;
-            // etcd reads a section's options only inside that section, so they override keys at the
-            // top level.
+            // etcd reads an option that belongs to a section only inside that section. So a value
+            // from a section overrides a top-level key for the same flag.
             let is_overridden = section.is_empty() && values.contains_key(flag.name);
             if is_given(key, value, &text) && !is_overridden {
                 values.insert(flag.name, text);

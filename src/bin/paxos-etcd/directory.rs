@@ -13,38 +13,44 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
 
-/// Resolves the paths of the data directory from the flags. Refuses a directory that belongs to
-/// `node`. Nothing is written.
+/// Resolves the paths of the data directory from the flags. Refuses a directory that was created by
+/// the `node` binary. Nothing is written.
 pub(crate) fn open(flags: &Flags) -> Result<EtcdDirectory, String> {
     let given = flags.given("data-dir").map_or(format!("{}.etcd", flags.text("name")), Into::into);
     image_paths::check_data_directory(given.as_ref())?;
     let path = paxos::typed::path(given);
     if path.join(STORE_FILE).exists() {
-        return Err(format!("{} holds a store of `node`: start it with that binary", path.display()));
+        return Err(format!(
+            "{} is a data directory of the `node` binary: start it with `node`, not with `paxos-etcd`",
+            path.display()
+        ));
     }
     let wal = flags.given("wal-dir").map_or(path.join("member/wal"), paxos::typed::path);
     Ok(EtcdDirectory { member: path.join("member"), path, wal })
 }
 
-/// Refuses to start with an empty store on a supposed backup that contains only the placeholders
-/// for etcd's files.
+/// Fails if the directory contains the placeholder files that `paxos-etcd` puts in place of etcd's
+/// files, but not the real store. This happens when only etcd's usual files were backed up and
+/// restored. The member would otherwise start without data.
 pub(crate) fn refuse_placeholders_alone(directory: &EtcdDirectory) -> Result<(), String> {
     let store = directory.path.join(ETCD_SUBDIRECTORY);
     if store.exists() || !placeholders::is_placeholder(&directory.member.join("snap/db")) {
         return Ok(());
     }
     Err(format!(
-        "{} is missing, and member/snap/db is a placeholder without data. Bring that folder back, or restore a \
+        "{} is missing, and member/snap/db is a placeholder without data. Restore the missing folder, or restore a \
              snapshot. To start empty, move {} aside",
         store.display(),
         directory.member.display()
     ))
 }
 
-/// Reads the identity that an earlier start recorded in `store`. Returns `None` at a first start.
+/// Reads the member's identity from `bootstrap.json` in the directory `store`. Returns `None` at a
+/// first start.
 pub(crate) fn read_bootstrap(store: &Path, flags: &Flags) -> Result<Option<Bootstrap>, String> {
     let path = store.join(FILE);
-    let unusable = |why: String| format!("{}: {why}. Bring it back, or replace this member", path.display());
+    let unusable =
+        |why: String| format!("{}: {why}. Restore this file from a backup, or replace this member", path.display());
     if !has_store(store) {
         return Ok(None);
     }

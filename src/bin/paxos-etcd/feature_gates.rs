@@ -6,31 +6,40 @@ use super::urls::Url;
 use std::net::IpAddr;
 
 const LOCAL_ADDRESS: &str = "SetMemberLocalAddr";
-/// The gate that sets every alpha gate not named in the list, including [`LOCAL_ADDRESS`].
+/// The gate that turns all of etcd's alpha gates on or off, including [`LOCAL_ADDRESS`]. A gate
+/// that `--feature-gates` names explicitly keeps its own value.
 const ALL_ALPHA: &str = "AllAlpha";
 
 /// The other gates of etcd 3.7, each with the reason why it has no effect.
 const WITHOUT_EFFECT: [(&str, &str); 9] = [
-    ("InitialCorruptCheck", "nodes always check their files, and compare their states"),
-    ("CompactHashCheck", "nodes always compare their states"),
+    ("InitialCorruptCheck", "nodes always check their files for damage, and compare their data with each other"),
+    ("CompactHashCheck", "nodes always compare their data with each other"),
     ("LeaseCheckpoint", "leases always keep their remaining time"),
     ("LeaseCheckpointPersist", "leases always keep their remaining time"),
     ("FastLeaseKeepAlive", "a renewal is always a replicated write"),
     ("StopGRPCServiceOnDefrag", "defragmentation blocks no client"),
-    ("TxnModeWriteWithSharedBuffer", "the store has no bbolt"),
-    ("PriorityRequest", "calls for health, members and the operator always go first"),
+    ("TxnModeWriteWithSharedBuffer", "the store does not use bbolt"),
+    ("PriorityRequest", "health checks, membership calls and administrative calls always have priority"),
     ("AllBeta", "none of etcd's beta gates has an effect"),
 ];
 
-/// Splits `list` into the name and the value of each gate.
-fn gates(list: &str) -> impl DoubleEndedIterator<Item = (&str, &str)> {
+/// One `name=value` pair of `--feature-gates`.
+struct FeatureGate<'a> {
+    name: &'a str,
+    value: &'a str,
+}
+
+/// Parses `list`, the value of `--feature-gates`.
+fn gates(list: &str) -> impl DoubleEndedIterator<Item = FeatureGate<'_>> {
     let pairs = list.split(',').map(|gate| gate.split_once('=').unwrap_or((gate, "")));
-    pairs.map(|(name, value)| (name.trim(), value.trim())).filter(|(name, _)| !name.is_empty())
+    pairs
+        .map(|(name, value)| FeatureGate { name: name.trim(), value: value.trim() })
+        .filter(|gate| !gate.name.is_empty())
 }
 
 /// Returns a log message for each gate in `list` that has no effect.
 pub(crate) fn notes(list: &str) -> impl Iterator<Item = String> {
-    gates(list).filter_map(|(name, value)| {
+    gates(list).filter_map(|FeatureGate { name, value }| {
         let why = match name {
             LOCAL_ADDRESS | ALL_ALPHA if parse_bool(value).is_none() => "its value must be true or false",
             LOCAL_ADDRESS => return None,
@@ -43,11 +52,14 @@ pub(crate) fn notes(list: &str) -> impl Iterator<Item = String> {
     })
 }
 
-/// Returns the source address for connections to peers, if [`LOCAL_ADDRESS`] is on: the first IP
-/// address in `peer_urls` that other hosts can reach.
+/// Returns the source address for connections to peers, if the feature gate [`LOCAL_ADDRESS`] is
+/// on. This is the first IP address in `peer_urls` that is neither a loopback nor a wildcard
+/// address.
 pub(crate) fn peer_source(flags: &Flags, peer_urls: &[Url]) -> Option<IpAddr> {
     let last_value = |gate: &str| {
-        gates(flags.text("feature-gates")).rev().find_map(|(name, value)| parse_bool(value).filter(|_| name == gate))
+        gates(flags.text("feature-gates"))
+            .rev()
+            .find_map(|FeatureGate { name, value }| parse_bool(value).filter(|_| name == gate))
     };
     if last_value(LOCAL_ADDRESS).or(last_value(ALL_ALPHA)) != Some(true) {
         return None;

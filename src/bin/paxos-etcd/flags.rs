@@ -1,4 +1,5 @@
-//! Reads the flags as etcd does: from the command line and the environment, or from a file alone.
+//! Reads the flags as etcd does: from the command line and the environment, or, if `--config-file`
+//! is given, only from that file.
 
 use super::table::{self, Flag, Handling};
 use super::{config_file, feature_gates};
@@ -6,6 +7,7 @@ use paxos::typed::{Unit, duration};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 
+/// The value of each flag that was given, by the flag's name.
 pub(crate) type Values = BTreeMap<&'static str, String>;
 
 pub(crate) enum ParsedArguments {
@@ -14,7 +16,7 @@ pub(crate) enum ParsedArguments {
     Flags(Flags),
 }
 
-/// The flags that were given.
+/// The flags that were given on the command line, in the environment or in the configuration file.
 pub(crate) struct Flags {
     values: Values,
     is_from_file: bool,
@@ -47,7 +49,10 @@ pub(crate) fn parse(
     let mut notes = Vec::new();
     while let Some(word) = words.next() {
         let Some(given) = word.strip_prefix("--").or(word.strip_prefix('-')) else {
-            return Err(format!("{word:?} is not a valid flag. There are no commands, and a switch takes `=false`"));
+            return Err(format!(
+                "{word:?} is not a valid flag. There are no subcommands, and a boolean flag takes its value as in \
+                 --flag=false"
+            ));
         };
         let (name, value) = given.split_once('=').map_or((given, None), |(name, value)| (name, Some(value)));
         let flag = match name {
@@ -83,19 +88,22 @@ pub(crate) fn parse(
             let in_force = file_values.get(flag.name).map_or(flag.default, String::as_str);
             match values.get(flag.name).filter(|value| !is_same_value(flag, value, in_force)) {
                 Some(_) if flag.row.affects_security => {
-                    return Err(format!("--{} would be ignored, since only {file} is read: put it there", flag.name));
+                    return Err(format!(
+                        "--{} would be ignored, since only {file} is read: set the flag in that file",
+                        flag.name
+                    ));
                 }
                 Some(_) => notes.push(format!("--{} is ignored, since only {file} is read", flag.name)),
                 None => {}
             }
         }
-        // Keep `--client-cert-auth=false`. It passes the check above if the file lacks the key, but
-        // for this flag an absent value and `false` behave differently.
+        // Keep `--client-cert-auth=false` from the command line. Unlike other flags, it has an
+        // effect even at its default value: an explicit `false` turns off logins with certificates.
         values.retain(|name, _| *name == "client-cert-auth");
         values.extend(file_values);
     }
-    // An access-control switch defaults to the permissive setting. Reject an empty value, so that
-    // an unset shell variable does not select that default.
+    // A boolean flag that controls access defaults to the permissive setting. Reject an empty value
+    // for such a flag, so that an unset shell variable does not select that default.
     let controls_access =
         |flag: &Flag| flag.is_switch() && (flag.row.affects_security || flag.name == "enable-grpc-gateway");
     for flag in
@@ -119,8 +127,8 @@ impl Flags {
         self.values.get(name).map(String::as_str).filter(|value| !value.is_empty())
     }
 
-    /// Returns whether the flag was given with an empty value. For a few flags, etcd reads that as
-    /// a restriction.
+    /// Returns whether the flag was given with an empty value. For a few flags, such as
+    /// `--host-whitelist`, etcd takes an empty value to mean "allow nothing".
     pub(crate) fn is_given_empty(&self, name: &str) -> bool {
         self.given(name).is_none() && self.values.contains_key(name)
     }
@@ -152,7 +160,7 @@ impl Flags {
     /// Parses a duration: either a plain number of `unit`, as etcd takes it, or a number with a
     /// unit such as `2s`.
     pub(crate) fn time(&self, name: &str, unit: Unit) -> Result<u64, String> {
-        let wanted = |_| self.invalid_value(name, &format!("a whole number of {}, or have units as in 2s", unit.0));
+        let wanted = |_| self.invalid_value(name, &format!("a whole number of {}, or have units as in 2s", unit.name));
         duration(unit, 0..=u64::MAX)(self.text(name)).map_err(wanted)
     }
 
@@ -174,9 +182,9 @@ impl Flags {
         Ok(())
     }
 
-    /// Reports a setting that does not do what it seems to. This is an error on the command line
-    /// and in the environment. In a configuration file it is only a warning, since etcd starts with
-    /// such a file, too.
+    /// Reports `problem`, which describes a flag that would not have its intended effect. Returns
+    /// an error if the flags come from the command line or the environment. Only logs a warning if
+    /// they come from a configuration file, since etcd starts with such a file, too.
     pub(crate) fn refuse_unless_from_file(&self, problem: String) -> Result<(), String> {
         if !self.is_from_file {
             return Err(problem);

@@ -1,5 +1,5 @@
-//! Sets up an initial member that restores an etcd `db`. etcd's files determine the initial
-//! members, regardless of the flags.
+//! Sets up a member that bootstraps a new cluster from etcd's database file, `db`. The initial
+//! members are taken from etcd's files, not from `--initial-cluster`.
 
 use super::bootstrap::{Bootstrap, cluster_name_for_token};
 use super::flags::Flags;
@@ -13,7 +13,8 @@ use std::fs::File;
 /// An initial member of a cluster that is restored from an etcd snapshot.
 pub(crate) struct InitialMember {
     pub(crate) bootstrap: Bootstrap,
-    /// The peer addresses of the other members, if this member restores alone.
+    /// The peer addresses of the etcd members that are left out of the new cluster. Empty unless
+    /// this member restores the snapshot as the only member.
     pub(crate) left_out: Vec<String>,
     /// The disk space that the keys may need in a store, in bytes.
     pub(crate) disk_bytes: u64,
@@ -33,7 +34,9 @@ pub(crate) fn from_etcd_data(
     let snapshot = Snapshot::open(file, length).map_err(unusable)?;
     let mut members = Vec::from_iter(&data.cluster.members);
     if data.is_restored() && snapshot.applied != members.len() as u64 {
-        return Err(unusable("is not the one that `etcdutl snapshot restore` wrote with this WAL".into()));
+        return Err(unusable(
+            "is not the one that `etcdutl snapshot restore` wrote together with the WAL in this directory".into(),
+        ));
     }
     let SnapshotSize { digest, stored_bytes, disk_bytes, footprint } =
         snapshot.measure(limits.requests).map_err(unusable)?;
@@ -53,31 +56,32 @@ pub(crate) fn from_etcd_data(
     let left_out = left_out.flat_map(|member| &member.peer_urls).flat_map(|url| Url::parse("initial-cluster", url));
     let left_out = left_out.map(|url| url.address).collect();
     members.sort_by_key(|member| &member.name);
-    let mut founders = Vec::new();
+    let mut initial_members = Vec::new();
     for member in &members {
         let own = member.peer_urls.iter().map(|url| Url::parse("initial-cluster", url));
-        founders.push((member.name.clone(), urls::joined(&own.collect::<Result<Vec<_>, _>>()?)));
+        initial_members.push((member.name.clone(), urls::joined(&own.collect::<Result<Vec<_>, _>>()?)));
     }
-    // Most runbooks restore a single member with etcdutl's default peer URL, so the flag overrides
-    // that URL.
-    if let ([(_, own)], Some(_)) = (&mut founders[..], flags.given("initial-advertise-peer-urls")) {
+    // Most runbooks restore a single member with etcdutl's default peer URL. So if there is only
+    // one member, `--initial-advertise-peer-urls` overrides the URL in etcd's files.
+    if let ([(_, own)], Some(_)) = (&mut initial_members[..], flags.given("initial-advertise-peer-urls")) {
         *own = urls::joined(&urls::parse_flag(flags, "initial-advertise-peer-urls")?);
     }
     let node = members.iter().position(|member| member.id == data.cluster.own);
     let node = node.ok_or_else(|| unusable("belongs to no member of its cluster".into()))?;
     tracing::info!(members = members.len(), "this node bootstraps a cluster from a snapshot of etcd");
     let bootstrap = Bootstrap {
-        // Put the snapshot's digest into the cluster's name: members that join later learn only
-        // that name.
+        // Include the snapshot's digest in the cluster's name. Members that join later learn only
+        // the name, and it must differ between clusters that were restored from different
+        // snapshots.
         cluster: lineage::restored(
             &cluster_name_for_token(flags.text("initial-cluster-token")),
             data.cluster.id ^ digest,
         ),
         node: node as u64,
-        peer_urls: founders[node].1.clone(),
-        others: members.iter().filter(|it| it.id != data.cluster.own).map(|it| it.name.clone()).collect(),
-        founders,
-        snapshot: Some(digest),
+        peer_urls: initial_members[node].1.clone(),
+        other_names: members.iter().filter(|it| it.id != data.cluster.own).map(|it| it.name.clone()).collect(),
+        initial_members,
+        snapshot_digest: Some(digest),
         ..Bootstrap::default()
     };
     Ok(InitialMember { bootstrap, left_out, disk_bytes })

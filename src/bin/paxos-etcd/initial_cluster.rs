@@ -6,9 +6,11 @@ use std::collections::BTreeMap;
 
 /// What a member with an empty data directory knows about its cluster.
 pub(crate) struct InitialCluster {
-    /// The peer URLs of each member. The order of the names gives the members their numbers.
+    /// The peer URLs of each member, by member name. The members get their node numbers in the
+    /// sorted order of their names.
     pub(crate) members: BTreeMap<String, Vec<Url>>,
-    /// This member's key in `members`. It is not `--name` if the list comes from DNS.
+    /// This member's key in `members`. It equals `--name`, except with SRV discovery, which names
+    /// each member by its address.
     pub(crate) own_name: String,
     /// The token from which the cluster's name is derived.
     pub(crate) token: String,

@@ -1,13 +1,14 @@
-//! `paxos-etcd`: starts the same node as `node` does, from etcd's flags.
+//! The `paxos-etcd` binary. It runs the same server as the `node` binary, but takes etcd's flags.
 //!
 //! `table.rs` defines how each flag is handled, and `flags.rs` reads the flags from the command
 //! line, the environment or a YAML file. `urls.rs`, `security.rs` and `options.rs` translate them
 //! into a node's configuration.
 //!
-//! `directory.rs` locates the data directory. If it is empty, `bootstrap.rs` decides which node
-//! this is, using the member list from `initial_cluster.rs` or `discovery/`. If it has etcd's
-//! files, `founder.rs` decides that instead. `bootstrap_marker.rs` distinguishes a first start from
-//! a lost disk. `start.rs` combines these steps.
+//! `directory.rs` locates the data directory. If the directory is empty, `bootstrap.rs` determines
+//! the member's identity, using the member list from `initial_cluster.rs` or `discovery/`. If the
+//! directory has etcd's files, `founder.rs` determines the identity from them.
+//! `bootstrap_marker.rs` distinguishes a first start from a lost disk. `start.rs` combines these
+//! steps.
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
@@ -80,7 +81,10 @@ fn start_output(flags: &mut Flags) -> io::Result<()> {
             "stdout" | "/dev/stdout" => has_stdout = true,
             "default" | "stderr" | "/dev/stderr" | "systemd/journal" => has_stderr = true,
             path if flags.is_set("enable-log-rotation") => {
-                flags.notes.push(format!("the log is not written to {path}, since nothing would rotate that file"));
+                flags.notes.push(format!(
+                    "the log is not written to {path}, since --enable-log-rotation is not supported and the file \
+                     would grow without limit"
+                ));
             }
             path => match File::options().create(true).append(true).open(path) {
                 Ok(file) => files.push(file),

@@ -52,8 +52,8 @@ fn history_retention(flags: &Flags) -> Result<Option<HistoryRetention>, String> 
         .filter(|retention| !matches!(retention, HistoryRetention::Time(0) | HistoryRetention::Revisions(0))))
 }
 
-/// Sets the timeouts and the store size, which are the same for all nodes. Returns
-/// `--quota-backend-bytes`, if it is positive.
+/// Sets the timeouts and the maximum store size in `config`. Returns `--quota-backend-bytes`, if it
+/// is positive.
 fn set_timeouts_and_quota(flags: &Flags, config: &mut Options) -> Result<Option<u64>, String> {
     let heartbeat = flags.time("heartbeat-interval", MILLISECONDS)?;
     let election = flags.time("election-timeout", MILLISECONDS)?;
@@ -77,8 +77,8 @@ fn set_timeouts_and_quota(flags: &Flags, config: &mut Options) -> Result<Option<
     Ok(Some(quota).filter(|quota| *quota > 0))
 }
 
-/// etcd's default interval for progress notifications. Many clients treat every watch response as a
-/// change.
+/// etcd's default interval between the progress notifications of a watch. A shorter interval would
+/// disturb the many etcd clients that treat every watch response as a change.
 const ETCD_WATCH_PROGRESS: Duration = Duration::from_secs(600);
 
 fn watch_progress(flags: &Flags) -> Result<Option<Duration>, String> {
@@ -96,7 +96,7 @@ fn login_lifetime(flags: &Flags) -> Result<LoginLifetime, String> {
         (Some("jwt"), _) => go_duration(options.find_map(|option| option.strip_prefix("ttl=")).unwrap_or("5m"))
             .map(|time| LoginLifetime::Fixed(time.as_millis() as u64))
             .ok_or_else(|| flags.invalid_value("auth-token", "jwt with a time such as ttl=10m")),
-        _ => Err(flags.invalid_value("auth-token", "simple, or jwt with its options")),
+        _ => Err(flags.invalid_value("auth-token", "`simple`, or `jwt` followed by its options")),
     }
 }
 
@@ -126,7 +126,8 @@ fn password_login(flags: &Flags) -> PasswordLogin {
 
 fn root_password(flags: &Flags, cost: Option<u32>) -> Result<Option<PasswordHash>, String> {
     const FLAG: &str = "initial-root-password-file";
-    // An unset variable in a script must not leave the cluster open.
+    // An empty value probably comes from an unset shell variable. Reject it, since the cluster
+    // would otherwise start without authentication.
     if flags.is_given_empty(FLAG) {
         return Err(flags.invalid_value(FLAG, "the path of a file"));
     }
@@ -135,10 +136,13 @@ fn root_password(flags: &Flags, cost: Option<u32>) -> Result<Option<PasswordHash
     hash.map(Some).map_err(|why| format!("--{FLAG} {}: {why}", file.display()))
 }
 
+/// Returns the `host:port` of the first URL in the comma-separated list `urls`.
 fn first_address(urls: &str) -> Result<String, String> {
     Ok(Url::parse("initial-cluster", urls.split(',').next().unwrap_or_default())?.address)
 }
 
+/// Returns the names and URLs that this member publishes in the member list: its own, and those of
+/// the other initial members.
 fn labels(name: &str, client_urls: &[Url], bootstrap: &Bootstrap) -> Vec<Label> {
     let label = |node, kind, text: &str| Label { node, kind, text: text.into() };
     let mut labels = vec![
@@ -146,14 +150,15 @@ fn labels(name: &str, client_urls: &[Url], bootstrap: &Bootstrap) -> Vec<Label> 
         label(bootstrap.node, LabelKind::PeerUrls, &bootstrap.peer_urls),
         label(bootstrap.node, LabelKind::ClientUrls, &urls::joined(client_urls)),
     ];
-    for (node, (name, urls)) in (0..).zip(&bootstrap.founders).filter(|(node, _)| *node != bootstrap.node) {
+    for (node, (name, urls)) in (0..).zip(&bootstrap.initial_members).filter(|(node, _)| *node != bootstrap.node) {
         labels.extend([label(node, LabelKind::Name, name), label(node, LabelKind::PeerUrls, urls)]);
     }
     labels
 }
 
-/// Returns the configuration of each initial member, at the address that the current flags list for
-/// its name. A copy of a cluster that was given new addresses must not connect to the old ones.
+/// Returns the configuration of each initial member. A member's address comes from the current
+/// `--initial-cluster` if that lists the member, and otherwise from `bootstrap`. The flag wins so
+/// that a copy of a cluster, started at new addresses, does not connect to the original cluster.
 fn initial_member_configs(flags: &Flags, bootstrap: &Bootstrap, own: &NodeConfig) -> Result<Vec<NodeConfig>, String> {
     let current_members = urls::initial_cluster(flags)?;
     let config_of_member = |(node, (name, urls)): (u64, &(String, String))| {
@@ -163,18 +168,20 @@ fn initial_member_configs(flags: &Flags, bootstrap: &Bootstrap, own: &NodeConfig
         let other = NodeConfig { data: format!("the data of node {node}").into(), rpc, store, transport: None };
         Ok(if node == bootstrap.node { own.clone() } else { other })
     };
-    (0..).zip(&bootstrap.founders).map(config_of_member).collect()
+    (0..).zip(&bootstrap.initial_members).map(config_of_member).collect()
 }
 
-/// Returns whether the member advertises the IP address to which its SRV target resolves. That
-/// address may differ at each start, while the other members still reach the member by name.
+/// Returns whether the member is known to its peers by the host name in an SRV record, but
+/// advertises an IP address with the same port. That IP address may differ at each start. The
+/// member has not moved in that case, since its peers still reach it by name.
 fn is_behind_srv_target(flags: &Flags, bootstrap: &Bootstrap, advertised: &Url) -> bool {
     let Some(domain) = flags.given("discovery-srv") else { return false };
     let Ok(known) = Url::parse("initial-cluster", bootstrap.peer_urls.split(',').next().unwrap_or_default()) else {
         return false;
     };
     let is_in_domain = known.bare_host().contains(&format!(".{}", domain.trim_end_matches('.').to_ascii_lowercase()));
-    // A member that was restored from a snapshot got its host name without discovery.
+    // A member that was restored from a snapshot never ran discovery, so `advertised_at_discovery`
+    // is unset. Its host name counts as an SRV target if it lies in the discovery domain.
     let is_srv_target = bootstrap.advertised_at_discovery.is_some() || is_in_domain;
     is_srv_target && known.has_host_name() && !advertised.has_host_name() && known.port() == advertised.port()
 }
@@ -247,17 +254,20 @@ impl<'a> FlagOptions<'a> {
         serving.tls = tls.unwrap_or_default();
         serving.tls.queries_peers_without_tls = !urls::first_tcp(client_urls).is_https;
         if serving.has_gateway_certificate_login() {
-            tracing::warn!("unlike in etcd, certificates log in at the gateway: --enable-grpc-gateway=false closes it");
+            tracing::warn!(
+                "unlike in etcd, clients can log in with a certificate at the HTTP gateway. To turn the gateway off, \
+                 set --enable-grpc-gateway=false"
+            );
         }
         Ok(())
     }
 
-    /// Returns the configuration, which lists no nodes yet.
+    /// Returns the configuration so far. Its list of nodes is still empty.
     pub(crate) fn config(&self) -> Options {
         self.config.clone()
     }
 
-    /// Returns the limits that a restored snapshot must fit.
+    /// Returns the node's limits, within which an etcd snapshot must fit to be restored.
     pub(crate) fn limits(&self) -> NodeLimits {
         NodeLimits {
             requests: self.config.own_limits.over(RequestLimits::default()),
@@ -266,8 +276,8 @@ impl<'a> FlagOptions<'a> {
         }
     }
 
-    /// Completes the configuration for the member that `bootstrap` describes. Also returns which
-    /// node that is.
+    /// Completes the configuration for the member that `bootstrap` describes. Also returns the
+    /// member's own place in that configuration.
     pub(crate) fn for_member(
         &self,
         bootstrap: &Bootstrap,
@@ -279,42 +289,49 @@ impl<'a> FlagOptions<'a> {
         let mut serving = self.config.serving.clone();
         let name = flags.text("name");
         let data = directory.path.join(ETCD_SUBDIRECTORY);
-        // Only at a first start is it certain that the member has peers, which will check its
-        // certificate.
+        // Refuse to start with a certificate that peers would reject only at a first start with
+        // other members. At a later start, the member may have no peers any more.
         if let Some((_, rules)) = &mut serving.peer_tls {
-            rules.starts_untrusted = bootstrap.others.is_empty() || has_store;
+            rules.starts_untrusted = bootstrap.other_names.is_empty() || has_store;
         }
-        serving.seed = bootstrap.snapshot.map(|_| directory.seed());
-        if bootstrap.others.iter().any(|other| other == name) {
+        serving.seed = bootstrap.snapshot_digest.map(|_| directory.seed());
+        if bootstrap.other_names.iter().any(|other| other == name) {
             return Err(format!(
-                "{} holds the store of another member than {name:?}. A member never starts on a copy of another member's data",
+                "{} holds the store of another member, not of {name:?}. A member never starts on a copy of \
+                 another member's data",
                 data.display()
             ));
         }
         serving.labels = labels(name, client_urls, bootstrap);
-        serving.founders = bootstrap.digest_of_initial_members();
-        // As in etcd, a member that has joined starts even if this flag is unusable.
+        serving.initial_members_digest = bootstrap.digest_of_initial_members();
+        // As in etcd, an invalid `--initial-cluster` does not prevent the start of a member that
+        // has already joined.
         let named = urls::initial_cluster(flags).unwrap_or_default().into_iter();
         serving.named_peers = named.map(|(name, urls)| (name, urls[0].address.clone())).collect();
         let is_listed = |url: &Url| flags.list("initial-cluster").iter().any(|it| it.ends_with(&url.address));
-        // After `member update`, the flags have the node's new address.
+        // Detect a new peer address. After `etcdctl member update`, the flags have the new address,
+        // while `bootstrap` still has the old one.
         let has_moved = flags.given("initial-advertise-peer-urls").is_some()
             && peer_urls[0].socket.is_none()
             && bootstrap.advertised_at_discovery.as_ref() != Some(&peer_urls[0].address)
             && !is_behind_srv_target(flags, bootstrap, &peer_urls[0])
             && !bootstrap.peer_urls.split(',').any(|url| url.ends_with(&format!("//{}", peer_urls[0].address)))
             && (is_listed(&peer_urls[0]) || !flags.text("initial-cluster").contains(&bootstrap.peer_urls));
-        // If this cluster is a copy at new addresses, the initial members that the flags omit
-        // belong to the original cluster.
+        // If this member has moved, it may be part of a copy of a cluster at new addresses. The
+        // initial members that `--initial-cluster` no longer lists then belong to the original
+        // cluster.
         let is_outdated = |name: &String| has_moved && serving.named_peers.iter().all(|(listed, _)| listed != name);
-        serving.outdated_peers =
-            (0..).zip(&bootstrap.founders).filter(|(_, (name, _))| is_outdated(name)).map(|(node, _)| node).collect();
+        serving.outdated_peers = (0..)
+            .zip(&bootstrap.initial_members)
+            .filter(|(_, (name, _))| is_outdated(name))
+            .map(|(node, _)| node)
+            .collect();
         let rpc = if has_moved { peer_urls[0].address.clone() } else { first_address(&bootstrap.peer_urls)? };
-        if !serving.listens_for_peers() && (bootstrap.founders.len() > 1 || bootstrap.cluster_id != 0) {
+        if !serving.listens_for_peers() && (bootstrap.initial_members.len() > 1 || bootstrap.cluster_id != 0) {
             return Err("--listen-peer-urls has only Unix sockets, but this member has peers, which need TCP".into());
         }
         let own = NodeConfig { data, rpc, store: urls::first_tcp(client_urls).address.clone(), transport: None };
-        let (config, local_node) = if bootstrap.founders.is_empty() {
+        let (config, local_node) = if bootstrap.initial_members.is_empty() {
             let config = config.of_joining(bootstrap.cluster.clone(), own, Listen::default());
             let config = config.and_then(|config| config.with_peer_hosts(bootstrap.hosts.clone()));
             (

@@ -1,5 +1,5 @@
-//! Translates etcd's TLS flags into a node's TLS options. A flag that would have no effect is
-//! refused, or only logged if it is in a configuration file.
+//! Translates etcd's TLS flags into a node's TLS options. A TLS flag that would have no effect
+//! prevents startup. If it comes from a configuration file, it only causes a warning.
 
 use super::flags::Flags;
 use paxos::daemon::directory::EtcdDirectory;
@@ -61,7 +61,14 @@ const PEER_FLAGS: TlsFlagNames = TlsFlagNames {
     auto_tls: "peer-auto-tls",
 };
 
-fn create_self_signed(flags: &Flags, request: SelfSigned) -> Result<[PathBuf; 3], String> {
+/// The paths of a self-signed certificate, its key and its CA.
+struct SelfSignedPaths {
+    certificate: PathBuf,
+    key: PathBuf,
+    ca: PathBuf,
+}
+
+fn create_self_signed(flags: &Flags, request: SelfSigned) -> Result<SelfSignedPaths, String> {
     let directory = request.directory.as_path();
     let wanted_years = flags.number("self-signed-cert-validity")?;
     let years = wanted_years.clamp(1, 100);
@@ -79,7 +86,8 @@ fn create_self_signed(flags: &Flags, request: SelfSigned) -> Result<[PathBuf; 3]
         let _ = fs::remove_dir_all(directory);
         certify()
     })?;
-    Ok(SELF_SIGNED_FILES.map(|file| directory.join(file)))
+    let [certificate, key, ca] = SELF_SIGNED_FILES.map(|file| directory.join(file));
+    Ok(SelfSignedPaths { certificate, key, ca })
 }
 
 /// Copies the self-signed certificates to the paths that etcd uses, since scripts read them there.
@@ -99,8 +107,8 @@ pub(crate) fn publish_self_signed(directory: &EtcdDirectory) {
     }
 }
 
-/// Returns the names that `flag` allows. etcd reads an empty value as a list that contains only the
-/// empty name.
+/// Returns the certificate names that `flag` allows. An empty list allows all names. If the flag is
+/// given with an empty value, the list contains only the empty name, as in etcd.
 fn allowed_names(flags: &Flags, flag: &str, has_ca: bool) -> Vec<String> {
     let mut names = flags.list(flag);
     if names.is_empty() && (flags.is_given_empty(flag) || flags.is_changed(flag)) && has_ca {
@@ -119,15 +127,16 @@ fn certificate_login(flags: &Flags, has_ca: bool) -> CertificateLogin {
     } else {
         tracing::warn!(
             "--{client_cert_auth} is absent, and unlike in etcd a client's certificate logs in as the user of its common \
-             name. Set --{client_cert_auth}=false to demand passwords, or --{client_cert_auth}=true to keep this"
+             name. Set --{client_cert_auth}=false to demand passwords, or --{client_cert_auth}=true to keep \
+             logins with certificates"
         );
         CertificateLogin::Implicit
     }
 }
 
-/// Returns the system's file of trusted CAs, which is used when `flag` is absent.
+/// Returns the system's file of trusted CAs, for use when the CA flag `flag` is absent.
 pub(crate) fn system_cas(flag: &str) -> Result<PathBuf, String> {
-    // Go reads this variable, so etcd's operators may rely on it.
+    // Go's TLS library reads `SSL_CERT_FILE`, so operators of etcd may rely on that variable.
     let chosen = std::env::var_os("SSL_CERT_FILE").filter(|file| !file.is_empty()).map(PathBuf::from);
     if std::env::var_os("SSL_CERT_DIR").is_some_and(|directory| !directory.is_empty()) {
         tracing::warn!("SSL_CERT_DIR has no effect: name one file with all CAs in --{flag}, or in SSL_CERT_FILE");
@@ -167,7 +176,7 @@ fn read_tls_flags(
     };
     if !has_https {
         let unused = [restrictions, changed_flags(flags, &[certificate, key, auto_tls]), other_files];
-        return have_no_effect(&unused, "no URL for it has https://").map(|()| None);
+        return have_no_effect(&unused, "none of the URLs to which it applies uses https://").map(|()| None);
     }
     let path = |name| flags.given(name).map(paxos::typed::path);
     let mut rules = TlsRules { is_like_etcd: true, ..TlsRules::default() };
@@ -181,14 +190,14 @@ fn read_tls_flags(
             let why = format!("--{auto_tls} checks no certificates: give --{certificate} and --{key}");
             have_no_effect(&[restrictions, other_files], &why)?;
             rules.skips_verification = true;
-            let [certificate, key, ca] = create_self_signed(flags, self_signed)?;
+            let SelfSignedPaths { certificate, key, ca } = create_self_signed(flags, self_signed)?;
             return Ok(Some((options_of(certificate, key, Some(ca)), rules)));
         }
         _ => return Err(format!("a URL with https:// needs --{certificate} and --{key}, or --{auto_tls} alone")),
     };
     let mut options = TlsOptions { revoked: path(revoked), ..options };
     if let Some(name) = restrictions.first().filter(|_| options.ca.is_none()) {
-        flags.refuse_unless_from_file(format!("--{name} needs --{ca}, or it trusts every CA of this system"))?;
+        flags.refuse_unless_from_file(format!("--{name} needs --{ca}, or else every CA of this system is trusted"))?;
         options.ca = Some(system_cas(ca)?);
         rules.has_system_cas = true;
     }
@@ -228,8 +237,9 @@ pub(crate) fn peer_settings(flags: &Flags, ports: &[Port], self_signed: SelfSign
         tracing::warn!("--{} is absent, so peers may have a certificate from any CA of this system", PEER_FLAGS.ca);
         options.ca = Some(system_cas(PEER_FLAGS.ca)?);
         rules.has_system_cas = true;
-        // Without a CA, etcd asks no connecting peer for a certificate, and public CAs issue only
-        // server certificates.
+        // Accept a server certificate from a connecting peer. Without a CA flag, etcd does not ask
+        // a connecting peer for a certificate, so the peer may have only a certificate from a
+        // public CA, and those CAs issue only server certificates.
         rules.accepts_server_certificates = true;
         // Without a CA, etcd expects the discovery domain in each member's certificate.
         rules.shared_name = flags.given("discovery-srv").map(|domain| domain.trim_end_matches('.').to_owned());

@@ -1,4 +1,5 @@
-//! Prepares the data directory for a start, as [`paxos::model::storage::planner`] decides.
+//! Prepares the data directory for a start. [`paxos::model::storage::planner`] decides which steps
+//! are needed.
 
 use super::bootstrap::{Bootstrap, own_urls};
 use super::directory::{self, read_bootstrap};
@@ -14,8 +15,9 @@ use paxos::model::storage::planner::{Outcome, Request, Step};
 use paxos_runtime::memory::Gauge;
 use paxos_runtime::options::Options;
 
-/// Prepares the data directory, and returns the node's configuration and which node it is. A member
-/// that joins first queries its cluster.
+/// Prepares the data directory. Returns the node's configuration, and the node's own place in that
+/// configuration. A new member of an existing cluster first asks the other members for its
+/// identity.
 pub(crate) async fn prepare(
     flags: &Flags,
     memory: Gauge,
@@ -31,20 +33,21 @@ pub(crate) async fn prepare(
     let known = read_bootstrap(&paths.store, flags)?;
     if has_store && known.is_none() && directory.seed().file.exists() {
         return Err(format!(
-            "{} has files but no store, and a restore is waiting to begin. Move that folder aside, and start again",
+            "{} has files but no store, so the pending restore of an etcd snapshot cannot begin. Move \
+             that folder aside, and start again",
             paths.store.display()
         ));
     }
     let old = known.clone().unwrap_or_default();
     let config = options.config();
-    let founders = old.founders.len();
-    let uses_seed = old.snapshot.is_some();
-    let settings = Settings { jump: config.serving.revision_jump, config, founders, uses_seed };
+    let founders = old.initial_members.len();
+    let uses_seed = old.snapshot_digest.is_some();
+    let settings = Settings { jump: config.serving.revision_jump, config, initial_member_count: founders, uses_seed };
     let mut found = inspect(Request::Start { force_new_cluster }, paths, &settings)?;
     let plan = found.plan()?;
 
-    // If the operation may be refused, create self-signed certificates in a temporary directory
-    // first, so that a refusal leaves none in the data directory.
+    // If the start may still be refused, create self-signed certificates in a temporary directory
+    // first, so that a refused start leaves no new certificates in the data directory.
     let uses_auto_tls = flags.is_set("auto-tls") || flags.is_set("peer-auto-tls");
     let may_refuse = matches!(plan.steps[..], [Step::Check(_), ..]) || may_retire_survivor(&found.paths.store);
     let trial_directory = (uses_auto_tls && may_refuse).then(|| tempfile::tempdir().ok()).flatten();
@@ -66,7 +69,7 @@ pub(crate) async fn prepare(
         }
         (Outcome::Unchanged, None) => {
             let bootstrap = Bootstrap::from_flags(flags, &options.config(), missing_marker.is_some()).await?;
-            if !bootstrap.founders.is_empty() {
+            if !bootstrap.initial_members.is_empty() {
                 directory::refuse_placeholders_alone(&directory)?;
             }
             bootstrap
@@ -93,8 +96,13 @@ pub(crate) async fn prepare(
         retire_survivor(&config, local_node.index(), bootstrap.node, start()).await?;
     }
     let bytes = serde_json::to_vec(&bootstrap).map_err(|error| error.to_string())?;
-    let inputs =
-        PlanInputs { start: Some(start()), new, bootstrap: bytes, seed_bytes, founders: Some((&config, left_out)) };
+    let inputs = PlanInputs {
+        start: Some(start()),
+        new,
+        bootstrap: bytes,
+        seed_bytes,
+        solo_restore: Some(paxos::daemon::directory::SoloRestore { config: &config, left_out }),
+    };
     apply(&plan, found, inputs).await?;
     if trial_directory.is_some() {
         options.read_tls(&directory.member)?;
@@ -102,16 +110,17 @@ pub(crate) async fn prepare(
     security::publish_self_signed(&directory);
     let (config, local_node) = options.for_member(&bootstrap, &directory, has_store)?;
     if let Some(marker) = missing_marker {
-        // Create the marker only after the check: a start that fails on a port or a certificate
-        // must not use up the member's only bootstrap.
+        // Create the marker only after `check_start` has passed. The marker prevents any further
+        // bootstrap, so a start that fails because of a port or a certificate must not leave it
+        // behind.
         check_start(&config, local_node, overrides, true).await?;
         bootstrap_marker::create(&marker)?;
     }
     Ok((config, local_node))
 }
 
-/// Returns the survivor's identity as the only member of the `new` cluster. `old` is its previous
-/// identity.
+/// Returns this member's identity after `--force-new-cluster`, as the only member of the `new`
+/// cluster. `old` is its identity in the previous cluster.
 fn bootstrap_of_survivor(flags: &Flags, old: Bootstrap, new: &NewCluster) -> Bootstrap {
     let names_urls = flags.given("initial-cluster").or(flags.given("initial-advertise-peer-urls")).is_some();
     let peer_urls = own_urls(flags).ok().filter(|_| names_urls).map_or(old.peer_urls, |own| urls::joined(&own));

@@ -7,8 +7,8 @@ pub(crate) enum Handling {
     Honoured,
     /// The flag is ignored, with a warning in the log. No flag that restricts access is ignored.
     Ignored,
-    /// The flag is refused unless it has its default value. In a configuration file it is ignored,
-    /// as by etcd 3.7.
+    /// The flag prevents startup unless it has its default value. In a configuration file, the flag
+    /// is only ignored, as it is by etcd 3.7.
     Refused,
 }
 
@@ -16,8 +16,10 @@ pub(crate) enum Handling {
 pub(crate) struct Row {
     pub(crate) handling: Handling,
     /// The flags as `name=default`, separated by spaces. A flag whose default is `true` or `false`
-    /// needs no value.
+    /// is a boolean flag, which may be given without a value.
     pub(crate) flags: &'static str,
+    /// The remark that `--help` prints for these flags, and that the log gives as the reason for
+    /// ignoring or refusing them.
     pub(crate) why: &'static str,
     /// Whether the flags affect security.
     pub(crate) affects_security: bool,
@@ -39,7 +41,7 @@ pub(crate) const ROWS: &[Row] = &[
         Honoured,
         "initial-advertise-peer-urls=http://localhost:2380 initial-cluster= initial-cluster-state=new \
          initial-cluster-token=etcd-cluster",
-        "they set the member's identity only if the data directory is empty",
+        "these flags set the member's identity, and apply only if the data directory is empty",
     ),
     row(
         Honoured,
@@ -52,12 +54,20 @@ pub(crate) const ROWS: &[Row] = &[
     row(Honoured, "log-outputs=default", "logs go to stderr or stdout, and are copied to each listed file"),
     row(Honoured, "enable-grpc-gateway=true", "with `false`, neither the gateway nor the native HTTP API serves keys"),
     row(Honoured, "heartbeat-interval=100 election-timeout=1000", "if neither is set, the node's own defaults apply"),
-    row(Honoured, "quota-backend-bytes=0", "with 0, the memory quota sets the limit"),
-    row(Honoured, "max-txn-ops=128 max-request-bytes=1572864", "up to 65,536 operations and 10 MiB"),
+    row(
+        Honoured,
+        "quota-backend-bytes=0",
+        "if the value is 0, only the node's memory quota limits the size of the data",
+    ),
+    row(
+        Honoured,
+        "max-txn-ops=128 max-request-bytes=1572864",
+        "the highest allowed values are 65,536 operations and 10 MiB",
+    ),
     row(
         Honoured,
         "auto-compaction-mode=periodic auto-compaction-retention=0",
-        "0 keeps at least five minutes of history",
+        "with a retention of 0, at least five minutes of history are kept",
     ),
     row(
         Honoured,
@@ -68,23 +78,31 @@ pub(crate) const ROWS: &[Row] = &[
     row(
         Honoured,
         "memory-max-mib=0 allow-network-disk=false revision-floor=0",
-        "not etcd flags; they work as in `node`",
+        "not etcd flags; they work as in the `node` binary",
     ),
-    security(Honoured, "require-checked=false", "not an etcd flag; only a checked build starts"),
+    security(
+        Honoured,
+        "require-checked=false",
+        "not an etcd flag; the member starts only if its binary was built from protocol code that passed the model \
+         checker",
+    ),
     row(
         Honoured,
         "bootstrap-once=",
-        "not an etcd flag; the state is `new` until the member has created this file, and `existing` afterwards",
+        "not an etcd flag; --initial-cluster-state counts as `new` until the member has created this file, and as \
+         `existing` afterwards",
     ),
     row(
         Honoured,
         "bootstrap-with-all=false",
-        "not an etcd flag; the member bootstraps only after every other one has answered that it has no cluster",
+        "not an etcd flag; the member bootstraps only after all other members have reported that they have no \
+         cluster yet",
     ),
     security(
         Honoured,
         "initial-root-password-file=",
-        "not an etcd flag; if authentication is disabled at the start, `root` gets this password and it is enabled",
+        "not an etcd flag; if authentication is disabled at the start, `root` gets the password in this file and \
+         authentication is enabled",
     ),
     security(
         Honoured,
@@ -97,10 +115,19 @@ pub(crate) const ROWS: &[Row] = &[
         "peer-cert-file= peer-key-file= peer-trusted-ca-file= peer-client-cert-auth=false peer-crl-file= \
          peer-cert-allowed-cn= peer-cert-allowed-hostname= peer-auto-tls=false \
          peer-skip-client-san-verification=false experimental-peer-skip-client-san-verification=false",
-        "with a CA, a peer's certificate needs both usages, server and client, unless there is a separate one",
+        "with a CA, a peer's certificate must be valid for both server and client use, unless \
+         --peer-client-cert-file is set",
     ),
-    security(Honoured, "client-cert-allowed-cn=", "etcd has it only in its file, as the clients' `allowed-cn`"),
-    security(Honoured, "cipher-suites= tls-min-version=TLS1.2 tls-max-version=", "for clients; peers use TLS 1.3"),
+    security(
+        Honoured,
+        "client-cert-allowed-cn=",
+        "etcd has this option only in its configuration file, as `allowed-cn` in `client-transport-security`",
+    ),
+    security(
+        Honoured,
+        "cipher-suites= tls-min-version=TLS1.2 tls-max-version=",
+        "these flags apply only to clients; peers always use TLS 1.3",
+    ),
     security(
         Honoured,
         "client-cert-file= client-key-file= peer-client-cert-file= peer-client-key-file=",
@@ -111,32 +138,41 @@ pub(crate) const ROWS: &[Row] = &[
         "auth-token=simple auth-token-ttl=300 bcrypt-cost=10",
         "tokens are not JWTs: the `ttl` of `jwt` applies, but its key files are not read",
     ),
-    security(Honoured, "host-whitelist=*", "an HTTP request without TLS that names another host gets status 403"),
-    row(Honoured, "socket-reuse-port=false socket-reuse-address=false", "addresses are always reused"),
+    security(
+        Honoured,
+        "host-whitelist=*",
+        "an HTTP request without TLS for a host that is not in this list gets status 403",
+    ),
+    row(Honoured, "socket-reuse-port=false socket-reuse-address=false", "address reuse (`SO_REUSEADDR`) is always on"),
     row(
         Honoured,
         "discovery-srv= discovery-srv-name= discovery-token= discovery-endpoints= discovery-dial-timeout=2s \
          discovery-request-timeout=5s",
-        "they replace --initial-cluster if the data directory is empty",
+        "discovery replaces --initial-cluster, and runs only if the data directory is empty",
     ),
     security(
         Honoured,
         "discovery-insecure-transport=true discovery-insecure-skip-tls-verify=false discovery-cert= discovery-key= \
          discovery-cacert= discovery-server-name= discovery-user= discovery-password=",
-        "for the connection to --discovery-endpoints. etcd has the server name only in its file",
+        "these flags secure the connection to --discovery-endpoints. etcd takes the server name only from its \
+         configuration file",
     ),
     row(
         Honoured,
         "feature-gates=",
-        "only `SetMemberLocalAddr` has an effect. The log gives the reason for each other gate",
+        "only `SetMemberLocalAddr` has an effect. For any other gate, the log says why it has no effect",
     ),
     row(Refused, "discovery=", "v2 discovery is not supported: use --discovery-token"),
     row(Refused, "proxy=off", "there is no proxy: give clients the URLs of the members"),
-    row(Ignored, "cors=*", "pages of other origins can neither write nor read responses, whatever the list"),
+    row(
+        Ignored,
+        "cors=*",
+        "web pages of other origins can never write keys or read responses, whatever this flag lists",
+    ),
     row(
         Ignored,
         "discovery-keepalive-time= discovery-keepalive-timeout=",
-        "a member that waits for the others repeats its request every 10 s",
+        "during discovery, a member that waits for the others repeats its request every 10 s",
     ),
     row(
         Ignored,
@@ -149,7 +185,7 @@ pub(crate) const ROWS: &[Row] = &[
         "cluster-active-size=false cluster-remove-delay=false cluster-sync-interval=false config=false force=false \
          max-result-buffer=false max-retry-attempts=false peer-heartbeat-interval=false peer-election-timeout=false \
          retry-interval=false snapshot=false v=false vv=false",
-        "etcd ignores them, too",
+        "etcd ignores these flags, too",
     ),
     row(Ignored, "enable-v2=false v2-deprecation= experimental-enable-v2v3=", "the v2 API is not served"),
     row(
@@ -174,12 +210,13 @@ pub(crate) const ROWS: &[Row] = &[
         "experimental-initial-corrupt-check=false corrupt-check-time= experimental-corrupt-check-time= \
          experimental-compact-hash-check-enabled=false compact-hash-check-time= experimental-compact-hash-check-time= \
          experimental-enable-lease-checkpoint=false experimental-enable-lease-checkpoint-persist=false",
-        "nodes always check their files, compare their states, and checkpoint leases",
+        "nodes always check their files for damage, compare their data with each other, and checkpoint leases",
     ),
     row(
         Ignored,
         "max-concurrent-streams= grpc-keepalive-min-time= grpc-keepalive-interval= grpc-keepalive-timeout=",
-        "each connection is limited by a memory budget, pings are not limited, and a dead host is dropped after a minute",
+        "each connection is limited by a memory budget, pings are not limited, and a dead host is dropped after a \
+         minute",
     ),
     row(
         Ignored,
@@ -230,9 +267,10 @@ pub(crate) fn find(name: &str) -> Option<Flag> {
 
 pub(crate) fn help() -> String {
     let mut text = "Usage: paxos-etcd [FLAGS]\n\n\
-        Runs a node of a replicated key-value store that serves etcd's API. It takes etcd's flags, its\n\
-        variables ETCD_*, or the YAML file of --config-file. Each ignored flag is noted in the log. A\n\
-        refused one prevents startup, unless it has etcd's default value or is in that file.\n"
+        Runs a node of a replicated key-value store that serves etcd's API. It takes etcd's flags, the\n\
+        ETCD_* environment variables, or a YAML file given by --config-file. Each flag below is honoured,\n\
+        ignored or refused. An ignored flag causes a warning in the log. A refused flag prevents startup,\n\
+        unless it has etcd's default value or is set in the YAML file.\n"
         .to_owned();
     for row in ROWS {
         text += &format!("\n{}: {}\n", format!("{:?}", row.handling).to_lowercase(), row.why);

@@ -6,7 +6,8 @@ use paxos_runtime::options::{Audience, Port, check_address, split};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// Stands in for the address of a member that has only a Unix socket. Nobody connects to it.
+/// The placeholder for the TCP address of a member that has only a Unix socket. Nobody connects to
+/// this address.
 const NO_TCP_ADDRESS: &str = "localhost:0";
 
 /// etcd's default for `--initial-cluster`.
@@ -18,7 +19,7 @@ pub(crate) struct Url {
     pub(crate) is_https: bool,
     /// `host:port`.
     pub(crate) address: String,
-    /// The path, if it is a Unix socket.
+    /// The path of the socket, if the URL names a Unix socket.
     pub(crate) socket: Option<String>,
 }
 
@@ -62,8 +63,8 @@ impl Url {
     }
 }
 
-/// Returns the first TCP URL, at which other members can query the status. Falls back to the first
-/// URL.
+/// Returns the first URL in `urls` that uses TCP, so that other members can query this member's
+/// status there. If all URLs name Unix sockets, returns the first URL.
 pub(crate) fn first_tcp(urls: &[Url]) -> &Url {
     urls.iter().find(|url| url.socket.is_none()).unwrap_or(&urls[0])
 }
@@ -164,8 +165,8 @@ pub(crate) fn allowed_http_hosts(flags: &Flags) -> Vec<String> {
 /// Parses `--initial-cluster` into each member's URLs, by member name.
 pub(crate) fn initial_cluster(flags: &Flags) -> Result<BTreeMap<String, Vec<Url>>, String> {
     const FLAG: &str = "initial-cluster";
-    // Sample configuration files contain etcd's default list, which means this member alone,
-    // whatever its name.
+    // Sample configuration files contain etcd's default for `--initial-cluster`. Treat that value
+    // as absent, so that the cluster consists of this member alone, whatever its `--name` is.
     let has_discovery = flags.given("discovery-srv").or(flags.given("discovery-token")).is_some();
     let is_default = flags.text(FLAG) == DEFAULT_CLUSTER && (flags.text("name") != "default" || has_discovery);
     let mut members = members_in(FLAG, if is_default { "" } else { flags.text(FLAG) })?;
@@ -184,10 +185,14 @@ pub(crate) fn members_in(flag: &str, list: &str) -> Result<BTreeMap<String, Vec<
         members.entry(name.trim().into()).or_default().push(Url::parse(flag, url)?);
     }
     if members.iter().any(|(name, urls)| name.len().max(joined(urls).len()) > LABEL_BYTES_MAX) {
-        return Err(format!("--{flag}: a member's name, and its URLs, may each have at most {LABEL_BYTES_MAX} bytes"));
+        return Err(format!(
+            "--{flag}: a member's name and its list of URLs may each have at most {LABEL_BYTES_MAX} bytes"
+        ));
     }
     if members.len() > 1 && members.values().any(|urls| urls[0].socket.is_some()) {
-        return Err(format!("--{flag}: only a single member may have a Unix socket as its peer URL. Peers need TCP"));
+        return Err(format!(
+            "--{flag}: a peer URL may be a Unix socket only in a single-member cluster. Peers need TCP"
+        ));
     }
     Ok(members)
 }

@@ -5,16 +5,19 @@ use base64::engine::general_purpose::STANDARD;
 use libyaml_safer::{EventData, Parser, ScalarStyle};
 use std::collections::BTreeMap;
 
-/// Values are parsed and dropped recursively, so their nesting needs a limit.
+/// The maximum nesting depth of a YAML value. Values are parsed and dropped recursively, so deeper
+/// nesting could overflow the stack.
 const DEPTH_MAX: usize = 64;
-/// Aliases of aliases multiply, so a short file can stand for very many values.
+/// The maximum number of values in a YAML file, after its aliases are expanded. With nested
+/// aliases, even a short file can expand to very many values.
 const VALUES_MAX: usize = 1_000_000;
 
 /// A value, with all aliases and merges resolved.
 #[derive(Clone, Debug)]
 pub(crate) enum Yaml {
     Null,
-    /// Whether the text is a number, a boolean or a string depends on its key.
+    /// The text of a scalar. The flag that it belongs to decides whether the text is read as a
+    /// number, a boolean or a string.
     Scalar(String),
     List(Vec<Yaml>),
     /// As in etcd, keys are case-insensitive, and the last of two equal keys wins.
@@ -23,7 +26,7 @@ pub(crate) enum Yaml {
 
 /// Parses the first document in `text`.
 pub(crate) fn parse(text: &str) -> Result<Yaml, String> {
-    // The parser panics at some tokens if the input ends there.
+    // Append a newline, because the parser panics if the input ends directly after certain tokens.
     let text = format!("{text}\n");
     let mut parser = Parser::new();
     parser.set_input(text.as_bytes());
@@ -31,12 +34,13 @@ pub(crate) fn parse(text: &str) -> Result<Yaml, String> {
     Ok(reader.next_value(0)?.unwrap_or(Yaml::Null))
 }
 
-/// Builds values from the parser's events. The parser's own loader refuses an anchor that is
-/// defined twice, whereas etcd uses its latest definition.
+/// Builds [`Yaml`] values from the parser's events. The YAML library's own loader is not used,
+/// because it refuses an anchor that is defined twice, whereas etcd uses the anchor's latest
+/// definition.
 struct Reader<'a> {
     parser: Parser<&'a [u8]>,
     anchors: BTreeMap<String, Yaml>,
-    /// The number of values built so far, including copies.
+    /// The number of values built so far, including the copies made for anchors and aliases.
     values: usize,
 }
 
@@ -51,7 +55,9 @@ impl Reader<'_> {
             }
             EventData::Alias { anchor } => {
                 let value = self.anchors.get(&anchor).cloned();
-                let value = value.ok_or_else(|| format!("the alias *{anchor} has no complete value before it"))?;
+                let value = value.ok_or_else(|| {
+                    format!("the alias *{anchor} refers to an anchor that is not completely defined before it")
+                })?;
                 self.count(&value, depth)?;
                 (None, value)
             }
@@ -90,7 +96,8 @@ impl Reader<'_> {
         Ok(Yaml::Map(map))
     }
 
-    /// Counts `value` and everything in it against the limits.
+    /// Counts `value` and all values nested in it. Fails if the file exceeds `VALUES_MAX` or
+    /// `DEPTH_MAX`.
     fn count(&mut self, value: &Yaml, depth: usize) -> Result<(), String> {
         self.values += 1;
         if depth > DEPTH_MAX || self.values > VALUES_MAX {
@@ -114,7 +121,8 @@ fn scalar(text: String, style: ScalarStyle, tag: Option<&str>) -> Result<Yaml, S
     Ok(if is_null { Yaml::Null } else { Yaml::Scalar(text) })
 }
 
-/// Adds the entries of the map or maps in `source` to `target`. Earlier maps of a list win.
+/// Implements YAML's merge key `<<`: adds the entries of `source`, a map or a list of maps, to
+/// `target`. If several maps in the list have the same key, the first map wins.
 fn merge(source: Yaml, target: &mut BTreeMap<String, Yaml>) -> Result<(), String> {
     match source {
         Yaml::Null => {}

@@ -58,16 +58,16 @@ fn host(address: &str) -> String {
     split(address).filter(|_| !is_bare).map_or(address, |(host, _)| host).to_owned()
 }
 
-/// Extends the error `why` with the `command` that creates the node's certificate, if the node
-/// cannot use its TLS files.
+/// Appends to the startup error `why` a hint to run `command`, which creates the node's
+/// certificate. Returns `why` unchanged if the node's TLS files are usable.
 pub fn with_certificate_hint(why: String, config: &Options, local_node: LocalNode, command: &str) -> String {
     let own = config.nodes.get(local_node.index());
     if own.is_none_or(|own| crate::tls::check_files(config, local_node.number(), &own.rpc).is_ok()) {
         return why;
     }
     format!(
-        "{why}. If this node has no certificate yet, make it where tls/ca.key is, or with --into for the CA's \
-         directory, and copy it here: {command}"
+        "{why}. If this node has no certificate yet, create one on the host that has tls/ca.key (add --into if \
+         the CA is in another directory), and copy it to this host: {command}"
     )
 }
 
@@ -126,7 +126,9 @@ impl Certs {
         }
         if !has_changed {
             let into = self.into.display();
-            print_line(format_args!("Nothing was made: {into} has these certificates already. --renew replaces all"));
+            print_line(format_args!(
+                "Nothing was made: {into} has these certificates already. --renew replaces all of them"
+            ));
         }
         if config.tls.is_none() {
             let into = self.into.display();
@@ -140,7 +142,7 @@ impl Certs {
                 && text_file::read(&self.config).is_ok_and(|text| text.trim_start().starts_with('['))
             {
                 print_line(format_args!(
-                    r#"  (it is a list of nodes: write {{"nodes": LIST, "tls": ...}} in its place)"#
+                    r#"  (that file is only a list of nodes: change it to {{"nodes": LIST, "tls": ...}})"#
                 ));
             }
             print_line(format_args!(

@@ -10,8 +10,9 @@ use paxos_runtime::storage::{STORE_FILE, data_directory, identity_in};
 use paxos_runtime::transport::pins::unfence_in;
 use std::path::Path;
 
-/// Creates the store of node `index` of the configuration in `file`. `force` also unfences a node
-/// that has detected another cluster with the same name.
+/// Creates the store of node `index` of the configuration in `file`. If the node has stopped voting
+/// and serving (is fenced) because it detected another cluster with the same name, `force` lets it
+/// resume.
 pub fn init(file: &Path, index: usize, force: bool, overrides: SafetyOverrides) -> Result<(), String> {
     if file.is_dir() {
         return Err(super::token::unexpected_directory_error(file));
@@ -28,9 +29,9 @@ pub fn init(file: &Path, index: usize, force: bool, overrides: SafetyOverrides) 
     Ok(())
 }
 
-/// Unfences the node in the data directory `from`, after it has detected another cluster with the
-/// same name. This takes a directory because nodes that joined later, and members of `paxos-etcd`,
-/// are not listed in any configuration file.
+/// Lets the node in the data directory `from` vote and serve again, after it fenced itself because
+/// it detected another cluster with the same name. This function takes a directory because nodes
+/// that joined later, and members of `paxos-etcd`, are not listed in any configuration file.
 pub fn unfence(from: &Path) -> Result<(), String> {
     let data = data_directory(from);
     let with_path = |why: String| format!("{}: {why}", data.display());

@@ -33,14 +33,14 @@ pub struct Recovery {
     pub config: Option<PathBuf>,
     /// Whether the operator accepts that acknowledged writes may be lost.
     pub accept_lost_writes: bool,
-    /// The addresses of further voters.
+    /// The values of `--add`: the addresses of additional voters for the new cluster.
     pub add: Vec<String>,
 }
 
 /// The location of the new cluster's first node.
 struct RecoveryTarget {
-    /// Whether the survivor is a member of `paxos-etcd`. Its certificates are named only in its
-    /// flags, so `node join` would start it without them.
+    /// Whether the recovered node is a `paxos-etcd` member. Such a member cannot be started with
+    /// `node join`, because only its etcd flags name its certificates.
     is_etcd_member: bool,
     /// The directory to pass in the node's start command.
     into: PathBuf,
@@ -48,10 +48,18 @@ struct RecoveryTarget {
     new_data: PathBuf,
 }
 
+/// The node whose data is recovered.
+struct Survivor {
+    config: Options,
+    /// The node's old data directory.
+    data: PathBuf,
+    started: StartedWith,
+}
+
 impl Recovery {
-    /// Returns the survivor's configuration, its data directory, and the options with which it was
-    /// last started.
-    fn locate_survivor(&self) -> Result<(Options, PathBuf, StartedWith), String> {
+    /// Finds the configuration and the data directory of the node to recover, and the options with
+    /// which it was last started.
+    fn locate_survivor(&self) -> Result<Survivor, String> {
         match self.index {
             None if self.from.is_dir() => {
                 let data = data_directory(&self.from);
@@ -60,7 +68,7 @@ impl Recovery {
                 if has_joined_in(&data)? {
                     config.nodes.clear();
                 }
-                Ok((config, data, started))
+                Ok(Survivor { config, data, started })
             }
             None => Err(format!(
                 "{} is not a directory. With a configuration file, also give the node number",
@@ -71,7 +79,7 @@ impl Recovery {
                 let data = config.node(index).map_err(|error| error.to_string())?.data.clone();
                 let client_cert_auth = StartedWith::read(&data, Some(&self.from))?.client_cert_auth;
                 let started = StartedWith::new(Some(&self.from), config.details(index).listen, client_cert_auth);
-                Ok((config, data, started))
+                Ok(Survivor { config, data, started })
             }
         }
     }
@@ -92,14 +100,14 @@ impl Recovery {
     /// Prints a summary of the survivor's data, and creates the new cluster from it if the operator
     /// has accepted the loss of writes.
     pub fn run(&self, jump: RevisionJump) -> Result<(), String> {
-        let (config, data, started) = self.locate_survivor()?;
+        let Survivor { config, data, started } = self.locate_survivor()?;
         let target = self.target(&data)?;
         if target.new_data.canonicalize().is_ok_and(|into| data.canonicalize().is_ok_and(|from| from == into)) {
             return Err("nothing was changed: --into names the survivor's own directory. Give it an unused one".into());
         }
         let settings = Settings {
             config: config.clone(),
-            founders: config.nodes.len(),
+            initial_member_count: config.nodes.len(),
             jump: RevisionJump { is_short: jump.is_short || target.is_etcd_member, ..jump },
             ..Settings::default()
         };
@@ -107,8 +115,8 @@ impl Recovery {
         let found = inspect(request, StorePaths { store: data, new: target.new_data.clone(), etcd: None }, &settings)?;
         let Some(old) = &found.old else { return found.plan().map(drop) };
         print_survivor_summary(old, &found)?;
-        let KnownAddresses { own, previous, lost } = addresses(old, &found.paths.store, &config);
-        let added = recovered_members::addresses(&self.add, &own, &lost)?;
+        let KnownAddresses { own, previous, lost } = find_known_addresses(old, &found.paths.store, &config);
+        let added = recovered_members::parse_added_nodes(&self.add, &own, &lost)?;
         if plan(request, &found.facts) == Err(Refusal::LossNotAccepted) {
             self.print_next_command(if added.is_empty() && !target.is_etcd_member { &lost } else { &added }, jump);
         }
@@ -124,13 +132,15 @@ impl Recovery {
         let name = name.clone();
         let cluster_id = members.cluster_id;
         let node = old.identity.node;
-        let all =
-            members.registered.iter().map(|(id, it)| (usize::from(*id) as u64, [it.rpc.clone(), it.http.clone()]));
+        let all = members
+            .registered
+            .iter()
+            .map(|(id, it)| (usize::from(*id) as u64, Addresses { rpc: it.rpc.clone(), http: it.http.clone() }));
         let others: Vec<(u64, Addresses)> = all.filter(|(other, _)| *other != node).collect();
         if !added.iter().all(|new| others.iter().any(|(_, known)| known == new)) {
             let into = self.into.display();
             return Err(format!(
-                "{into} has a recovered cluster without these nodes. Start it, and run `kv member add`"
+                "{into} already holds a recovered cluster that lacks the nodes given with --add. Start that cluster, and run `kv member add`"
             ));
         }
         let commands = StartCommands { name, cluster_id, node, own, others, config, started, target };
@@ -140,23 +150,26 @@ impl Recovery {
             new.started = commands.started.clone();
         }
         let applied = apply(&plan, found, PlanInputs { new, ..PlanInputs::default() }).now_or_never();
-        applied.expect("only the checks of a start wait")?;
+        applied.expect("a recovery has no asynchronous step")?;
         commands.print(!added.is_empty())
     }
 
     /// Prints the `node recover` command that actually creates the cluster, with the `added` nodes.
     fn print_next_command(&self, added: &[Addresses], jump: RevisionJump) {
         let path = |path: &Path| path.display().to_string();
-        let mut next = format!("{} {}", recovered_members::command("recover"), word(&path(&self.from)));
+        let mut next = format!("{} {}", recovered_members::node_command_line("recover"), word(&path(&self.from)));
         next.extend(self.index.map(|index| format!(" {index}")));
         next += &option("into", &path(&self.into));
         next.extend(self.config.as_ref().map(|config| option("config", &path(config))));
         next.extend(jump.is_short.then_some(" --etcd-revisions"));
         next.extend((jump.floor > 0).then(|| option("revision-floor", &jump.floor.to_string())));
         next += " --accept-lost-writes";
-        next.extend(added.iter().map(|addresses| option("add", &addresses.join(","))));
+        next.extend(added.iter().map(|Addresses { rpc, http }| option("add", &format!("{rpc},{http}"))));
         let add_hint = ". Each --add has the addresses of a new node; change them as needed";
-        print_line(format_args!("This makes the new cluster{}:", if added.is_empty() { "" } else { add_hint }));
+        print_line(format_args!(
+            "Run this command to create the new cluster{}:",
+            if added.is_empty() { "" } else { add_hint }
+        ));
         print_line(format_args!("{next}"));
     }
 }
@@ -174,18 +187,22 @@ fn print_survivor_summary(old: &OldStore, found: &Inspection) -> Result<(), Stri
         if stored.accepted.len() == 1 { "entry" } else { "entries" }
     ));
     print_line(format_args!(
-        "All other writes are lost, even those that were answered, so a removed user may be back. If another \
-             node is left that has more, recover from that one"
+        "All other writes are lost, even acknowledged ones: for example, a deleted user may exist again. If \
+             another surviving node has more data, recover from that node"
     ));
     print_line(format_args!(
-        "The entries that it voted for are applied without the lost ones. So a write in them may take effect \
+        "The entries that this node voted for are applied, and the missing entries are skipped. So a write may take effect \
              even if it was answered with a conflict or was refused"
     ));
     if old.has_left || fence_in(&found.paths.store)?.is_some() {
-        print_line(format_args!("This node was removed from the cluster or is fenced, so others may have more"));
+        print_line(format_args!(
+            "This node was removed from the cluster or is fenced, so other nodes may have newer data"
+        ));
     }
     if found.facts.is_retired {
-        print_line(format_args!("A recovered cluster has replaced this node, so the nodes of that one have more"));
+        print_line(format_args!(
+            "A recovered cluster has replaced this node, so the nodes of that cluster have newer data"
+        ));
     }
     Ok(())
 }
@@ -200,24 +217,26 @@ struct KnownAddresses {
     lost: Vec<Addresses>,
 }
 
-fn addresses(old: &OldStore, data: &Path, config: &Options) -> KnownAddresses {
+fn find_known_addresses(old: &OldStore, data: &Path, config: &Options) -> KnownAddresses {
     let id = Id::from(old.identity.node as usize);
     let in_log = |node: Id| {
         let known = old.voted.settings.as_ref()?.registration(node).filter(|known| !known.rpc.is_empty())?;
-        Some([known.rpc.clone(), known.http.clone()])
+        Some(Addresses { rpc: known.rpc.clone(), http: known.http.clone() })
     };
-    let in_file = |node: Id| config.nodes.get(usize::from(node)).map(|it| [(*it.rpc).into(), (*it.store).into()]);
-    // Prefer the file, which says where the node will run, possibly on another host. But if the
-    // file has port 0, only the log has the port that the system chose.
+    let in_file = |node: Id| {
+        config.nodes.get(usize::from(node)).map(|it| Addresses { rpc: (*it.rpc).into(), http: (*it.store).into() })
+    };
+    // Prefer the configuration file, which says where the node will run, possibly on another host.
+    // But if that file gives port 0, only the replicated log has the port that the system chose.
     let is_fixed = |addresses: &Addresses| addresses.iter().all(|at| split(at).is_some_and(|(_, port)| port != 0));
     let own = in_file(id).filter(is_fixed).or(in_log(id)).or(in_file(id));
-    let own = own.unwrap_or_else(|| ["HOST:PORT"; 2].map(Arc::from));
+    let own = own.unwrap_or_else(|| Addresses { rpc: Arc::from("HOST:PORT"), http: Arc::from("HOST:PORT") });
     let voters = old.voted.configurations(&old.replica.configurations).latest().1.voters();
     let lost: Vec<Addresses> = voters.filter(|it| *it != id).filter_map(|it| in_log(it).or(in_file(it))).collect();
     let mut previous = Vec::from_iter(last_address_in(data, old.identity.node));
-    previous.extend(in_log(id).map(|[rpc, _]| rpc.to_string()));
+    previous.extend(in_log(id).map(|addresses| addresses.rpc.to_string()));
     if previous.is_empty() {
-        previous.push(own[0].to_string());
+        previous.push(own.rpc.to_string());
     }
     KnownAddresses { own, previous, lost }
 }

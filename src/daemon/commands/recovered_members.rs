@@ -15,29 +15,40 @@ const VALIDITY_DAYS: u32 = 365;
 const ADDED_MAX: usize = 8;
 
 /// A node's addresses for peers and for clients.
-pub type Addresses = [Arc<str>; 2];
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Addresses {
+    pub rpc: Arc<str>,
+    pub http: Arc<str>,
+}
 
-/// Parses and validates the values of `--add`. `own` holds the survivor's addresses, and `lost`
-/// those of the old cluster's other members.
-pub fn addresses(add: &[String], own: &Addresses, lost: &[Addresses]) -> Result<Vec<Addresses>, String> {
+impl Addresses {
+    /// Returns the address for peers, and then the address for clients.
+    pub fn iter(&self) -> impl Iterator<Item = &Arc<str>> {
+        [&self.rpc, &self.http].into_iter()
+    }
+}
+
+/// Parses and validates the values of `--add`. `own` holds the addresses of the node that is being
+/// recovered, and `lost` those of the old cluster's other members.
+pub fn parse_added_nodes(add: &[String], own: &Addresses, lost: &[Addresses]) -> Result<Vec<Addresses>, String> {
     let mut all = vec![own.clone()];
     for text in add {
         let (rpc, http) =
             text.split_once(',').map_or((text.trim(), None), |(rpc, http)| (rpc.trim(), Some(http.trim())));
-        let previous_http = lost.iter().find(|[old, _]| **old == *rpc).map(|[_, http]| http.clone());
-        let http = http
-            .map(Arc::from)
-            .or(previous_http)
-            .unwrap_or_else(|| guess_client_address(rpc, Some([&own[0], &own[1]])).into());
-        let new: Addresses = [rpc.into(), http];
-        for address in &new {
+        let previous_http = lost.iter().find(|old| *old.rpc == *rpc).map(|old| old.http.clone());
+        let http = http.map(Arc::from).or(previous_http).unwrap_or_else(|| {
+            guess_client_address(rpc, Some(crate::join_command::ExampleAddresses { rpc: &own.rpc, http: &own.http }))
+                .into()
+        });
+        let new = Addresses { rpc: rpc.into(), http };
+        for address in new.iter() {
             check_advertised(address).map_err(|why| format!("--add: {why}"))?;
             if address.len() > TEXT_MAX {
                 return Err(format!("--add: {address:?} has more than {TEXT_MAX} bytes"));
             }
         }
-        let is_taken = |address: &Arc<str>| all.iter().flatten().any(|other| other == address);
-        if let Some(taken) = new.iter().find(|address| is_taken(address) || new[0] == new[1]) {
+        let is_taken = |address: &Arc<str>| all.iter().flat_map(Addresses::iter).any(|other| other == address);
+        if let Some(taken) = new.iter().find(|address| is_taken(address) || new.rpc == new.http) {
             return Err(format!(
                 "--add: {taken} is used twice. Give each node its own addresses, as in --add RPC,HTTP"
             ));
@@ -57,7 +68,12 @@ pub fn host(address: &str) -> &str {
 /// Creates certificates for the `added` nodes of `cluster`, if the CA's key is in the same
 /// directory as its certificate. Otherwise prints the command that creates them. `file` is the path
 /// from which `config` was read.
-pub fn certify(added: &[(u64, Addresses)], cluster: &str, config: &Options, file: &str) -> Result<(), String> {
+pub fn create_certificates(
+    added: &[(u64, Addresses)],
+    cluster: &str,
+    config: &Options,
+    file: &str,
+) -> Result<(), String> {
     let Some(tls) = config.tls.as_ref().filter(|_| !added.is_empty()) else { return Ok(()) };
     let directory = tls.certificate.parent().unwrap_or(Path::new("."));
     if !tls.certificate.ends_with("node{node}.pem") {
@@ -81,16 +97,16 @@ pub fn certify(added: &[(u64, Addresses)], cluster: &str, config: &Options, file
         let mut hosts: Vec<String> = hosts.map(|node| option("node", &node)).collect();
         hosts.dedup();
         print_line(format_args!(
-            "Make certificates for the new nodes where ca.key is, with --into for its directory. Copy to each host its own node \
+            "Create the new nodes' certificates on the host that has ca.key, with --into naming the key's directory. Copy to each host its own node \
              files, ca.pem, revoked.pem and {file}:"
         ));
-        print_line(format_args!("{} {}{}", command("certs"), word(file), hosts.concat()));
+        print_line(format_args!("{} {}{}", node_command_line("certs"), word(file), hosts.concat()));
     }
     Ok(())
 }
 
 /// Returns the command line `node TASK`, using the name under which this binary is installed.
-pub fn command(task: &str) -> String {
+pub fn node_command_line(task: &str) -> String {
     with_installed_names(&format!("`node {task}")).trim_start_matches('`').to_owned()
 }
 
@@ -100,8 +116,9 @@ mod tests {
 
     #[test]
     fn an_added_node_needs_addresses_that_peers_can_dial() {
-        let add = |text: &str| addresses(&[text.to_owned()], &["a:3000".into(), "a:4000".into()], &[]);
-        assert_eq!(add(" b:3000 "), Ok(vec![["b:3000".into(), "b:4000".into()]]));
+        let own = Addresses { rpc: "a:3000".into(), http: "a:4000".into() };
+        let add = |text: &str| parse_added_nodes(&[text.to_owned()], &own, &[]);
+        assert_eq!(add(" b:3000 "), Ok(vec![Addresses { rpc: "b:3000".into(), http: "b:4000".into() }]));
         for (text, why) in [
             ("http://b:3000", "is a URL"),
             ("b:3000,https://b:4000", "is a URL"),

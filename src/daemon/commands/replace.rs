@@ -15,9 +15,9 @@ use crate::transport::pins::has_joined_in;
 use paxos_runtime::options::{Listen, NodeConfig, Options};
 use std::path::Path;
 
-/// Builds the configuration of node `index`, which joined the cluster and has the data directory
-/// `data`. `options` is the new path of the `--config` file of its `node join` command, if that
-/// file has moved.
+/// Builds the configuration of node `index`, which was started with `node join` and has the data
+/// directory `data`. If `options` is given, it is read instead of the `--config` file with which
+/// the node was last started.
 fn config_of_joined_node(data: &Path, index: usize, options: Option<&Path>) -> Result<Options, String> {
     let path = data.display();
     let identity = identity_in(data).map_err(|error| format!("{path}: {error}"))?;
@@ -37,9 +37,10 @@ fn config_of_joined_node(data: &Path, index: usize, options: Option<&Path>) -> R
 
 /// Makes node `index` expect a new store from `peer`.
 ///
-/// `from` is the configuration file, or the data directory of a node that joined later. Such a node
-/// has its `options` in a separate file. With `accept_lost_writes`, the node accepts the new store
-/// even if acknowledged writes may be lost, unless the cluster's feature level has revisions.
+/// `from` is the configuration file, or the data directory of a node that joined later. With a data
+/// directory, `options` may name the node's configuration file. If `accept_lost_writes` is true,
+/// the node accepts the new store even if acknowledged writes may be lost. That flag has no effect
+/// from feature level 2 on, where the cluster would reuse revisions.
 pub fn replace(
     from: &Path,
     options: Option<&Path>,
@@ -61,7 +62,7 @@ pub fn replace(
     let data = &own.data;
     let field = config.field(local_node.index(), "data");
     let peer_in_file = match has_joined {
-        true => Err(format!("node {index} knows no member {peer}")),
+        true => Err(format!("node {peer} is not a member of the cluster, as far as node {index} knows")),
         false => config.node(peer).map(drop).map_err(|error| error.to_string()),
     };
     if peer == index {
@@ -71,11 +72,12 @@ pub fn replace(
         peer_in_file?;
         return Err(format!("{field}: there is no directory {}", data.display()));
     }
-    // A running node would not notice that it should expect a new store. Opening the node's own
-    // store fails if the node is running, and keeps the node from starting during this command.
+    // The node must be stopped, because a running node would not notice this command's change.
+    // Opening the node's store enforces that: it fails if the node is running, and it keeps the
+    // node from starting until this command ends.
     let (mut store, pins) = open_store(&config, local_node, true)?;
     let stored = store.load().map_err(|error| format!("{field}: {error}"))?;
-    let node = StoppedNode::new(&config, (index, has_joined), stored.as_ref());
+    let node = StoppedNode::new(&config, index, has_joined, stored.as_ref());
     let may_lose_writes = node.may_accept_lost_writes();
     let accept_lost_writes = accept_lost_writes && may_lose_writes;
     // A peer that joined later is listed only in the log, not in the configuration file.
@@ -84,15 +86,16 @@ pub fn replace(
     }
     if !accept_lost_writes && !pins.is_whole(stored.as_ref().map_or(0, |stored| stored.decided)) {
         return Err(format!(
-            "node {peer} is not replaced, because answered writes could be lost: node {index} is fenced, or has a new store itself \
-             that has not caught up. Run the command at another node. If none is left, run `node recover`"
+            "node {peer} is not replaced, because acknowledged writes could be lost: node {index} is fenced, or has a new store itself \
+             that has not caught up. Run the command at another node. If no other node is left, run `node recover`"
         ));
     }
     if let Some(known) = pins.known(peer as u64)
         && !accept_lost_writes
     {
-        // The operator may run the command at each node in turn, and this node may already have
-        // learned of the new store from the log.
+        // The operator may run this command at each node in turn. By then, this node may already
+        // have learned of the peer's new store from the replicated log, and there is nothing left
+        // to do.
         if pins.is_successor(peer as u64) && node.status_on(peer, known)?.is_some() {
             print_line(format_args!("node {index} has already admitted the new store that node {peer} runs on"));
             return Ok(());
@@ -114,7 +117,7 @@ pub fn replace(
                     if has_joined { String::new() } else { format!(" {index}") }
                 ),
             };
-            format!("node {peer} is not replaced, because answered writes could be lost: {why}. {remedy}")
+            format!("node {peer} is not replaced, because acknowledged writes could be lost: {why}. {remedy}")
         })?;
     }
     let is_safe = node.is_pair(peer);

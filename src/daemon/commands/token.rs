@@ -17,8 +17,9 @@ pub fn missing_node_number_error(path: &Path) -> String {
     format!("{} is not a data directory. With a configuration file, also give the node number", path.display())
 }
 
-/// Makes a token for `user` at one node. With an `index`, `from` is a configuration file and
-/// `index` selects the node. Without one, `from` is the node's data directory.
+/// Creates and prints an administrator token for `user`, and saves it in a node's data directory
+/// for that node to activate. If `index` is given, `from` is a configuration file and `index`
+/// selects the node. Otherwise `from` is the node's data directory.
 pub fn token(from: &Path, index: Option<usize>, user: &str, prepare: bool) -> Result<(), String> {
     let data: PathBuf = match index {
         Some(_) if from.is_dir() => return Err(unexpected_directory_error(from)),
@@ -40,7 +41,9 @@ pub fn token(from: &Path, index: Option<usize>, user: &str, prepare: bool) -> Re
     } else {
         "From then on, every client needs a token or a certificate"
     };
-    tracing::info!("{user:?} may administer the cluster with this token a few seconds after the node runs. {effect}");
+    tracing::info!(
+        "{user:?} may administer the cluster with this token once the node has been running for a few seconds. {effect}"
+    );
     if data.join(STORE_FILE).exists() && !is_in_use(&data) {
         tracing::warn!(
             "the node is stopped. The token takes effect at its next start, even if {user:?} has been removed or has got \

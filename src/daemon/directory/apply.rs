@@ -27,11 +27,12 @@ use std::path::{Path, PathBuf};
 /// The directory to which the files of an earlier recovery attempt are moved.
 const ABANDONED_DIRECTORY: &str = "abandoned-recovery";
 
-/// A check that fails if the node could not start. It yields the node's sockets, unless the caller
-/// has already bound them.
+/// A future that fails if the node would be unable to start. It yields the node's bound sockets,
+/// unless the caller has already bound them.
 pub type StartCheck<'a> = LocalBoxFuture<'a, Result<Option<NodeSockets>, String>>;
 
-/// The data that the steps check and write. Each kind of request uses only some of the fields.
+/// The inputs that the steps of a plan need. Each kind of request (a start or a recovery) uses only
+/// some of the fields.
 #[derive(Default)]
 pub struct PlanInputs<'a> {
     pub start: Option<StartCheck<'a>>,
@@ -40,17 +41,23 @@ pub struct PlanInputs<'a> {
     pub bootstrap: Vec<u8>,
     /// The disk space that the keys of the seed (the etcd snapshot to restore) may need, in bytes.
     pub seed_bytes: u64,
-    /// For an initial member that restores alone: its configuration, and the peer addresses of the
-    /// members that it leaves out.
-    pub founders: Option<(&'a Options, Vec<String>)>,
+    pub solo_restore: Option<SoloRestore<'a>>,
+}
+
+/// A member that `--force-new-cluster` makes restore an etcd snapshot alone, without the other
+/// initial members that the snapshot was restored for.
+pub struct SoloRestore<'a> {
+    pub config: &'a Options,
+    /// The peer addresses of the other initial members, none of which may be running.
+    pub left_out: Vec<String>,
 }
 
 /// The state of a plan while it is being executed.
 struct PlanExecution<'a> {
     found: Inspection,
     inputs: PlanInputs<'a>,
-    /// Kept bound until the operation ends, so that a second process with the same flags fails its
-    /// start check.
+    /// The node's sockets. They stay bound until the plan has been executed, so that a second
+    /// process with the same flags fails before it changes any file.
     sockets: Option<NodeSockets>,
     /// The new store, while it is being built.
     building: Option<DiskStore<Mvcc>>,
@@ -61,9 +68,9 @@ pub async fn apply(plan: &Plan, found: Inspection, inputs: PlanInputs<'_>) -> Re
     let mut operation = PlanExecution { found, inputs, sockets: None, building: None };
     for step in plan.steps.iter().copied() {
         if let Step::Check(need) = step {
-            operation.check(need).await?;
-        } else if let Err(error) = operation.change(step) {
-            let place = if step == Step::Retire { &operation.found.paths.store } else { operation.folder() };
+            operation.check_precondition(need).await?;
+        } else if let Err(error) = operation.execute_step(step) {
+            let place = if step == Step::Retire { &operation.found.paths.store } else { operation.target_directory() };
             let why = format!("{} cannot be written: {error}", place.display());
             if !plan.may_fail(step) {
                 let is_before_activation = matches!(step, Step::BeginNew | Step::FillNew | Step::LinkSeed);
@@ -71,7 +78,7 @@ pub async fn apply(plan: &Plan, found: Inspection, inputs: PlanInputs<'_>) -> Re
                 return Err(if is_before_activation { format!("{why}. The old data is unchanged") } else { why });
             }
             let effect = if step == Step::Retire {
-                "It is not retired: start no node on it"
+                "That directory could not be marked as retired: do not start a node on it"
             } else {
                 "Some unused files remain"
             };
@@ -98,22 +105,29 @@ fn files_of_attempt(data: &Path) -> io::Result<Vec<PathBuf>> {
 
 impl PlanExecution<'_> {
     /// Returns the directory in which the operation writes.
-    fn folder(&self) -> &Path {
+    fn target_directory(&self) -> &Path {
         self.found.paths.etcd.as_ref().map_or(&self.found.paths.new, |etcd| &etcd.member)
     }
 
-    fn etcd(&self) -> (&EtcdDirectory, &EtcdData) {
-        self.found.paths.etcd.as_ref().zip(self.found.etcd.as_ref()).expect("the plan takes over what was found")
+    fn etcd_directory(&self) -> &EtcdDirectory {
+        self.found.paths.etcd.as_ref().expect("only a start of `paxos-etcd` takes over etcd's files")
     }
 
-    async fn check(&mut self, need: Precondition) -> Result<(), String> {
+    fn etcd_data(&self) -> &EtcdData {
+        self.found.etcd.as_ref().expect("a plan takes over etcd's files only if the inspection found them")
+    }
+
+    async fn check_precondition(&mut self, need: Precondition) -> Result<(), String> {
         match need {
-            Precondition::Start => self.sockets = self.inputs.start.take().expect("only a start has this need").await?,
+            Precondition::Start => {
+                self.sockets =
+                    self.inputs.start.take().expect("only a plan that starts a node has this precondition").await?
+            }
             Precondition::Permission => {
                 let StorePaths { new, etcd, .. } = &self.found.paths;
                 let of_etcd = etcd.iter().filter(|_| self.found.etcd.is_some());
                 let mut paths = Vec::from_iter(of_etcd.flat_map(|it| [it.member.join("snap"), it.wal.clone()]));
-                paths.extend([nearest_existing(self.folder()).into(), new.join(STORE_FILE)]);
+                paths.extend([nearest_existing(self.target_directory()).into(), new.join(STORE_FILE)]);
                 for path in paths.iter().filter(|path| path.exists()) {
                     accessat(CWD, path, Access::WRITE_OK, AtFlags::empty()).map_err(|error| {
                         format!("nothing was changed: {} cannot be written: {error}", path.display())
@@ -122,20 +136,21 @@ impl PlanExecution<'_> {
             }
             Precondition::Space => {
                 let (bytes, freed) = match &self.inputs.new {
-                    // This is a lower bound. The real size is checked once the store is filled,
-                    // before the step that activates it.
+                    // The size of the current keys and values is only a lower bound for the new
+                    // store. `Step::FillNew` checks the real size, before the new store is
+                    // activated.
                     Some(new) => (new.state.snapshot.machine.present_bytes(), self.discarded_bytes()),
-                    None => (self.inputs.seed_bytes, self.etcd().1.freed_bytes(self.etcd().0)),
+                    None => (self.inputs.seed_bytes, self.etcd_data().freed_bytes(self.etcd_directory())),
                 };
                 let needed = required_free_bytes(bytes);
-                let free = free_bytes(nearest_existing(self.folder())).saturating_add(freed);
+                let free = free_bytes(nearest_existing(self.target_directory())).saturating_add(freed);
                 if needed >= free {
                     let upper_bound_mib =
                         self.inputs.new.as_ref().map(|_| required_free_bytes(3 * bytes).div_ceil(1 << 20));
                     let upper_bound_note =
                         upper_bound_mib.map(|mib| format!(". It may need up to {mib} MiB")).unwrap_or_default();
                     let needed = needed.div_ceil(1 << 20);
-                    let folder = self.folder().display();
+                    let folder = self.target_directory().display();
                     let free = free >> 20;
                     return Err(format!(
                         "nothing was changed: the new store needs more than {needed} MiB, and the file system of {folder} has \
@@ -144,10 +159,10 @@ impl PlanExecution<'_> {
                 }
             }
             Precondition::NoOtherInitialMember => {
-                let known = self.inputs.founders.as_ref().zip(self.sockets.as_ref());
-                let ((config, others), sockets) = known.expect("the start of a founder was checked");
-                if let Some(other) = find_initial_member(others, (&config.nodes[0].rpc, &sockets.peers), config).await?
-                {
+                let known = self.inputs.solo_restore.as_ref().zip(self.sockets.as_ref());
+                let (SoloRestore { config, left_out: others }, sockets) =
+                    known.expect("the start check of an initial member has bound its sockets");
+                if let Some(other) = find_initial_member(others, &config.nodes[0].rpc, &sockets.peers, config).await? {
                     return Err(format!(
                         "nothing was changed: --force-new-cluster would restore the snapshot alone, but another member of \
                          this restore answers at {other}. Remove the flag. To start alone, first stop the other members"
@@ -167,7 +182,7 @@ impl PlanExecution<'_> {
     }
 
     /// Executes one step that changes files.
-    fn change(&mut self, step: Step) -> Result<(), Box<dyn Error>> {
+    fn execute_step(&mut self, step: Step) -> Result<(), Box<dyn Error>> {
         let StorePaths { store, new, etcd } = &self.found.paths;
         match step {
             Step::Check(_) => {}
@@ -175,7 +190,8 @@ impl PlanExecution<'_> {
             Step::SetNewAside => self.set_new_aside()?,
             Step::BeginNew => self.begin_new()?,
             Step::FillNew => {
-                let (cluster, building) = self.inputs.new.take().zip(self.building.as_mut()).expect("it was begun");
+                let (cluster, building) =
+                    self.inputs.new.take().zip(self.building.as_mut()).expect("`BeginNew` precedes `FillNew`");
                 building.commit(&cluster.state)?;
                 let usage = building.usage();
                 if usage.is_nearly_full() && usage.limit < (cluster.config.store_max_mib as u64) << 20 {
@@ -189,7 +205,7 @@ impl PlanExecution<'_> {
                 revision_jump::log(cluster.jump, cluster.state.snapshot.machine.revision());
             }
             Step::SetStoreAside => {
-                let aside = files::unused_name(self.folder(), BEFORE_RECOVERY_PREFIX);
+                let aside = files::unused_name(self.target_directory(), BEFORE_RECOVERY_PREFIX);
                 files::rename(store, &aside)?;
                 tracing::warn!(
                     old_files = %aside.display(),
@@ -197,8 +213,8 @@ impl PlanExecution<'_> {
                 );
             }
             Step::ActivateNew => {
-                // A failed start may have left this file behind, and the rename needs an empty
-                // target directory.
+                // The rename needs an empty target directory, but a failed start may have left
+                // `bootstrap.json` in it.
                 files::remove(&store.join(BOOTSTRAP_FILE))?;
                 files::rename(new, store)?;
                 files::remove(&store.join(ORIGIN_FILE))?;
@@ -209,26 +225,26 @@ impl PlanExecution<'_> {
                 files::remove(&new.join(ORIGIN_FILE))?;
             }
             Step::ForgetSurvivor => files::remove(&new.join(ORIGIN_FILE))?,
-            Step::LinkSeed => self.etcd().1.link_seed(self.etcd().0)?,
-            Step::BlockEtcd => placeholders::block_etcd(self.folder())?,
-            Step::ClearEtcd => self.etcd().1.clear(self.etcd().0)?,
+            Step::LinkSeed => self.etcd_data().link_seed(self.etcd_directory())?,
+            Step::BlockEtcd => placeholders::block_etcd(self.target_directory())?,
+            Step::ClearEtcd => self.etcd_data().remove_original_files(self.etcd_directory())?,
             Step::DiscardSeed => {
                 etcd.iter().flat_map(|it| it.seed().leftovers).try_for_each(|it| files::remove(&it))?
             }
             Step::RecordMember => {
                 crate::private_files::create_directory(store)?;
-                placeholders::block_etcd(self.folder())?;
+                placeholders::block_etcd(self.target_directory())?;
                 files::write(&store.join(BOOTSTRAP_FILE), &self.inputs.bootstrap)?;
             }
-            Step::RecordFlag(true) => files::write(&self.folder().join(FORCE_MARKER_FILE), b"")?,
-            Step::RecordFlag(false) => files::remove(&self.folder().join(FORCE_MARKER_FILE))?,
+            Step::RecordFlag(true) => files::write(&self.target_directory().join(FORCE_MARKER_FILE), b"")?,
+            Step::RecordFlag(false) => files::remove(&self.target_directory().join(FORCE_MARKER_FILE))?,
         }
         Ok(())
     }
 
     fn set_new_aside(&self) -> io::Result<()> {
         let new = &self.found.paths.new;
-        let aside = files::unused_name(self.folder(), ABANDONED_DIRECTORY);
+        let aside = files::unused_name(self.target_directory(), ABANDONED_DIRECTORY);
         if self.found.paths.etcd.is_some() {
             files::rename(new, &aside)?;
         } else {
@@ -262,8 +278,8 @@ impl PlanExecution<'_> {
         let removed = match self.building.take() {
             None => Ok(()),
             Some(_) if etcd.is_some() => files::remove(new),
-            // Keep the token file: the operator created it, and expects it to apply at the next
-            // attempt.
+            // Delete everything but the file that `node token` wrote: the operator expects that
+            // token to take effect at the next attempt.
             Some(_) => files_of_attempt(new).and_then(|all| {
                 all.iter().filter(|file| !file.ends_with(NEW_TOKEN_FILE)).try_for_each(|file| files::remove(file))
             }),

@@ -1,6 +1,7 @@
 //! Takes over an etcd data directory: either one that `etcdutl snapshot restore` created, or that
 //! of a single-member cluster. etcd's files determine the initial members, regardless of the flags.
-//! Those members restore etcd's `db` through the log; that `db` is called the seed.
+//! Those members load the keys of etcd's `db` file into the new cluster through the replicated log.
+//! That file is called the seed.
 //!
 //! The takeover is one atomic step: a placeholder replaces `member/snap/db`. Before that step,
 //! etcd's files have only been hard-linked, so etcd can still run, and a later start begins the
@@ -18,8 +19,8 @@ use std::io::{self, BufReader, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// The subdirectory of `member` that holds the seed and the list of initial members, until the
-/// cluster has restored the data.
+/// The subdirectory of `member` that holds the seed (etcd's `db` file) and the list of initial
+/// members, until the cluster has restored the data from that file.
 const RESTORE_DIRECTORY: &str = "restore";
 const INITIAL_MEMBERS_FILE: &str = "restore/cluster.json";
 /// The subdirectory of `member` that preserves etcd's original files. etcd can use it as a data
@@ -30,14 +31,17 @@ const UNFINISHED_PRESERVED_DIRECTORY: &str = "before-swap.new";
 /// Where an etcd `db` comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum DbOrigin {
+    /// `etcdutl snapshot restore` wrote it.
     Restore,
+    /// etcd ran on it as the only member of its cluster.
     OnlyMember,
-    /// An earlier start has taken the directory over.
+    /// An earlier start of `paxos-etcd` moved it to `member/restore`.
     EarlierStart,
 }
 
-/// The paths of an etcd data directory. All our state is below `member`, since runbooks move, copy
-/// and erase that subdirectory. `docs/reference/files.md` lists the files.
+/// The paths of an etcd data directory. `paxos-etcd` keeps all its state below `member`, since
+/// operators' procedures for etcd move, copy and erase that subdirectory. `docs/reference/files.md`
+/// lists the files.
 #[derive(Clone)]
 pub struct EtcdDirectory {
     pub path: PathBuf,
@@ -97,16 +101,19 @@ fn lock(db: &Path, wal: &Path) -> Result<File, String> {
 }
 
 impl EtcdDirectory {
-    /// Returns the location of the seed after the takeover.
+    /// Returns where the seed (etcd's `db` file, from which the cluster restores its keys) is
+    /// stored after the takeover, and which files to delete once the restore has finished.
     pub fn seed(&self) -> Seed {
         let restore = self.member.join(RESTORE_DIRECTORY);
-        // Release 0.3.0 keeps etcd's WAL until the restore has ended.
+        // If release 0.3.0 began this restore, etcd's WAL is still there, and must be deleted once
+        // the restore has finished.
         let is_legacy = restore.exists() && self.member.join("snap").is_file();
         let wal = wal_files(&self.wal).into_iter().filter(|_| is_legacy);
         Seed { file: restore.join("db"), leftovers: wal.chain([restore]).collect() }
     }
 
-    /// Opens the seed that an earlier start has left in `member/restore`.
+    /// Locks the etcd `db` file that an earlier start has moved to `member/restore`, and reads the
+    /// initial members that belong to it.
     pub fn read_seed(&self) -> Result<EtcdData, String> {
         let recorded =
             fs::read(self.member.join(INITIAL_MEMBERS_FILE)).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
@@ -119,7 +126,7 @@ impl EtcdDirectory {
 
     pub(super) fn refusal(&self, why: &str) -> String {
         format!(
-            "{} holds data of etcd, and is left untouched: {why}. Any cluster can move in by a snapshot: run \
+            "{} holds data of etcd, and is left untouched: {why}. To migrate any etcd cluster, use a snapshot: run \
              `etcdctl snapshot save`, and start on the directory that `etcdutl snapshot restore` makes of it. Or \
              copy a running etcd with `kv import`: see docs/operate/import.md",
             self.path.display()
@@ -127,8 +134,8 @@ impl EtcdDirectory {
     }
 
     /// Determines whether the directory has etcd's files, our placeholders, or neither. Fails if
-    /// etcd's files may lack some writes of their cluster. With `has_store`, the files are only
-    /// detected, not read.
+    /// etcd's files may lack some writes of their cluster. If `has_store` says that the directory
+    /// already has a store of ours, etcd's files are only detected, not read.
     pub(super) fn inspect(&self, has_store: bool) -> Result<(EtcdFiles, Option<EtcdData>), String> {
         let EtcdDirectory { path, member, wal } = self;
         let has_data = |folder: &Path| match data_files_in(folder) {
@@ -138,7 +145,10 @@ impl EtcdDirectory {
         let refuse = |why: String| self.refusal(&why);
         for folder in ["snap", "wal", "proxy"].map(|name| path.join(name)) {
             if folder.canonicalize().ok() != wal.canonicalize().ok() && has_data(&folder)? {
-                return Err(refuse(format!("{} is not where a member with these flags has files", folder.display())));
+                return Err(refuse(format!(
+                    "{} has etcd files, but a member with these flags would not keep them there",
+                    folder.display()
+                )));
             }
         }
         let snap = member.join("snap");
@@ -146,13 +156,15 @@ impl EtcdDirectory {
         let is_blocked = snap.is_file() || placeholders::is_placeholder(&db);
         let without_data = if is_blocked { EtcdFiles::Blocked } else { EtcdFiles::Absent };
         if has_store {
-            // If a placeholder blocks etcd, then etcd cannot have run on the WAL.
+            // A WAL does not count as data if a placeholder keeps etcd from starting, because etcd
+            // cannot have written to it since.
             let has_files = !is_blocked && (has_data(&snap)? || has_data(wal)?);
             return Ok((if has_files { EtcdFiles::Data } else { without_data }, None));
         }
         if (is_blocked || !db.exists()) && self.seed().file.exists() {
-            // Release 0.3.0 takes over by renaming `snap`, and leaves behind a WAL on which etcd
-            // has never run.
+            // An earlier start has already taken over the `db`. If release 0.3.0 did that, it
+            // renamed `snap` and left behind the WAL of a restored snapshot. etcd has never run on
+            // that WAL, so it does not count as data.
             return Ok((if restored_cluster(wal).is_some() { EtcdFiles::Blocked } else { without_data }, None));
         }
         if !has_data(&snap)? && !has_data(wal)? && !has_data(&member.join("wal"))? {
@@ -173,8 +185,8 @@ impl EtcdData {
         self.origin == DbOrigin::Restore
     }
 
-    /// Returns how many bytes the takeover frees for the store by deleting the WAL of a restored
-    /// directory.
+    /// Returns how many bytes the takeover frees on the store's file system by deleting etcd's WAL.
+    /// This is 0 unless `etcdutl snapshot restore` created the directory.
     pub(super) fn freed_bytes(&self, directory: &EtcdDirectory) -> u64 {
         let freed = wal_files(&directory.wal).into_iter().filter(|_| self.is_restored());
         let device = directory.member.metadata().ok().map(|it| it.dev());
@@ -206,7 +218,7 @@ impl EtcdData {
     }
 
     /// Deletes etcd's data files from their original places, after the takeover.
-    pub(super) fn clear(&self, EtcdDirectory { member, wal, .. }: &EtcdDirectory) -> io::Result<()> {
+    pub(super) fn remove_original_files(&self, EtcdDirectory { member, wal, .. }: &EtcdDirectory) -> io::Result<()> {
         // If release 0.3.0 began the takeover, only the WAL lists the initial members. Save the
         // list before the WAL is deleted.
         files::write(&member.join(INITIAL_MEMBERS_FILE), &serde_json::to_vec(&self.cluster)?)?;
@@ -214,7 +226,7 @@ impl EtcdData {
         if aside.exists() {
             let kept = files::unused_name(member, PRESERVED_DIRECTORY);
             files::rename(&aside, &kept)?;
-            tracing::info!(path = %kept.display(), "etcd's files are kept aside, as they were before the swap");
+            tracing::info!(path = %kept.display(), "etcd's original files are preserved in this directory");
         }
         data_files_in(&member.join("snap"))?.iter().chain(&files_of_wal(wal)?).try_for_each(|file| files::remove(file))
     }

@@ -1,5 +1,5 @@
-//! Inspects the data directories, and collects the facts that the planner needs. Nothing is
-//! written.
+//! Inspects the data directories before a start or a recovery, so that
+//! [`paxos_model::storage::planner`] can decide what to do with them. Nothing is written.
 
 use super::etcd_files::{EtcdData, EtcdDirectory};
 use super::origin::{ORIGIN_FILE, Origin};
@@ -28,7 +28,7 @@ pub(super) const FORCE_MARKER_FILE: &str = "forced";
 /// `--force-new-cluster`.
 pub(super) const BEFORE_RECOVERY_PREFIX: &str = "before-recovery";
 
-/// The directories on which an operation works.
+/// The directories that a start or a recovery reads and changes.
 pub struct StorePaths {
     /// The data directory of the old store.
     pub store: PathBuf,
@@ -44,19 +44,20 @@ impl From<EtcdDirectory> for StorePaths {
     }
 }
 
-/// The result of an inspection: the planner's facts, and the stores that were read or locked to
-/// find them.
+/// What [`inspect`] found in the data directories: the input for the planner (`facts`), and the
+/// stores and etcd files that it has read or locked.
 pub struct Inspection {
     pub paths: StorePaths,
     pub old: Option<OldStore>,
     pub etcd: Option<EtcdData>,
-    pub(crate) built: Option<Built>,
+    pub(crate) built: Option<BuiltStore>,
     pub(crate) facts: Facts,
     pub(super) request: Request,
 }
 
-/// A new store that an earlier run has built completely.
-pub(crate) struct Built {
+/// The identity and the cluster settings of a new store that an earlier recovery has built
+/// completely.
+pub(crate) struct BuiltStore {
     pub(crate) identity: Identity,
     pub(crate) settings: Option<Arc<ClusterSettings>>,
 }
@@ -71,7 +72,8 @@ pub fn has_store(data: &Path) -> bool {
     }
 }
 
-/// Collects the facts for `request`. Fails if a file on which the plan depends cannot be read.
+/// Examines the directories in `paths`, and returns what the planner needs to know to plan
+/// `request`. Fails if a file on which the plan depends cannot be read.
 pub fn inspect(request: Request, paths: StorePaths, settings: &Settings) -> Result<Inspection, String> {
     let store = &paths.store;
     let mut facts = Facts {
@@ -92,10 +94,10 @@ pub fn inspect(request: Request, paths: StorePaths, settings: &Settings) -> Resu
     if !facts.has_store && paths.new.exists() {
         facts.set_aside = store.parent().map(stores_set_aside).unwrap_or_default();
     }
-    let read = || settings.read(store);
+    let read = || settings.read_old_store(store);
     let old = match request {
-        // The survivor's disk may be gone, or the new store may have been moved to the survivor's
-        // path.
+        // A recovered node must start even without the directory that it was recovered from. That
+        // disk may be gone, or the new store may have been moved to the old path.
         Request::StartRecovered => {
             let warn = |why: &String| {
                 tracing::warn!(
@@ -119,7 +121,7 @@ fn inspect_new_store(
     paths: &StorePaths,
     has_store: bool,
     settings: &Settings,
-) -> Result<(NewStore, Option<Built>), String> {
+) -> Result<(NewStore, Option<BuiltStore>), String> {
     let new = &paths.new;
     let is_forced = paths.etcd.is_some();
     if !new.exists() || !is_forced && can_create_store(new) {
@@ -129,22 +131,24 @@ fn inspect_new_store(
     let origin = Origin::read(new);
     let used = Ok((NewStore::Used { from: disk }, None));
     let unfinished = Ok((NewStore::Unfinished, None));
-    // `--force-new-cluster` writes this file last.
+    // `--force-new-cluster` writes `bootstrap.json` last, so a new store without that file is
+    // unfinished.
     if is_forced && !new.join(BOOTSTRAP_FILE).exists() {
         return unfinished;
     }
     let has_run = has_run_in(new) != Ok(false);
     let has_source = origin.as_ref().is_some_and(|it| it.source.is_some());
-    // If the old store exists, too, the planner only needs to know that the new directory has data.
+    // In these cases the planner only needs to know that the new directory has data, so do not read
+    // its store.
     if is_forced && has_store || is_in_use(new) || has_run && !has_source {
         return used;
     }
     if !new.join(STORE_FILE).exists() {
         return if origin.is_some() && !has_run { unfinished } else { used };
     }
-    let (identity, stored) = match peek(new) {
-        // Do not fail on a damaged store that has run: the node must still start, so that it can
-        // repair the store.
+    let (identity, stored) = match read_stored_state(new) {
+        // A node has already run on this store, which is damaged or empty. Do not fail: the node
+        // must still start, so that it can repair the store from its peers.
         Err(_) | Ok((_, None)) if has_run => return used,
         read => read?,
     };
@@ -152,25 +156,26 @@ fn inspect_new_store(
     let Some(disk) = disk.filter(|_| is_forced || new.join(ORIGIN_FILE).exists()) else { return used };
     let Origin { source, command, jump, .. } = origin.unwrap_or_default();
     let facts = NewStore::Built {
-        // Releases up to 0.4.0 record no source. Their new store begins with the survivor's decided
-        // slot and votes, so the source is derived from those.
+        // Releases up to 0.4.0 did not record how far the old node's log went. But a store that
+        // they built begins with the old node's decided slot and votes, so derive the position from
+        // the new store.
         from: source.unwrap_or_else(|| Source::of(disk, &stored, retired_for(&paths.store))),
         command: digest(command.as_bytes()),
         has_same_options: jump == Some((settings.jump.is_short, settings.jump.floor)),
         has_run,
     };
-    Ok((facts, Some(Built { identity, settings: stored.snapshot.settings.clone() })))
+    Ok((facts, Some(BuiltStore { identity, settings: stored.snapshot.settings.clone() })))
 }
 
-fn peek(data: &Path) -> Result<(Identity, Option<StoredOf<Mvcc>>), String> {
+fn read_stored_state(data: &Path) -> Result<(Identity, Option<StoredOf<Mvcc>>), String> {
     peek_locked(data, lock_for_reading(data).as_ref()).map_err(|error| error.to_string())
 }
 
-/// Describes the stores in `member` that `--force-new-cluster` has set aside. Skips any store that
-/// cannot be read, since it proves nothing.
+/// Returns the disk ID and the log position of each old store that `--force-new-cluster` has moved
+/// to a `before-recovery` directory in `member`. Skips stores that cannot be read.
 fn stores_set_aside(member: &Path) -> Vec<Source> {
     let folders = fs::read_dir(member).into_iter().flatten().flatten();
     let folders = folders.filter(|it| it.file_name().to_string_lossy().starts_with(BEFORE_RECOVERY_PREFIX));
-    let stores = folders.filter_map(|folder| peek(&folder.path()).ok());
+    let stores = folders.filter_map(|folder| read_stored_state(&folder.path()).ok());
     stores.map(|(identity, stored)| Source::of(identity.store.0, &stored.unwrap_or_default(), None)).collect()
 }

@@ -1,8 +1,8 @@
 //! Executes the operations that replace a store, such as a recovery or the takeover of etcd's
 //! files. Both `node` and `paxos-etcd` use it.
 //!
-//! `inspect` reads the facts, [`paxos_model::storage::planner`] decides, and `apply` changes
-//! the files. Nothing here decides what is done, or in which order.
+//! `inspect` examines the directories, [`paxos_model::storage::planner`] chooses the steps, and
+//! `apply` changes the files. Only the planner decides what is done, and in which order.
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
@@ -13,7 +13,7 @@ pub(crate) mod origin;
 mod refusals;
 mod survivor;
 
-pub use apply::{PlanInputs, StartCheck, apply};
+pub use apply::{PlanInputs, SoloRestore, StartCheck, apply};
 pub use etcd_files::{EtcdData, EtcdDirectory};
 pub use inspect::{Inspection, StorePaths, has_store, inspect};
 pub use survivor::{NewCluster, OldStore, Settings};
@@ -24,15 +24,16 @@ use paxos_model::storage::planner::{Refusal, Request, plan};
 use paxos_runtime::options::Options;
 use paxos_runtime::transport::pins::has_run_in;
 
-/// Returns whether the store in `data` was created by a recovery, and has not yet retired the
-/// survivor's old directory.
+/// Returns whether `node recover` created the store in `data`, and the old data directory has not
+/// yet been marked as retired (see [`retire_survivor`]).
 pub fn may_retire_survivor(data: &std::path::Path) -> bool {
     data.join(origin::ORIGIN_FILE).exists()
 }
 
-/// Retires the old directory from which node `number` was recovered, if the node starts at the
-/// survivor's address. `index` is the node's position in `config`. A recovery drill at another
-/// address retires nothing.
+/// Marks the old data directory from which node `number` was recovered as retired, so that no node
+/// starts on it again. This happens only if the node starts at the old node's address, so a
+/// recovery drill at another address has no effect on the real cluster. `index` is the node's
+/// position in `config`.
 pub async fn retire_survivor(config: &Options, index: usize, number: u64, start: StartCheck<'_>) -> Result<(), String> {
     let node = &config.nodes[index];
     let Some(origin) = Origin::read(&node.data) else { return Ok(()) };
@@ -42,8 +43,8 @@ pub async fn retire_survivor(config: &Options, index: usize, number: u64, start:
     }
     let paths = StorePaths { store: origin.data, new: node.data.clone(), etcd: None };
     let found = inspect(Request::StartRecovered, paths, &Settings::default())?;
-    // Only warn: a recovery at a new address looks the same as a drill, and during a drill the real
-    // cluster keeps serving.
+    // The old directory has been used since the recovery. At a different address, only warn: this
+    // may be a recovery drill, during which the real cluster keeps serving.
     if !takes_address && plan(Request::StartRecovered, &found.facts) == Err(Refusal::NewIsOutdated) {
         tracing::warn!(
             "{} has been in use since this store was recovered from it. Unless this is a drill, stop this node, and run \
@@ -56,8 +57,8 @@ pub async fn retire_survivor(config: &Options, index: usize, number: u64, start:
     if !takes_address {
         return Ok(());
     }
-    // The command line names another cluster or node than the store. Opening the store will report
-    // that error.
+    // Retire nothing if the store belongs to a different cluster or node than the command line
+    // says. Opening the store will report that mismatch.
     if found.built.as_ref().is_some_and(|it| (&it.identity.cluster, it.identity.node) != (&config.cluster, number)) {
         return Ok(());
     }

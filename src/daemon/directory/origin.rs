@@ -15,23 +15,25 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 /// The file that holds the [`Origin`]. It stays in the new data directory until the old directory
-/// is retired.
+/// has been retired, which means marked so that no node starts on it.
 pub(super) const ORIGIN_FILE: &str = "recovered_from.json";
 
 /// The data directory from which a node was recovered.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Origin {
     pub(crate) data: PathBuf,
-    /// The survivor's disk ID. The path is not enough: the directory may have been emptied or
-    /// replaced since.
+    /// The disk ID of the old data directory. The path alone does not identify the data: the
+    /// directory may have been emptied or replaced since the recovery.
     pub(crate) store: String,
-    /// The peer addresses at which the survivor last ran.
+    /// The peer addresses at which the old node last ran.
     pub(crate) addresses: Vec<String>,
     /// The command that starts the recovered node.
     pub(crate) command: String,
-    /// How far the survivor's log went. Releases up to 0.4.0 write neither this field nor `jump`.
+    /// How far the old node's log went at the time of the recovery. Releases up to 0.4.0 write
+    /// neither this field nor `jump`.
     pub(crate) source: Option<Source>,
-    /// The fields `is_short` and `floor` of the recovery's `RevisionJump`.
+    /// The options that chose the new cluster's first revision: whether it is kept within 14 digits
+    /// (`--etcd-revisions`), and the revision that it must exceed (`--revision-floor`).
     pub(crate) jump: Option<(bool, Revision)>,
 }
 
@@ -53,7 +55,7 @@ impl Origin {
     }
 }
 
-/// Fails if a recovered node has taken the place of the one in `data`.
+/// Fails if `data` is the old data directory of a node that `node recover` has replaced.
 pub(crate) fn refuse_retired(data: &Path) -> Result<(), String> {
     retired_for(data).map_or(Ok(()), |_| Err(retirement_message(data)))
 }

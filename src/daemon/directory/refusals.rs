@@ -8,7 +8,8 @@ use paxos_model::storage::planner::{NewStore, Plan, Refusal, Request, plan};
 use paxos_runtime::storage::STORE_FILE;
 
 impl Inspection {
-    /// Runs the planner on the inspected facts. Returns a refusal as an error message.
+    /// Returns the steps that carry out the request, given what the inspection found. If the
+    /// planner refuses the request, returns the reason and its remedy as an error message.
     pub fn plan(&self) -> Result<Plan, String> {
         plan(self.request, &self.facts).map_err(|refusal| self.explain(refusal))
     }
@@ -49,17 +50,17 @@ impl Inspection {
             ),
             Refusal::NewIsOutdated => format!(
                 "nothing was changed: {store} is missing, and {new} is left from an interrupted --force-new-cluster, so it \
-                 may lack later writes. Bring the store back, or move {new} aside. To start a new cluster from that old \
-                 data, rename it to {store}"
+                 may lack later writes. Put {store} back, or move {new} aside. To start a new cluster from the \
+                 possibly outdated data, rename {new} to {store}"
             ),
             Refusal::SeedIsOutdated => format!(
                 "nothing was changed: etcd's files are missing, and {} is left from an interrupted start, so it may lack \
-                 later writes. Bring etcd's files back, or move that folder aside",
+                 later writes. Put etcd's files back, or move that leftover folder aside",
                 self.paths.store.with_file_name("restore").display()
             ),
             Refusal::TwoStores => {
                 let ours = if self.facts.has_store { store } else { new };
-                let why = format!("{ours} has data, too. Move aside what you do not want");
+                let why = format!("{ours} has data, too. Move aside either that directory or etcd's files");
                 self.paths.etcd.as_ref().map_or(why.clone(), |etcd| etcd.refusal(&why))
             }
         }

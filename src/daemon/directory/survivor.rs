@@ -3,6 +3,7 @@
 
 use super::origin::Origin;
 use crate::StoredOf;
+use crate::daemon::commands::recovered_members::Addresses;
 use crate::daemon::started_with::{StartedWith, absolute};
 use crate::service::revision_jump;
 use crate::storage::identity::Identity;
@@ -17,12 +18,13 @@ use serde_json::{Value, json};
 use std::path::Path;
 use std::sync::Arc;
 
-/// The settings that apply to a store, from the command line or from `bootstrap.json`.
+/// The settings that are needed to read an old store and to recover from it. They come from the
+/// command line or from `bootstrap.json`.
 #[derive(Default)]
 pub struct Settings {
     pub config: Options,
     /// The number of the cluster's initial members; 0 if this node joined later.
-    pub founders: usize,
+    pub initial_member_count: usize,
     /// Whether the store was created to restore an etcd snapshot.
     pub uses_seed: bool,
     pub jump: RevisionJump,
@@ -43,17 +45,20 @@ pub struct NewCluster {
 }
 
 impl Settings {
-    pub(super) fn read(&self, data: &Path) -> Result<OldStore, String> {
-        let mut old = OldStore::read(data, self.founders, &self.config).map_err(|error| error.to_string())?;
+    pub(super) fn read_old_store(&self, data: &Path) -> Result<OldStore, String> {
+        let mut old =
+            OldStore::read(data, self.initial_member_count, &self.config).map_err(|error| error.to_string())?;
         old.facts.is_seeded = old.voted.machine.is_seeded();
         Ok(old)
     }
 
-    /// Builds a new cluster that consists of the `old` node and the `added` nodes.
-    pub fn recovered(&self, old: &OldStore, added: &[[Arc<str>; 2]]) -> NewCluster {
+    /// Builds, in memory, a new cluster that consists of the `old` node and of new nodes at the
+    /// `added` addresses.
+    pub fn recovered(&self, old: &OldStore, added: &[Addresses]) -> NewCluster {
+        let added = &added.iter().map(|node| [node.rpc.clone(), node.http.clone()]).collect::<Vec<_>>();
         let Settings { config, jump, .. } = self;
         let Identity { ref cluster, node, store, .. } = old.identity;
-        let mut state = revision_jump::recover((&old.replica, node as usize), old.stored.clone(), added, *jump);
+        let mut state = revision_jump::recover(&old.replica, node as usize, old.stored.clone(), added, *jump);
         replace_secret(&mut state.snapshot.machine);
 
         NewCluster {
@@ -75,9 +80,9 @@ impl Settings {
     }
 }
 
-/// Replaces the secret in the user table, as a restore does. The secret signs the names of users'
-/// sessions, and the new cluster reuses the IDs of lost sessions, so the old names must become
-/// invalid.
+/// Replaces the secret in the user table with a random one, as restoring a backup does. The secret
+/// signs the session names that are given to users. The new cluster may reuse the IDs of sessions
+/// that the recovery lost, so the names that the old cluster signed must become invalid.
 fn replace_secret(store: &mut Mvcc) {
     let with_new_secret = |mut users: Value| {
         users["secret"] = random_hex().into();

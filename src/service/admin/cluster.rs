@@ -16,14 +16,16 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// A handover request may be lost, so it is repeated after this time plus two round trips.
+/// A request to hand over the leadership may be lost, so it is sent again after this time plus two
+/// network round trips.
 const HANDOVER_RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// The cluster-wide settings, as one node sees them.
 pub(crate) struct ClusterSettings {
     pub(crate) node: u64,
     pub(crate) level: u32,
-    /// The settings in the log. At feature level 0, they come from the configuration file.
+    /// The settings that are in effect. They come from the replicated log or, at feature level 0,
+    /// from the configuration file.
     pub(crate) in_force: Arc<Settings>,
     /// The settings that the key-value store keeps in its own state.
     pub(crate) of_store: BTreeMap<&'static str, u64>,
@@ -72,7 +74,8 @@ impl Cluster {
         }
     }
 
-    /// Changes settings at all nodes, at the same slot. `wanted` maps names to new values.
+    /// Changes cluster-wide settings. The change goes through the log, so it takes effect at the
+    /// same slot on every node. `wanted` maps the names of settings to their new values.
     pub(crate) async fn change_settings(
         &self,
         context: &Context<'_>,
@@ -99,14 +102,14 @@ impl Cluster {
             let lists_settings = wanted.is_empty() || wanted.keys().any(|name| !known.contains_key(name));
             let store_settings = Vec::from_iter(settings_of(&state.machine).into_keys()).join(", ");
             Error::invalid(if lists_settings && !store_settings.is_empty() {
-                format!("{why}; the store has {store_settings}")
+                format!("{why}; the key-value store also has these settings: {store_settings}")
             } else {
                 why
             })
         })?;
         self.gate.check_session_origin(context).await?;
         let audited = begin_audit();
-        let done = self.node.act(context.deadline, context.operation(), Act::ChangeSettings(changes)).await;
+        let done = self.node.act(context.deadline, context.session_operation(), Act::ChangeSettings(changes)).await;
         audited.end(done.and_then(|done| match done {
             Done::Set { allowed: true, settings } => Ok(self.collect_settings(settings, &state.machine)),
             Done::Set { allowed: false, .. } => {
@@ -141,12 +144,12 @@ impl Cluster {
                 }
                 Next::Ready(settings) => settings,
             };
-            // If a member was added meanwhile, the raise is refused. The next iteration then checks
-            // that member's version, too.
+            // The state machine refuses to raise the level if a member was added since the check
+            // above. The next iteration of the loop then checks the new member's version, too.
             let audited = self.audit.begin(context.caller, "raise level", format!("to {}", level + 1));
             let settings = match self.raise_level(context, settings).await {
                 Ok(unchanged) if unchanged.level == level => {
-                    audited.refused();
+                    audited.discard_as_refused();
                     unchanged
                 }
                 raised => audited.end(raised)?,
@@ -184,7 +187,8 @@ impl Cluster {
         let mut status = self.node.status().clone();
         let leader = leader_of(&status.borrow());
         if let Some(to) = to.filter(|to| leader == Some(*to)) {
-            // The target may be about to hand over, so let a quorum confirm that it still leads.
+            // Node `to` already seems to be the leader, but that may be about to change. Run a read
+            // barrier, so that a quorum confirms who leads, and then check again.
             self.node.barrier(context.deadline, Consistency::Linearizable).await?;
             if leader_of(&status.borrow_and_update()) == Some(to) {
                 return Ok(to);
@@ -192,8 +196,9 @@ impl Cluster {
         }
         require_settings(self.node.common().borrow().settings.clone(), "a leader can hand over")?;
         if leader != Some(self.node.about.node) {
-            let who =
-                leader.map_or("nobody leads".into(), |leader| format!("node {leader} leads: send the request there"));
+            let who = leader.map_or("there is currently no leader".into(), |leader| {
+                format!("node {leader} leads: send the request there")
+            });
             return Err(Unavailable::NoLeader.because(format!("this node does not lead; {who}")));
         }
         if members.len() == 1 {
@@ -211,15 +216,16 @@ impl Cluster {
             let changed = timeout_at(retry_at, status.wait_for(|status| successor(status).is_some())).await;
             match (changed.ok().and_then(|status| successor(&*status.ok()?)), to) {
                 (Some(new_leader), Some(to)) if new_leader != to => {
-                    return Err(
-                        Unavailable::NoLeader.because(format!("node {new_leader} leads now, and not node {to}"))
-                    );
+                    return Err(Unavailable::NoLeader
+                        .because(format!("node {new_leader} became the leader instead of node {to}")));
                 }
                 (Some(new_leader), _) => return audited.end(Ok(new_leader)),
                 (None, _) if retry_at == context.deadline => {
                     // The outcome is unknown: a hung node may still take over when it resumes.
                     let who = to.map_or("no other node took".into(), |to| format!("node {to} did not take"));
-                    return Err(Error::write_unknown(&format!("{who} over in time: it may be down, or must catch up")));
+                    return Err(Error::write_unknown(&format!(
+                        "{who} over in time: the intended leader may be down, or may still have to catch up"
+                    )));
                 }
                 (None, _) => {}
             }

@@ -4,9 +4,10 @@
 //! hash in a file. The node commits the hash to the log and deletes the file. The user for whom the
 //! token was made becomes an administrator, and that user's previous token is revoked.
 //!
-//! Access control is enforced from then on. Nodes of the first release would not enforce it. To
-//! exclude them, the node first raises the cluster's feature level, the protocol version that all
-//! members must support. A *prepared* token does not turn access control on, and needs level 2.
+//! Access control is enforced from then on. Nodes of the first release would not enforce it, so
+//! they must be kept out of the cluster. The node therefore first raises the cluster's feature
+//! level, the protocol version that all members must support. A token that is created with
+//! [`prepare`] does not turn access control on, and needs feature level 2.
 
 use super::users::UserAdmin;
 use paxos_model::mvcc::FirstToken;
@@ -76,7 +77,7 @@ fn write_token_file(data: &Path, user: &str, prepare: bool) -> Result<String, St
     Ok(token)
 }
 
-fn read(file: &Path) -> io::Result<NewToken> {
+fn read_token_file(file: &Path) -> io::Result<NewToken> {
     let Object(content) = serde_json::from_slice(&fs::read(file)?)?;
     Ok(content)
 }
@@ -89,8 +90,8 @@ pub(crate) async fn run(users: Arc<UserAdmin>) {
         // Read on a blocking thread, because the disk may hang.
         let path = file.clone();
         if let Some(new) = spawn_blocking(move || read_if_present(&path)).await.unwrap_or_default() {
-            match commit(&users, &new).await {
-                Ok(true) => delete(file.clone(), new).await,
+            match commit_token(&users, &new).await {
+                Ok(true) => delete_token_file(file.clone(), new).await,
                 Ok(false) => {}
                 Err(why) => log_throttle::warn("the new token is not valid yet", "new token", why),
             }
@@ -101,24 +102,27 @@ pub(crate) async fn run(users: Arc<UserAdmin>) {
 
 /// Tries to commit the `new` token to the log. Returns `false` if the feature level had to be
 /// raised first, in which case the caller tries again.
-async fn commit(users: &UserAdmin, new: &NewToken) -> Result<bool, String> {
+async fn commit_token(users: &UserAdmin, new: &NewToken) -> Result<bool, String> {
     if !users.gate.prepare_for_users().await.map_err(|error| error.to_string())? {
         return Ok(false);
     }
     let added = users.gate.add_first_token(new.to_first_token(users.node.about.node)).await;
     added.map_err(|error| format!("it could not be committed to the log, and the node will retry: {error}"))?;
-    users.audit.begin(None, "change users", format!("make {} an administrator by `node token`", new.user)).done();
+    users
+        .audit
+        .begin(None, "change users", format!("make {} an administrator by `node token`", new.user))
+        .log_as_done();
     Ok(true)
 }
 
 /// Deletes the token `file` after the `new` token was committed.
-async fn delete(file: PathBuf, new: NewToken) {
+async fn delete_token_file(file: PathBuf, new: NewToken) {
     // Keep the file if `node token` has overwritten it with another token meanwhile.
-    let remove = move || if read(&file)?.number == new.number { fs::remove_file(file) } else { Ok(()) };
+    let remove = move || if read_token_file(&file)?.number == new.number { fs::remove_file(file) } else { Ok(()) };
     match spawn_blocking(remove).await {
         Ok(Ok(())) if new.prepare => tracing::info!(user = new.user, "the new token is in effect"),
         Ok(Ok(())) => tracing::info!(user = new.user, "the new token is in effect; clients must authenticate"),
-        Ok(Err(error)) => log_throttle::warn("cannot delete the file of a new token", "new token", error),
+        Ok(Err(error)) => log_throttle::warn("cannot delete the file with the new token's hash", "new token", error),
         Err(_) => {}
     }
 }
@@ -132,11 +136,11 @@ impl NewToken {
 
 /// Reads the token file. Returns `None` if it is missing or unreadable, and logs the latter case.
 fn read_if_present(file: &Path) -> Option<NewToken> {
-    match read(file) {
+    match read_token_file(file) {
         Ok(new) => Some(new),
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         Err(error) => {
-            log_throttle::warn("the file of a new token cannot be read", "new token", error);
+            log_throttle::warn("cannot read the file with the new token's hash", "new token", error);
             None
         }
     }

@@ -9,16 +9,16 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::sync::LazyLock;
 
-/// The prefix of the binaries' names in the Debian package, and with the Cargo feature
-/// `long-names`.
+/// The prefix that the binaries' names have (`paxos-node`, `paxos-kv`) if they come from the Debian
+/// package, or were built with the Cargo feature `long-names`.
 const LONG_PREFIX: &str = "paxos-";
 
 /// The prefix with which `node` and `kv` are installed: [`LONG_PREFIX`], or the empty string.
 static PREFIX: LazyLock<&str> = LazyLock::new(|| {
     let binary = std::env::args_os().next().map(std::path::PathBuf::from).unwrap_or_default();
     let unprefixed = binary.file_name().and_then(|name| name.to_str()?.strip_prefix(LONG_PREFIX));
-    // `paxos-etcd` has the prefix in every installation, so look at the other binaries in its
-    // directory.
+    // The name of the running binary does not help if it is `paxos-etcd`, which has the prefix in
+    // every installation. So also check under which name `kv` is installed in the same directory.
     let has_sibling = |name| std::env::current_exe().is_ok_and(|path| path.with_file_name(name).exists());
     if matches!(unprefixed, Some("node" | "kv")) || has_sibling("paxos-kv") && !has_sibling("kv") {
         LONG_PREFIX
@@ -76,14 +76,23 @@ pub fn is_loopback(address: &str) -> bool {
     is_loopback_host(address) || split(address).is_some_and(|(host, _)| is_loopback_host(host))
 }
 
+/// The addresses of an existing node, from which [`guess_client_address`] takes the port offset.
+#[doc(hidden)]
+pub struct ExampleAddresses<'a> {
+    /// The address for peers.
+    pub rpc: &'a str,
+    /// The address for clients.
+    pub http: &'a str,
+}
+
 /// Guesses the client address of a node from its peer address `rpc`.
 ///
 /// `example` has the peer and client addresses of another node, and the guess uses the same offset
 /// between the two ports. If that gives no usable port, the port is 4000.
 #[doc(hidden)]
-pub fn guess_client_address(rpc: &str, example: Option<[&str; 2]>) -> String {
+pub fn guess_client_address(rpc: &str, example: Option<ExampleAddresses<'_>>) -> String {
     let port_of = |address: &str| split(address).map(|(_, port)| i32::from(port));
-    let offset = example.and_then(|[rpc, http]| Some(port_of(http)? - port_of(rpc)?)).unwrap_or(0);
+    let offset = example.and_then(|ExampleAddresses { rpc, http }| Some(port_of(http)? - port_of(rpc)?)).unwrap_or(0);
     let (host, port) = split(rpc).unwrap_or((rpc, 0));
     let http_port = u16::try_from(i32::from(port) + offset).ok().filter(|http_port| ![0, port].contains(http_port));
     format!("{host}:{}", http_port.unwrap_or(4000))

@@ -4,7 +4,7 @@
 //! request is therefore always safe to repeat, at any node.
 
 use super::cluster::Cluster;
-use super::join_command::{guess_client_address, is_loopback, join_command, word};
+use super::join_command::{ExampleAddresses, guess_client_address, is_loopback, join_command, word};
 use super::members::{ListedMember, MemberState, id, member_state};
 use super::unfinished::PendingChange;
 use crate::service::auth::AuditRecord;
@@ -31,7 +31,8 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 /// The connection timeout when probing whether something already listens at a new node's address.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long the result of a [`QuorumCheck`] stays valid while an earlier change completes.
+/// The maximum age at which a [`QuorumCheck`] is still used. A change may have to wait for an
+/// earlier change, and then repeats a check that has become older than this.
 const QUORUM_CHECK_AGE_MAX: Duration = Duration::from_secs(2);
 
 /// A node to add.
@@ -55,7 +56,7 @@ pub(crate) struct ChangeOptions {
     pub(crate) force: bool,
 }
 
-/// A number before and after a membership change.
+/// A count, such as the number of voters, before and after a membership change.
 pub(crate) struct BeforeAfter {
     pub(crate) before: usize,
     pub(crate) after: usize,
@@ -67,12 +68,16 @@ pub(crate) struct MemberChangeReport {
     pub(crate) voters: BeforeAfter,
     /// The number of voter failures that the cluster tolerates.
     pub(crate) may_fail: BeforeAfter,
+    /// The other learners that still await their promotion. `voters.after` already counts them.
     pub(crate) not_voting_yet: Vec<u64>,
-    /// The node that was added, changed or removed. `None` in a dry run that stopped early.
+    /// The node that was added, changed or removed. `None` if a dry run stopped before making the
+    /// change.
     pub(crate) node: Option<u64>,
-    /// The command that starts the node, if it was added and has not run yet.
+    /// The shell command with which the operator starts the added node. `None` if no node was
+    /// added, or if the node has already been started.
     pub(crate) command: Option<String>,
-    /// Whether the members run `paxos-etcd`, which joins a cluster without that command.
+    /// Whether the members run the binary `paxos-etcd`. A new member then joins with etcd's flags,
+    /// and does not need `command`.
     pub(crate) is_like_etcd: bool,
 }
 
@@ -84,13 +89,16 @@ pub(crate) struct PreparedChange {
     pub(crate) peer_urls: Option<String>,
     desired: Desired,
     options: ChangeOptions,
-    /// The applied slot at the read barrier that authorized the caller.
+    /// The slot up to which this node had applied the log when the caller was authorized by a
+    /// linearizable read. Later steps use states that are at least this new.
     confirmed: Slot,
+    /// The cluster-wide settings at the time of the authorization.
     common: Common,
     quorum_check: Option<QuorumCheck>,
 }
 
-/// The result of checking whether a majority of the future voters responds.
+/// The result of checking whether a majority responds among the nodes that will be voters after a
+/// membership change.
 struct QuorumCheck {
     members: Vec<(Id, Role)>,
     has_quorum: bool,
@@ -147,7 +155,7 @@ impl Cluster {
             ));
         }
         port_of("rpc", &new.rpc)?;
-        let is_told = new.http.is_some();
+        let has_explicit_http = new.http.is_some();
         let http = new.http.clone().unwrap_or_else(|| self.guess_client_address(&new));
         port_of("http", &http)?;
         if http == new.rpc {
@@ -161,16 +169,24 @@ impl Cluster {
             (None, Some(Role::Learner)) => Promotion::Never,
             (None, _) => Promotion::Votes,
         };
-        self.prepare(context, Desired::Add { rpc: new.rpc, http, is_told, promotion }, options).await
+        self.prepare_change(
+            context,
+            Desired::Add { rpc: new.rpc, http, is_told: has_explicit_http, promotion },
+            options,
+        )
+        .await
     }
 
-    /// Guesses the client address of a new node: its peer port plus the difference between this
-    /// node's own client and peer ports, or 4000 if that gives no usable port. If another member
-    /// has that address, the next free port is taken, since etcd's API cannot name a different one.
+    /// Guesses the client address of a new node from its peer address. The guess uses the same
+    /// offset between the peer port and the client port as this node does, or port 4000 if that
+    /// gives no usable port. If another member already has the guessed address, the next free port
+    /// is used, because a caller of etcd's API has no way to specify a client address.
     fn guess_client_address(&self, new: &NewMember) -> String {
         let members = self.node.members.all();
-        let guess =
-            guess_client_address(&new.rpc, members.get(&self.node.about.node).map(|own| [&*own.rpc, &*own.store]));
+        let guess = guess_client_address(
+            &new.rpc,
+            members.get(&self.node.about.node).map(|own| ExampleAddresses { rpc: &own.rpc, http: &own.store }),
+        );
         let others = members.iter().filter(|(node, other)| Some(**node) != new.replaces && *other.rpc != *new.rpc);
         let taken: Vec<&str> = others.flat_map(|(_, other)| [&*other.rpc, &*other.store]).chain([&*new.rpc]).collect();
         let free = split(&guess).and_then(|(host, first)| {
@@ -194,13 +210,14 @@ impl Cluster {
         self.change_members(context, desired, options).await
     }
 
-    /// Changes a member's peer address (`rpc`) and client address (`http`). `None` keeps an
-    /// address.
+    /// Changes a member's peer address (`rpc`) and client address (`http`). An address that is
+    /// `None` stays unchanged.
     pub(crate) async fn set_addresses(
         &self,
         context: &Context<'_>,
         node: u64,
-        (rpc, http): (Option<String>, Option<String>),
+        rpc: Option<String>,
+        http: Option<String>,
         options: ChangeOptions,
     ) -> Result<MemberChangeReport, Error> {
         self.change_members(context, Desired::At { node: id(node), rpc, http }, options).await
@@ -221,12 +238,13 @@ impl Cluster {
         desired: Desired,
         options: ChangeOptions,
     ) -> Result<MemberChangeReport, Error> {
-        self.execute_change(context, self.prepare(context, desired, options).await?).await
+        self.execute_change(context, self.prepare_change(context, desired, options).await?).await
     }
 
-    /// Authorizes a membership change. Concurrently checks that a majority of the future voters
-    /// responds, since that check takes longer than the authorization.
-    pub(crate) async fn prepare(
+    /// Authorizes a membership change. Also checks that a majority of the nodes that will be voters
+    /// after the change responds. That check is slower than the authorization, so the two run
+    /// concurrently.
+    pub(crate) async fn prepare_change(
         &self,
         context: &Context<'_>,
         desired: Desired,
@@ -256,7 +274,9 @@ impl Cluster {
             && let MemberState::Learner(_) = member_state(&self.gate.membership(state.settings.clone()), node)
             && Mvcc::has_outgrown(&state, usize::from(node) as u64)
         {
-            return Err(Error::invalid("the learner has too little memory for the data: give it more first"));
+            return Err(Error::invalid(
+                "the learner has too little memory for the data: raise its memory quota before you promote it",
+            ));
         }
         let common = Common::from_state(&state);
         Ok(PreparedChange {
@@ -273,7 +293,7 @@ impl Cluster {
     /// Returns a state in which all slots below `slot` are applied, if the caller is an
     /// administrator in that state.
     async fn state_for_administrator(&self, context: &Context<'_>, slot: Slot) -> Result<State, Error> {
-        let state = self.node.applied_state(context.limit(), slot).await?;
+        let state = self.node.applied_state(context.latest_deadline(), slot).await?;
         self.auth.authorize_against(context, &Required::Admin, &state.machine.permissions())?;
         Ok(state)
     }
@@ -285,10 +305,11 @@ impl Cluster {
         prepared: PreparedChange,
     ) -> Result<MemberChangeReport, Error> {
         let PreparedChange { peer_urls, desired, options, confirmed, mut common, mut quorum_check, .. } = prepared;
-        // This text ends the error for a cluster at level 0. An upgrade needs every node, so it
-        // cannot help after a lost disk, and the text names the remedy for that case.
+        // `advice` begins the error message for a cluster at feature level 0, whose members cannot
+        // be changed. The message goes on to recommend an upgrade. But an upgrade needs every node,
+        // so it is impossible after a disk was lost, and `advice` gives the remedy for that case.
         let advice = "if a node has lost its disk, start it on a new directory, and run the `node replace` \
-                    commands that it prints. If all nodes serve, members can be changed";
+                    commands that it prints. If all nodes are running, members can be changed";
         let before = require_settings(common.settings.clone(), advice)?;
         let mut unfinished = PendingChange::new(self.clone(), desired.clone(), peer_urls, options.force);
         // The audit record is created at the first step that changes something.
@@ -304,13 +325,13 @@ impl Cluster {
                     has_waited = true;
                     tokio::select! {
                         done = self.until_complete(context, &desired) => done?,
-                        Some(node) = self.removed_early(context, &desired, (&before, settings)) => Some(node),
+                        Some(node) = self.removed_early(context, &desired, &before, settings) => Some(node),
                     }
                 }
                 Step::Act(act) => {
                     let act = for_other_machine(act).ok_or_else(|| Error::unexpected(&desired))?;
                     let checked = async {
-                        has_waited |= self.check_step(&desired, (settings, &act), options, quorum_check.take()).await?;
+                        has_waited |= self.check_step(&desired, settings, &act, options, quorum_check.take()).await?;
                         // The caller's permission may have been revoked during the wait.
                         if std::mem::take(&mut has_waited) {
                             self.auth.authorize_by_quorum(context, &Required::Admin).await?;
@@ -329,7 +350,7 @@ impl Cluster {
                 }
             };
             if let Some(node) = done {
-                audited.into_iter().for_each(AuditRecord::done);
+                audited.into_iter().for_each(AuditRecord::log_as_done);
                 unfinished.finish(node).await;
                 return Ok(self.change_report(&desired, &before, Some((node, settings))));
             }
@@ -352,44 +373,49 @@ impl Cluster {
         if self.node.within_sliding_deadline(context, pin!(complete)).await.is_none() {
             return Err(Error::write_unknown("a membership change is not complete yet; repeat the command"));
         }
-        // A removed node receives no more entries. Its peers notify it that its removal is
-        // complete.
+        // A removed node receives no more log entries, so the log cannot tell it that its removal
+        // is complete. Its peers notify it instead.
         match Some(id(self.node.about.node)).filter(|_| self.node.is_removed()) {
             Some(own) if *desired != Desired::Gone(own) => {
-                Err(Error::write_unknown("this node was removed meanwhile; ask another one"))
+                Err(Error::write_unknown("this node was removed during the change; repeat the request at another node"))
             }
             removed => Ok(removed),
         }
     }
 
-    /// Lets a removal be reported as done shortly before the caller's deadline. Returns the removed
-    /// node if it can already be switched off, because the other connected members form a quorum.
+    /// Decides whether an incomplete removal may already be reported as done. Waits until shortly
+    /// before the caller's deadline. Then returns the removed node if that node can safely be
+    /// switched off, because the other connected members form a quorum. `before` and `current` are
+    /// the settings before the change and now.
     ///
-    /// A removal completes without the caller. But removing the leader takes an election, which can
-    /// outlast the short timeouts of etcd's tools.
+    /// This exists because removing the leader takes an election, which can outlast the short
+    /// timeouts of etcd's tools. The removal completes even after the caller has got its response.
     async fn removed_early(
         &self,
         context: &Context<'_>,
         desired: &Desired,
-        (before, current): (&Settings, &Settings),
+        before: &Settings,
+        current: &Settings,
     ) -> Option<Id> {
         let (&Desired::Gone(node), Waiter::Sliding(_)) = (desired, context.waiter) else { return None };
         (before.latest().members.contains_key(&node) && !current.latest().members.contains_key(&node)).then_some(())?;
-        sleep_until(context.limit().checked_sub(PROBE_TIMEOUT + self.node.timeouts().round)?).await;
+        sleep_until(context.latest_deadline().checked_sub(PROBE_TIMEOUT + self.node.timeouts().round)?).await;
         let peers = self.node.vitals().read().peers.into_iter().filter(|peer| peer.link.is_some());
         let others = peers.map(|peer| peer.node).chain([self.node.about.node]).map(id).filter(|other| *other != node);
         before.latest().is_quorum(&others.collect()).then_some(node)
     }
 
-    /// Refuses a step that sets a wrong address, or after which too few voters would respond.
-    /// Returns whether it had to contact another host.
+    /// Checks `act`, the next step of a membership change. Refuses the step if it sets a wrong
+    /// address, or if too few of the resulting voters respond. Returns whether the check had to
+    /// contact another host, and so may have taken some time.
     ///
-    /// A step that keeps the voters needs no quorum check: the read barrier has shown that they
-    /// respond.
+    /// A step that does not change the set of voters needs no quorum check. The linearizable read
+    /// that authorized the caller has already shown that a quorum responds.
     async fn check_step(
         &self,
         desired: &Desired,
-        (settings, act): (&Settings, &Act<Command>),
+        settings: &Settings,
+        act: &Act<Command>,
         ChangeOptions { dry_run, force }: ChangeOptions,
         quorum_check: Option<QuorumCheck>,
     ) -> Result<bool, Error> {
@@ -403,7 +429,7 @@ impl Cluster {
             return Ok(has_probed || earlier_result.is_none());
         }
         Err(Unavailable::TooFewVoters.because(
-            "too few of the nodes that would vote answer, so the cluster could not decide anything; \
+            "too few of the future voters respond, so the cluster would have no quorum after this change; \
              nothing was changed",
         ))
     }
@@ -411,7 +437,7 @@ impl Cluster {
     /// Returns whether a majority of the voters among `members` responds now.
     pub(super) async fn has_quorum(&self, members: &[(Id, Role)]) -> bool {
         match &self.node.deployment.transport {
-            Some((book, pins)) => transport::has_quorum(members, book, pins).await,
+            Some((address_book, peer_disk_ids)) => transport::has_quorum(members, address_book, peer_disk_ids).await,
             None => members.iter().all(|(node, role)| *role == Role::Learner || *node == id(self.node.about.node)),
         }
     }
@@ -427,19 +453,20 @@ impl Cluster {
         };
         match (desired, act) {
             (Desired::At { node, rpc: Some(rpc), .. }, _) => {
-                let (node, Some((book, pins))) = (usize::from(*node), &self.node.deployment.transport) else {
+                let (node, Some((address_book, peer_disk_ids))) = (usize::from(*node), &self.node.deployment.transport)
+                else {
                     return Ok(false);
                 };
-                let answered = transport::answers(node as u64, rpc.clone(), book, pins).await;
+                let answered = transport::answers(node as u64, rpc.clone(), address_book, peer_disk_ids).await;
                 answered.map(|()| true).or_else(|why| refuse(format!("node {node} does not answer at {rpc}: {why}")))
             }
-            // Skipped for `paxos-etcd`: a proxy may listen at the address, and etcd's tools cannot
-            // force the change.
+            // The binary `paxos-etcd` skips this check. A proxy may legitimately listen at the new
+            // member's address, and etcd's tools have no option to override a refusal.
             (Desired::Add { rpc, .. }, Act::ChangeMembers { .. }) if !self.node.deployment.serving.is_like_etcd => {
                 match timeout(PROBE_TIMEOUT + self.node.timeouts().round, TcpStream::connect(rpc)).await {
-                    Ok(Ok(_)) => {
-                        refuse(format!("something listens at {rpc} already, and the new node is not started yet"))
-                    }
+                    Ok(Ok(_)) => refuse(format!(
+                        "something listens at {rpc} already, although the new node has not been started yet"
+                    )),
                     _ => Ok(true),
                 }
             }

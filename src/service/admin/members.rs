@@ -12,7 +12,7 @@ use stateright::actor::Id;
 use std::sync::Arc;
 use tokio::time::timeout_at;
 
-/// The members, and whether a change of them is in progress.
+/// The list of members, and whether a membership change is in progress.
 pub(crate) struct Membership {
     pub(crate) members: Vec<ListedMember>,
     /// Whether the latest membership change is complete.
@@ -30,7 +30,15 @@ pub(crate) struct ListedMember {
     pub(crate) store: Option<String>,
     /// The member's name, peer URLs and client URLs, where known. Only
     /// [`Cluster::members_for_clients`] fills them in.
-    pub(crate) labels: [Option<Arc<str>>; 3],
+    pub(crate) labels: MemberLabels,
+}
+
+/// The texts that describe a member in etcd's member list. Each is `None` if it is unknown.
+#[derive(Default)]
+pub(crate) struct MemberLabels {
+    pub(crate) name: Option<Arc<str>>,
+    pub(crate) peer_urls: Option<Arc<str>>,
+    pub(crate) client_urls: Option<Arc<str>>,
 }
 
 /// A member's current role in the cluster.
@@ -39,10 +47,12 @@ pub(crate) enum MemberState {
     Voter,
     /// A learner, and whether it is promoted once it has caught up.
     Learner(Promotion),
-    /// A removed member, which the others may still need until the change is complete.
+    /// A member whose removal has begun but is not complete. The other members may still need it
+    /// for a quorum until then.
     Leaving,
 }
 
+/// Converts a node number from a request to the protocol's ID type.
 pub(super) fn id(number: u64) -> Id {
     Id::from(usize::try_from(number).unwrap_or(usize::MAX))
 }
@@ -89,13 +99,17 @@ impl Cluster {
         let state = self.auth.authorized_state(context, &Required::User, consistency).await?;
         let mut members = self.listed_members(&Common::from_state(&state));
         for ListedMember { node, labels, .. } in &mut members {
-            // This node commits its own labels shortly after it starts. Until then, use those from
-            // its options.
+            // A node writes its name and URLs (its labels) to the log shortly after it starts.
+            // While the log has none, use the labels from this node's command-line options.
             let configured = |kind| {
                 self.node.deployment.serving.labels.iter().find(|label| (label.node, label.kind) == (*node, kind))
             };
             let label = |kind| state.machine.label(*node, kind).or_else(|| Some(&configured(kind)?.text)).cloned();
-            *labels = [LabelKind::Name, LabelKind::PeerUrls, LabelKind::ClientUrls].map(label);
+            *labels = MemberLabels {
+                name: label(LabelKind::Name),
+                peer_urls: label(LabelKind::PeerUrls),
+                client_urls: label(LabelKind::ClientUrls),
+            };
         }
         Ok(members)
     }

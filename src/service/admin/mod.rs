@@ -13,6 +13,6 @@ mod users;
 
 pub(crate) use cluster::{Cluster, ClusterSettings};
 pub(crate) use member_changes::{ChangeOptions, MemberChangeReport, NewMember, PreparedChange};
-pub(crate) use members::{ListedMember, MemberState};
+pub(crate) use members::{ListedMember, MemberLabels, MemberState};
 pub(crate) use roles::LoginOutcome;
 pub(crate) use users::{TokenAction, UpdatedUser, UserAdmin};

@@ -49,8 +49,9 @@ impl UserAdmin {
         drop(state);
         let audited = self.audit.begin(context.caller, "change users", describe_for_audit(&change));
         let deployment = &self.node.deployment;
-        // Deployment tools create users without TLS, and only then restart the member with client
-        // certificates.
+        // Deployment tools create users over plain connections, and only then restart the member
+        // with client certificates. So with `is_auth_open`, the change is checked as if the member
+        // already accepted certificates.
         let is_open = deployment.serving.is_auth_open;
         let takes_certificates = deployment.takes_certificates || is_open;
         let request = Request::Roles { change, takes_certificates, is_open, secret: random_hex().into() };
@@ -85,8 +86,8 @@ impl UserAdmin {
     /// Checks the password of user `name`, and issues a login token. The credentials in `context`
     /// are ignored.
     ///
-    /// One of the user's own tokens is also accepted as the password, and is returned as the login
-    /// token.
+    /// A user's permanent token is also accepted in place of the password. That same token is then
+    /// returned as the login token.
     pub(crate) async fn log_in(
         &self,
         context: &Context<'_>,
@@ -109,9 +110,10 @@ impl UserAdmin {
             // Skip bcrypt if no user can have a password, since there is nothing to guess.
             let is_correct = !users.roles().holders.is_empty()
                 && self.passwords.verify(context, name, stored_hash, password).await?;
-            // Waiting for bcrypt may have used up a sliding deadline, so allow more time to issue
-            // the token.
-            let deadline = context.deadline.max(self.node.deadline_after(INTERNAL_TIMEOUT)).min(context.limit());
+            // The wait for bcrypt may have lasted beyond `context.deadline`. Extend the deadline,
+            // as far as the request allows, so that there is time to issue the token.
+            let deadline =
+                context.deadline.max(self.node.deadline_after(INTERNAL_TIMEOUT)).min(context.latest_deadline());
             let token = holder.filter(|_| is_correct).map(|it| issue_login_token(&self.node, deadline, &users, it));
             OptionFuture::from(token).await.flatten().map_or(LoginOutcome::WrongPassword, LoginOutcome::Token)
         };

@@ -19,12 +19,13 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-/// The pause between two attempts.
+/// The pause between two attempts to enable authentication.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
-/// Failed attempts are not logged during this time, because a new cluster refuses them until it has
-/// a leader and its feature level.
+/// Failed attempts to enable authentication are logged only after this time. Earlier failures are
+/// normal, because a new cluster must first elect a leader and raise its feature level.
 const LOG_FAILURES_AFTER: Duration = Duration::from_secs(10);
-/// How long a new client connection waits for authentication to be enabled before it is closed.
+/// How long a new client connection waits for authentication to be enabled. If the wait times out,
+/// the connection is closed.
 const CLIENT_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Hashes the password in `file`, which must consist of one line. `cost` overrides the default
@@ -60,7 +61,8 @@ impl ClientGate {
     /// Enables authentication unless it is already enabled, and then opens the gate.
     pub(crate) async fn open_when_enabled(self, users: Arc<UserAdmin>) {
         let Some(password) = &users.node.deployment.serving.root_password else { return };
-        // A member that restarts must serve local reads without a quorum, so this check is local.
+        // Check this node's own state, without asking a quorum. A restarted member must be able to
+        // serve local reads even if no quorum is available.
         let mut permissions = users.node.permissions().clone();
         let enabled = permissions.wait_for(|it| it.as_ref().is_some_and(|it| users.auth.users_of(it).are_enforced()));
         let is_enabled = tokio::select! {

@@ -26,25 +26,29 @@ use tokio::time::{Instant, sleep, timeout};
 const PART_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum size of the records in one part.
 const PART_BYTES: usize = 512 << 10;
-/// How often a wait checks whether the node is stopping or fenced, since neither wakes it.
+/// How often [`until_accepting_clients`] checks whether the node is stopping or fenced. It must
+/// poll, because neither event wakes it.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The pause before a failed restore is retried. It is also the timeout for reading the applied
+/// state.
 const RETRY_TIME: Duration = Duration::from_secs(1);
-/// For this long after the restore has begun, clients wait for it to finish. Later, they are
-/// refused.
+/// How long, from the start of the restore, the node makes clients wait for the restore to finish.
+/// After that time it accepts connections, and refuses requests until the restore has finished.
 const CLIENT_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Returns the node's applied state, or `None` if it is not available in time.
-async fn applied(node: &Node) -> Option<State> {
+async fn try_applied_state(node: &Node) -> Option<State> {
     node.applied_state(node.deadline_after(RETRY_TIME), 0).await.ok()
 }
 
-/// Waits until the node can accept clients: the restore has finished, or has run for [`CLIENT_WAIT_MAX`].
-/// Earlier requests would be refused: see [`Mvcc::check_seeding_begun`].
+/// Waits until the node should accept clients: the restore of the initial snapshot has finished, or
+/// has run for [`CLIENT_WAIT_MAX`]. Requests that arrived earlier would only be refused: see
+/// [`Mvcc::check_seeding_begun`].
 pub(crate) async fn until_accepting_clients(node: &Node) {
     let mut status = node.status().clone();
     let mut restoring_since = None;
     while node.deployment.serving.seed.is_some() && node.fenced().is_none() && !*node.stop.borrow() {
-        if let Some(state) = applied(node).await
+        if let Some(state) = try_applied_state(node).await
             && (state.machine.is_seeded()
                 || state.machine.is_restoring()
                     && restoring_since.get_or_insert_with(Instant::now).elapsed()
@@ -58,18 +62,18 @@ pub(crate) async fn until_accepting_clients(node: &Node) {
     }
 }
 
-/// Restores the snapshot whenever this node leads, until the cluster is seeded. Then deletes the
-/// files that are no longer needed.
+/// Restores the initial snapshot into the cluster whenever this node is the leader, until some
+/// leader has finished the restore. Then deletes the files that were kept only for the restore.
 pub(crate) async fn run(cluster: Arc<Cluster>, backups: Arc<Backups>) {
     let node = &cluster.node;
     let Some(Seed { file, leftovers }) = &node.deployment.serving.seed else { return };
     let mut status = node.status().clone();
-    while !applied(node).await.is_some_and(|state| state.machine.is_seeded()) {
+    while !try_applied_state(node).await.is_some_and(|state| state.machine.is_seeded()) {
         if status.borrow().role != "leader" || node.request_limits().is_none() {
             if status.changed().await.is_err() {
                 return;
             }
-        } else if let Err(why) = restore(&cluster, &backups, File::open(file)).await {
+        } else if let Err(why) = restore_snapshot(&cluster, &backups, File::open(file)).await {
             log_throttle::warn(
                 "the snapshot is not restored yet",
                 "snapshot",
@@ -81,22 +85,26 @@ pub(crate) async fn run(cluster: Arc<Cluster>, backups: Arc<Backups>) {
             sleep(RETRY_TIME).await;
         }
     }
-    if applied(node).await.is_some_and(|state| state.machine.revision() < node.deployment.serving.revision_jump.floor) {
+    if try_applied_state(node)
+        .await
+        .is_some_and(|state| state.machine.revision() < node.deployment.serving.revision_jump.floor)
+    {
         tracing::warn!(
-            "the snapshot was restored below --revision-floor. Give all members that flag, and restore again"
+            "the restored store's revision is below --revision-floor. Pass that flag to all members, and restore again"
         );
     }
     for path in leftovers.iter().filter(|path| path.exists()) {
         if let Err(error) = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) } {
-            tracing::warn!(%error, path = %path.display(), "the restored snapshot cannot be removed");
+            tracing::warn!(%error, path = %path.display(), "cannot delete the snapshot's files after the restore");
         }
     }
 }
 
 /// Sends the snapshot's records that `store` lacks to `parts`, in batches.
 ///
-/// Deleted keys are sent last: collecting their tombstones raises the version floor, possibly above
-/// the `ver` of records that are not restored yet.
+/// Deleted keys are sent last. When the store collects their tombstones, it raises the version that
+/// absent keys report. That version could then exceed the `ver` of a record that is not restored
+/// yet, and writing that record would conflict.
 fn send_records(
     snapshot: &Snapshot,
     store: &Mvcc,
@@ -118,7 +126,7 @@ fn send_records(
         batch.push(record);
         Ok::<(), String>(())
     };
-    snapshot.records(|record| match record.exists() {
+    snapshot.for_each_record(|record| match record.exists() {
         _ if store.get(&record.key) == record => Ok(()),
         true => add(record),
         false => {
@@ -130,11 +138,11 @@ fn send_records(
     send(batch)
 }
 
-/// Writes the snapshot in `file` to the cluster: revision, leases, keys, version floor, settings
-/// and users, in this order.
-async fn restore(cluster: &Cluster, backups: &Backups, file: std::io::Result<File>) -> Result<(), String> {
+/// Writes the snapshot in `file` to the cluster, in this order: the revision, the leases, the keys,
+/// the version that absent keys report (the floor), the settings and the users.
+async fn restore_snapshot(cluster: &Cluster, backups: &Backups, file: std::io::Result<File>) -> Result<(), String> {
     let node = &cluster.node;
-    let caller = Caller::new(Credentials::Founder);
+    let caller = Caller::new(Credentials::InitialMember);
     let context = || Context {
         caller: &caller,
         deadline: node.deadline_after(PART_TIMEOUT),
@@ -160,7 +168,7 @@ async fn restore(cluster: &Cluster, backups: &Backups, file: std::io::Result<Fil
         write(Restore::Leases(leases.to_vec())).await?;
     }
     let (sender, mut parts) = mpsc::channel(1);
-    let store = applied(node).await.map(|state| state.machine.clone()).unwrap_or_default();
+    let store = try_applied_state(node).await.map(|state| state.machine.clone()).unwrap_or_default();
     let reading = spawn_blocking(move || send_records(&snapshot, &store, bytes_max, &sender));
     while let Some(part) = parts.recv().await {
         write(part).await?;
@@ -172,9 +180,10 @@ async fn restore(cluster: &Cluster, backups: &Backups, file: std::io::Result<Fil
             tracing::warn!(%error, name = setting.0, "a setting of the snapshot was not restored");
         }
     }
-    let users = (preamble.accounts, preamble.roles);
+    let accounts = preamble.accounts;
+    let roles = preamble.roles;
     let enforced = preamble.enforced;
-    backups.end_restore(&context(), users, enforced).await.map_err(|error| error.to_string())?;
+    backups.end_restore(&context(), accounts, roles, enforced).await.map_err(|error| error.to_string())?;
     tracing::info!(revision = preamble.revision, "the snapshot is restored");
     Ok(())
 }

@@ -1,9 +1,10 @@
 //! Finishes a membership change whose caller has given up.
 //!
-//! Adding a member takes two log entries, one for its number and one for its address, and etcd's
-//! tools allow two seconds for both. Once the first entry is chosen, a background task therefore
-//! completes the change without the caller. The task stops after [`COMPLETION_TIMEOUT`], or as soon as
-//! anything else changes the settings.
+//! Adding a member takes two log entries: one assigns its node number, and one registers its
+//! address. etcd's tools wait only two seconds, so a caller may give up between the two. Once the
+//! first entry is chosen, a background task therefore completes the change without the caller. The
+//! task stops after [`COMPLETION_TIMEOUT`], or as soon as another request changes the cluster's
+//! settings.
 
 use super::cluster::Cluster;
 use crate::service::node::{INTERNAL_TIMEOUT, for_other_machine};
@@ -19,7 +20,8 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// How long a change may continue without its caller. Extended on slow links and disks.
+/// How long the background task tries to complete a membership change after the caller has given
+/// up. The node adds extra time if its network or disks are slow.
 const COMPLETION_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause before a failed step is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -64,8 +66,8 @@ impl PendingChange {
         PendingChange(ChangeProgress { cluster, desired, peer_urls, is_forced, reached: None, proposed: None })
     }
 
-    /// Proposes one step that is based on `settings`. The step has no effect if the settings have
-    /// changed since.
+    /// Proposes `act`, one step of the membership change, which was computed from `settings`. The
+    /// step has no effect if the cluster's settings have changed since.
     pub(super) async fn perform(
         &mut self,
         context: &Context<'_>,
@@ -73,8 +75,9 @@ impl PendingChange {
         act: Act<Command>,
     ) -> Result<(), Error> {
         self.0.proposed = Some((settings.clone(), act.clone()));
-        // The leader delays only promotions of learners, and these steps include none. The step can
-        // therefore use the node's own session without blocking it.
+        // Use the node's shared session (`None`). An operation that the leader delays would block
+        // that session for other requests. But the leader delays only promotions of learners, and
+        // this step is never one.
         let done = self.0.cluster.node.act_with_waiter(context.waiter, context.deadline, None, act).await;
         self.0.proposed.take_if(|_| !matches!(done, Err(Error::Unknown(..))));
         if let Done::Set { allowed: true, settings } = done.map_err(|error| self.fail_with(error))? {
@@ -83,8 +86,8 @@ impl PendingChange {
         Ok(())
     }
 
-    /// Converts `error` into the error for the caller. If the change was rejected, also prevents
-    /// the background task from continuing it.
+    /// Returns the error to report to the caller after a step failed with `error`. If `error` means
+    /// that the change was rejected, also ensures that no background task continues the change.
     pub(super) fn fail_with(&mut self, error: Error) -> Error {
         use Unavailable::{TooFewVoters, WrongAddress};
         let has_begun = self.0.reached.is_some();
@@ -93,7 +96,8 @@ impl PendingChange {
             .take_if(|_| matches!(error, Error::Rejected(..) | Error::Unavailable(TooFewVoters | WrongAddress, _)));
         match error {
             Error::Unknown(..) | Error::Unavailable(TooFewVoters | WrongAddress, _) => error,
-            // Report an unknown outcome, because a refusal would promise that nothing was changed.
+            // An earlier step has already been applied. Report an unknown outcome, because any
+            // other error would tell the caller that nothing was changed.
             _ if has_begun => Error::write_unknown(&format!("the change was started, but did not finish: {error}")),
             _ => error,
         }
@@ -121,15 +125,16 @@ impl Drop for PendingChange {
 }
 
 impl ChangeProgress {
-    /// Commits the member's peer URLs as a label. The node loop completes the write even if this
-    /// future is dropped.
+    /// Writes the member's peer URLs to the replicated store, where the member list finds them. The
+    /// node's event loop completes the write even if this future is dropped.
     async fn store_peer_urls(&mut self, member: Id) {
         let local_node = &self.cluster.node;
         let node = usize::from(member) as u64;
         let Some(urls) = self.peer_urls.take().filter(|_| local_node.request_limits().is_some()) else { return };
         let label = Maintenance::Label(vec![Label { node, kind: LabelKind::PeerUrls, text: urls.into() }]);
-        // Only log a failure: an error would tell the caller that the membership change has failed.
-        // The member list then shows only the first URL.
+        // If the write fails, only log a warning: returning an error would wrongly tell the caller
+        // that the membership change has failed. Without the stored URLs, the member list shows
+        // only the member's first peer URL.
         if let Err(error) =
             local_node.act(local_node.deadline_after(INTERNAL_TIMEOUT), None, Act::Apply(label.into())).await
         {

@@ -23,8 +23,9 @@ pub(crate) struct UpdatedUser {
     pub(crate) account: Option<Account>,
     /// The user's new token, if one was created. The cluster stores only its hash.
     pub(crate) token: Option<String>,
-    /// How far the change has taken effect. Always `Done` if `token` is `None`. A token that may be
-    /// valid must reach the caller even if the outcome is unknown.
+    /// Whether the change is applied, still reaching other nodes, or of unknown outcome. The last
+    /// two are reported here, and not as an error, because the caller must receive a new token that
+    /// may be valid. If `token` is `None`, they are errors, and this field is always `Done`.
     pub(crate) progress: UserChangeOutcome,
 }
 
@@ -37,7 +38,7 @@ pub(crate) enum TokenAction {
     New,
     /// Adds a new token, and keeps the old one valid.
     Add,
-    /// Revokes the old token.
+    /// Ends a token rotation: revokes the old token, and keeps only the newest.
     DropOld,
     /// Leaves the user without a token, so that it must authenticate with a certificate.
     None,
@@ -161,7 +162,8 @@ impl UserAdmin {
         self.gate.authorize(context, &Required::Admin, Consistency::Linearizable).await
     }
 
-    /// Logs a warning if permissions are not enforced. Meant for nodes that other hosts can reach.
+    /// Logs a warning if permissions are not enforced. Call this if other hosts can reach the node,
+    /// since anyone there could then read and write.
     pub(crate) async fn warn_if_open(self: Arc<Self>) {
         let state = loop {
             let deadline = self.node.deadline_after(INTERNAL_TIMEOUT);
@@ -172,8 +174,8 @@ impl UserAdmin {
         };
         if !self.auth.users_of(&state.machine.permissions()).are_enforced() {
             tracing::warn!(
-                "INSECURE: other hosts reach this node, and whoever does may read and change everything. \
-                 `node token` makes the first token; from then on everybody needs one"
+                "INSECURE: other hosts reach this node, and anyone who connects can read and change all data. \
+                 Run `node token` to create the first token; after that, every client must authenticate"
             );
         }
     }

@@ -15,16 +15,17 @@ use std::time::Duration;
 use tracing::field::display;
 
 const TARGET: &str = "paxos::audit";
-/// The rate limit's window. Within it, a denial is logged once for each user, host and kind of
-/// request.
+/// The length of the time window in which logged denials are rate limited. Within one window, at
+/// most one denial is logged for each combination of user, host and route.
 const WINDOW: Duration = Duration::from_secs(10);
 /// The maximum number of denials logged per window for one user at one host.
 const DENIALS_PER_CALLER_MAX: usize = 3;
-/// The maximum number of denials logged per window for all users together. Unknown callers have a
-/// separate limit of the same size, so that they cannot crowd out the denials of users.
+/// The maximum number of denied requests that are logged per time window for all authenticated
+/// users together. Unauthenticated callers have a separate limit of the same size, so that they
+/// cannot use up the limit of the users.
 const DENIALS_MAX: usize = 20;
 
-/// The denials in the current [`WINDOW`].
+/// The denied requests in the current time window of the rate limit, which lasts for [`WINDOW`].
 #[derive(Default)]
 struct Denials(Mutex<Window>);
 
@@ -35,7 +36,8 @@ struct Window {
     left_out: u64,
 }
 
-/// Denials with the same key are logged once per window.
+/// Identifies a kind of denied request, for rate limiting. Of the denials with equal user, host and
+/// route, only the first in each time window is logged.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct DenialKey {
     user: Option<String>,
@@ -43,8 +45,8 @@ struct DenialKey {
     request: String,
 }
 
-/// Resets the window on drop, and logs how many denials were suppressed. That includes the drop at
-/// shutdown.
+/// Ends the rate limit's time window when it is dropped: forgets which denials were logged, and
+/// logs how many were suppressed. A guard is used so that this also happens at shutdown.
 struct WindowGuard {
     denials: Arc<Denials>,
     this_node: u64,
@@ -73,20 +75,20 @@ pub(crate) struct AuditRecord {
 }
 
 impl AuditRecord {
-    pub(crate) fn done(mut self) {
+    pub(crate) fn log_as_done(mut self) {
         self.outcome = Some("done");
     }
 
-    pub(crate) fn refused(mut self) {
+    pub(crate) fn discard_as_refused(mut self) {
         self.outcome = None;
     }
 
     /// Records the outcome that `result` implies, and returns `result`.
     pub(crate) fn end<T>(self, result: Result<T, Error>) -> Result<T, Error> {
         match &result {
-            Ok(_) => self.done(),
+            Ok(_) => self.log_as_done(),
             Err(Error::Unknown(..) | Error::Internal(_)) => {}
-            Err(_) => self.refused(),
+            Err(_) => self.discard_as_refused(),
         }
         result
     }
@@ -118,7 +120,8 @@ impl Audit {
         self.auth.local_users().and_then(|users| caller.user_name(&users))
     }
 
-    /// Starts the audit record of an authorized action. A `caller` of `None` means `node token`.
+    /// Starts the audit record of an authorized action. `caller` is `None` if the action comes from
+    /// the local command `node token`, and not from a client.
     pub(crate) fn begin<'a>(
         &self,
         caller: impl Into<Option<&'a Caller>>,
@@ -160,11 +163,11 @@ impl Audit {
         // `WindowGuard` then takes this lock.
         drop(window);
         if is_first {
-            let open = WindowGuard { denials: self.denials.clone(), this_node };
+            let window_guard = WindowGuard { denials: self.denials.clone(), this_node };
             let mut stop = self.node.stop.clone();
             tokio::spawn(async move {
                 let _ = tokio::time::timeout(WINDOW, stop.wait_for(|stop| *stop)).await;
-                drop(open);
+                drop(window_guard);
             });
         }
     }

@@ -1,10 +1,10 @@
 //! Authenticates and authorizes callers.
 //!
-//! [`paxos_model::mvcc`] defines the rules. An operation is *admitted* when it begins: it is
-//! checked against the newest users that this node knows. The node may apply more of the log while
-//! the operation waits. An operation that returns data is therefore authorized again, against the
-//! state that the data comes from. Changes of members, settings and sessions are authorized by a
-//! linearizable read before they are proposed: see [`Authorizer::authorize_by_quorum`].
+//! [`paxos_model::mvcc`] defines the rules. An operation is *admitted* when it begins: its caller
+//! is checked against the newest user table that this node has. The node may apply more of the log
+//! while the operation waits. An operation that returns data is therefore authorized again, against
+//! the state that the data comes from. Changes of members, settings and sessions are authorized by
+//! a linearizable read before they are proposed: see [`Authorizer::authorize_by_quorum`].
 //!
 //! The state machine authorizes each write when it applies it, so admission only keeps unauthorized
 //! writes out of the log. This node may lag, so it runs a read barrier before it refuses a caller.
@@ -22,8 +22,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout_at;
 
-/// How long a local request waits for this node to catch up before the caller is refused. The
-/// caller's user may be newer than this node's state.
+/// How long a local (non-linearizable) request waits for this node to catch up with the log before
+/// its caller is refused. The caller's user may have been created by an entry that this node has
+/// not applied yet.
 const CATCH_UP_TIME: Duration = Duration::from_millis(250);
 
 /// Checks a caller's permissions against the users in an applied state.
@@ -59,8 +60,9 @@ impl Authorizer {
         context.caller.identify(users)
     }
 
-    /// Identifies the caller in `state`, which may recognise a login token that was unknown at
-    /// admission.
+    /// Returns the caller in the form that the state machine authorizes. First verifies the
+    /// caller's login token against the users in `state`, because the token's user may have been
+    /// unknown to this node when the request arrived.
     pub(crate) fn caller_in(&self, context: &Context<'_>, state: &State) -> Caller {
         self.logins.recognise(&self.node, context.caller, state.machine.users());
         context.caller.to_store_caller()
@@ -81,7 +83,7 @@ impl Authorizer {
 
     /// Returns the users in `record`, or newer ones if this node has seen any.
     pub(crate) fn newest_users(&self, record: &PermissionsRecord) -> Arc<Users> {
-        self.cache.as_ref().map_or_else(Arc::default, |cache| cache.newest(record))
+        self.cache.as_ref().map_or_else(Arc::default, |cache| cache.newest_users(record))
     }
 
     /// Identifies the caller among the newest users, and refuses it unless it passes `check`.
@@ -106,8 +108,9 @@ impl Authorizer {
         let is_local = consistency == Consistency::Local;
         match self.check_caller(context, record, &check) {
             Err(_) if !is_local || context.caller.has_credentials() => {}
-            // The caller has an unrecognised login token, so this node may not have applied the
-            // users yet. Catch up, or the store would refuse the token.
+            // The check has passed, but the caller's login token could not be verified. This node
+            // may not have applied the entries that create the user and enable authentication.
+            // Catch up first, or the store would refuse the token.
             Ok(()) if context.caller.unrecognised_token().is_some_and(is_login_token) => {}
             checked => return checked,
         }
@@ -124,8 +127,9 @@ impl Authorizer {
 
     /// Refuses a caller without credentials if this node was removed and permissions are enforced.
     ///
-    /// Call this before a read on behalf of a caller who is not admitted yet. A removed node
-    /// answers a read with the members' addresses, which such a caller must not learn.
+    /// Call this before running a read for a caller whose permissions have not been checked yet. On
+    /// a removed node the read fails with an error that lists the members' addresses, which an
+    /// anonymous caller must not learn.
     pub(crate) fn refuse_anonymous_if_removed(
         &self,
         context: &Context<'_>,
@@ -137,8 +141,8 @@ impl Authorizer {
         Ok(())
     }
 
-    /// Returns the permissions in this node's applied state. After a start, waits until the node
-    /// has applied its stored log.
+    /// Returns the serialized user table from this node's applied state. If the node has just
+    /// started, waits until it has applied its stored log.
     pub(crate) async fn published_permissions(&self, context: &Context<'_>) -> Result<PermissionsRecord, Error> {
         if let Some(record) = self.node.permissions().borrow().clone() {
             return Ok(record);
@@ -161,7 +165,7 @@ impl Authorizer {
     ) -> Result<Arc<Users>, Error> {
         let Some(cache) = &self.cache else { return Ok(Arc::default()) };
         let state = self.node.confirmed_state(context, Consistency::Linearizable).await?;
-        let users = cache.newest(&state.machine.permissions());
+        let users = cache.newest_users(&state.machine.permissions());
         if let Some(identity) = self.identify(context, &users)? {
             identity.check(required)?;
             context.check_session(&identity)?;
@@ -175,9 +179,10 @@ impl Authorizer {
         Some(self.users_of(&record))
     }
 
-    /// Returns exactly the users in `record`, even if newer ones are known.
+    /// Returns the user table that is serialized in `record`, even if this node has seen a newer
+    /// table.
     pub(crate) fn users_of(&self, record: &PermissionsRecord) -> Arc<Users> {
-        self.cache.as_ref().map_or_else(Arc::default, |cache| cache.exactly(record))
+        self.cache.as_ref().map_or_else(Arc::default, |cache| cache.users_in_record(record))
     }
 
     /// Refuses the caller unless `record` grants it the `required` permission.
@@ -188,7 +193,7 @@ impl Authorizer {
         record: &PermissionsRecord,
     ) -> Result<(), Error> {
         let Some(cache) = &self.cache else { return Ok(()) };
-        self.identify(context, &cache.exactly(record))?.map_or(Ok(()), |identity| identity.check(required))
+        self.identify(context, &cache.users_in_record(record))?.map_or(Ok(()), |identity| identity.check(required))
     }
 
     /// Calls `read`, which inspects the node's published state, and returns the result if the
@@ -214,7 +219,8 @@ impl Authorizer {
         }
     }
 
-    /// Checks that the caller may see a `reply` that its session cached from an earlier attempt.
+    /// Checks that the caller is still permitted to see `reply`. This is needed when a retried
+    /// request gets the reply that its session cached from an earlier attempt.
     pub(crate) async fn authorize_cached_reply(&self, context: &Context<'_>, reply: &Returned) -> Result<(), Error> {
         let state = self.node.confirmed_state(context, Consistency::Linearizable).await;
         Ok(state.map_err(Error::or_unknown)?.machine.may_show(&context.caller.to_store_caller(), reply)?)

@@ -2,14 +2,15 @@
 //! them.
 //!
 //! A token contains the user's name, the serial number of the user's password, and the time of
-//! issue. The signing key consists of the cluster's secret and the password's hash, which never
-//! appears in a trace. The state machine checks the serial number. A token's age is checked only
+//! issue. The signing key consists of the cluster's secret and the password's hash. Recorded traces
+//! never contain that hash, so they cannot be used to forge a token. The state machine checks the
+//! serial number, so changing the password invalidates the token. A token's age is checked only
 //! when a call arrives, so expiry never ends an open stream. Each request on a stream counts as a
 //! use of the token.
 //!
 //! A token also contains a number that encodes the log slot at which it was issued. [`LoginAges`]
-//! derives the token's age from that slot. Version 0.3.0 chooses the whole number at random, so the
-//! age of its tokens depends on the wall clocks alone.
+//! derives the token's age from that slot. Nodes of release 0.3.0 put a random number there
+//! instead, so the age of their tokens is computed from the time of issue and the wall clock.
 
 use crate::service::node::{INTERNAL_TIMEOUT, Node};
 use crate::service::request::Caller;
@@ -27,17 +28,19 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::time::{Instant, sleep};
 
 const PREFIX: &str = "pxl_";
-/// The maximum number of tokens whose last use is tracked. Further tokens expire by their age
-/// alone.
+/// The maximum number of tokens whose last use is tracked. Using an untracked token does not extend
+/// its lifetime, so it expires a fixed time after it was issued.
 const TRACKED_TOKENS_MAX: usize = 1 << 17;
-/// The number of random low bits in a token's number, which distinguish logins at the same slot.
+/// The number of random low bits in a token's number. The higher bits encode a log slot, and the
+/// random bits distinguish tokens that were issued at the same slot.
 const RANDOM_BITS: u32 = 16;
-/// If a token's slot is further ahead of the applied slot than this, its number is random or comes
-/// from another cluster.
+/// How many slots the slot in a token may be ahead of this node's applied slot. A slot that is
+/// further ahead is ignored: the token's number is then random, or comes from another cluster.
 const SLOTS_AHEAD_MAX: Slot = 1 << 16;
-/// The number of read barriers that a node runs during the lifetime of a token.
+/// How many read barriers a node runs per token lifetime. The barriers record when each log slot
+/// was applied, from which [`LoginAges`] computes a token's age.
 const BARRIERS_PER_LIFETIME: u64 = 64;
-/// The minimum time between two of these barriers.
+/// The minimum time between two of the read barriers that measure the ages of tokens.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 
 /// Checks login tokens, and tracks their ages and last uses.
@@ -62,7 +65,8 @@ fn now_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_millis() as u64)
 }
 
-/// Builds and signs a token. Returns `None` if `holder` has no password.
+/// Builds and signs a login token for the user `holder`. Returns `None` if that user has no
+/// password.
 fn sign_token(users: &Users, holder: &Holder, time: u64, number: u64) -> Option<String> {
     let key = format!("{} {}", users.secret(), holder.password.as_ref()?.reveal().escape_ascii());
     let text = format!("{PREFIX}{}.{}.{time}.{number}", URL_SAFE_NO_PAD.encode(&*holder.name), holder.serial);
@@ -82,23 +86,24 @@ fn slot_in(node: &Node, number: u64) -> Option<Slot> {
     (slot <= node.status().borrow().applied + SLOTS_AHEAD_MAX).then_some(slot)
 }
 
-/// Commits an entry that changes no key, and returns a token number that encodes the following
-/// slot.
+/// Returns the number for a new token, which encodes the current log slot. First commits an entry
+/// that changes no key, so that the slot is a recent one even in an idle cluster.
 async fn new_number(node: &Node, deadline: Instant) -> Option<u64> {
     node.act(deadline, None, Act::Apply(Maintenance::Sweep.into())).await.ok()?;
     let slot = node.applied_state(deadline, 0).await.ok()?.applied;
     Some((slot << RANDOM_BITS | rand::random::<u64>() >> (u64::BITS - RANDOM_BITS)) ^ cluster_id(node))
 }
 
-/// Issues a login token for `holder`. Returns `None` if the user has no password.
+/// Issues a login token for the user `holder`. Returns `None` if that user has no password.
 pub(crate) async fn issue_login_token(
     node: &Node,
     deadline: Instant,
     users: &Users,
     holder: &Holder,
 ) -> Option<String> {
-    // Fall back to a random number: an administrator must be able to log in even if the disks are
-    // too full to commit an entry.
+    // If `new_number` fails within half of the remaining time, use a random number instead.
+    // `new_number` commits a log entry, and an administrator must be able to log in even if the
+    // disks are too full for that.
     let number = new_number(node, deadline - (deadline - Instant::now()) / 2).await;
     sign_token(users, holder, now_ms(), number.unwrap_or_else(rand::random))
 }
@@ -141,7 +146,9 @@ impl Logins {
         }
     }
 
-    /// Runs and times one read barrier for [`LoginAges`], then sleeps until the next one is due.
+    /// Runs one read barrier, and records its start time, end time and applied slot in
+    /// [`LoginAges`], which computes the ages of tokens from them. Then sleeps until the next
+    /// barrier is due.
     pub(super) async fn time_barrier(&self, node: &Node) {
         let began = self.uptime_ms();
         let Ok(applied) = node.barrier(node.deadline_after(INTERNAL_TIMEOUT), Consistency::Linearizable).await else {
@@ -165,8 +172,9 @@ impl Logins {
         }
     }
 
-    /// Like [`Logins::recognise`], but also records the use of a token that is already recognised.
-    /// Using an expired token does not revive it.
+    /// If `caller` has a valid, unexpired login token, sets the caller's identity and records that
+    /// the token was used now. Unlike [`Logins::recognise`], this also checks a token that was
+    /// verified before. Using an expired token does not make it valid again.
     pub(super) fn record_use(&self, node: &Node, caller: &Caller, users: &Users) {
         let token = caller.token().filter(|_| self.accepts_tokens);
         let Some(VerifiedToken { holder, time, number }) = token.and_then(|token| verify_token(token, users)) else {

@@ -16,16 +16,21 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 /// The default bcrypt cost, which is the same as etcd's.
 const COST: u32 = 10;
-/// bcrypt ignores the rest of a longer password.
+/// The maximum length of a new password, in bytes. bcrypt would ignore any further bytes.
 const PASSWORD_BYTES_MAX: usize = 72;
 /// A host may try this many wrong passwords for one user without delay, and then one per
 /// [`GUESS_TIME`].
 const FREE_GUESSES: u32 = 5;
+/// The delay that each further wrong password adds, once a host has used up its [`FREE_GUESSES`].
 const GUESS_TIME: Duration = Duration::from_secs(1);
 
 type Host = Option<IpAddr>;
-/// The two permits that a hash needs: one of the client host's, and one of the node's.
-type HashPermits = (OwnedSemaphorePermit, OwnedSemaphorePermit);
+/// The two semaphore permits that computing a hash requires. One counts against the limit for the
+/// client's host, and the other against the limit for the whole node.
+struct HashPermits {
+    _for_host: OwnedSemaphorePermit,
+    _for_node: OwnedSemaphorePermit,
+}
 
 /// Hashes and verifies passwords on blocking threads.
 pub(crate) struct Passwords {
@@ -33,7 +38,8 @@ pub(crate) struct Passwords {
     processors: usize,
     permits: Arc<Semaphore>,
     permits_by_host: Mutex<BTreeMap<Host, Weak<Semaphore>>>,
-    /// For each host and hashed user name, the time at which its wrong guesses no longer count.
+    /// For each pair of a client host and a (hashed) user name, the time at which the penalty for
+    /// wrong passwords ends. Each wrong password extends the penalty by [`GUESS_TIME`].
     penalty_ends: Arc<Mutex<BTreeMap<(Host, String), Instant>>>,
 }
 
@@ -42,7 +48,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 fn busy() -> Error {
-    Unavailable::Busy.because("too many passwords are being tried; the request was not carried out")
+    Unavailable::Busy.because("too many password attempts are in progress; the request was not carried out")
 }
 
 /// Runs `work` on a blocking thread, and holds the permits until it has finished.
@@ -92,7 +98,8 @@ impl Passwords {
         };
         let both =
             async { host_permits.acquire_owned().await.ok().zip(self.permits.clone().acquire_owned().await.ok()) };
-        timeout_at(context.limit(), both).await.ok().flatten().ok_or_else(busy)
+        let (for_host, for_node) = timeout_at(context.latest_deadline(), both).await.ok().flatten().ok_or_else(busy)?;
+        Ok(HashPermits { _for_host: for_host, _for_node: for_node })
     }
 
     /// Hashes a new password.
@@ -128,10 +135,12 @@ impl Passwords {
         run_blocking(permits, move || {
             let is_correct = match stored_hash.as_ref().and_then(|hash| hash.reveal().as_text()) {
                 Some(hash) => bcrypt::verify(password, hash).unwrap_or(false),
-                // Hash anyway, so that the response time does not reveal which users exist.
+                // There is no stored password. Compute a hash anyway, so that the response time
+                // does not reveal which users exist.
                 None => (std::hint::black_box(bcrypt::hash(password, cost)), false).1,
             };
-            // Count the wrong guess on this thread, because the caller may have disconnected.
+            // Record the wrong password here, on the blocking thread. Code after the `await` would
+            // not run if the client disconnected, so a client could avoid the penalty.
             if !is_correct {
                 let mut all = lock(&penalty_ends);
                 let now = Instant::now();

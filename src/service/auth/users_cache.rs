@@ -15,7 +15,8 @@ struct CachedUsers {
 
 impl UsersCache {
     /// Locks the cache, and updates it if `record` is newer than the cached users.
-    fn lock_and_update(&self, (version, text): &PermissionsRecord) -> MutexGuard<'_, CachedUsers> {
+    fn lock_and_update(&self, record: &PermissionsRecord) -> MutexGuard<'_, CachedUsers> {
+        let (version, text) = record;
         let mut cached = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if cached.version < *version {
             let users = Arc::new(Users::parse(*version, text));
@@ -25,12 +26,12 @@ impl UsersCache {
     }
 
     /// Returns the users in `record`, or newer ones if the cache has any.
-    pub(super) fn newest(&self, record: &PermissionsRecord) -> Arc<Users> {
+    pub(super) fn newest_users(&self, record: &PermissionsRecord) -> Arc<Users> {
         self.lock_and_update(record).users.clone()
     }
 
     /// Returns the users in `record`, even if the cache has newer ones.
-    pub(super) fn exactly(&self, record: &PermissionsRecord) -> Arc<Users> {
+    pub(super) fn users_in_record(&self, record: &PermissionsRecord) -> Arc<Users> {
         let cached = self.lock_and_update(record);
         if cached.version == record.0 {
             return cached.users.clone();

@@ -25,9 +25,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout_at;
 
-/// The most backups that one node streams at a time. Each backup holds a copy of the state that
-/// shares memory with the live state. So entries that are overwritten meanwhile cannot be freed
-/// until the client has read the backup.
+/// The maximum number of backups that one node streams at a time. Each backup holds a copy of the
+/// state that shares memory with the live state. So entries that are overwritten meanwhile cannot
+/// be freed until the client has read the backup.
 const BACKUPS_MAX: usize = 2;
 
 /// The format of a backup, which determines what it contains.
@@ -39,8 +39,8 @@ pub(crate) enum BackupFormat {
     Full,
 }
 
-/// Options that relax which state a backup may be taken from. By default, it must be current and
-/// complete.
+/// Options that say which state a backup may be taken from. By default, a quorum must confirm that
+/// the state is current, and no restore may be in progress.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct BackupSource {
     /// Uses this node's applied state, even if no quorum responds.
@@ -67,7 +67,7 @@ impl Iterator for Backup {
     }
 }
 
-/// Sends everything that is written to it into a channel.
+/// A writer that sends each written buffer to a channel, and blocks while the channel is full.
 struct ChannelWriter(mpsc::Sender<Vec<u8>>);
 
 impl Write for ChannelWriter {
@@ -87,7 +87,7 @@ pub(crate) struct Backups {
     pub(super) gate: Arc<LevelGate>,
     pub(super) audit: Arc<Audit>,
     pub(super) store: Arc<Store>,
-    /// One permit for each backup that may still begin.
+    /// Limits the number of concurrent backups to [`BACKUPS_MAX`]. Each backup holds one permit.
     permits: Arc<Semaphore>,
     pub(in crate::service) local: LocalBackups,
 }
@@ -111,7 +111,10 @@ impl Backups {
     }
 
     fn acquire_permit(&self) -> Result<OwnedSemaphorePermit, Error> {
-        let busy = |_| Unavailable::Busy.because(format!("{BACKUPS_MAX} backups are being read, which is the maximum"));
+        let busy = |_| {
+            Unavailable::Busy
+                .because(format!("this node is already sending {BACKUPS_MAX} backups, which is the maximum"))
+        };
         self.permits.clone().try_acquire_owned().map_err(busy)
     }
 
@@ -126,10 +129,10 @@ impl Backups {
         self.gate.authorize(context, &Required::Admin, consistency).await?;
         let permit = self.acquire_permit()?;
         // If the node has had no quorum since it started, it may lack writes that it served
-        // earlier. In that case even the local barrier fails.
+        // earlier. In that case the following read fails, even with local consistency.
         let state = self.auth.authorized_state(context, &Required::Admin, consistency).await?;
-        // An empty member does not know the cluster's feature level. Without this check, it would
-        // wrongly advise an upgrade.
+        // A member without data does not know the cluster's feature level. Without this check, the
+        // level check below would fail, and wrongly tell the operator to upgrade the cluster.
         if consistency == Consistency::Local && has_no_data(&state) {
             let why = "this member has no data and no quorum: take the snapshot from another member";
             return Err(Rejection::LevelTooLow.because(why));
@@ -149,11 +152,11 @@ impl Backups {
         let (length_sender, length) = oneshot::channel();
         let (sender, parts) = mpsc::channel(2);
         let store = state.machine.clone();
-        let settings = settings(&state);
+        let settings = changeable_settings(&state);
         spawn_blocking(move || {
             let _permit = permit;
             let export = Export::new(store, settings)?;
-            let _ = length_sender.send(export.bytes());
+            let _ = length_sender.send(export.file_bytes());
             // Writing fails only if the receiver was dropped.
             let mut output = BufWriter::with_capacity(PART_BYTES, ChannelWriter(sender));
             export.write(&mut output).and_then(|_| output.flush())
@@ -162,12 +165,12 @@ impl Backups {
         audited.end(length).map(|length| (length, parts))
     }
 
-    /// Starts a backup. It contains every write that was decided before the call, unless its
-    /// `source` is local. The deadline applies only to this call; the caller may take any time to
-    /// read the backup.
+    /// Starts a backup. It contains every write that was decided before the call, unless
+    /// `source.is_local` is set. The deadline applies only to this call; the caller may take any
+    /// time to read the backup.
     ///
-    /// Fails with an invalid argument error if the `format` is 1 and cannot represent one of the
-    /// keys.
+    /// Fails with an invalid argument error if `format` is [`BackupFormat::Keys`] and that format
+    /// cannot represent some key or value.
     pub(crate) async fn backup(
         &self,
         context: &Context<'_>,
@@ -180,8 +183,8 @@ impl Backups {
         self.gate.authorize(context, &required, consistency).await?;
         waited?;
         let permit = self.acquire_permit()?;
-        // A local backup skips the barrier, because even a local barrier needs a quorum after a
-        // restart.
+        // A local backup skips the read barrier. After a restart, even a barrier with local
+        // consistency needs a quorum, and a local backup must work without one.
         let slot = if source.is_local { 0 } else { self.node.barrier(context.deadline, consistency).await? };
         let state = self.node.applied_state(context.deadline, slot).await?;
         self.auth.authorize_against(context, &required, &state.machine.permissions())?;
@@ -195,8 +198,8 @@ impl Backups {
         let caller = context.caller.to_store_caller();
         let stop = self.node.stop.clone();
         let slot = state.applied;
-        // Use a blocking thread: before the first byte, format 1 scans every key, and format 2
-        // every lease.
+        // Use a blocking thread, because starting a backup can be slow: format 1 first scans every
+        // key, and format 2 first scans every lease.
         let begun = spawn_blocking(move || {
             Ok(Backup { parts: backup_parts(format, &cluster, &state, Some(&caller))?, stop, _permit: permit })
         });
@@ -204,7 +207,9 @@ impl Backups {
             Ok(Ok(backup)) => {
                 self.audit.begin(context.caller, "take backup", format!("the state at slot {slot}")).end(backup)
             }
-            Ok(Err(error)) if error.is_panic() => Err(Error::Internal("the backup has panicked".into())),
+            Ok(Err(error)) if error.is_panic() => {
+                Err(Error::Internal("the task that creates the backup has panicked".into()))
+            }
             Ok(Err(_)) => Err(Unavailable::Stopping.because("the node is shutting down; try another endpoint")),
             Err(_) => Err(Error::read_failed("the backup did not begin in time")),
         }
@@ -218,8 +223,8 @@ fn has_no_data(state: &Executor<Mvcc>) -> bool {
 }
 
 /// Creates a backup from the data directory `data`, in the newest format that its store supports.
-/// Also returns how many of the included entries the node has voted for without knowing that they
-/// are decided.
+/// The backup includes the log entries that the node has accepted but does not know to be decided.
+/// The second return value is the number of those entries.
 #[doc(hidden)]
 pub fn from_data_directory(data: &Path) -> Result<(Parts, usize), String> {
     let (identity, stored) = peek_of::<Mvcc>(data).map_err(|error| error.to_string())?;
@@ -233,7 +238,8 @@ pub fn from_data_directory(data: &Path) -> Result<(Parts, usize), String> {
     Ok((backup_parts(format, &identity.cluster, &state, None).map_err(|error| error.to_string())?, votes))
 }
 
-/// Starts a backup of `state`. A `caller` of `None` means someone who can read the node's files.
+/// Starts a backup of `state`. `caller` is `None` if the backup is read directly from a data
+/// directory; no permission is then needed to include the users.
 fn backup_parts(
     format: BackupFormat,
     cluster: &str,
@@ -250,13 +256,13 @@ fn backup_parts(
         }
         BackupFormat::Full => {
             require_revisions_in(&store)?;
-            Ok(Parts::of_format_2(cluster, state.applied, store, settings(state), caller))
+            Ok(Parts::of_format_2(cluster, state.applied, store, changeable_settings(state), caller))
         }
     }
 }
 
 /// Returns the settings that `PUT /config` can change.
-fn settings(state: &Executor<Mvcc>) -> BTreeMap<String, u64> {
+fn changeable_settings(state: &Executor<Mvcc>) -> BTreeMap<String, u64> {
     let in_log = state.settings.iter().flat_map(|settings| cluster_settings::fields(settings));
     let of_store = settings_of(&state.machine).into_iter().map(|(name, value)| (name.to_owned(), value));
     in_log.filter_map(|(name, value)| Some((name, value.as_u64()?))).chain(of_store).collect()

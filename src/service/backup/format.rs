@@ -55,11 +55,12 @@ struct End {
     checksum: String,
 }
 
-fn checksum(hasher: Hasher) -> String {
+fn format_checksum(hasher: Hasher) -> String {
     format!("{:08x}", hasher.finalize())
 }
 
-/// Converts `record` to an entry of format 1, or returns why that format cannot represent it.
+/// Converts `record` to an entry of backup format 1. If that format cannot represent the record,
+/// the error is the rest of a sentence that begins with "the key K".
 fn entry_of(record: &Record) -> Result<Entry, &'static str> {
     let (key, val) = record.key.as_text().zip(record.value.as_text()).ok_or("or its value is not text")?;
     if key.len() > KEY_MAX || val.len() > VALUE_MAX {
@@ -106,7 +107,8 @@ impl Parts {
     fn begin(format: u64, cluster: &str, slot: Slot, store: Mvcc) -> Parts {
         let mut preamble = Vec::new();
         push_line(&mut preamble, &Head { format, cluster: cluster.into(), slot, floor: store.floor() });
-        // `KeyRange::all()` excludes the empty key, which holds the users below feature level 2.
+        // Below feature level 2, the users are stored under the empty key. `KeyRange::all()`
+        // excludes that key, so the users do not appear among the backup's keys.
         Parts { store, format, preamble, rest: Some(KeyRange::all()), entries: 0, hasher: Hasher::new() }
     }
 }
@@ -133,14 +135,15 @@ impl Iterator for Parts {
             } else if let Ok(entry) = entry_of(&record) {
                 push_line(&mut part, &entry);
             } else {
-                // Only a deleted key gets here: `check_format_1` has checked all others.
+                // Skip a deleted key that format 1 cannot represent. `check_format_1` has already
+                // verified that the format can represent all existing keys.
                 continue;
             }
             self.entries += 1;
         }
         self.hasher.update(&part);
         if self.rest.is_none() {
-            let checksum = checksum(self.hasher.clone());
+            let checksum = format_checksum(self.hasher.clone());
             push_line(&mut part, &End { entries: self.entries, checksum });
         }
         Some(part)
@@ -155,8 +158,8 @@ pub struct Entries<R> {
     lines: Lines<R>,
 }
 
-/// Reads the lines between the first and the last one, and verifies the count and the checksum in
-/// the last.
+/// Reads the body of a backup line by line. At the backup's last line, verifies the number of
+/// entries and the checksum.
 struct Lines<R> {
     input: R,
     hasher: Hasher,
@@ -165,8 +168,9 @@ struct Lines<R> {
     ended: bool,
 }
 
-/// Reads the next non-blank line, and trims it. Also returns whether it ended with a line break,
-/// which an overlong line lacks, and the last line may lack.
+/// Reads the next non-blank line, and trims it. Also returns whether the line ended with a line
+/// break. The break is missing if the line exceeds `LINE_MAX`, and may be missing at the end of the
+/// file.
 fn read_line(input: &mut impl BufRead) -> Result<Option<(Vec<u8>, bool)>, String> {
     let mut line = Vec::new();
     while line.trim_ascii().is_empty() {
@@ -193,7 +197,7 @@ impl<R: BufRead> Lines<R> {
             ));
         }
         if head.floor > FLOOR_MAX {
-            return Err(format!("is damaged: it has the floor {}, but the maximum is {FLOOR_MAX}", head.floor));
+            return Err(format!("is damaged: its version floor is {}, but the maximum is {FLOOR_MAX}", head.floor));
         }
         let mut hasher = Hasher::new();
         hasher.update(&first);
@@ -206,6 +210,8 @@ impl<R: BufRead> Lines<R> {
         self.next_by(|bytes| serde_json::from_slice(bytes))
     }
 
+    /// Reads the next line, and parses it with `parse`. Returns `None` at the end of the backup,
+    /// and after an error.
     fn next_by<T>(&mut self, parse: impl Fn(&[u8]) -> serde_json::Result<T>) -> Result<Option<T>, String> {
         if std::mem::replace(&mut self.ended, true) {
             return Ok(None);
@@ -215,7 +221,7 @@ impl<R: BufRead> Lines<R> {
         let truncated = || format!("is truncated after {after} {entries}");
         let (bytes, has_line_break) = read_line(&mut self.input)?.ok_or_else(truncated)?;
         match parse(&bytes).map_err(|error| (error, serde_json::from_slice::<End>(&bytes))) {
-            Err((_, Ok(end))) => self.check(&end).map(|()| None),
+            Err((_, Ok(end))) => self.verify_last_line(&end).map(|()| None),
             _ if !has_line_break => Err(truncated()),
             Ok(line) => {
                 self.hasher.update(&bytes);
@@ -227,11 +233,13 @@ impl<R: BufRead> Lines<R> {
         }
     }
 
-    fn check(&mut self, end: &End) -> Result<(), String> {
-        let counted = End { entries: self.entries, checksum: checksum(self.hasher.clone()) };
+    /// Verifies that the count and the checksum in the last line, `end`, match the lines that were
+    /// read, and that no data follows.
+    fn verify_last_line(&mut self, end: &End) -> Result<(), String> {
+        let counted = End { entries: self.entries, checksum: format_checksum(self.hasher.clone()) };
         if *end != counted {
             return Err(format!(
-                "is damaged: it should have {} entries with the checksum {}, and has {} with {}",
+                "is damaged: it should have {} entries with the checksum {}, but has {} entries with the checksum {}",
                 end.entries, end.checksum, counted.entries, counted.checksum
             ));
         }
@@ -239,10 +247,10 @@ impl<R: BufRead> Lines<R> {
     }
 
     /// Counts the key that was just read, or fails if it is invalid.
-    fn count(&mut self, is_valid: bool) -> Result<(), String> {
+    fn count_entry(&mut self, is_valid: bool) -> Result<(), String> {
         if !is_valid {
             self.ended = true;
-            return Err(format!("is damaged: no store can hold the entry after the first {}", self.entries));
+            return Err(format!("is damaged: after {} valid entries, it has an invalid key or lease", self.entries));
         }
         self.entries += 1;
         Ok(())
@@ -252,7 +260,7 @@ impl<R: BufRead> Lines<R> {
     fn next_entry(&mut self) -> Result<Option<Entry>, String> {
         let Some(entry) = self.next::<Entry>()? else { return Ok(None) };
         let fits = (1..=KEY_MAX).contains(&entry.key.len()) && entry.val.len() <= VALUE_MAX;
-        self.count(fits && (1..=VERSION_MAX).contains(&entry.ver)).map(|()| Some(entry))
+        self.count_entry(fits && (1..=VERSION_MAX).contains(&entry.ver)).map(|()| Some(entry))
     }
 }
 
@@ -277,9 +285,9 @@ mod tests {
     use paxos_model::kv::{Command, Put};
     use paxos_model::machine::StateMachine;
 
-    /// Returns a state machine with a floor and many keys, of which one is large and one is
-    /// deleted.
-    fn machine() -> Kv {
+    /// Returns a state machine with a version floor of 5 and many keys, of which one is large and
+    /// one is deleted.
+    fn sample_machine() -> Kv {
         let mut machine = Kv::default();
         machine.apply(&Command::RaiseFloor { to: 5 });
         let put = |key: String, val: String| Put { key: key.into(), val: val.into(), ver: None };
@@ -298,7 +306,7 @@ mod tests {
 
     #[test]
     fn a_backup_is_read_as_it_was_written() {
-        let machine = machine();
+        let machine = sample_machine();
         let parts: Vec<Vec<u8>> = Parts::new("c", 9, machine.clone()).collect();
         assert!(parts.len() > 2 && parts.iter().all(|part| part.len() <= PART_BYTES + LINE_MAX));
         let (head, entries) = read(&parts.concat()).unwrap();

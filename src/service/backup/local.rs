@@ -1,4 +1,5 @@
-//! Decides when this node may serve a backup of its local state. This module gathers the facts, and
+//! Decides when this node may serve a backup of its local state. A local backup needs no quorum, so
+//! it may lack recent writes. This module collects the inputs of the decision, and
 //! [`paxos_model::mvcc::local_backup`] has the rules.
 
 use crate::service::level::LevelGate;
@@ -11,9 +12,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// How often the facts are checked again. Most of them change without a notification.
+/// How often a waiting request checks again whether a local backup is allowed. Polling is needed
+/// because most of the conditions change without a notification.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+/// Delays or refuses requests for a backup of this node's local state.
 pub(crate) struct LocalBackups {
     node: Arc<Node>,
     gate: Arc<LevelGate>,
@@ -25,20 +28,21 @@ impl LocalBackups {
         LocalBackups { node, gate, started: Instant::now() }
     }
 
-    /// Waits until this node may serve a local backup. A short `deadline` makes the call fail; it
-    /// does not shorten the time that the node must wait for a leader.
+    /// Waits until this node may serve a local backup. Fails if `deadline` passes first. An early
+    /// deadline never makes the node serve the backup sooner.
     pub(super) async fn until_allowed(&self, deadline: Instant) -> Result<(), Error> {
         self.until_allowed_by(&|| self.started.elapsed(), deadline).await
     }
 
-    /// Like [`LocalBackups::until_allowed`], with an injected clock that returns the node's
-    /// `uptime`.
+    /// Like [`LocalBackups::until_allowed`], but calls `uptime` for the time since the node
+    /// started, so that tests can control the clock.
     pub(crate) async fn until_allowed_by(
         &self,
         uptime: &(dyn Fn() -> Duration + Sync),
         deadline: Instant,
     ) -> Result<(), Error> {
-        // A barrier may need a round trip, so it keeps running while the other facts are polled.
+        // A read barrier may need a network round trip. Create its future outside the loop below,
+        // so that each poll of the other conditions does not restart the barrier.
         let mut caught_up = Box::pin(async {
             while self.node.barrier(deadline, Consistency::Local).await.is_err() {
                 sleep_until(Instant::now() + POLL_INTERVAL).await;

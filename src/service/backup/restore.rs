@@ -16,8 +16,8 @@ use paxos_runtime::node::Consistency;
 use paxos_runtime::{KEY_MAX, VALUE_MAX};
 use std::sync::Arc;
 
-/// The most bytes of entries in one batch of a restore. This is enough for one entry with the
-/// longest key and the longest value.
+/// The maximum total size, in bytes, of the entries in one batch of a restore. This is enough for
+/// one entry with the longest key and the longest value.
 const RESTORE_BYTES_MAX: usize = VALUE_MAX + KEY_MAX + 512;
 /// The overhead of an entry in a batch, in addition to its key and its value, in bytes.
 const ENTRY_BYTES: usize = 24;
@@ -32,10 +32,11 @@ pub(crate) enum RestoredBatch {
     Conflict(Record),
 }
 
-/// Ends the audit record of a batch. A conflict counts as a refusal.
+/// Records the `result` of restoring a batch in the audit log, and returns it. A conflict is logged
+/// as a refused request.
 fn end_batch(audited: AuditRecord, result: Result<RestoredBatch, Error>) -> Result<RestoredBatch, Error> {
     if let Ok(RestoredBatch::Conflict(_)) = result {
-        audited.refused();
+        audited.discard_as_refused();
         return result;
     }
     audited.end(result)
@@ -60,7 +61,8 @@ impl Backups {
         Ok(raised)
     }
 
-    /// Grants the `leases` that the cluster lacks.
+    /// Restores those `leases` that the cluster does not have yet. Each is a lease ID with its TTL
+    /// in seconds.
     pub(crate) async fn restore_leases(&self, context: &Context<'_>, leases: Vec<(LeaseId, i64)>) -> Result<(), Error> {
         self.restore_part(context, &format!("{} leases", leases.len()), Restore::Leases(leases)).await.map(drop)
     }
@@ -68,9 +70,10 @@ impl Backups {
     /// Atomically writes the `records` that the cluster lacks, with their revisions. On a conflict,
     /// writes none of them.
     ///
-    /// The state machine would let a record overwrite a key that has a lower version. A restore
-    /// never creates such a key, so a client must have written it, and this function reports a
-    /// conflict. The check misses a write that is decided between its read and the batch.
+    /// The state machine would let a record overwrite an existing key that has a lower version.
+    /// Such a key cannot come from the restore, so a client must have written it. This function
+    /// therefore reads the keys first, and reports a conflict instead of overwriting one. It does
+    /// not detect a client's write that is decided after that read and before the batch.
     pub(crate) async fn restore_records(
         &self,
         context: &Context<'_>,
@@ -112,12 +115,12 @@ impl Backups {
         self.restore_keys(context, Restore::Entries(entries.to_vec()), entries.len()).await
     }
 
-    /// Raises the version floor, which is the version of keys that do not exist, and returns it.
-    /// Call this after the keys are restored.
+    /// Raises the version floor (the version reported for keys that do not exist) to at least
+    /// `floor`, and returns the resulting floor. Call this after the keys are restored.
     pub(crate) async fn restore_floor(&self, context: &Context<'_>, floor: u64) -> Result<u64, Error> {
         self.auth.authorize_by_quorum(context, &Required::Write(KeyRange::all())).await?;
         if floor > FLOOR_MAX {
-            return Err(Error::invalid(format!("floor is {floor}, and may be at most {FLOOR_MAX}")));
+            return Err(Error::invalid(format!("the version floor is {floor}, but the maximum is {FLOOR_MAX}")));
         }
         let audited = self.audit.begin(context.caller, ACTION, format!("the version floor {floor}"));
         match &audited.end(self.store.call(context, Request::Restore(Restore::Floor(floor)), None).await)?.result {
@@ -131,10 +134,12 @@ impl Backups {
     pub(crate) async fn end_restore(
         &self,
         context: &Context<'_>,
-        (accounts, roles): (Vec<Account>, Roles),
+        accounts: Vec<Account>,
+        roles: Roles,
         enforced: bool,
     ) -> Result<Vec<Arc<str>>, Error> {
-        // Read the users first, since the restored users may deny the caller access.
+        // Read the existing users before restoring the backup's users, which may deny the caller
+        // access.
         let users = self.auth.authorize_by_quorum(context, &Required::Write(KeyRange::all())).await?;
         if roles != Roles::default() {
             let state = self.node.confirmed_state(context, Consistency::Linearizable).await?;
@@ -148,7 +153,7 @@ impl Backups {
         };
         let names: Vec<String> = accounts.iter().map(describe).collect();
         let what = format!("end, with the users [{}], enforced: {enforced}", names.join(", "));
-        self.restore_part(context, &what, Preamble::end(accounts, roles, enforced)).await?;
+        self.restore_part(context, &what, Preamble::final_request(accounts, roles, enforced)).await?;
         Ok(kept)
     }
 
@@ -172,7 +177,8 @@ impl Backups {
         let written = match &self.store.call(context, Request::Restore(part), None).await?.result {
             Ok(Response::Restored { written, .. }) => *written as usize,
             Ok(Response::Conflict(present)) => return Ok(RestoredBatch::Conflict(present.clone())),
-            // A session answers with what became of the first request that had this number.
+            // The client has reused the sequence number of an ordinary write, so its session has
+            // returned the cached reply to that write.
             Ok(Response::Written(_)) => 1,
             other => return Err(Error::unexpected(other)),
         };
@@ -187,8 +193,8 @@ fn first_overwritten(store: &Mvcc, records: &[Record]) -> Option<Record> {
     })
 }
 
-/// Returns the permissions that are required to restore `keys`. An empty or oversized batch
-/// requires write access to all keys, as does restoring the version floor.
+/// Returns the permissions that are required to restore `keys`. If `keys` is empty or longer than a
+/// batch may be, write access to all keys is required.
 pub(crate) fn required_to_restore(keys: Vec<Arc<str>>) -> Vec<Required> {
     if !(1..=RESTORE_BATCH_MAX).contains(&keys.len()) {
         return vec![Required::Write(KeyRange::all())];

@@ -13,19 +13,22 @@ pub(super) fn clock_us() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_micros().try_into().unwrap_or(i64::MAX))
 }
 
-/// Returns the initial state of a recovered cluster with the `added` members: see
-/// [`Mvcc::recover`].
+/// Returns the initial state of a new cluster that is recovered from `stored`, the durable state of
+/// the surviving `node`. `added` holds the peer address and the client address of each new member.
+/// See [`Mvcc::recover`].
 pub(crate) fn recover(
-    node: (&Replica<Mvcc>, usize),
+    replica: &Replica<Mvcc>,
+    node: usize,
     stored: Arc<Durable<Mvcc>>,
     added: &[[Arc<str>; 2]],
     jump: RevisionJump,
 ) -> Durable<Mvcc> {
-    Mvcc::recover(node, stored, (rand::random::<u64>().max(1), added), jump, clock_us())
+    Mvcc::recover(replica, node, stored, rand::random::<u64>().max(1), added, jump, clock_us())
 }
 
-/// Logs warnings about a jump to `revision`, because the node cannot know whether clients have seen
-/// a higher one.
+/// Warns the operator that a restore or a recovery has raised the store's revision to `revision`.
+/// Logs only if `jump` prefers revisions of at most 14 digits: clients may then have seen a higher
+/// revision in the old cluster, and the node cannot detect that.
 pub(crate) fn log(jump: RevisionJump, revision: Revision) {
     if !jump.is_short {
         return;

@@ -1,8 +1,10 @@
-//! Admits callers below feature level 2, where the state machine checks no permissions.
+//! Checks the permissions of callers below feature level 2, where the state machine checks no
+//! permissions.
 //!
-//! Admission is the only permission check for a write of one key. A quorum must therefore have
-//! confirmed the users within the last [`CONFIRMATION_LIFETIME`](super::auth_cache::CONFIRMATION_LIFETIME), and a change of the
-//! users waits that long before it is acknowledged. By then, every node enforces the change.
+//! For a write of one key, the only permission check is the one that the node makes before it
+//! submits the write. A quorum must therefore have confirmed this node's copy of the users within
+//! the last [`CONFIRMATION_LIFETIME`](super::auth_cache::CONFIRMATION_LIFETIME). A change of the
+//! users waits that long before it is acknowledged, so by then every node enforces the change.
 //!
 //! Local reads and the status of a node must work without a quorum, so they need no confirmation.
 
@@ -14,8 +16,9 @@ use paxos_runtime::machine::users::{USERS_KEY, permissions_record};
 use paxos_runtime::node::Consistency;
 
 impl Legacy {
-    /// Returns the permissions to check a caller against, after a quorum has confirmed them if
-    /// necessary. `record` has the permissions that this node has applied.
+    /// Returns the permissions to check a caller against. `record` has the permissions that this
+    /// node has applied. Unless `consistency` is local or a quorum has confirmed them recently,
+    /// this first refreshes them with a linearizable read.
     pub(crate) async fn confirm_users(
         &self,
         context: &Context<'_>,

@@ -1,13 +1,14 @@
-//! Remembers when a quorum last confirmed the users that this node knows.
+//! Remembers when a quorum last confirmed that this node's copy of the users is current.
 
 use std::fmt::Debug;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 use tokio::time::Instant;
 
-/// How long a node trusts users that a quorum has confirmed.
+/// How long a node uses its copy of the users after a quorum has confirmed that the copy is
+/// current.
 pub(super) const CONFIRMATION_LIFETIME: Duration = Duration::from_secs(1);
-/// The time after a change of the users at which no node trusts the previous users any more. It
+/// How long it takes after a change of the users until no node uses the previous users any more. It
 /// exceeds [`CONFIRMATION_LIFETIME`], because clocks run at slightly different speeds.
 pub(super) const ALL_EXPIRED_AFTER: Duration = Duration::from_millis(1050);
 
@@ -25,7 +26,8 @@ impl Timestamp {
         Timestamp { monotonic: Instant::now(), wall: SystemTime::now() }
     }
 
-    /// Returns whether less than [`CONFIRMATION_LIFETIME`] has passed until `now`, on both clocks.
+    /// Returns whether less than [`CONFIRMATION_LIFETIME`] has passed between this timestamp and
+    /// `now`, on both clocks.
     fn is_recent(self, now: Timestamp) -> bool {
         now.monotonic.duration_since(self.monotonic) < CONFIRMATION_LIFETIME
             && now.wall.duration_since(self.wall).is_ok_and(|passed| passed < CONFIRMATION_LIFETIME)
@@ -37,7 +39,8 @@ impl Timestamp {
 pub(super) struct AuthCache(Mutex<Option<Timestamp>>);
 
 impl AuthCache {
-    /// Records a linearizable read of the users, which `began` at that time.
+    /// Records that a linearizable read of the users has succeeded. `began` is the time at which
+    /// that read started.
     pub(super) fn confirm(&self, began: Timestamp) {
         let mut confirmed = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         *confirmed = confirmed.max(Some(began));

@@ -44,21 +44,26 @@ use std::str::FromStr;
 use std::sync::Arc;
 use tokio::sync::Mutex;
 
-/// The number of tables.
+/// The number of deduplication tables. Idempotency keys are distributed over them by hash.
 pub(super) const TABLES: usize = 16;
-/// An idempotency key is remembered until this many further rows are written to its table.
+/// An idempotency key is remembered until this many further rows (writes) have been added to its
+/// deduplication table.
 const REMEMBERED_ROWS: u64 = 4096;
-/// The session caches the results of about this many rows. Its hard limit is 1023.
+/// The approximate maximum number of rows (writes) whose results a table's session caches. It stays
+/// below the hard limit of 1023 results per session.
 const ROWS_MAX: u64 = 900;
-/// The session keeps fewer rows if their values take more than this many bytes.
+/// Limits the total size of the values in the results that a table's session caches, in bytes.
+/// Above this size, the oldest results are dropped even if there are fewer than [`ROWS_MAX`].
 const VALUES_BYTES_MAX: usize = 4 << 20;
 /// Limits the bytes of idempotency records that a row (one write in a table) copies from older
 /// rows. Copying stops once this size is reached, so that the copies and the longest value fit
 /// into one log entry.
 const COPIED_BYTES_MAX: usize = 64 << 10;
-/// The prefix of the first marker of each row.
+/// The text at the start of each row's first marker. A marker is a put that is always rejected, and
+/// whose key carries metadata: see the module's documentation.
 const MARKER_PREFIX: &str = "paxos idempotency 1";
-/// The number of the first row. Operation 1 is the first marker alone, and operation 2 the ticket.
+/// The sequence number of a table's first row (write). Operations 1 and 2 of the session set up the
+/// table: they store its label and obtain its ticket (see the module's documentation).
 const FIRST_ROW: u64 = 3;
 
 /// The record of an applied write that had an idempotency key.
@@ -74,18 +79,20 @@ pub(super) struct WriteRecord {
     row: u64,
 }
 
-/// The contents of a row's first marker, which identifies the table and the request.
+/// The metadata that is stored with each write in a deduplication table. It identifies the table
+/// and the client's request, and is encoded in the key of the row's first put.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct RowHeader {
     table: usize,
     ticket: SessionId,
-    /// Every record that is still remembered is stored in this row or a later one.
-    below: u64,
+    /// The oldest row that is still needed. The records of earlier rows have expired, or have been
+    /// copied to this or a later row.
+    oldest_needed_row: u64,
     key_hash: u128,
     request_checksum: u32,
 }
 
-/// A row, parsed from the cached result of its operation.
+/// One write in a deduplication table, parsed from the result that the table's session has cached.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Row {
     header: RowHeader,
@@ -95,22 +102,31 @@ pub(super) struct Row {
     pub(super) written: Written,
 }
 
-/// A table, as far as this node has read it.
+/// The session operation that adds one row (write) to a deduplication table.
+pub(super) struct RowOperation {
+    pub(super) id: OperationId,
+    /// The session may drop the cached results of operations with lower sequence numbers.
+    pub(super) acknowledged_below: u64,
+    pub(super) command: Command,
+}
+
+/// This node's view of one deduplication table, built from the rows (writes) that it has read so
+/// far.
 #[derive(Debug)]
 pub(super) struct Table {
     number: usize,
     session: SessionId,
     ticket: SessionId,
     /// The number of the next row.
-    next: u64,
-    /// [`RowHeader::below`] of the latest row.
-    below: u64,
-    /// The size and the idempotency keys of each row from `below` on.
+    next_row_number: u64,
+    /// The oldest row that is still needed, according to the header of the latest row.
+    oldest_needed_row: u64,
+    /// The size and the idempotency keys of each row from `oldest_needed_row` on.
     rows: BTreeMap<u64, RowSummary>,
     records: BTreeMap<u128, WriteRecord>,
 }
 
-/// What a table remembers of one row.
+/// What a node keeps in memory about one row (write) of a deduplication table.
 #[derive(Debug)]
 struct RowSummary {
     /// The hashed idempotency keys whose records the row holds.
@@ -123,12 +139,12 @@ struct RowSummary {
 pub(super) type Tables = [Mutex<Option<Table>>; TABLES];
 
 /// Parses the next word as a hexadecimal number.
-fn hex(words: &mut dyn Iterator<Item = &str>) -> Option<u128> {
+fn next_hex(words: &mut dyn Iterator<Item = &str>) -> Option<u128> {
     u128::from_str_radix(words.next()?, 16).ok()
 }
 
 /// Parses the next word as a decimal number.
-fn decimal<T: FromStr>(words: &mut dyn Iterator<Item = &str>) -> Option<T> {
+fn next_decimal<T: FromStr>(words: &mut dyn Iterator<Item = &str>) -> Option<T> {
     words.next()?.parse().ok()
 }
 
@@ -136,15 +152,15 @@ impl WriteRecord {
     fn parse(text: &str) -> Option<WriteRecord> {
         let words = &mut text.split('.');
         let record = WriteRecord {
-            key_hash: hex(words)?,
-            request_checksum: hex(words)?.try_into().ok()?,
-            ver: hex(words)?.try_into().ok()?,
-            row: hex(words)?.try_into().ok()?,
+            key_hash: next_hex(words)?,
+            request_checksum: next_hex(words)?.try_into().ok()?,
+            ver: next_hex(words)?.try_into().ok()?,
+            row: next_hex(words)?.try_into().ok()?,
         };
         words.next().is_none().then_some(record)
     }
 
-    fn text(&self) -> String {
+    fn to_text(&self) -> String {
         format!("{:x}.{:x}.{:x}.{:x}", self.key_hash, self.request_checksum, self.ver, self.row)
     }
 
@@ -158,17 +174,18 @@ impl RowHeader {
     fn parse(text: &str) -> Option<RowHeader> {
         let words = &mut text.strip_prefix(MARKER_PREFIX)?.split_ascii_whitespace();
         Some(RowHeader {
-            table: decimal(words)?,
-            ticket: SessionId { slot: decimal(words)?, position: decimal(words)? },
-            below: decimal(words)?,
-            key_hash: hex(words)?,
-            request_checksum: hex(words)?.try_into().ok()?,
+            table: next_decimal(words)?,
+            ticket: SessionId { slot: next_decimal(words)?, position: next_decimal(words)? },
+            oldest_needed_row: next_decimal(words)?,
+            key_hash: next_hex(words)?,
+            request_checksum: next_hex(words)?.try_into().ok()?,
         })
     }
 
-    fn text(&self) -> String {
-        let RowHeader { table, ticket: SessionId { slot, position }, below, key_hash, request_checksum } = self;
-        format!("{MARKER_PREFIX} {table} {slot} {position} {below} {key_hash:x} {request_checksum:x}")
+    fn to_text(&self) -> String {
+        let RowHeader { table, ticket: SessionId { slot, position }, oldest_needed_row, key_hash, request_checksum } =
+            self;
+        format!("{MARKER_PREFIX} {table} {slot} {position} {oldest_needed_row} {key_hash:x} {request_checksum:x}")
     }
 }
 
@@ -194,21 +211,23 @@ fn marker(text: impl Into<Arc<str>>) -> Put {
     Put { key: text.into(), val: "".into(), ver: Some(0) }
 }
 
-/// Returns the text of the first marker of a table that has no ticket yet.
-fn label(table: usize) -> String {
+/// Returns the text that identifies a session as the deduplication table with the number `table`.
+fn table_label(table: usize) -> String {
     format!("{MARKER_PREFIX} {table}")
 }
 
-/// Returns operation 1 of a table's session, which writes only the table's label.
+/// Returns the first command of a new table's session. It changes no data, and only leaves the
+/// table's label in the session's cached results.
 pub(super) fn first_marker(table: usize) -> Command {
-    Command::Write { puts: vec![marker(label(table))], atomic: false }
+    Command::Write { puts: vec![marker(table_label(table))], atomic: false }
 }
 
-/// Returns the ticket of `session`, if its latest result shows that it is table `number`.
-fn ticket(session: &Session<Mvcc>, number: usize) -> Option<SessionId> {
+/// If `session` is deduplication table `number`, returns its ticket: the log position that ranks it
+/// among the sessions that were opened for the same table. Otherwise returns `None`.
+fn ticket_of_session(session: &Session<Mvcc>, number: usize) -> Option<SessionId> {
     let is_label = |done: &_| match done {
         Done::Applied(Reply::Written(results)) => match results.as_slice() {
-            [Written::Conflict(entry)] => *entry.key == *label(number),
+            [Written::Conflict(entry)] => *entry.key == *table_label(number),
             _ => false,
         },
         _ => false,
@@ -223,41 +242,43 @@ fn ticket(session: &Session<Mvcc>, number: usize) -> Option<SessionId> {
 }
 
 impl Table {
-    /// Finds table `number` in the applied state: the valid session with the lowest ticket.
+    /// Finds and reads deduplication table `number` in the applied state. If several valid sessions
+    /// were opened for this table, all nodes choose the one with the lowest ticket (log position).
     pub(super) fn find(executor: &Executor<Mvcc>, number: usize) -> Option<Table> {
         let clients = executor.sessions.iter().filter(|(_, session)| session.owner.is_none());
-        let mut open: Vec<_> = clients.filter_map(|(id, session)| Some((ticket(session, number)?, *id))).collect();
+        let mut open: Vec<_> =
+            clients.filter_map(|(id, session)| Some((ticket_of_session(session, number)?, *id))).collect();
         open.sort_unstable();
         open.into_iter().find_map(|(ticket, session)| {
-            let next = FIRST_ROW;
-            let below = FIRST_ROW;
+            let next_row_number = FIRST_ROW;
+            let oldest_needed_row = FIRST_ROW;
             let rows = BTreeMap::new();
             let records = BTreeMap::new();
-            let mut table = Table { number, session, ticket, next, below, rows, records };
-            table.read(executor).then_some(table)
+            let mut table = Table { number, session, ticket, next_row_number, oldest_needed_row, rows, records };
+            table.catch_up(executor).then_some(table)
         })
     }
 
     /// Reads the rows written since the last call, and returns whether the table is still valid.
     /// It becomes invalid for all nodes if its session ends, or if a client guesses the session's
     /// name and uses it.
-    pub(super) fn read(&mut self, executor: &Executor<Mvcc>) -> bool {
+    pub(super) fn catch_up(&mut self, executor: &Executor<Mvcc>) -> bool {
         let Some(session) = executor.sessions.get(&self.session) else { return false };
-        for (number, done) in session.done.range(self.next..) {
+        for (number, done) in session.done.range(self.next_row_number..) {
             let row = match done {
                 Done::Applied(reply) => Row::parse(reply),
                 Done::Opened(_) | Done::Expired | Done::Set { .. } => None,
             };
             let (Some(row), Some(next)) = (row, number.checked_add(1)) else { return false };
-            self.next = next;
-            self.add(*number, row);
+            self.next_row_number = next;
+            self.add_row(*number, row);
         }
-        !session.done.is_empty() && session.acknowledged_below <= self.next
+        !session.done.is_empty() && session.acknowledged_below <= self.next_row_number
     }
 
     /// Adds row `number` to the cached view, and drops the rows and records that are no longer
     /// needed.
-    fn add(&mut self, number: u64, Row { header, copied, written }: Row) {
+    fn add_row(&mut self, number: u64, Row { header, copied, written }: Row) {
         let mut key_hashes: Vec<u128> = copied.iter().map(|record| record.key_hash).collect();
         self.records.extend(copied.into_iter().map(|record| (record.key_hash, record)));
         let (Written::Applied(entry) | Written::Conflict(entry)) = &written;
@@ -268,8 +289,8 @@ impl Table {
             self.records.insert(key_hash, WriteRecord { key_hash, request_checksum, ver: entry.ver, row: number });
         }
         self.rows.insert(number, RowSummary { key_hashes, value_bytes: bytes });
-        self.below = self.below.max(header.below);
-        let kept = self.rows.split_off(&self.below);
+        self.oldest_needed_row = self.oldest_needed_row.max(header.oldest_needed_row);
+        let kept = self.rows.split_off(&self.oldest_needed_row);
         for key_hash in std::mem::replace(&mut self.rows, kept).into_values().flat_map(|row| row.key_hashes) {
             if self.records.get(&key_hash).is_some_and(|record| !record.is_remembered(number)) {
                 self.records.remove(&key_hash);
@@ -278,7 +299,7 @@ impl Table {
     }
 
     /// Returns the record of the write with this hashed idempotency key.
-    pub(super) fn record(&self, key_hash: u128) -> Option<WriteRecord> {
+    pub(super) fn find_record(&self, key_hash: u128) -> Option<WriteRecord> {
         self.records.get(&key_hash).copied()
     }
 
@@ -287,32 +308,31 @@ impl Table {
         self.records.keys().copied().collect()
     }
 
-    /// Builds the next row without a write. Once this row has a result, no row that any node built
-    /// from this state or an earlier one can be applied.
-    pub(super) fn next_empty_row(&self) -> (OperationId, u64, Command) {
-        self.next_row(0, 0, marker(label(self.number)))
+    /// Builds a next row that writes no data, and only uses up the row number. Once that number has
+    /// a result, any row that a node built from this or an earlier state can no longer be applied.
+    pub(super) fn next_empty_row(&self) -> RowOperation {
+        self.next_row(0, 0, marker(table_label(self.number)))
     }
 
-    /// Builds the next row for `put`. `key_hash` is the hash of the idempotency key, and `request_checksum` is
-    /// a checksum of the request. Returns the operation ID, the sequence number below which cached
-    /// results may be dropped, and the command.
-    pub(super) fn next_row(&self, key_hash: u128, request_checksum: u32, put: Put) -> (OperationId, u64, Command) {
-        let number = self.next;
-        let mut below = self.below;
+    /// Builds the operation that applies `put` as the table's next row. `key_hash` is the hash of
+    /// the idempotency key, and `request_checksum` is a checksum of the request.
+    pub(super) fn next_row(&self, key_hash: u128, request_checksum: u32, put: Put) -> RowOperation {
+        let number = self.next_row_number;
+        let mut oldest_needed_row = self.oldest_needed_row;
         let mut bytes = put.val.len() + self.rows.values().map(|row| row.value_bytes).sum::<usize>();
         let mut markers = vec![String::new()];
         let mut copied_bytes = 0;
-        // Drop the oldest rows while the session caches too much, and copy their records to this
-        // row.
-        while below < number
-            && (number - below >= ROWS_MAX || bytes > VALUES_BYTES_MAX)
+        // While the session caches too many results or too many bytes, give up the oldest row, and
+        // copy its records of idempotency keys into the new row.
+        while oldest_needed_row < number
+            && (number - oldest_needed_row >= ROWS_MAX || bytes > VALUES_BYTES_MAX)
             && (copied_bytes == 0 || copied_bytes < COPIED_BYTES_MAX)
         {
             let (key_hashes, size) =
-                self.rows.get(&below).map_or((&[][..], 0), |row| (&row.key_hashes[..], row.value_bytes));
+                self.rows.get(&oldest_needed_row).map_or((&[][..], 0), |row| (&row.key_hashes[..], row.value_bytes));
             let records = key_hashes.iter().filter_map(|key_hash| self.records.get(key_hash));
             for record in records.filter(|record| record.is_remembered(number)) {
-                let text = record.text();
+                let text = record.to_text();
                 copied_bytes += text.len();
                 match markers.last_mut().filter(|last| markers_fit(last, &text)) {
                     Some(last) => {
@@ -323,18 +343,26 @@ impl Table {
                 }
             }
             bytes -= size;
-            below += 1;
+            oldest_needed_row += 1;
         }
-        markers[0] = RowHeader { table: self.number, ticket: self.ticket, below, key_hash, request_checksum }.text();
+        markers[0] =
+            RowHeader { table: self.number, ticket: self.ticket, oldest_needed_row, key_hash, request_checksum }
+                .to_text();
         let puts = markers.into_iter().map(marker).chain([put]).collect();
-        // Acknowledge only the rows that an earlier row has copied. This row's copies do not count
-        // yet, because another node may win this row number.
-        (OperationId { session: self.session, sequence: number }, self.below, Command::Write { puts, atomic: false })
+        // Let the session drop only those results whose records an earlier row has already copied.
+        // The copies in the new row do not count yet: another node may submit a row with the same
+        // number first, and then this row is never applied.
+        RowOperation {
+            id: OperationId { session: self.session, sequence: number },
+            acknowledged_below: self.oldest_needed_row,
+            command: Command::Write { puts, atomic: false },
+        }
     }
 }
 
-/// Returns whether `text` fits into the marker `last`. The first marker stays empty until the
-/// header is written into it, and takes no records.
+/// Returns whether `text` can be appended to the marker `last` without exceeding the maximum key
+/// length. An empty `last` is the placeholder for the row's header, so nothing may be appended to
+/// it.
 fn markers_fit(last: &str, text: &str) -> bool {
     !last.is_empty() && last.len() + 1 + text.len() <= KEY_MAX
 }

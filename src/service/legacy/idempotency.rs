@@ -17,7 +17,7 @@
 //! change of the users, a node writes an empty row. That row takes the row number that any earlier
 //! attempt would need.
 
-use super::deduplication::{self, Row, TABLES, Table, WriteRecord};
+use super::deduplication::{self, Row, RowOperation, TABLES, Table, WriteRecord};
 use super::reads::answer_of;
 use super::state::{Failure, FrozenHashes, Legacy, LegacyResult, unless_raised};
 use crate::service::request::{
@@ -39,9 +39,10 @@ use tokio::time::{Instant, timeout_at};
 pub(super) struct HashedKey {
     /// The hash of the key's owner and text.
     key_hash: u128,
-    /// The hash from before the first user was created, or before all users were removed.
+    /// The hash that the same idempotency key had before its owner changed, that is, before the
+    /// first user was created or before all users were removed.
     former_key_hash: Option<u128>,
-    /// `None` if permissions are not enforced.
+    /// The user who sent the idempotency key. `None` if permissions are not enforced.
     owner: Option<Arc<str>>,
     /// The version of the user table from which `owner` was taken.
     users_version: u64,
@@ -56,8 +57,8 @@ fn hash_with_owner(owner: Option<&str>, text: &str) -> u128 {
     owner.map_or_else(|| hash_idempotency_key(text), |owner| hash_idempotency_key(&format!("{owner}\n{text}")))
 }
 
-/// Returns the owner of the idempotency keys of `caller`, or `None` if permissions are not
-/// enforced.
+/// Returns the ID of the user behind `caller`, which is hashed into the caller's idempotency keys.
+/// Returns `None` if permissions are not enforced.
 fn owner_of(users: &Users, caller: &mvcc::Caller) -> Option<Arc<str>> {
     users.user_of(caller).filter(|_| users.are_enforced()).map(|user| user.owner.clone())
 }
@@ -95,8 +96,9 @@ impl Legacy {
         })
     }
 
-    /// Returns the answer that the caller's `write` with this `key` received before the raise to
-    /// feature level 2, if a table still has it. This node must have applied the raise.
+    /// Looks up the idempotency `key` in the deduplication tables, which were used before the
+    /// cluster reached feature level 2. Returns the answer to the caller's earlier attempt at
+    /// `write`, if there was one. Call this only after this node has applied the change to level 2.
     pub(super) async fn answer_before_raise(
         &self,
         context: &Context<'_>,
@@ -118,19 +120,20 @@ impl Legacy {
             }
             let record = {
                 let mut cached_table = self.lock_table(context.deadline, number).await?;
-                if !cached_table.as_mut().is_some_and(|table| table.read(&state)) {
+                if !cached_table.as_mut().is_some_and(|table| table.catch_up(&state)) {
                     *cached_table = Table::find(&state, number);
                 }
                 self.tables_gone[number].store(cached_table.is_none(), Ordering::Relaxed);
-                cached_table.as_ref().and_then(|table| table.record(key_hash))
+                cached_table.as_ref().and_then(|table| table.find_record(key_hash))
             };
-            // Under the former hash, a different request with the same key may come from another
-            // client, so it is not reported as a reused key.
+            // A record under the key's former hash (from before the users changed) may belong to
+            // another client. If that record is for a different request, ignore it instead of
+            // reporting that the key was reused.
             if let Some(record) = record.filter(|record| {
                 key_hash == hashed_key.key_hash || record.request_checksum == hashed_key.request_checksum
             }) {
                 self.auth.authorize_by_quorum(context, &hashed_key.required).await?;
-                return Ok(Some(hashed_key.answer(&record, write)?));
+                return Ok(Some(hashed_key.replay_answer(&record, write)?));
             }
         }
         Ok(None)
@@ -144,13 +147,13 @@ fn table_of(key_hash: u128) -> usize {
 
 impl HashedKey {
     /// Returns the number of the table that stores this key.
-    fn table(&self) -> usize {
+    fn table_number(&self) -> usize {
         table_of(self.key_hash)
     }
 
     /// Rebuilds the answer to a repeated `write` from its `record`. Fails if the record belongs to
     /// a different request.
-    fn answer(&self, record: &WriteRecord, write: &mvcc::Write) -> Result<WriteResult, Error> {
+    fn replay_answer(&self, record: &WriteRecord, write: &mvcc::Write) -> Result<WriteResult, Error> {
         if record.request_checksum != self.request_checksum {
             let why = "another request had the same idempotency key; this one was not carried out";
             return Err(Rejection::IdempotencyKeyReused.because(why));
@@ -167,8 +170,9 @@ fn busy_error() -> Error {
         .because("timed out waiting for other writes with idempotency keys; the request was not carried out")
 }
 
-/// Converts the error of a preparatory operation. Even if that operation's outcome is unknown, the
-/// client's write was not executed.
+/// Converts the error of an operation that only prepares a deduplication table, such as opening its
+/// session. An unknown outcome becomes a definite failure, because the client's write has not been
+/// submitted yet.
 fn nothing_written(error: Error) -> Error {
     match error {
         Error::Unknown(..) => Error::read_failed("no answer in time"),
@@ -177,7 +181,9 @@ fn nothing_written(error: Error) -> Error {
 }
 
 impl Legacy {
-    /// Returns the answer that the same request received under its former hash, if there is one.
+    /// Returns the answer to an earlier attempt at the same request that was made before the users
+    /// changed, if there was one. The idempotency key then had a different owner, and so a
+    /// different hash.
     pub(super) async fn former_answer(
         &self,
         context: &Context<'_>,
@@ -186,7 +192,7 @@ impl Legacy {
     ) -> LegacyResult<Option<WriteResult>> {
         let Some(key_hash) = hashed_key.former_key_hash else { return Ok(None) };
         let former = HashedKey { key_hash, ..hashed_key.clone() };
-        let frozen_hashes = || self.frozen_hashes[former.table()].lock().unwrap_or_else(PoisonError::into_inner);
+        let frozen_hashes = || self.frozen_hashes[former.table_number()].lock().unwrap_or_else(PoisonError::into_inner);
         let is_among_frozen = || {
             let guard = frozen_hashes();
             let frozen = guard.as_ref().filter(|frozen| frozen.users_version >= hashed_key.users_version)?;
@@ -195,10 +201,12 @@ impl Legacy {
         if is_among_frozen() == Some(false) {
             return Ok(None);
         }
-        let mut cached_table = self.lock_table(context.deadline, former.table()).await?;
+        let mut cached_table = self.lock_table(context.deadline, former.table_number()).await?;
         self.read_table(context, &former, &mut cached_table, 0).await?;
         if is_among_frozen().is_none() {
-            if let Some((id, acknowledged_below, command)) = cached_table.as_ref().map(Table::next_empty_row) {
+            if let Some(RowOperation { id, acknowledged_below, command }) =
+                cached_table.as_ref().map(Table::next_empty_row)
+            {
                 let done = self.node.act(context.deadline, Some((id, acknowledged_below)), Act::Apply(command)).await;
                 unless_raised(done.map_err(nothing_written)?)?;
                 self.read_table(context, &former, &mut cached_table, 0).await?;
@@ -207,12 +215,12 @@ impl Legacy {
             *frozen_hashes() = Some(FrozenHashes { users_version: hashed_key.users_version, key_hashes });
         }
         // Ignore a different request with the same key, since it may come from another client.
-        let record = cached_table.as_ref().and_then(|table| table.record(key_hash));
-        Ok(record.and_then(|record| hashed_key.answer(&record, write).ok()))
+        let record = cached_table.as_ref().and_then(|table| table.find_record(key_hash));
+        Ok(record.and_then(|record| hashed_key.replay_answer(&record, write).ok()))
     }
 
-    /// Applies `write` as `put` in a new row of its table, unless an earlier row has the same
-    /// idempotency key.
+    /// Applies `put`, the legacy form of `write`, and records its idempotency key in a
+    /// deduplication table. If the table already has that key, returns the earlier answer instead.
     pub(super) async fn put_once(
         &self,
         context: &Context<'_>,
@@ -221,7 +229,7 @@ impl Legacy {
         put: Put,
     ) -> LegacyResult<WriteResult> {
         let deadline = context.deadline;
-        let mut cached_table = self.lock_table(deadline, hashed_key.table()).await?;
+        let mut cached_table = self.lock_table(deadline, hashed_key.table_number()).await?;
         loop {
             if Instant::now() >= deadline {
                 return Err(busy_error().into());
@@ -231,10 +239,10 @@ impl Legacy {
                 self.open_table(deadline, hashed_key).await?;
                 continue;
             };
-            if let Some(record) = table.record(hashed_key.key_hash) {
-                return Ok(hashed_key.answer(&record, write)?);
+            if let Some(record) = table.find_record(hashed_key.key_hash) {
+                return Ok(hashed_key.replay_answer(&record, write)?);
             }
-            let (id, acknowledged_below, command) =
+            let RowOperation { id, acknowledged_below, command } =
                 table.next_row(hashed_key.key_hash, hashed_key.request_checksum, put.clone());
             let done = self.node.act(deadline, Some((id, acknowledged_below)), Act::Apply(command)).await;
             let done = done.map_err(|error| match error {
@@ -244,7 +252,9 @@ impl Legacy {
                 }
                 _ => error,
             })?;
-            // The result belongs to the write that won this row number, perhaps at another node.
+            // The session returns the result of the first write that was submitted with this row
+            // number. If that was another request, perhaps from another node, try again with the
+            // next number.
             if let Done::Applied(reply) = &unless_raised(done)?
                 && let Some(row) = Row::parse(reply)
                 && row.holds_request(hashed_key.key_hash, hashed_key.request_checksum)
@@ -261,11 +271,11 @@ impl Legacy {
         hashed_key: &HashedKey,
         write: &mvcc::Write,
     ) -> LegacyResult<Option<WriteResult>> {
-        let mut cached_table = self.lock_table(context.deadline, hashed_key.table()).await?;
+        let mut cached_table = self.lock_table(context.deadline, hashed_key.table_number()).await?;
         let confirmed = self.node.barrier(context.deadline, Consistency::Linearizable).await?;
         self.read_table(context, hashed_key, &mut cached_table, confirmed).await?;
-        let record = cached_table.as_ref().and_then(|table| table.record(hashed_key.key_hash));
-        Ok(record.map(|record| hashed_key.answer(&record, write)).transpose()?)
+        let record = cached_table.as_ref().and_then(|table| table.find_record(hashed_key.key_hash));
+        Ok(record.map(|record| hashed_key.replay_answer(&record, write)).transpose()?)
     }
 
     async fn lock_table(&self, deadline: Instant, number: usize) -> Result<MutexGuard<'_, Option<Table>>, Error> {
@@ -292,20 +302,20 @@ impl Legacy {
                 .because("the users have just changed; the request was not carried out")
                 .into());
         }
-        if !cached_table.as_mut().is_some_and(|table| table.read(&executor)) {
-            *cached_table = Table::find(&executor, hashed_key.table());
+        if !cached_table.as_mut().is_some_and(|table| table.catch_up(&executor)) {
+            *cached_table = Table::find(&executor, hashed_key.table_number());
         }
         Ok(())
     }
 
-    /// Opens a session for a table. Other nodes may do so concurrently, and the lowest ticket
-    /// decides which session is used.
+    /// Opens a session to serve as the deduplication table for `hashed_key`. Other nodes may do so
+    /// concurrently. All nodes then use the session whose second operation comes first in the log.
     async fn open_table(&self, deadline: Instant, hashed_key: &HashedKey) -> LegacyResult<()> {
         let session = match self.node.act(deadline, None, Act::OpenSession).await.map_err(nothing_written)? {
             Done::Opened(session) => session,
             other => return Err(Error::unexpected(&other).into()),
         };
-        let marker = Act::Apply(deduplication::first_marker(hashed_key.table()));
+        let marker = Act::Apply(deduplication::first_marker(hashed_key.table_number()));
         for (sequence, act) in [(1, marker), (2, Act::OpenSession)] {
             let id = OperationId { session, sequence };
             unless_raised(self.node.act(deadline, Some((id, 1)), act).await.map_err(nothing_written)?)?;
@@ -338,21 +348,21 @@ mod tests {
             }
         }
 
-        fn act(&mut self, (id, acknowledged_below): (OperationId, u64), act: Act<Command>) -> Option<Done<Reply>> {
+        fn act(&mut self, id: OperationId, acknowledged_below: u64, act: Act<Command>) -> Option<Done<Reply>> {
             self.apply(Operation::InSession { id, by_node: false, acknowledged_below, act })
         }
 
-        /// Opens table 0 as a node does. Operation `sequence` of the session `node` opens the
-        /// table's session.
+        /// Opens deduplication table 0 in the same steps as a real node. The request that opens the
+        /// table's session is sent as operation `sequence` of the node's own session, `node`.
         fn open_table(&mut self, node: SessionId, sequence: u64) {
             let id = OperationId { session: node, sequence };
             let open = Operation::InSession { id, by_node: true, acknowledged_below: 1, act: Act::OpenSession };
             let Some(Done::Opened(session)) = self.apply(open) else { panic!("a session is opened") };
-            self.act((OperationId { session, sequence: 1 }, 1), Act::Apply(deduplication::first_marker(0)));
-            self.act((OperationId { session, sequence: 2 }, 1), Act::OpenSession);
+            self.act(OperationId { session, sequence: 1 }, 1, Act::Apply(deduplication::first_marker(0)));
+            self.act(OperationId { session, sequence: 2 }, 1, Act::OpenSession);
         }
 
-        fn node(&mut self) -> SessionId {
+        fn open_node_session(&mut self) -> SessionId {
             match self.apply(Operation::Open { node: 0.into(), incarnation: 1 }) {
                 Some(Done::Opened(id)) => id,
                 other => panic!("{other:?}"),
@@ -375,35 +385,36 @@ mod tests {
     #[test]
     fn two_nodes_that_open_a_table_at_once_agree_and_write_each_key_once() {
         let mut log = Log::default();
-        let node = log.node();
+        let node = log.open_node_session();
         assert!(Table::find(&log.0, 0).is_none());
         log.open_table(node, 1);
         let a = Table::find(&log.0, 0).expect("there is one");
         log.open_table(node, 2);
         let mut b = Table::find(&log.0, 0).expect("there are two");
         assert!(Table::find(&log.0, 1).is_none());
-        // Both nodes submit the same row number with different keys. The second one learns which
-        // write won.
-        let (id, below, command) = a.next_row(7, 1, put("a"));
-        let first = log.act((id, below), Act::Apply(command)).expect("it is applied");
-        let (id, below, command) = b.next_row(8, 1, put("b"));
-        assert_eq!(log.act((id, below), Act::Apply(command)), Some(first.clone()));
+        // Both nodes submit the same row number with different keys. The second node receives the
+        // result of the first node's write.
+        let RowOperation { id, acknowledged_below, command } = a.next_row(7, 1, put("a"));
+        let first = log.act(id, acknowledged_below, Act::Apply(command)).expect("it is applied");
+        let RowOperation { id, acknowledged_below, command } = b.next_row(8, 1, put("b"));
+        assert_eq!(log.act(id, acknowledged_below, Act::Apply(command)), Some(first.clone()));
         let Done::Applied(reply) = first else { panic!("{first:?}") };
         let row = Row::parse(&reply).expect("it is a row");
         assert!(row.holds_request(7, 1) && !row.holds_request(8, 1) && !row.holds_request(7, 2));
-        assert!(b.read(&log.0));
+        assert!(b.catch_up(&log.0));
         assert_eq!(
-            (b.record(7).map(|record| (record.request_checksum, record.ver)), b.record(8)),
+            (b.find_record(7).map(|record| (record.request_checksum, record.ver)), b.find_record(8)),
             (Some((1, 1)), None)
         );
         // Simulate a client that guesses the name of the table's session and writes in it. This
         // invalidates the table, so nodes switch to the second table that was opened above.
         for acknowledged_below in [1 << 60, u64::MAX] {
-            let foreign = (OperationId { sequence: u64::MAX, ..id }, acknowledged_below);
-            log.act(foreign, Act::Apply(Command::RaiseFloor { to: 0 }));
-            assert!(!b.read(&log.0));
+            let foreign = OperationId { sequence: u64::MAX, ..id };
+            log.act(foreign, acknowledged_below, Act::Apply(Command::RaiseFloor { to: 0 }));
+            assert!(!b.catch_up(&log.0));
         }
-        let (next, ..) = Table::find(&log.0, 0).expect("there is the other").next_row(9, 1, put("c"));
+        let RowOperation { id: next, .. } =
+            Table::find(&log.0, 0).expect("there is the other").next_row(9, 1, put("c"));
         assert_ne!(next.session, id.session);
     }
 
@@ -413,26 +424,29 @@ mod tests {
     #[test]
     fn a_key_is_remembered_for_thousands_of_rows_whatever_the_size_of_the_values() {
         let mut log = Log::default();
-        let node = log.node();
+        let node = log.open_node_session();
         log.open_table(node, 1);
         let mut known = Table::find(&log.0, 0).expect("there is one");
         let large = "v".repeat(1 << 20);
         for key_hash in 0..6000u128 {
             let put = put(if key_hash % 500 < 10 { &large } else { "small" });
-            let (id, below, command) = known.next_row(key_hash, 5, put);
+            let RowOperation { id, acknowledged_below, command } = known.next_row(key_hash, 5, put);
             assert!(is_accepted_by_peers(&command), "other nodes accept row {key_hash}");
-            assert!(matches!(log.act((id, below), Act::Apply(command)), Some(Done::Applied(_))), "row {key_hash}");
-            assert!(known.read(&log.0));
+            assert!(
+                matches!(log.act(id, acknowledged_below, Act::Apply(command)), Some(Done::Applied(_))),
+                "row {key_hash}"
+            );
+            assert!(known.catch_up(&log.0));
             if key_hash % 1000 == 999 {
                 let fresh = Table::find(&log.0, 0).expect("there is one");
                 for earlier in key_hash.saturating_sub(4000)..=key_hash {
-                    assert_eq!(fresh.record(earlier), known.record(earlier));
-                    assert_eq!(fresh.record(earlier).map(|record| u128::from(record.ver)), Some(earlier + 1));
+                    assert_eq!(fresh.find_record(earlier), known.find_record(earlier));
+                    assert_eq!(fresh.find_record(earlier).map(|record| u128::from(record.ver)), Some(earlier + 1));
                 }
             }
         }
         let session = log.0.sessions.values().find(|session| session.done.len() > 2).expect("the table");
         assert!(session.done.len() < 1000, "{}", session.done.len());
-        assert_eq!(known.record(0), None, "old ones are forgotten");
+        assert_eq!(known.find_record(0), None, "old ones are forgotten");
     }
 }

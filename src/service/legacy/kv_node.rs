@@ -1,5 +1,5 @@
-//! Lets the service run on a node whose state machine is [`Kv`], as the released constructors start
-//! it.
+//! Lets the service run on a node whose state machine is [`Kv`], which is the kind of node that the
+//! constructors in the released public API start.
 //!
 //! `Kv` behaves like an [`Mvcc`] that stays below level 2. Only this module converts its requests,
 //! answers and states.
@@ -23,12 +23,12 @@ struct KvNode {
     converted: Arc<Mutex<SessionCache>>,
 }
 
-/// The sessions of the last state, before and after conversion. Only sessions that have changed
-/// since are converted again.
+/// Caches the client sessions of the most recently converted state, both as `Kv` has them and
+/// converted for `Mvcc`. The next conversion then handles only the sessions that have changed.
 #[derive(Default)]
 struct SessionCache {
-    from: Executor<Kv>,
-    to: Executor<Mvcc>,
+    original: Executor<Kv>,
+    converted: Executor<Mvcc>,
 }
 
 impl From<NodeHandle<Kv>> for Link {
@@ -38,14 +38,16 @@ impl From<NodeHandle<Kv>> for Link {
 }
 
 impl MachineHandle for KvNode {
-    /// Converts and queues a request. Refuses requests that need level 2.
+    /// Converts `request` for the `Kv` state machine, and queues it. Refuses requests that need
+    /// feature level 2.
     fn queue(
         &self,
-        waiter: (Waiter, bool),
+        waiter: Waiter,
+        is_alone: bool,
         request: RequestOf<Mvcc>,
         timeout_ms: u32,
     ) -> Result<QueuedAnswer, Overloaded> {
-        let answer = self.handle.queue_for(waiter, request_for_kv(request).ok_or(Overloaded)?, timeout_ms)?;
+        let answer = self.handle.queue_for(waiter, is_alone, request_for_kv(request).ok_or(Overloaded)?, timeout_ms)?;
         Ok(Either::Right(answer.map(|answer| answer.map(converted_answer)).boxed()))
     }
 
@@ -57,7 +59,7 @@ impl MachineHandle for KvNode {
         states_of(&self.handle).map(convert).boxed()
     }
 
-    /// `Kv` has neither leases nor a history.
+    /// Does nothing, because `Kv` has no leases to expire and no history to compact.
     fn maintenance(&self, _: Timers, _: &Options, _: u64) -> BoxFuture<'static, ()> {
         async {}.boxed()
     }
@@ -66,7 +68,7 @@ impl MachineHandle for KvNode {
 fn converted_answer(answer: ClientAnswer<Kv>) -> ClientAnswer<Mvcc> {
     match answer {
         ClientAnswer::Outcome(outcome) => ClientAnswer::Outcome(match outcome {
-            Outcome::Done(done) => Outcome::Done(converted(done)),
+            Outcome::Done(done) => Outcome::Done(convert_done(done)),
             Outcome::Answer { applied, answer } => Outcome::Answer { applied, answer: answer.into() },
             Outcome::Refused(refusal) => Outcome::Refused(refusal),
             Outcome::Unknown(uncertainty) => Outcome::Unknown(uncertainty),
@@ -78,20 +80,20 @@ fn converted_answer(answer: ClientAnswer<Kv>) -> ClientAnswer<Mvcc> {
 
 impl SessionCache {
     fn convert(&mut self, Executor { applied, machine, sessions, settings }: Executor<Kv>) -> Executor<Mvcc> {
-        for ended in self.from.sessions.keys().filter(|id| !sessions.contains_key(*id)) {
-            self.to.sessions.remove(ended);
+        for ended in self.original.sessions.keys().filter(|id| !sessions.contains_key(*id)) {
+            self.converted.sessions.remove(ended);
         }
-        for (id, session) in sessions.iter().filter(|(id, session)| self.from.sessions.get(*id) != Some(*session)) {
+        for (id, session) in sessions.iter().filter(|(id, session)| self.original.sessions.get(*id) != Some(*session)) {
             let Session { owner, used, acknowledged_below, .. } = *session;
-            let done = session.done.iter().map(|(sequence, done)| (*sequence, converted(done.clone()))).collect();
-            self.to.sessions.insert(*id, Session { owner, used, acknowledged_below, done });
+            let done = session.done.iter().map(|(sequence, done)| (*sequence, convert_done(done.clone()))).collect();
+            self.converted.sessions.insert(*id, Session { owner, used, acknowledged_below, done });
         }
-        self.from.sessions = sessions;
-        Executor { applied, machine: machine.into(), sessions: self.to.sessions.clone(), settings }
+        self.original.sessions = sessions;
+        Executor { applied, machine: machine.into(), sessions: self.converted.sessions.clone(), settings }
     }
 }
 
-fn converted(done: Done<paxos_model::kv::Reply>) -> Done<mvcc::Reply> {
+fn convert_done(done: Done<paxos_model::kv::Reply>) -> Done<mvcc::Reply> {
     match done {
         Done::Applied(reply) => Done::Applied(reply.into()),
         Done::Opened(session) => Done::Opened(session),
@@ -100,7 +102,8 @@ fn converted(done: Done<paxos_model::kv::Reply>) -> Done<mvcc::Reply> {
     }
 }
 
-/// Converts a request for `Kv`. Returns `None` if it needs level 2.
+/// Converts a request for `Mvcc` to the equivalent request for `Kv`. Returns `None` if the request
+/// needs feature level 2.
 fn request_for_kv(request: RequestOf<Mvcc>) -> Option<RequestOf<Kv>> {
     Some(match request {
         Request::Write { session, act } => {

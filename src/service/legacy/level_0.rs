@@ -23,13 +23,14 @@ impl Legacy {
         Arc::new(Settings { level: 0, ..Settings::of_file(&voters, &Options::default()) })
     }
 
-    /// Returns true if the cluster is above level 0. Otherwise it tries to raise the level, since a
-    /// cluster at level 0 may have nodes that would not enforce permissions.
+    /// Returns whether the cluster is above feature level 0. If it is not, tries to raise the
+    /// level, and returns false. Call this before enforcing permissions: at level 0, some nodes may
+    /// run a release that ignores them.
     pub(crate) async fn leave_level_0(&self) -> LegacyResult<bool> {
         let about = &self.node.about;
         let Deployment { versions, file, .. } = &self.node.deployment;
-        // A joining node has no members in its configuration file. It learns the level from its
-        // peers.
+        // A node that joins an existing cluster has no members in its configuration file. It never
+        // raises the level itself, but learns the level from its peers.
         if self.node.status().borrow().level > 0 || about.members.is_empty() {
             return Ok(true);
         }

@@ -1,5 +1,5 @@
-//! Reads one key below level 2. The query does not identify its caller, so the node checks the
-//! permission.
+//! Reads one key below feature level 2. The query does not identify its caller, so the node checks
+//! the permission.
 
 use super::state::{Failure, Legacy, LegacyResult, reply_with};
 use crate::service::request::{Context, Error, WriteResult};
@@ -10,7 +10,8 @@ use paxos_runtime::node::Consistency;
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// Converts `entry` to a record without revisions. `/kvstore/` shows only the fields of an entry.
+/// Converts `entry` to a record without revisions. The missing fields do not matter, because the
+/// HTTP API `/kvstore/` returns only the key, the value and the version.
 pub(super) fn record_from(Entry { key, val, ver }: Entry) -> Record {
     Record { key: key.into(), value: val.into(), ver, ..Record::default() }
 }
@@ -23,7 +24,8 @@ pub(super) fn answer_of(written: Written) -> WriteResult {
 }
 
 impl Legacy {
-    /// Answers `read`. Also returns the first slot that was not yet applied at that time.
+    /// Executes `read`. Also returns the first log slot that was not yet applied in the state that
+    /// was read.
     pub(crate) async fn query(
         &self,
         context: &Context<'_>,
@@ -54,8 +56,9 @@ impl Legacy {
         let unchanged = Some(permissions.borrow()).filter(|record| !record.has_changed()).and_then(|it| it.clone());
         let (found, permissions) = match unchanged {
             Some(permissions) => ((record_from(entry), applied), permissions),
-            // The users changed during the read, so it is unknown which of them apply to the
-            // answer. Read the record and the users again from a single state.
+            // The users changed during the read, so it is unknown whether the old or the new
+            // permissions apply to the answer. Read the record and the users again from a single
+            // state.
             None => {
                 let state = self.node.applied_state(context.deadline, applied).await?;
                 let entry = state.machine.released().ok_or(Failure::Raised)?.get(key);

@@ -1,4 +1,5 @@
-//! Executes the level 2 requests that have a legacy equivalent, and converts the replies.
+//! Executes requests in the format of feature level 2 on a cluster at a lower level, where that is
+//! possible, and converts the replies to the format of level 2.
 
 use super::reads::answer_of;
 use super::state::{Legacy, LegacyResult, reply_with};
@@ -7,8 +8,8 @@ use paxos_model::mvcc::{KeyRange, Reply, Request, Required, Response, Restore, R
 use std::sync::Arc;
 
 impl Legacy {
-    /// Executes `request` for an admitted caller. A failure is returned as an error, never inside
-    /// the reply.
+    /// Executes `request` for a caller whose permissions were already checked. A failure is
+    /// returned as an error, never inside the reply.
     pub(crate) async fn submit(
         &self,
         context: &Context<'_>,
@@ -26,8 +27,9 @@ impl Legacy {
         }))
     }
 
-    /// Returns the reply that the caller's `write` with this `key` received before the raise to
-    /// level 2, if a deduplication table still has it. This node must have applied the raise.
+    /// Looks up the idempotency `key` in the deduplication tables, which were used before the
+    /// cluster reached feature level 2. Returns the reply to the caller's earlier attempt at
+    /// `write`, if there was one. Call this only after this node has applied the change to level 2.
     pub(crate) async fn reply_before_raise(
         &self,
         context: &Context<'_>,
@@ -39,7 +41,7 @@ impl Legacy {
     }
 }
 
-/// The revision that the raise to level 2 gives to all earlier writes.
+/// The revision of all keys that were written before the cluster reached feature level 2.
 const REVISION_AT_RAISE: Revision = 1;
 
 fn reply_to_write(WriteResult { record, is_conflict, repeated, .. }: WriteResult) -> Returned {
@@ -47,8 +49,8 @@ fn reply_to_write(WriteResult { record, is_conflict, repeated, .. }: WriteResult
     Returned { repeated, ..reply_with(response) }
 }
 
-/// Converts a reply that a session cached before the raise to level 2. Does not check that the
-/// caller may see it.
+/// Converts a reply that a session cached before the cluster reached feature level 2 to the format
+/// of that level. Does not check that the caller may see the reply.
 pub(crate) fn convert_legacy_reply(reply: Reply) -> Result<Arc<Returned>, Error> {
     match reply {
         Reply::Written(mut written) if written.len() == 1 => {

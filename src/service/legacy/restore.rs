@@ -1,5 +1,5 @@
-//! Restores entries and the version floor below level 2, where the state machine has no restore
-//! command.
+//! Restores entries and the version floor (the version reported for keys that do not exist) below
+//! feature level 2, where the state machine has no restore command.
 
 use super::reads::record_from;
 use super::state::{Failure, Legacy, LegacyResult, unless_raised};
@@ -12,7 +12,8 @@ use paxos_runtime::RESTORE_MAX;
 use paxos_runtime::node::Consistency;
 
 impl Legacy {
-    /// Fails if `count` entries exceed the limit of one legacy command.
+    /// Fails if the cluster is below feature level 2, and `count` entries are more than one restore
+    /// command can hold at that level.
     pub(crate) async fn check_restore_count(&self, context: &Context<'_>, count: usize) -> LegacyResult<()> {
         if count <= RESTORE_MAX {
             return Ok(());
@@ -25,7 +26,8 @@ impl Legacy {
         }
     }
 
-    /// Raises the version floor to `floor`, unless it is already higher.
+    /// Raises the version floor (the version reported for keys that do not exist) to `floor`,
+    /// unless it is already higher.
     pub(super) async fn restore_floor(&self, context: &Context<'_>, floor: u64) -> LegacyResult<Response> {
         match self.node.apply(context, mvcc::Command::RaiseFloor { to: floor }).await? {
             mvcc::Reply::Collected(floor) => Ok(Response::Floor(floor)),
@@ -50,9 +52,10 @@ impl Legacy {
         self.check_restore_count(context, entries.len()).await?;
         let put = |Entry { key, val, ver }: &Entry| Put { key: key.clone(), val: val.clone(), ver: Some(*ver) };
         let puts: Vec<Put> = entries.iter().map(put).collect();
-        let mut session = context.operation();
+        let mut session = context.session_operation();
         loop {
-            // This node may lag, so only a linearizable read can prove a permission or a conflict.
+            // This node may lag, so use a linearizable read. A stale state could show outdated
+            // permissions, or a conflict that no longer exists.
             let executor = self.node.confirmed_state(context, Consistency::Linearizable).await?;
             let record = executor.machine.permissions();
             required.iter().try_for_each(|required| self.auth.authorize_against(context, required, &record))?;

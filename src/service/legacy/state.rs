@@ -1,4 +1,5 @@
-//! The shared state and the error type of the legacy operations.
+//! The shared state and the error type of the operations at feature levels 0 and 1, which are
+//! called legacy operations.
 
 use super::auth_cache::AuthCache;
 use super::deduplication::{TABLES, Tables};
@@ -17,8 +18,8 @@ pub(crate) const NO_REVISION: Revision = 0;
 
 /// The reason why a legacy operation has failed.
 pub(crate) enum Failure {
-    /// The cluster has been raised to level 2. Nothing was executed, and the operation must be
-    /// retried in its level 2 form.
+    /// The cluster has reached feature level 2. Nothing was executed, and the caller must retry the
+    /// operation with the code for level 2.
     Raised,
     Error(Error),
 }
@@ -43,17 +44,21 @@ pub(crate) struct Legacy {
     pub(super) node: Arc<Node>,
     pub(super) auth: Arc<Authorizer>,
     pub(super) auth_cache: AuthCache,
-    /// This node's cached view of the deduplication tables.
+    /// This node's cached view of the deduplication tables, which record the writes that had an
+    /// idempotency key.
     pub(super) tables: Tables,
-    /// For each table, its key hashes at the last change of the users. With this cache, few writes
-    /// need to lock a second table to look up their former hash.
+    /// For each deduplication table, the hashed idempotency keys that it held after the last change
+    /// of the users. Such a change can alter a key's hash, so a write must also look up the old
+    /// hash, usually in another table. With this cache, few writes need to lock that other table.
     pub(super) frozen_hashes: [Mutex<Option<FrozenHashes>>; TABLES],
-    /// For each table, whether it was found missing at level 2. No table is opened at that level,
-    /// so it stays missing.
+    /// For each deduplication table, whether it was found not to exist at feature level 2. No table
+    /// is created at that level, so later requests skip the lookup.
     pub(super) tables_gone: [AtomicBool; TABLES],
 }
 
-/// The sorted key hashes that a table had once no row built before `users_version` could be applied.
+/// The hashed idempotency keys of one deduplication table, sorted. They are copied after the users
+/// have reached `users_version`, and after all writes that were prepared under earlier users have
+/// been applied or can no longer be applied.
 pub(super) struct FrozenHashes {
     pub(super) users_version: u64,
     pub(super) key_hashes: Vec<u128>,
@@ -65,8 +70,9 @@ impl Legacy {
         Legacy { node, auth, auth_cache, tables, frozen_hashes, tables_gone }
     }
 
-    /// Fails an operation that has no legacy equivalent. A linearizable read decides between
-    /// [`Failure::Raised`] and "level too low".
+    /// Returns the error for an operation that needs feature level 2. Reads the cluster's level
+    /// with a linearizable read: the error is [`Failure::Raised`] if the cluster has reached level
+    /// 2 by now, and "level too low" otherwise.
     pub(crate) async fn unsupported<T>(&self, context: &Context<'_>) -> LegacyResult<T> {
         let state = self.node.confirmed_state(context, Consistency::Linearizable).await?;
         Err(state.machine.released().map_or(Failure::Raised, |_| mvcc::Error::LevelTooLow.into()))

@@ -1,4 +1,4 @@
-//! Changes the users below level 2, where they are stored as the value of one key.
+//! Changes the users below feature level 2, where they are stored as the value of one key.
 //!
 //! A change is a conditional write, which succeeds only if the users still have the version that
 //! authorized it. The answer waits until the other nodes' auth caches have expired, but not beyond
@@ -16,10 +16,11 @@ use paxos_runtime::node::Consistency;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// A change stops waiting this long before its deadline, so that the answer arrives in time.
+/// The time that is reserved for sending the answer. A change of the users stops waiting for other
+/// nodes' caches to expire this long before the request's deadline.
 const ANSWER_TIME: Duration = Duration::from_millis(50);
 
-fn parse(entry: &Entry) -> Result<Users, Error> {
+fn parse_users(entry: &Entry) -> Result<Users, Error> {
     Users::parse(&entry.val).map_err(|why| Error::Internal(format!("this node cannot read the users: {why}")))
 }
 
@@ -69,8 +70,9 @@ impl Legacy {
         loop {
             let (entry, _) = self.read(context.deadline, &USERS_KEY.into(), Consistency::Linearizable).await?;
             self.auth.authorize_against(context, &Required::Admin, &permissions_record(entry.clone()))?;
-            let mut users = parse(&entry)?;
-            // Otherwise anybody who reaches a node could become the first administrator.
+            let mut users = parse_users(&entry)?;
+            // Refuse changes while no users are enforced. Otherwise anybody who reaches a node
+            // could become the first administrator.
             if !users.are_enforced() {
                 return Err(mvcc::Error::NoUsers.into());
             }
@@ -116,14 +118,15 @@ impl Legacy {
 
     /// Makes the user of `token` an administrator, and returns once no node trusts the old users.
     ///
-    /// The cluster stores the number of each node's latest token together with the users. A retry
-    /// finds its number there, and does not make the change again.
+    /// Each such token has an identifying `number`. Together with the users, the cluster stores the
+    /// latest number from each node. A retry finds its own number there, and does not make the
+    /// change again.
     pub(crate) async fn add_first_token(&self, deadline: Instant, token: &FirstToken) -> LegacyResult<()> {
         let (entry, _) = self.read(deadline, &USERS_KEY.into(), Consistency::Linearizable).await?;
         if !token.enforce {
             return Err(mvcc::Error::LevelTooLow.into());
         }
-        let mut users = parse(&entry)?;
+        let mut users = parse_users(&entry)?;
         if users.first_tokens.insert(token.node, token.number.to_string()).as_deref() == Some(&*token.number) {
             return Ok(());
         }

@@ -1,4 +1,4 @@
-//! Writes one key below level 2.
+//! Writes one key below feature level 2.
 //!
 //! # How a write is atomic with its condition
 //!
@@ -28,7 +28,7 @@ fn as_put(write: &Write) -> Option<Put> {
 }
 
 impl Legacy {
-    /// Executes `write` for an admitted caller.
+    /// Executes `write` for a caller whose permissions were already checked.
     pub(super) async fn write(
         &self,
         context: &Context<'_>,
@@ -40,7 +40,7 @@ impl Legacy {
         let answered = if idempotency_key.is_none() && !has_condition(write) {
             self.put(context, None, write, put).await
         } else {
-            // Boxed, as is `put_once`, so that the future of a plain write stays small.
+            // Box this rare case, so that it does not enlarge the future of a plain write.
             Box::pin(self.put_with(context, idempotency_key, write, put)).await
         }?;
         // If the sequence number was used before, the session returns the cached reply of that
@@ -52,9 +52,10 @@ impl Legacy {
         Ok(Box::pin(self.authorized_reply(context, users_before, answered)).await?)
     }
 
-    /// Authorizes a reply that contains data that the caller did not send: a conflict, or the
-    /// cached reply to another write. This request has written nothing, so it can safely be
-    /// refused. `users_before` is the version of the users before the write was submitted.
+    /// Checks that the caller may read a reply that contains data that the caller did not send: a
+    /// conflict, or the cached reply to another write. In both cases this request has written
+    /// nothing, so it can safely be refused. `users_before` is the version that the user table had
+    /// before the write was submitted.
     async fn authorized_reply(
         &self,
         context: &Context<'_>,
@@ -75,7 +76,8 @@ impl Legacy {
         Ok(WriteResult { record: state.machine.get(&answered.record.key), ..answered })
     }
 
-    /// Executes `write` as `put` with an idempotency key, a condition, or both.
+    /// Executes a `write` that has an idempotency key, a condition, or both. `put` is the same
+    /// write in the legacy format, without the condition.
     async fn put_with(
         &self,
         context: &Context<'_>,
@@ -109,8 +111,8 @@ impl Legacy {
         }
         match self.node.apply(context, Command::Write { puts: vec![put], atomic: false }).await? {
             Reply::Written(mut written) if written.len() == 1 => Ok(answer_of(written.remove(0))),
-            // `Returned` means that the session has cached the reply to an earlier attempt, at a
-            // node that already knew of the raise.
+            // `Returned` is a reply of feature level 2. The session has cached it from an earlier
+            // attempt, which went through a node that already knew that the cluster is at level 2.
             Reply::Outdated | Reply::Returned(_) => Err(Failure::Raised),
             other => Err(Error::unexpected(&other).into()),
         }
@@ -130,7 +132,8 @@ impl Legacy {
             let next_version = current.ver + 1;
             let holds = condition_holds(write, &current);
             if !holds || next_version > VERSION_MAX || put.ver.is_some_and(|ver| ver < next_version) {
-                // The first attempt of the same request may have changed the record.
+                // This request may be a retry whose first attempt has changed the record. If so,
+                // return the answer to that attempt instead of a failure.
                 if let Some(hashed_key) = hashed_key
                     && let Some(earlier) = self.earlier_answer(context, hashed_key, write).await?
                 {

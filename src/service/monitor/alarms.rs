@@ -1,5 +1,5 @@
 //! Lists, raises and disarms alarms. An administrator raises an alarm through the log. A node that
-//! is full also has an implicit `NoSpace` alarm.
+//! is out of disk space or memory also has an implicit `NoSpace` alarm.
 
 use super::status::Monitor;
 use crate::service::request::{Context, Error};
@@ -12,13 +12,15 @@ use tokio::time::Instant;
 const CATCH_UP_TIME: Duration = Duration::from_millis(500);
 
 impl Monitor {
-    /// Returns whether this node refuses requests as an alarm of this `kind` demands.
+    /// Returns whether an alarm of this `kind` is in effect at this node. `NoSpace` is also in
+    /// effect if nobody has raised it, but the node is out of disk space or memory.
     pub(crate) fn has_alarm(&self, kind: AlarmKind) -> bool {
         self.node.vitals().request_constraints().alarms[kind as usize] || kind == AlarmKind::NoSpace && self.is_full()
     }
 
-    /// Returns the raised alarms in this node's applied state. They are health information, so with
-    /// open metrics, any client certificate may read them, even one that belongs to no user.
+    /// Returns the raised alarms in this node's applied state. Alarms count as health information.
+    /// So if the metrics are open to everybody, any caller with a client certificate may read the
+    /// alarms, even if the certificate belongs to no user.
     pub(crate) async fn alarms(&self, context: &Context<'_>) -> Result<(Revision, Vec<Alarm>), Error> {
         let state = if self.node.deployment.has_open_metrics && context.caller.has_certificate() {
             self.node.applied_state(context.deadline, 0).await?
@@ -29,11 +31,11 @@ impl Monitor {
         Ok((state.machine.revision(), state.machine.alarms().to_vec()))
     }
 
-    /// Waits until this node has applied the alarm changes that other nodes have acknowledged,
-    /// which even a leader may not have yet. Succeeds without a quorum, too, since that is when an
-    /// operator needs the alarms most.
+    /// Waits briefly until this node has applied all alarm changes that other nodes have
+    /// acknowledged to clients. Even the leader may not have applied them yet. Also succeeds if no
+    /// quorum responds, since that is when an operator needs the alarms most.
     pub(crate) async fn catch_up_on_alarms(&self, context: &Context<'_>) -> Result<(), Error> {
-        // Authorize first, so that an unauthorized caller cannot cause a barrier.
+        // Authorize first, so that an unauthorized caller cannot make the node contact a quorum.
         self.alarms(context).await?;
         let halfway = context.deadline - context.deadline.saturating_duration_since(Instant::now()) / 2;
         let _ =

@@ -38,9 +38,9 @@ pub const DIGEST: &str = env!("PAXOS_PROTOCOL_DIGEST");
 pub const CHECKED: bool = RECORDED && matches!(PANICS_AT_OVERFLOW, Some(true));
 /// The number of model checker scopes that the protocol has passed: the default scopes, and the
 /// larger ones that have run since the protocol last changed. `None` unless [`CHECKED`].
-pub const SCOPES_CHECKED: Option<usize> = count(env!("PAXOS_SCOPES_CHECKED"));
+pub const SCOPES_CHECKED: Option<usize> = parse_scope_count(env!("PAXOS_SCOPES_CHECKED"));
 /// The total number of model checker scopes. `None` unless [`CHECKED`].
-pub const SCOPES_TOTAL: Option<usize> = count(env!("PAXOS_SCOPES_TOTAL"));
+pub const SCOPES_TOTAL: Option<usize> = parse_scope_count(env!("PAXOS_SCOPES_TOTAL"));
 /// A one-line description of the build for users: [`DIGEST`], [`CHECKED`] and the numbers of
 /// scopes.
 pub const TOLD: &str = with_check_status!();
@@ -51,8 +51,8 @@ pub const VERSION: &str = with_check_status!(env!("CARGO_PKG_VERSION"), "\n");
 const RECORDED: bool = matches!(env!("PAXOS_PROTOCOL_CHECKED").as_bytes(), b"true");
 
 /// Whether integer overflow panics in the model, the runtime and this crate; `None` if unknown. All
-/// matter, because generic code of the standard library, such as `sum`, uses the overflow setting
-/// of the crate that calls it.
+/// three crates matter, because generic code of the standard library, such as `sum`, uses the
+/// overflow setting of the crate that calls it.
 const PANICS_AT_OVERFLOW: Option<bool> =
     match (OVERFLOW_CHECKS, paxos_runtime::OVERFLOW_CHECKS, compiler_flags::overflow_checks!()) {
         (Some(model), Some(runtime), Some(server)) => Some(model && runtime && server),
@@ -61,14 +61,15 @@ const PANICS_AT_OVERFLOW: Option<bool> =
 
 /// Parses a count from `spec/record.json`. Returns `None` unless the build is [`CHECKED`], since
 /// the record then describes other code.
-const fn count(recorded: &str) -> Option<usize> {
+const fn parse_scope_count(recorded: &str) -> Option<usize> {
     match usize::from_str_radix(recorded, 10) {
         Ok(count) if CHECKED => Some(count),
         _ => None,
     }
 }
 
-/// Returns the error of `--require-checked` if the protocol is not `checked`.
+/// Implements the flag `--require-checked`: fails with a message for the operator unless `checked`
+/// is true. Callers pass [`CHECKED`].
 pub fn require(checked: bool) -> Result<(), String> {
     if checked { Ok(()) } else { Err(format!("--require-checked: {TOLD}; not started")) }
 }

@@ -11,7 +11,8 @@ use std::sync::Arc;
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 
-/// The page size, which is also the minimum size reported, because scripts divide by the size.
+/// The size of a database page, in bytes. It is also the smallest database size that is reported,
+/// because scripts divide by that size and would fail on 0.
 pub(super) const PAGE_BYTES: u64 = 4096;
 
 /// etcd's `dbSize` and `dbSizeInUse`, in bytes.
@@ -34,7 +35,7 @@ struct CompactedSize {
 
 impl RecordSizeCache {
     /// Returns the size of the keys and the readable history, in bytes. Returns `None` unless
-    /// `node` emulates etcd.
+    /// `node` is configured to behave like etcd.
     pub(super) async fn measure(&self, node: &Node, store: &Mvcc) -> Option<u64> {
         if !node.deployment.serving.is_like_etcd {
             return None;
@@ -53,7 +54,8 @@ impl RecordSizeCache {
 }
 
 impl DatabaseSize {
-    /// Derives both sizes from `record_bytes`. If that is `None`, both are `physical_bytes`.
+    /// Computes `total` and `in_use` from `record_bytes`, the size of the keys and their readable
+    /// history. If `record_bytes` is `None`, both are set to `physical_bytes`, the size on disk.
     pub(super) fn new(node: &Node, record_bytes: Option<u64>, physical_bytes: u64) -> DatabaseSize {
         let Some(record_bytes) = record_bytes else {
             return DatabaseSize { total: physical_bytes, in_use: physical_bytes };
@@ -61,8 +63,9 @@ impl DatabaseSize {
         let usage = node.vitals().space().0;
         // Small records take less space on disk than `record_bytes` counts for them.
         let in_use = record_bytes.min(usage.used).max(1).next_multiple_of(PAGE_BYTES);
-        // The quota counts whole pages, which may be half empty. Near the quota, report the pages'
-        // size, so that alerts fire before it is reached.
+        // The quota counts whole database pages, which may be half empty. Near the quota, report
+        // the size of the used pages rather than of the records, so that alerts fire before the
+        // quota is reached.
         let is_near_quota = usage.used >= usage.limit / 3 * 2;
         DatabaseSize { total: if is_near_quota { usage.used.clamp(in_use, 2 * in_use) } else { in_use }, in_use }
     }

@@ -19,7 +19,7 @@ pub(crate) struct LeaderTracker {
     vitals: Arc<Vitals>,
     /// Whether this node knows a leader.
     has_leader: watch::Sender<bool>,
-    /// See [`LeaderTracker::term`].
+    /// The highest ballot round of any leader that this node has known, or 0 if it has known none.
     term: AtomicU64,
 }
 
@@ -43,11 +43,12 @@ impl LeaderTracker {
     }
 
     /// Resolves once this node has known no leader for longer than a failover takes.
-    pub(crate) async fn leaderless(&self) {
+    pub(crate) async fn until_leader_lost(&self) {
         let mut has_leader = self.has_leader.subscribe();
         while has_leader.wait_for(|has_leader| !has_leader).await.is_ok() {
             let since = Instant::now();
-            // The timeouts may grow during the election.
+            // Recompute the deadline each time, because the node's adaptive timeouts may grow
+            // during the election.
             let end = || since + self.vitals.timeouts().leaderless();
             while timeout_at(end(), has_leader.wait_for(|has_leader| *has_leader)).await.is_err() {
                 if Instant::now() >= end() {
@@ -57,8 +58,8 @@ impl LeaderTracker {
         }
     }
 
-    /// Keeps `has_leader` up to date. Streams wait on that flag instead of the status, which changes at
-    /// every step of the node. Never returns.
+    /// Keeps `has_leader` up to date. Client streams wait on that flag rather than on `status`,
+    /// which changes with every event that the node handles. Never returns.
     pub(crate) async fn run(self: Arc<Self>) {
         while self.status.has_changed().is_ok() {
             let leader_round = Some(self.status.borrow()).filter(|it| it.leader.is_some()).map(|it| it.ballot.round);
@@ -72,7 +73,8 @@ impl LeaderTracker {
     }
 
     /// Returns the round of the last leader that this node has followed, as etcd's term. A
-    /// candidate's round is ignored: a client that saw it would consider all other nodes outdated.
+    /// candidate's round is ignored, because a client that saw this higher term would consider all
+    /// other nodes outdated.
     pub(crate) fn term(&self) -> u64 {
         let status = self.status.borrow();
         let leader_round = if status.leader.is_some() { status.ballot.round } else { 0 };

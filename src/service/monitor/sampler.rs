@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-/// How long a request waits for the probe of an idle disk.
+/// How long a status request waits for the test syncs that measure the latency of an idle disk.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Counts client requests, and assembles the node's health samples.
@@ -41,15 +41,15 @@ impl Sampler {
         }
     }
 
-    /// Generates activity for an idle node to measure: disk syncs, and at the leader a round of
-    /// heartbeats.
+    /// Makes sure that an idle node has fresh latencies to report: syncs a test file to the disk
+    /// and, if the node is the leader, starts a round of heartbeats.
     pub(super) async fn generate_samples(&self) {
         if self.node.status().borrow().role == "leader" {
             self.node.start_barrier(self.node.deadline_after(PROBE_TIMEOUT));
         }
         let vitals = self.node.vitals().clone();
         let about = self.node.about.clone();
-        // Ignore a timeout: the health samples report a late probe.
+        // Ignore a timeout. If the disk probe hangs, the health samples report it as a slow sync.
         let _ = timeout(PROBE_TIMEOUT, spawn_blocking(move || vitals.probe_if_idle(&about.data))).await;
     }
 

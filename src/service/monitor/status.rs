@@ -29,14 +29,14 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 /// How long a request waits for the disk usage, since the disk may hang.
 const DISK_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a request waits for the applied state. With the node's grace period, this also adds up
-/// to one second.
+/// How long a request waits for the applied state. The node adds a grace period to each deadline,
+/// so the total wait is at most one second, like [`DISK_TIMEOUT`].
 const LOOP_TIMEOUT: Duration = Duration::from_millis(750);
 
 /// Statistics of a store that has revisions, which requires feature level 2.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct StoreStats {
-    pub(crate) present: Revision,
+    pub(crate) current_revision: Revision,
     /// The revision up to which the history is compacted. Earlier revisions cannot be read. 0 if
     /// nothing is compacted.
     pub(crate) compacted: Revision,
@@ -51,7 +51,7 @@ pub(crate) struct StoreStats {
     is_outgrown: bool,
 }
 
-/// The state of a node, as of its latest step.
+/// A snapshot of a node's state, from which the response to `GET /status` is built.
 pub(crate) struct NodeStatus {
     pub(crate) about: Arc<About>,
     pub(crate) replica: Status,
@@ -63,33 +63,37 @@ pub(crate) struct NodeStatus {
     pub(crate) allowance_ms: u32,
     /// The health samples, if the caller asked for them.
     pub(crate) vitals: Option<Vitals>,
-    /// The peers whose data directories this node refuses, each with the reason.
+    /// The peers that this node rejects because their data directory is not the one that it knows
+    /// for them. Each element is the peer's number and an explanation.
     pub(crate) refuses: Vec<(u64, String)>,
-    /// The peers that refuse this node's data directory.
+    /// The peers that reject this node because its data directory is not the one that they know for
+    /// it.
     pub(crate) refused_by: Vec<u64>,
     pub(crate) other_clusters: Vec<paxos_runtime::transport::ClusterSummary>,
     pub(crate) removed: bool,
-    /// The reason why this node is fenced, if it is.
+    /// The reason why this node is fenced (barred from voting and from serving clients), if it is.
     pub(crate) fenced: Option<Arc<str>>,
     /// The size of the data directory. `None` if the disk did not respond in time.
     pub(crate) store_bytes: Option<u64>,
-    /// `store_max_mib` in bytes, or less if the file system is smaller.
+    /// The maximum size of the database, in bytes: the option `store_max_mib`, or less if the file
+    /// system is smaller.
     pub(crate) store_limit_bytes: u64,
-    /// Whether this node does not vote, because its disk has no space for the entries that it has
-    /// missed.
+    /// Whether this node has stopped voting because its disk has no space for the log entries that
+    /// it needs to catch up.
     pub(crate) is_too_full_to_vote: bool,
     /// The file system of the data directory. `None` if it did not respond in time.
     pub(crate) file_system: Option<FileSystem>,
     pub(crate) memory: Memory,
     /// Whether clients can authenticate as users with certificates.
     pub(crate) takes_certificates: bool,
-    /// `None` if the store has no revisions, or if the node loop did not respond in time.
+    /// The store's statistics. `None` below feature level 2, or if the node's event loop did not
+    /// respond in time.
     pub(crate) revisions: Option<StoreStats>,
-    /// Whether the node loop has not published its state in time.
+    /// Whether the node's event loop failed to provide the applied state within [`LOOP_TIMEOUT`].
     is_loop_late: bool,
 }
 
-/// The values that etcd's metrics report, and that this store's own metrics lack.
+/// The additional values that are needed to export etcd-compatible metrics.
 pub(crate) struct EtcdMetrics {
     pub(crate) node: u64,
     pub(crate) members: Vec<u64>,
@@ -101,7 +105,8 @@ pub(crate) struct EtcdMetrics {
     /// The number of keys. `None` if the store has no revisions, or if the node loop did not
     /// respond in time.
     pub(crate) keys: Option<u64>,
-    /// See [`OperationCounts::get`](paxos_runtime::machine::OperationCounts::get).
+    /// The number of operations of each kind. For the order, see
+    /// [`OperationCounts::get`](paxos_runtime::machine::OperationCounts::get).
     pub(crate) operations: [u64; 4],
 }
 
@@ -120,14 +125,16 @@ pub(crate) struct Monitor {
     watches: Watches,
     metrics: PrometheusHandle,
     sampler: Sampler,
-    pub(super) record_bytes: RecordSizeCache,
-    /// The lock is held while the members are queried.
+    pub(super) record_size_cache: RecordSizeCache,
+    /// The most recent diagnosis of the cluster. The lock is held while the members are queried, so
+    /// that concurrent callers share one diagnosis.
     pub(super) latest_diagnosis: Arc<Mutex<Option<CachedDiagnosis>>>,
 }
 
 impl Monitor {
-    /// Returns the extra time that requests get on slow links and disks, in milliseconds, if it is
-    /// long enough for clients to need it.
+    /// Returns the extra time that requests get on slow links and disks, in milliseconds, so that
+    /// clients can extend their own timeouts. Returns `None` if the extra time is under two
+    /// seconds.
     pub(crate) fn notable_allowance_ms(&self) -> Option<u32> {
         Some(self.node.timeouts().extend_ms(0)).filter(|ms| *ms >= 2000)
     }
@@ -142,7 +149,7 @@ impl Monitor {
     ) -> Monitor {
         let sampler = Sampler::new(node.clone(), auth.clone());
         Monitor {
-            record_bytes: RecordSizeCache::default(),
+            record_size_cache: RecordSizeCache::default(),
             node,
             auth,
             gate,
@@ -161,8 +168,8 @@ impl Monitor {
     /// ID differs from the one that the peer knows. That peer ignores this node's votes, so the
     /// cluster may tolerate fewer failures than it appears to.
     ///
-    /// A probe needs no token. But once permissions are enforced, only authenticated users learn
-    /// why the node is not ready.
+    /// A readiness probe needs no token. But once permissions are enforced, only authenticated
+    /// users learn why the node is not ready.
     pub(crate) async fn ready(&self, context: &Context<'_>) -> Result<(), Error> {
         if context.caller.has_token() {
             self.gate.authorize(context, &Required::User, Consistency::Local).await?;
@@ -179,16 +186,16 @@ impl Monitor {
 
     async fn readiness(&self, context: &Context<'_>) -> Result<(), Error> {
         let confirmed = self.node.barrier(context.deadline, Consistency::Linearizable).await;
-        // A data directory can be repaired only after it is registered, so a rolling restart must
-        // wait for that.
+        // Peers can repair a damaged data directory only after its disk ID is registered in the
+        // log. Report "not ready" until then, so that a rolling restart waits for the registration.
         if confirmed.is_ok() && timeout_at(context.deadline, self.gate.until_registered()).await.is_err() {
             return Err(Unavailable::NotReady.because("the node is registering its data directory in the log"));
         }
         let peers: Vec<String> = self.refused_by().iter().map(|peer| format!("node {peer}")).collect();
         let refused = (!peers.is_empty()).then(|| {
             format!(
-                "the store of this node is refused by {}, because it is not the one that this node had before. \
-                 See /status on those nodes for the remedy",
+                "the store of this node is refused by {}, because it is not the data directory that this node had \
+                 before. See /status on those nodes for the remedy",
                 peers.join(" and ")
             )
         });
@@ -197,7 +204,9 @@ impl Monitor {
                 (Unavailable::NotReady, mvcc::Error::RestoreUnfinished.to_string())
             }
             (Ok(_), None) if self.store.has_learned_lease_ages(context.deadline).await => return Ok(()),
-            (Ok(_), None) => (Unavailable::NotReady, "the node is asking its peers how old the leases are".into()),
+            (Ok(_), None) => {
+                (Unavailable::NotReady, "the node is still asking its peers how much time each lease has left".into())
+            }
             (Ok(_), Some(refused)) => (Unavailable::StoreRefused, refused),
             (Err(error), None) => (Unavailable::NotReady, error.to_string()),
             (Err(error), Some(refused)) => (Unavailable::NotReady, format!("{refused}; {error}")),
@@ -217,7 +226,7 @@ impl Monitor {
         let probe = OptionFuture::from(with_vitals.then(|| self.sampler.generate_samples()));
         let data = &self.node.about.data;
         let (store_bytes, file_system, revisions, probed) =
-            tokio::join!(bytes_on_disk(data), file_system(data), self.revisions(), probe);
+            tokio::join!(bytes_on_disk(data), file_system(data), self.store_stats(), probe);
         let is_loop_late = revisions.is_err();
         let revisions = revisions.ok().flatten();
         move || {
@@ -265,14 +274,14 @@ impl Monitor {
     }
 
     /// Returns the store's statistics, or `None` if it has no revisions.
-    pub(super) async fn revisions(&self) -> Result<Option<StoreStats>, Error> {
+    pub(super) async fn store_stats(&self) -> Result<Option<StoreStats>, Error> {
         let state = self.gate.state_with_revisions(Instant::now() + LOOP_TIMEOUT).await?;
         let record_bytes = match &state {
-            Some(state) => self.record_bytes.measure(&self.node, &state.machine).await,
+            Some(state) => self.record_size_cache.measure(&self.node, &state.machine).await,
             None => None,
         };
         Ok(state.as_ref().map(|state| (state, &state.machine)).map(|(state, store)| StoreStats {
-            present: store.revision(),
+            current_revision: store.revision(),
             compacted: store.compacted().max(0),
             is_restoring: store.is_restoring(),
             record_bytes,
@@ -285,8 +294,8 @@ impl Monitor {
         }))
     }
 
-    /// Sets the store's gauges. If `revisions` is `None`, the gauges that depend on it keep their
-    /// values.
+    /// Sets the Prometheus gauges for the store. If `revisions` is `None`, the gauges for
+    /// revisions, data size and leases keep their previous values.
     fn set_store_gauges(&self, revisions: Option<StoreStats>) {
         let set = |name, value| ::metrics::gauge!(name, "node" => self.node.about.node.to_string()).set(value);
         set("paxos_store_damaged", f64::from(u8::from(self.node.vitals().read().damage.is_some())));
@@ -296,7 +305,7 @@ impl Monitor {
         set("paxos_election_timeout_seconds", self.node.timeouts().election.as_secs_f64());
         set("paxos_watches", self.watches.count() as f64);
         if let Some(revisions) = revisions {
-            set("paxos_revision", revisions.present as f64);
+            set("paxos_revision", revisions.current_revision as f64);
             set("paxos_compacted_revision", revisions.compacted as f64);
             set("paxos_history_bytes", revisions.history_bytes as f64);
             set("paxos_data_bytes", revisions.data_bytes as f64);
@@ -316,7 +325,7 @@ impl Monitor {
                 let silent = voters.iter().filter(|voter| !is_heard(voter)).count();
                 Configuration::of_voters(voters.len()).may_fail().saturating_sub(silent) as f64
             }
-            // A follower cannot know, because it hears only from the leader.
+            // A follower cannot know how many voters are up, because it hears only from the leader.
             Some(_) => f64::NAN,
         };
         ::metrics::gauge!("paxos_failures_tolerated", "node" => own.to_string()).set(tolerated);
@@ -340,7 +349,8 @@ impl Monitor {
         self.set_quorum_gauges(&replica, &voters);
         self.sampler.set_link_gauges(members.keys().copied());
         metrics::tell_fenced(about.node, fenced.is_some());
-        // The gauge of a removed peer must not keep its last value.
+        // Include all peers that this node has ever refused, so that the gauge of a removed peer is
+        // reset instead of keeping its last value.
         let peers = members.keys().copied().chain(self.node.deployment.refused_stores.ever_refused());
         for peer in peers.filter(|peer| *peer != about.node) {
             let is_refused = members.contains_key(&peer) && refuses.iter().any(|(node, _)| *node == peer);
@@ -366,8 +376,9 @@ impl Monitor {
         let limit = self.node.vitals().space().0.limit;
         let configured = self.node.deployment.serving.quota_bytes.filter(|bytes| *bytes <= limit);
         let disk_quota = configured.unwrap_or(limit - limit / 10);
-        // Memory or the file system may run out before the quota is reached. Close to that point,
-        // report the size at which it will happen.
+        // Memory or the file system may run out before the quota is reached. If that is about to
+        // happen, report the database size at which writes will be refused, instead of the
+        // configured quota.
         let memory_share = revisions.and_then(|it| Some(it.data_bytes as f64 / it.data_limit_bytes?.max(1) as f64));
         let used_fraction = if self.is_full() { 1.0 } else { memory_share.unwrap_or(0.0) };
         if used_fraction < 0.9 {
@@ -396,7 +407,7 @@ impl Monitor {
         self.gate.membership(settings).latest().members.get(&own) == Some(&Role::Learner)
     }
 
-    /// See [`LevelGate::cluster_id`].
+    /// Returns the cluster's ID, if this node knows it. See [`LevelGate::cluster_id`].
     pub(crate) fn cluster_id(&self) -> Option<u64> {
         self.gate.cluster_id()
     }
@@ -484,8 +495,8 @@ mod tests {
         let late = Duration::from_secs(20);
         let (resume, resumed) = channel::<()>();
         assert_eq!(ask_disk(&PERMIT, soon, move || resumed.recv().ok()).await, None);
-        assert_eq!(ask_disk(&PERMIT, soon, || Some(1)).await, None, "the first question is still open");
-        resume.send(()).expect("the first question waits");
+        assert_eq!(ask_disk(&PERMIT, soon, || Some(1)).await, None, "the first query still holds the permit");
+        resume.send(()).expect("the first query is still waiting");
         assert_eq!(ask_disk(&PERMIT, late, || Some(2)).await, Some(2));
     }
 }

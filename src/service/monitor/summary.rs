@@ -1,5 +1,5 @@
-//! Answers the status requests of client libraries about a node and its cluster. Any user may make
-//! them.
+//! Answers the status requests of client libraries about a node and its cluster. These requests
+//! need no particular permission.
 
 use super::database_size::{DatabaseSize, PAGE_BYTES};
 use super::status::{Monitor, bytes_on_disk};
@@ -29,12 +29,12 @@ pub(crate) struct AuthStatus {
 
 impl Monitor {
     /// Returns this node's number.
-    pub(crate) fn number(&self) -> u64 {
+    pub(crate) fn node_number(&self) -> u64 {
         self.node.about.node
     }
 
     /// Returns the addresses of each member, as far as this node knows them.
-    pub(crate) fn addresses(&self) -> BTreeMap<u64, Member> {
+    pub(crate) fn member_addresses(&self) -> BTreeMap<u64, Member> {
         self.node.members.all()
     }
 
@@ -58,10 +58,10 @@ impl Monitor {
         self.gate.authorize(context, &Required::User, Consistency::Local).await?;
         let store_bytes = bytes_on_disk(&self.node.about.data).await.filter(|bytes| *bytes > 0);
         let store_bytes = store_bytes.unwrap_or_else(|| self.node.vitals().space().0.used.max(PAGE_BYTES));
-        let quota_bytes = self.quota_bytes(self.revisions().await.ok().flatten());
+        let quota_bytes = self.quota_bytes(self.store_stats().await.ok().flatten());
         let store = &self.state_for_users(context, Consistency::Local).await?.machine;
         let replica = self.node.status().borrow().clone();
-        let size = DatabaseSize::new(&self.node, self.record_bytes.measure(&self.node, store).await, store_bytes);
+        let size = DatabaseSize::new(&self.node, self.record_size_cache.measure(&self.node, store).await, store_bytes);
         Ok(Summary { replica, revision: store.revision(), size, quota_bytes })
     }
 

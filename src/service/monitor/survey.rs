@@ -34,7 +34,8 @@ impl Monitor {
         // Limit the wait, so that an unresponsive member does not use up the caller's time.
         let allowance = self.node.timeouts().request(0).min((context.deadline - Instant::now()) / 2);
         let monitor = self.clone();
-        // The task keeps the lock if the caller gives up, so that rounds never pile up.
+        // The task keeps the lock if the caller gives up, so that only one round of queries to the
+        // members runs at a time.
         let round = tokio::spawn(async move {
             if let Some(cached) = latest.as_ref().filter(|cached| cached.made_at.elapsed() < DIAGNOSIS_CACHE_TIME) {
                 return cached.diagnosis.clone();
@@ -48,8 +49,9 @@ impl Monitor {
     }
 
     async fn ask_members(&self, as_answer: fn(NodeStatus) -> Value, allowance: Duration) -> Vec<Answer> {
-        // A node that has not applied the users yet admits callers that its peers would deny. It
-        // sends an invalid token, so that those peers don't admit it by its certificate.
+        // A node that has not applied the users yet accepts callers that its peers would deny. Such
+        // a node sends the invalid token "none" to its peers. Without any token, they would
+        // authenticate the node by its certificate, and reveal their statuses to those callers.
         let users = self.auth.local_users().filter(|users| users.are_enforced());
         let token = Some(users.map_or("none".into(), |users| peer_token(users.secret())));
         let mut members = self.node.members.all();

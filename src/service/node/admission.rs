@@ -1,10 +1,11 @@
 //! Admission control: makes requests wait in arrival order when the node loop is full, instead of
 //! letting the loop refuse them.
 //!
-//! Under sustained overload, every request waits as long as it is allowed to. If it could wait
-//! until its deadline, no request would have time left to finish. A request therefore waits for
-//! only a third of its remaining time. A write with a sliding deadline is the exception: it may
-//! wait until its deadline, and the loop sheds queued writes if the queue keeps growing.
+//! Under sustained overload, every request waits as long as it is allowed to. If requests could
+//! wait until their deadlines, they would have no time left to execute. A request therefore waits
+//! for only a third of its remaining time. The exception is a write with a sliding deadline, which
+//! moves forward while the node makes progress. Such a write may wait until its deadline, and the
+//! node loop refuses queued writes if the queue keeps growing.
 
 use crate::service::request::Error;
 use paxos_runtime::memory::Gauge;
@@ -13,8 +14,9 @@ use paxos_runtime::node::Timeouts;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout_at};
 
-/// The total permits of the request semaphore. The limit on requests varies, so with a limit of n,
-/// each request takes 1/n of the permits.
+/// The number of permits in the semaphore that limits concurrent requests. The limit changes at run
+/// time, but the number of permits is fixed. So when the limit is n requests, each request takes
+/// 1/n of the permits.
 const REQUEST_PERMITS: usize = 1 << 28;
 /// The maximum number of requests queued in the node loop, in addition to the writes in flight.
 const QUEUED_MAX: usize = 2048;
@@ -23,8 +25,8 @@ const QUEUED_MAX: usize = 2048;
 const READS_MAX: usize = 512;
 /// The maximum total size of the large requests in the node loop, in bytes.
 const BYTES_MAX: usize = 32 << 20;
-/// Requests up to this size, in bytes, do not count towards `BYTES_MAX`, so they never wait for
-/// large ones.
+/// Requests up to this size, in bytes, do not count towards `BYTES_MAX`, so they never wait behind
+/// large requests.
 const SMALL_BYTES: usize = 8 << 10;
 
 /// Limits the number and the total size of the requests in the node loop.
@@ -53,8 +55,8 @@ impl AdmissionControl {
     }
 }
 
-/// Returns the time at which a request with this `deadline` is refused, if it enters a queue now
-/// and is still waiting then.
+/// Returns how long a request with this `deadline` may wait in a queue: until a third of its
+/// remaining time has passed.
 pub(crate) fn queue_deadline(deadline: Instant) -> Instant {
     let now = Instant::now();
     now + deadline.saturating_duration_since(now) / 3
@@ -74,7 +76,8 @@ fn permits_per_request(timeouts: Timeouts) -> usize {
 }
 
 impl AdmissionControl {
-    /// Admits a read. If the shared permits are used up, waits for one of those reserved for reads.
+    /// Admits a read. If the permits that reads share with writes are used up, waits for one of the
+    /// permits that are reserved for reads.
     pub(crate) async fn admit_read(&self, timeouts: Timeouts, deadline: Instant) -> Result<SemaphorePermit<'_>, Error> {
         match self.requests.try_acquire_many(permits_per_request(timeouts) as u32) {
             Ok(permit) => Ok(permit),

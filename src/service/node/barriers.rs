@@ -26,8 +26,8 @@ const BARRIERS_MAX: usize = 64;
 /// and disks.
 const QUORUM_WAIT: Duration = Duration::from_secs(1);
 
-/// The task that runs one read barrier. When it is dropped, it answers the barrier's reads, or
-/// fails them if it was cancelled.
+/// The task that runs one read barrier. Dropping it sends the barrier's result to the reads that
+/// wait for the barrier. If the task was cancelled before it had a result, those reads fail.
 struct BarrierTask {
     node: Arc<Node>,
     consistency: Consistency,
@@ -39,8 +39,9 @@ struct BarrierTask {
 impl BarrierTask {
     async fn run(mut self) {
         self.until_due().await;
-        // Yield, so that the reads of other ready tasks join this barrier. A single reader skips
-        // this: it would cost a system call and the wake-up of another thread.
+        // Yield, so that other ready tasks can add their reads to this barrier. Skip the yield if
+        // reads have been arriving one at a time, because it costs a system call and wakes another
+        // thread.
         if self.node.reads(self.consistency).are_shared {
             yield_now().await;
         }
@@ -98,15 +99,16 @@ impl Node {
         context: &Context<'_>,
         consistency: Consistency,
     ) -> Result<State, Error> {
-        if context.limit() > context.deadline {
-            // A single read runs its barrier inline, since spawning a task would wake another
-            // thread.
+        if context.latest_deadline() > context.deadline {
+            // If no other read is waiting, run the barrier in this task, since spawning a task
+            // would wake another thread.
             if let Some(_guard) = self.try_single_read(consistency) {
                 self.check_serving()?;
-                let state = Box::pin(self.state_after_barrier(context.limit(), consistency));
+                let state = Box::pin(self.state_after_barrier(context.latest_deadline(), consistency));
                 return self.within_sliding_deadline(context, state).await.ok_or(Refusal::Deadline)?;
             }
-            let result = self.within_sliding_deadline(context, self.join_barrier(context.limit(), consistency)?).await;
+            let result =
+                self.within_sliding_deadline(context, self.join_barrier(context.latest_deadline(), consistency)?).await;
             return result.ok_or(Refusal::Deadline)?.unwrap_or_else(|_| Err(Error::overloaded()));
         }
         let result = self.state_after_shared_barrier(context.deadline, consistency).await;
@@ -119,8 +121,8 @@ impl Node {
         }
     }
 
-    /// Returns `Linearizable` if a quorum responds soon, and `Local` otherwise. Uses at most half
-    /// of the request's remaining time.
+    /// Returns the strongest consistency that is available now: `Linearizable` if a quorum responds
+    /// soon, and `Local` otherwise. Waits for at most half of the request's remaining time.
     pub(crate) async fn best_consistency(self: &Arc<Self>, context: &Context<'_>) -> Consistency {
         let halfway = context.deadline - context.deadline.saturating_duration_since(Instant::now()) / 2;
         let quorum_responds_by = async |deadline| {
@@ -129,22 +131,25 @@ impl Node {
                 Ok(Ok(_))
             )
         };
-        // A node that still has a leader is probably just slow.
+        // If the first attempt fails but this node still has a leader, the cluster is probably just
+        // slow, so try again for longer.
         let has_leader = || self.status().borrow().leader.is_some();
         let has_quorum = quorum_responds_by(halfway.min(self.deadline_after(QUORUM_WAIT))).await
             || has_leader() && quorum_responds_by(halfway).await;
-        // A removed or fenced node must refuse the request, which a linearizable barrier does.
+        // A removed or fenced node must refuse the request. Choose `Linearizable` for it, because
+        // the linearizable barrier then reports that error.
         if has_quorum || self.check_serving().is_err() { Consistency::Linearizable } else { Consistency::Local }
     }
 
-    /// Returns a guard that lets a read run its own barrier, if there is no other read to share one
-    /// with.
+    /// Returns a guard that lets a read run its barrier in its own task. Returns `None` if other
+    /// requests are in progress or have recently shared a barrier.
     fn try_single_read(&self, consistency: Consistency) -> Option<Arc<()>> {
         let reads = self.reads(consistency);
         let is_idle = reads.next_count == 0
             && reads.under_way.borrow().is_empty()
             && Arc::strong_count(&reads.single_read_guard) == 1;
-        // Also check the replica's requests, which include the barriers of cancelled reads.
+        // Also require that the replica has no pending requests, since the barrier of a cancelled
+        // read may still be pending there.
         (is_idle && !reads.are_shared && self.status().borrow().requests == 0).then(|| reads.single_read_guard.clone())
     }
 
@@ -185,7 +190,8 @@ impl Node {
             {
                 return result.try_recv().unwrap_or_else(|_| Err(Refusal::Deadline.into()));
             }
-            // A barrier in progress has timed out, too. Wait briefly for its more specific error.
+            // A running barrier has reached its deadline, too. Wait briefly for that barrier's
+            // error, which says more than a plain timeout.
             Err(_) => {
                 Box::pin(timeout_at(deadline + GRACE, result)).await.map_err(|_| Error::read_failed(TIMED_OUT))?
             }

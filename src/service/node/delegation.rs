@@ -1,9 +1,10 @@
 //! Decides when a lease renewal is [delegated](paxos_model::mvcc::delegation) to the leader.
 //!
-//! A member cannot detect that it lags, because the messages that would show it are queued behind
-//! its backlog. It therefore delegates a renewal whose reply is late. If the leader's reply shows
-//! that the member lags, it delegates later renewals immediately, and proposes them itself only if
-//! the leader's reply is late.
+//! A member cannot detect by itself that it lags, because the messages that would show the lag are
+//! queued behind its backlog. So when the reply to a renewal is late, the member also sends the
+//! renewal to the leader. The leader's reply shows whether the member lags. If it does, the member
+//! sends later renewals to the leader first, and proposes them itself only if the leader's reply is
+//! late.
 
 use super::local::Node;
 use crate::service::request::{Context, Error};
@@ -12,8 +13,8 @@ use stateright::actor::Id;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// A reply is late after `LATE_TIME` plus `LATE_ROUNDS` round trips. A write takes up to two round
-/// trips.
+/// The reply to a request counts as late after `LATE_TIME` plus `LATE_ROUNDS` round trips between
+/// nodes. For comparison, a write normally takes up to two round trips.
 const LATE_TIME: Duration = Duration::from_millis(250);
 const LATE_ROUNDS: u32 = 3;
 
@@ -22,8 +23,9 @@ impl Node {
         LATE_TIME + LATE_ROUNDS * self.timeouts().round
     }
 
-    /// Resolves when an unanswered request is probably delayed by this node's backlog. Never
-    /// resolves unless another node is the leader.
+    /// Waits until a request that was just submitted counts as late, which suggests that this node
+    /// has a backlog. Returns at once if this node is known to lag. Never returns if this node is
+    /// the leader or knows no leader, since there is then no other node to ask.
     pub(crate) async fn until_late(&self) {
         if !self.link.handle.is_behind_leader() {
             sleep(self.late_time()).await;
@@ -33,8 +35,9 @@ impl Node {
         }
     }
 
-    /// Renews a lease, both locally and through the leader if one of them is late. Does not queue
-    /// behind other writes.
+    /// Renews a lease, bypassing admission control. Proposes the renewal at this node, and also
+    /// sends it to the leader if the reply is late. A node that is known to lag uses the opposite
+    /// order. Returns the first reply.
     pub(super) async fn renew(&self, context: &Context<'_>, command: Command) -> Result<Reply, Error> {
         let late = self.late_time().min(context.deadline.saturating_duration_since(Instant::now()) / 2);
         let is_behind = self.link.handle.is_behind_leader();
@@ -63,11 +66,11 @@ impl Node {
     async fn delegate(&self, context: &Context<'_>, command: &Command, has_sent: &mut bool) -> Reply {
         loop {
             if let Some(leader) = self.other_leader().filter(|_| self.check_serving().is_ok())
-                && let Some(reply) = self.link.machine.delegate(leader, context.operation(), command.clone())
+                && let Some(reply) = self.link.machine.delegate(leader, context.session_operation(), command.clone())
             {
                 *has_sent = true;
-                // Poll, because the status changes at every step and would wake each waiting
-                // renewal.
+                // Poll for a change of leader instead of watching the status. The status changes at
+                // every step of the node loop, which would wake every waiting renewal.
                 let replaced = async {
                     while self.other_leader() == Some(leader) {
                         sleep(LATE_TIME).await;
@@ -82,7 +85,7 @@ impl Node {
         }
     }
 
-    /// Returns the leader, unless it is unknown or is this node.
+    /// Returns the leader's ID, or `None` if no leader is known or this node is the leader.
     fn other_leader(&self) -> Option<Id> {
         self.status().borrow().leader.filter(|leader| usize::from(*leader) as u64 != self.about.node)
     }

@@ -43,17 +43,20 @@ type Barrier = BoxFuture<'static, Result<Slot, BarrierError>>;
 
 /// The methods of [`NodeHandle`] whose signatures depend on the state machine's type.
 pub(crate) trait MachineHandle: Send + Sync {
-    /// Queues a request for the node loop. The flag in `waiter` says that no other request is in
-    /// progress: see [`NodeHandle::queue_for`].
+    /// Queues a request for the node loop. `is_alone` says that no other request is in progress, so
+    /// the loop should handle this request immediately: see [`NodeHandle::queue_for`].
     fn queue(
         &self,
-        waiter: (Waiter, bool),
+        waiter: Waiter,
+        is_alone: bool,
         request: RequestOf<Mvcc>,
         timeout_ms: u32,
     ) -> Result<QueuedAnswer, Overloaded>;
-    /// Streams the current state, and then the latest state after each change, until the loop ends.
+    /// Streams the current applied state, and then the latest state after each change, until the
+    /// node loop ends.
     fn states(&self) -> BoxStream<'static, State>;
-    /// Returns the background task that expires leases and compacts the history at node `number`.
+    /// Returns the background task that expires leases and compacts the history. `number` is this
+    /// node's number.
     fn maintenance(&self, timers: Timers, config: &Options, number: u64) -> BoxFuture<'static, ()>;
 
     /// Sends a lease renewal to the leader. The default, for a state machine without leases,
@@ -120,11 +123,12 @@ pub(crate) fn states_of<M: Hosted>(handle: &NodeHandle<M>) -> BoxStream<'static,
 impl MachineHandle for NodeHandle<Mvcc> {
     fn queue(
         &self,
-        waiter: (Waiter, bool),
+        waiter: Waiter,
+        is_alone: bool,
         request: RequestOf<Mvcc>,
         timeout_ms: u32,
     ) -> Result<QueuedAnswer, Overloaded> {
-        self.queue_for(waiter, request, timeout_ms).map(Either::Left)
+        self.queue_for(waiter, is_alone, request, timeout_ms).map(Either::Left)
     }
 
     fn states(&self) -> BoxStream<'static, State> {

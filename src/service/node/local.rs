@@ -46,7 +46,8 @@ pub struct About {
 
 /// The parts of a running node outside its loop: peer connections, certificates and options.
 pub(crate) struct Deployment {
-    /// The data directories that this node refuses, and the peers that refuse its own.
+    /// The peers that this node refuses because of their disk IDs, and the peers that refuse this
+    /// node because of its disk ID.
     pub(crate) refused_stores: Arc<RefusedStores>,
     /// The versions that the peers have reported.
     pub(crate) versions: Arc<PeerVersions>,
@@ -73,11 +74,12 @@ pub(crate) struct Deployment {
     pub(crate) is_exposed: bool,
     /// The interval between progress notifications, for watches that request them.
     pub(crate) progress_interval: Duration,
-    /// The request limits that this node was started with.
+    /// The limits on the size of a request that this node's own flags set. They override the
+    /// cluster's settings.
     pub(crate) own_limits: OwnLimits,
 }
 
-/// The deployment of a bare node loop, without peers, TLS or authorization.
+/// Describes a node loop that runs on its own, without peer connections, TLS or authorization.
 impl Default for Deployment {
     fn default() -> Deployment {
         Deployment {
@@ -134,17 +136,18 @@ pub(crate) struct Node {
     pub(super) link: Link,
     /// Notified of each request that is queued for the node loop.
     pub(super) queued: Notify,
-    /// The number of requests that were submitted since the last answer.
+    /// The number of requests that were submitted since the node loop last answered a request.
     pub(super) submitted: AtomicUsize,
-    /// Whether exactly one request was submitted between the last two answers.
+    /// Whether requests are arriving one at a time: exactly one request was submitted between the
+    /// node loop's last two answers.
     pub(super) was_alone: AtomicBool,
     /// Limits how many requests are in the node loop at once.
     pub(crate) admission: AdmissionControl,
     /// The reads that wait for a barrier, indexed by
     /// [`Consistency`](paxos_runtime::node::Consistency).
     pub(super) reads: [Mutex<ReadQueue>; 2],
-    /// Whether this node was started with an initial snapshot that the cluster may not have
-    /// restored yet.
+    /// Whether this node was started with an etcd snapshot to bootstrap from, and has not yet seen
+    /// the cluster finish restoring that snapshot.
     pub(super) awaits_seed: AtomicBool,
     pub(crate) about: Arc<About>,
     pub(crate) deployment: Deployment,
@@ -159,7 +162,8 @@ impl Node {
         self.link.handle.memory()
     }
 
-    /// Returns whether the node is fenced because it has too little memory.
+    /// Returns whether the node is fenced, that is, neither votes nor serves clients, because it
+    /// has too little memory.
     pub(crate) fn stays_out(&self) -> bool {
         self.link.handle.stays_out()
     }
@@ -244,7 +248,8 @@ impl Node {
         self.link.handle.fenced()
     }
 
-    /// If this node is the leader, asks it to hand over to node `to`, or to any other voter.
+    /// If this node is the leader, transfers the leadership to node `to`, or to any other voter if
+    /// `to` is `None`.
     pub(crate) fn hand_over(&self, to: Option<Id>) {
         self.link.handle.hand_over(to);
     }

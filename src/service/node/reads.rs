@@ -24,11 +24,13 @@ pub(super) struct RunningBarrier {
 #[derive(Default)]
 pub(super) struct ReadQueue {
     pub(super) barriers: Barriers<WaitingRead>,
-    /// Whether a task is about to begin the next barrier.
+    /// Whether a task has been spawned for the next barrier, and has not begun that barrier yet.
     pub(super) has_task: bool,
-    /// Whether the last barrier served several reads, or further reads were waiting when it ended.
+    /// Whether reads are arriving concurrently: the reads that the last barrier served, plus those
+    /// that were waiting when it ended, were more than one.
     pub(super) are_shared: bool,
-    /// A single read holds a clone of this `Arc` while it runs its own barrier.
+    /// A read that runs its barrier in its own task holds a clone of this `Arc` meanwhile. The
+    /// reference count therefore shows whether such a read is in progress.
     pub(super) single_read_guard: std::sync::Arc<()>,
     /// When the latest barrier began.
     pub(super) last_begun: Option<Instant>,
@@ -39,8 +41,8 @@ pub(super) struct ReadQueue {
 }
 
 impl ReadQueue {
-    /// Assigns the waiting reads to a new barrier, and returns its number and deadline. The caller
-    /// must start the barrier after this call.
+    /// Assigns the waiting reads to a new barrier, and returns the barrier's number and deadline.
+    /// The caller must then submit the barrier to the node loop.
     pub(super) fn begin(&mut self) -> (u64, Instant) {
         let (number, begun) = self.barriers.begin();
         let now = Instant::now();

@@ -24,18 +24,20 @@ use std::time::Duration;
 use tokio::task::yield_now;
 use tokio::time::{Instant, timeout_at};
 
-/// How long an operation keeps waiting for the node after its deadline. The replica normally
-/// answers by the deadline, but is late if the node waits for its disk or is short of CPU time.
+/// How long after an operation's deadline the service still waits for the node loop's answer. The
+/// loop normally answers by the deadline, but it can be late if it is blocked on the disk or is
+/// short of CPU time.
 pub(super) const GRACE: Duration = Duration::from_millis(250);
 /// The timeout for one attempt of an operation that the node starts itself. Extended on slow links
 /// and disks.
 pub(crate) const INTERNAL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a write waits for memory while the node frees its log and its history.
+/// When the node's memory quota is used up, how long a write waits for the node to free memory by
+/// trimming its log and its history.
 const MEMORY_WAIT: Duration = Duration::from_secs(2);
 
 const INTERRUPTED: &str = "the node was interrupted";
-pub(super) const TIMED_OUT: &str = "the node does not answer in time";
+pub(super) const TIMED_OUT: &str = "the node did not answer in time";
 
 /// Returns the milliseconds until `deadline`, but at least 1.
 fn remaining_ms(deadline: Instant) -> u32 {
@@ -44,8 +46,10 @@ fn remaining_ms(deadline: Instant) -> u32 {
 }
 
 fn store_full() -> Error {
-    Unavailable::StoreFull
-        .because("this node, or a majority of the nodes, has no space for this value, only for deletes; the request was not carried out")
+    Unavailable::StoreFull.because(
+        "this node, or a majority of the nodes, has too little disk space for this value, and accepts only \
+         deletes; the request was not carried out",
+    )
 }
 
 fn no_memory() -> Error {
@@ -53,7 +57,8 @@ fn no_memory() -> Error {
         .because("the memory quota of a node is used up, so only deletes are accepted; the request was not carried out")
 }
 
-/// Returns the next item of `states`. Fails unless every slot below `slot` is applied in it.
+/// Returns the next state from `states`. Fails if that state has not applied every slot below
+/// `slot`, which means that the replica has restarted from an older state.
 async fn state_from(mut states: BoxStream<'static, State>, deadline: Instant, slot: Slot) -> Result<State, Error> {
     let state = timeout_at(deadline + GRACE, states.next()).await.map_err(|_| Error::read_failed(TIMED_OUT))?;
     let state = state.ok_or_else(Error::overloaded)?;
@@ -61,14 +66,14 @@ async fn state_from(mut states: BoxStream<'static, State>, deadline: Instant, sl
 }
 
 impl Node {
-    /// Returns the deadline of a request that begins now: after `timeout`, plus the allowance for
-    /// slow links and disks.
+    /// Returns the deadline of a request that begins now and has this `timeout`. The timeout is
+    /// extended if links or disks are slow.
     pub(crate) fn deadline_after(&self, timeout: Duration) -> Instant {
         Instant::now() + self.timeouts().extend(timeout)
     }
 
-    /// Returns the error message of a removed node, which lists the other members' client
-    /// addresses.
+    /// Returns the message with which this node refuses requests after its removal from the
+    /// cluster. The message lists the client addresses of the other members.
     fn removed_message(&self) -> String {
         let all = self.members.all().into_iter().filter(|(node, _)| *node != self.about.node);
         let others: Vec<String> = all.map(|(_, member)| member.store).filter(|address| !address.is_empty()).collect();
@@ -100,10 +105,10 @@ impl Node {
             Request::Read(_) | Request::LocalRead(_) => Error::read_failed,
         };
         let in_session = matches!(operation, Request::Write { session: Some(_), .. });
-        // If requests arrive one at a time, the handle runs or wakes the loop immediately.
-        // Otherwise `wake_loop` wakes it once for the whole batch.
+        // If requests arrive one at a time, `queue` runs or wakes the node loop immediately.
+        // Otherwise `wake_loop` wakes the loop once for all requests that arrived together.
         let is_alone = self.submitted.fetch_add(1, Relaxed) == 0 && self.was_alone.load(Relaxed);
-        let answer = self.link.machine.queue((waiter, is_alone), operation, remaining_ms(deadline));
+        let answer = self.link.machine.queue(waiter, is_alone, operation, remaining_ms(deadline));
         let answer = answer.map_err(|_| Error::overloaded())?;
         if !is_alone {
             self.queued.notify_one();
@@ -112,10 +117,10 @@ impl Node {
         self.was_alone.store(self.submitted.swap(0, Relaxed) == 1, Relaxed);
         match answer.map(|answer| answer.unwrap_or(ClientAnswer::Interrupted)) {
             Some(ClientAnswer::Outcome(Outcome::Refused(refusal))) => Err(refusal.into()),
-            // The node's own session has expired. Do not mention it, since the caller used no
-            // session.
+            // The write was sent in the node's internal session, which has expired. The error does
+            // not mention a session, since the client used none.
             Some(ClientAnswer::Outcome(Outcome::Unknown(Uncertainty::SessionExpired))) if !in_session => {
-                Err(Error::write_unknown("the node has lost track of the write"))
+                Err(Error::write_unknown("the node cannot determine whether the write was executed"))
             }
             Some(ClientAnswer::Outcome(Outcome::Unknown(uncertainty))) => Err(uncertainty.into()),
             Some(ClientAnswer::Outcome(outcome @ (Outcome::Done(_) | Outcome::Answer { .. }))) => Ok(outcome),
@@ -126,7 +131,8 @@ impl Node {
     }
 
     /// Applies a command through the log, in the caller's session if there is one. Returns once
-    /// this node has applied the command. For a lease renewal, it is enough that the leader has.
+    /// this node has applied the command. A lease renewal may return earlier, as soon as the leader
+    /// has applied it.
     pub(crate) async fn apply(&self, context: &Context<'_>, command: Command) -> Result<Reply, Error> {
         if self.awaits_seed.load(Relaxed) {
             let state = Box::pin(self.applied_state(context.deadline, 0)).await?;
@@ -152,9 +158,9 @@ impl Node {
         let mut memory_deadline = None;
         loop {
             if self.memory().pressure() == Pressure::Exhausted && Mvcc::adds_data(&command) {
-                let relieved = self.memory().until(|pressure| pressure < Pressure::Exhausted);
+                let relieved = self.memory().wait_for_pressure(|pressure| pressure < Pressure::Exhausted);
                 let memory_deadline =
-                    *memory_deadline.get_or_insert_with(|| context.limit().min(Instant::now() + MEMORY_WAIT));
+                    *memory_deadline.get_or_insert_with(|| context.latest_deadline().min(Instant::now() + MEMORY_WAIT));
                 Box::pin(timeout_at(memory_deadline, relieved)).await.map_err(|_| no_memory())?;
             }
             let done = self.propose(&context, command.clone()).await;
@@ -166,8 +172,8 @@ impl Node {
         }
     }
 
-    /// Waits until a write of `bytes` is admitted. With a sliding deadline, records the waiting
-    /// time in `context`.
+    /// Waits until a write of `bytes` bytes is admitted. If the request has a sliding deadline
+    /// ([`Waiter::Sliding`]), adds the time spent waiting to `context`.
     async fn wait_for_admission(&self, context: &mut Context<'_>, bytes: usize) -> Result<WritePermit<'_>, Error> {
         let permit = self.admission.admit_write(self.timeouts(), bytes);
         let Waiter::Sliding(mut sliding) = context.waiter else {
@@ -185,8 +191,8 @@ impl Node {
         permit.ok_or_else(Error::overloaded)
     }
 
-    /// Returns the current deadline of `context`. A sliding deadline moves while the write queues
-    /// advance.
+    /// Returns the current deadline of `context`. A sliding deadline ([`Waiter::Sliding`]) moves
+    /// forward whenever this node makes progress on its queued writes.
     fn deadline_of(&self, context: &Context<'_>) -> Instant {
         let Waiter::Sliding(sliding) = context.waiter else { return context.deadline };
         let moved = self.vitals().write_queues.advanced_at().map(|at| sliding.after_advance(at).into());
@@ -194,7 +200,8 @@ impl Node {
     }
 
     /// Runs `work`, and returns `None` if the deadline of `context` passes first. A sliding
-    /// deadline is extended while the write queues advance.
+    /// deadline ([`Waiter::Sliding`]) is extended as long as this node makes progress on its queued
+    /// writes.
     pub(crate) async fn within_sliding_deadline<F: Future + Unpin>(
         &self,
         context: &Context<'_>,
@@ -205,22 +212,26 @@ impl Node {
             if let Ok(done) = timeout_at(end, &mut work).await {
                 return Some(done);
             }
-            let extended = context.limit().min(context.deadline + self.timeouts().extension().unwrap_or_default());
+            let extended =
+                context.latest_deadline().min(context.deadline + self.timeouts().extension().unwrap_or_default());
             end = Some(self.deadline_of(context).max(extended)).filter(|end| *end > Instant::now())?;
         }
     }
 
     /// Submits `command` to this node's replica, bypassing admission control.
     pub(super) async fn propose(&self, context: &Context<'_>, command: Command) -> Result<Reply, Error> {
-        match self.act_with_waiter(context.waiter, context.deadline, context.operation(), Act::Apply(command)).await? {
+        match self
+            .act_with_waiter(context.waiter, context.deadline, context.session_operation(), Act::Apply(command))
+            .await?
+        {
             Done::Applied(reply) => Ok(reply),
             other => Err(Error::unexpected(&other)),
         }
     }
 
-    /// Submits `act` to the log, and returns its result once it is applied. `session` holds the
-    /// operation's ID in a client session, and the sequence number below which the client has all
-    /// results.
+    /// Submits the operation `act` to the log, and returns its result once it is applied. For an
+    /// operation in a client session, `session` holds the operation's ID, and the sequence number
+    /// below which the client has received all results.
     pub(crate) async fn act(
         &self,
         deadline: Instant,
@@ -244,8 +255,9 @@ impl Node {
         }
     }
 
-    /// Submits `act` in a temporary session. The leader delays some kinds of [`Act`] until its
-    /// peers respond, and in the node's own session that would block all other requests.
+    /// Submits the operation `act` in a session that is opened just for it. The leader delays some
+    /// kinds of [`Act`] until its peers respond. In the node's internal session, which other writes
+    /// share, that delay would block those writes.
     pub(crate) async fn act_in_temporary_session(
         self: &Arc<Self>,
         deadline: Instant,
@@ -263,7 +275,8 @@ impl Node {
         done
     }
 
-    /// Answers a query. Also returns the first slot that was not yet applied at that time.
+    /// Answers a read-only query. Also returns the first slot that was not yet applied in the state
+    /// that was read.
     pub(crate) async fn query(
         &self,
         deadline: Instant,
@@ -304,14 +317,15 @@ impl Node {
         }))
     }
 
-    /// Starts a linearizable barrier without waiting for it. This makes a leader send heartbeats.
+    /// Starts a linearizable read barrier without waiting for its result, in order to make the
+    /// leader send heartbeats.
     pub(crate) fn start_barrier(&self, deadline: Instant) {
         // Ignore a full queue: the queued reads cause heartbeats anyway.
         drop(self.link.handle.queue_barrier(Consistency::Linearizable, remaining_ms(deadline)));
     }
 
     /// Streams the current applied state, and then the latest state after each change, until the
-    /// loop ends. Writes are slower while the stream exists.
+    /// node loop ends. Writes are slower while the stream exists.
     pub(crate) fn states(&self) -> BoxStream<'static, State> {
         self.link.machine.states()
     }
@@ -327,8 +341,8 @@ impl Node {
         deadline: Instant,
         consistency: Consistency,
     ) -> Result<State, Error> {
-        // Subscribe first: with a subscriber, the loop publishes its state before it answers the
-        // barrier.
+        // Subscribe before queueing the barrier. If there is a subscriber, the node loop publishes
+        // its state before it answers the barrier, so the next state is recent enough.
         let states = self.states();
         let interrupted_if_stopping = |error| if *self.stop.borrow() { Error::read_failed(INTERRUPTED) } else { error };
         let passed = self.queue_barrier(deadline, consistency).map_err(interrupted_if_stopping)?;

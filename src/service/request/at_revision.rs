@@ -14,9 +14,10 @@ pub(crate) struct AtRevision<T> {
 }
 
 impl<T> AtRevision<T> {
-    /// Extracts the typed result from a reply. `pick` must return `Err` for a response of the wrong
-    /// kind. A session replies with such a response if the caller reuses a sequence number for
-    /// another request.
+    /// Extracts the typed result from the state machine's reply. `pick` returns the result in a
+    /// response of the expected kind, and `Err` for any other response. A response of another kind
+    /// means that the client reused a sequence number, so that its session returned the cached
+    /// reply to a different request.
     pub(crate) fn from_reply(
         returned: Arc<Returned>,
         pick: impl FnOnce(Response) -> Result<T, Response>,

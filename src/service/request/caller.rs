@@ -15,9 +15,9 @@ pub(crate) enum Credentials {
     None,
     Token(String),
     Certificate(ClientCertificate),
-    /// The node itself, while it restores the snapshot that a new cluster is bootstrapped from. No
-    /// API creates this variant.
-    Founder,
+    /// The node itself, as an initial member of a new cluster, while it restores the snapshot from
+    /// which the cluster is bootstrapped. A client can never present these credentials.
+    InitialMember,
 }
 
 /// The sender of one request.
@@ -27,12 +27,12 @@ pub(crate) struct Caller {
     /// The client's address. It identifies the connection, and is recorded in the audit trail.
     pub(crate) address: Option<SocketAddr>,
     /// The hash of the caller's token, computed on first use.
-    hash: OnceLock<Arc<str>>,
+    token_hash: OnceLock<Arc<str>>,
     /// The logged-in user. Set once the token has been verified as a login token.
     login: OnceLock<mvcc::Caller>,
     /// The token's user, cached by the first authorization. A request is authorized several times,
     /// nearly always against the same version of the user table.
-    cached: OnceLock<Arc<Identity>>,
+    cached_identity: OnceLock<Arc<Identity>>,
 }
 
 /// A caller's name and permissions, according to one version of the user table.
@@ -45,7 +45,13 @@ pub(crate) struct Identity {
 
 impl Caller {
     pub(crate) fn new(credentials: Credentials) -> Caller {
-        Caller { credentials, address: None, hash: OnceLock::new(), login: OnceLock::new(), cached: OnceLock::new() }
+        Caller {
+            credentials,
+            address: None,
+            token_hash: OnceLock::new(),
+            login: OnceLock::new(),
+            cached_identity: OnceLock::new(),
+        }
     }
 
     pub(crate) fn with_address(self, address: Option<SocketAddr>) -> Caller {
@@ -75,14 +81,14 @@ impl Caller {
                 .identify(&presented)
                 .map(|(name, _)| name)
                 .ok()
-                .or(self.cached.get().map(|it| &*it.name))
+                .or(self.cached_identity.get().map(|it| &*it.name))
                 .map(Into::into),
         }
     }
 
     /// Returns the name of the token's user, if an earlier authorization has looked it up.
     pub(crate) fn user_of_token(&self) -> Option<&Arc<str>> {
-        self.cached.get().map(|identity| &identity.name)
+        self.cached_identity.get().map(|identity| &identity.name)
     }
 
     /// Returns the user name in the caller's certificate, or "a node" for a node's certificate.
@@ -101,11 +107,15 @@ impl Caller {
             return login.clone();
         }
         match &self.credentials {
-            Credentials::Founder => mvcc::Caller::Founder,
-            Credentials::Token(_) if self.cached.get().is_some_and(|cached| cached.caller == mvcc::Caller::Node) => {
+            Credentials::InitialMember => mvcc::Caller::Founder,
+            Credentials::Token(_)
+                if self.cached_identity.get().is_some_and(|cached| cached.caller == mvcc::Caller::Node) =>
+            {
                 mvcc::Caller::Node
             }
-            Credentials::Token(token) => mvcc::Caller::Token(self.hash.get_or_init(|| hash(token).into()).clone()),
+            Credentials::Token(token) => {
+                mvcc::Caller::Token(self.token_hash.get_or_init(|| hash(token).into()).clone())
+            }
             Credentials::Certificate(certificate) => match certificate.holder() {
                 Some(Holder::User(name)) => mvcc::Caller::Certificate(name.as_str().into()),
                 Some(Holder::Node(_)) => mvcc::Caller::Node,
@@ -121,14 +131,16 @@ impl Caller {
         if !users.are_enforced() {
             return Ok(None);
         }
-        if let Some(cached) = self.cached.get().filter(|cached| Arc::ptr_eq(&cached.users, users)) {
+        if let Some(cached) = self.cached_identity.get().filter(|cached| Arc::ptr_eq(&cached.users, users)) {
             return Ok(Some(cached.clone()));
         }
         let mut caller = self.to_store_caller();
         let (name, permissions) = match (users.identify(&caller), &caller) {
             (Ok(found), _) => found,
-            // The token may be the one that nodes use among themselves. Hashes are compared, so
-            // that timing reveals nothing about the token. An unreadable user table has no secret.
+            // No user has this token, but it may be the token with which nodes authenticate to each
+            // other. That token is derived from the user table's secret, which is empty if the
+            // table could not be parsed. Compare hashes, so that timing reveals nothing about the
+            // token.
             (Err(_), mvcc::Caller::Token(presented))
                 if !users.secret().is_empty() && **presented == hash(&peer_token(users.secret())) =>
             {
@@ -148,7 +160,7 @@ impl Caller {
         let permissions = permissions.to_vec();
         let identity = Arc::new(Identity { caller, name, permissions, users: users.clone() });
         if self.has_token() {
-            let _ = self.cached.set(identity.clone());
+            let _ = self.cached_identity.set(identity.clone());
         }
         Ok(Some(identity))
     }
@@ -184,14 +196,14 @@ impl Identity {
         Err(mvcc::Error::Denied(self.name.clone(), required.clone()).into())
     }
 
-    /// Refuses a session that this user has not opened. Pass `None` for a name that matches no
-    /// session.
+    /// Fails unless this user has opened `session`. Pass `None` if the client sent a session name
+    /// that could not be parsed; the check then always fails.
     pub(crate) fn check_session(&self, session: Option<&SessionName>) -> Result<(), Error> {
         if session.zip(self.users.user_of(&self.caller)).is_some_and(|(it, user)| it.was_opened_by(&self.users, user)) {
             return Ok(());
         }
-        // The caller may have opened the session before users existed. This error makes it open a
-        // new one.
+        // The caller may have opened the session before access control was turned on. Report a lost
+        // session instead of a denial, so that the client opens a new session.
         Err(Unknown::SessionLost.because("the session is not open, or belongs to another user"))
     }
 }

@@ -14,14 +14,15 @@ pub(crate) struct Context<'a> {
     pub(crate) caller: &'a Caller,
     /// When the operation must be answered.
     pub(crate) deadline: Instant,
-    /// Says whether the deadline may be extended.
+    /// Whether and how `deadline` may be extended, for example while the node is making progress.
     pub(crate) waiter: Waiter,
     /// The caller's session, if any. A write in a session can be retried at any node, and is
     /// executed only once.
     pub(crate) session: Option<SessionPosition>,
 }
 
-/// The position of an operation in a session of the caller.
+/// Identifies an operation within a client's session: the session's name and the operation's
+/// sequence number.
 #[derive(Clone, Debug)]
 pub(crate) struct SessionPosition {
     pub(crate) name: SessionName,
@@ -33,7 +34,7 @@ pub(crate) struct SessionPosition {
 impl Context<'_> {
     /// Returns the latest time to which the deadline can be extended. Work that involves only this
     /// node may run until then.
-    pub(crate) fn limit(&self) -> Instant {
+    pub(crate) fn latest_deadline(&self) -> Instant {
         match self.waiter {
             Waiter::Sliding(sliding) => self.deadline.max(sliding.limit.into()),
             _ => self.deadline,
@@ -47,7 +48,7 @@ impl Context<'_> {
 
     /// Returns the operation's ID, and the sequence number below which the caller has acknowledged
     /// all responses. Returns `None` without a session.
-    pub(crate) fn operation(&self) -> Option<(OperationId, u64)> {
+    pub(crate) fn session_operation(&self) -> Option<(OperationId, u64)> {
         let SessionPosition { name, sequence } = self.session.as_ref()?;
         Some((OperationId { session: name.id, sequence: *sequence }, *sequence))
     }

@@ -32,13 +32,14 @@ pub(crate) enum Rejection {
     UnknownCaller,
     /// The user lacks a permission.
     Denied,
-    /// Users cannot be changed until the first user has been created on a node.
+    /// The cluster has no users yet. The first user must be created with `node token` on a node's
+    /// host, and not through the API.
     NoUsers,
     /// The feature level of the cluster is too low.
     LevelTooLow,
     /// The key is empty or too long.
     InvalidKey,
-    /// An idempotency key has the wrong length, or comes with a session.
+    /// The idempotency key is empty or too long, or the request also uses a session.
     InvalidIdempotencyKey,
     /// Some other argument has an invalid value.
     InvalidArgument,
@@ -57,11 +58,12 @@ pub(crate) enum Rejection {
 /// Why a node cannot currently execute an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Unavailable {
-    /// A queue or a limit of the node is full.
+    /// The node is overloaded: a queue is full, or a limit on concurrent work is reached.
     Busy,
     /// No leader was reached in time, or the leader is not the node that the caller asked for.
     NoLeader,
-    /// The node's internal session ended before the operation was applied.
+    /// The session that the node uses for callers without their own session ended before the
+    /// operation was applied.
     NodeSessionEnded,
     /// The store has no free space for values.
     StoreFull,
@@ -69,11 +71,13 @@ pub(crate) enum Unavailable {
     NoAnswer,
     /// The node cannot reach a quorum, has not caught up, or is fenced.
     NotReady,
-    /// The node is up to date, but a peer refuses its data directory.
+    /// The node is up to date, but a peer refuses to work with it, because the node's data
+    /// directory is not the one that the peer knows for this member.
     StoreRefused,
     /// A member does not support the next feature level, or is not connected.
     NotUpgraded,
-    /// Too few of the future voters respond.
+    /// A membership change was refused, because too few of the nodes that would be voters after the
+    /// change respond.
     TooFewVoters,
     /// A member does not respond at its new address, or the address of a member to be added is
     /// already in use.
@@ -93,7 +97,8 @@ pub(crate) enum Unknown {
     SessionLost,
     /// The caller has already acknowledged the response, so the session has discarded it.
     Acknowledged,
-    /// The sequence number is too far ahead of the acknowledged ones.
+    /// The operation's sequence number is too far ahead of the last operation that the caller has
+    /// acknowledged in its session.
     SequenceAhead,
     /// The caller has retried the operation, and the response goes to the later attempt.
     Superseded,
@@ -122,7 +127,7 @@ impl Error {
         Rejection::InvalidArgument.because(why)
     }
 
-    /// Returns the error for a request that the node loop did not accept.
+    /// Returns the error for a request that the node is too busy to accept.
     pub(crate) fn overloaded() -> Error {
         Unavailable::Busy.because("the node is overloaded; the request was not carried out")
     }
@@ -166,8 +171,8 @@ impl Error {
         Rejection::TooLarge.because(format!("at most {max} entries can be restored in one request"))
     }
 
-    /// Returns the error for a sequence number under which the session has cached the reply to a
-    /// different kind of request.
+    /// Returns the error for a client that reuses a sequence number of its session. The session has
+    /// already cached a reply under that number, for a different kind of request.
     pub(crate) fn sequence_number_reused() -> Error {
         let why =
             "the session already used this sequence number for another kind of request; this one was not carried out";

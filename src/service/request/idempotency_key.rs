@@ -14,8 +14,8 @@ const LENGTH_MAX: usize = 255;
 /// The idempotency key of a write, as the caller gave it.
 pub(crate) struct IdempotencyKey<'a> {
     pub(crate) text: &'a str,
-    /// The write's condition, exactly as the caller sent it. A retry must have the same condition,
-    /// key and value.
+    /// The write's condition, exactly as the caller sent it. It is part of the write's checksum, so
+    /// a retry must send the same condition.
     pub(crate) condition: Vec<&'a [u8]>,
 }
 

@@ -1,9 +1,9 @@
 //! Session names, the strings by which clients refer to their sessions.
 //!
-//! A session's ID is a position in the log, so a rebuilt, restored or recovered cluster reuses IDs.
-//! The name therefore also contains a signature, the *mark*. It is derived from the user table's
-//! secret or, without a user, from the cluster ID. Such a cluster has a new secret and a new ID, so
-//! its marks differ.
+//! A session's ID is a position in the log, so a rebuilt, restored or recovered cluster reuses the
+//! IDs of its predecessor. To tell such sessions apart, the name also contains a signature. The
+//! signature is derived from the user table's secret if a user opened the session, and otherwise
+//! from the cluster ID. The new cluster has a new secret and a new ID, so its signatures differ.
 
 use paxos_model::mvcc::{Caller, User, Users};
 use paxos_model::replica::message::SessionId;
@@ -11,13 +11,13 @@ use paxos_runtime::machine::users::{is_mark, mark};
 use std::fmt::{self, Debug, Display};
 use std::str::FromStr;
 
-/// A session name, written as `slot.position.mark`. For a session without a user, feature level 0
-/// and releases up to 0.3.0 omit the mark.
+/// A session name, written as `slot.position.signature`. The signature may be missing if no user
+/// opened the session: clusters at feature level 0 and releases up to 0.3.0 omit it then.
 #[derive(Clone, Debug)]
 pub(crate) struct SessionName {
     pub(crate) id: SessionId,
     /// An HMAC that ties the session to the user who opened it, or else to its cluster.
-    mark: Option<String>,
+    signature: Option<String>,
 }
 
 fn mark_of(id: SessionId, secret: &str, owner: &str) -> String {
@@ -31,21 +31,21 @@ fn mark_of_cluster(id: SessionId, cluster_id: Option<u64>) -> Option<String> {
 impl SessionName {
     /// Creates the name of a session that `caller` has opened.
     pub(crate) fn new(id: SessionId, cluster_id: Option<u64>, users: &Users, caller: &Caller) -> SessionName {
-        let user_mark = users.user_of(caller).map(|user| mark_of(id, users.secret(), &user.owner));
-        SessionName { id, mark: user_mark.or_else(|| mark_of_cluster(id, cluster_id)) }
+        let user_signature = users.user_of(caller).map(|user| mark_of(id, users.secret(), &user.owner));
+        SessionName { id, signature: user_signature.or_else(|| mark_of_cluster(id, cluster_id)) }
     }
 
     /// Whether `user` has opened the session.
     pub(super) fn was_opened_by(&self, users: &Users, user: &User) -> bool {
-        self.mark == Some(mark_of(self.id, users.secret(), &user.owner))
+        self.signature == Some(mark_of(self.id, users.secret(), &user.owner))
     }
 
     /// Whether the cluster with this ID and these `users` may have issued this name.
     pub(crate) fn may_be_issued_by(&self, cluster_id: Option<u64>, users: &Users, caller: &Caller) -> bool {
         let is_owner = |user| self.was_opened_by(users, user);
-        self.mark.is_none()
+        self.signature.is_none()
             || users.user_of(caller).or(users.former_user_of(caller)).is_some_and(is_owner)
-            || self.mark == mark_of_cluster(self.id, cluster_id)
+            || self.signature == mark_of_cluster(self.id, cluster_id)
             // Until permissions are enforced, a caller may use any user's session without
             // credentials.
             || users.all().iter().any(is_owner)
@@ -59,8 +59,8 @@ impl FromStr for SessionName {
         let parse = || {
             let mut parts = text.splitn(3, '.');
             let id = SessionId { slot: parts.next()?.parse().ok()?, position: parts.next()?.parse().ok()? };
-            let mark = parts.next();
-            mark.is_none_or(is_mark).then(|| SessionName { id, mark: mark.map(str::to_owned) })
+            let signature = parts.next();
+            signature.is_none_or(is_mark).then(|| SessionName { id, signature: signature.map(str::to_owned) })
         };
         parse().ok_or_else(|| format!("{text:?} is not a session name: expected slot.position"))
     }
@@ -69,6 +69,6 @@ impl FromStr for SessionName {
 impl Display for SessionName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}.{}", self.id.slot, self.id.position)?;
-        self.mark.as_ref().map_or(Ok(()), |mark| write!(f, ".{mark}"))
+        self.signature.as_ref().map_or(Ok(()), |signature| write!(f, ".{signature}"))
     }
 }

@@ -50,8 +50,9 @@ pub(crate) fn condition_holds(write: &mvcc::Write, current: &Record) -> bool {
         && write.none_of.as_ref().is_none_or(|versions| !versions.include(current))
 }
 
-/// Rejects a conditional write whose `ver` skips a version, provided that its condition holds for
-/// the `current` record.
+/// Rejects a conditional write whose `ver` is more than 1 above the version of the `current`
+/// record. A write whose condition does not hold passes this check, since it fails for that reason
+/// instead.
 pub(crate) fn refuse_version_gap(write: &mvcc::Write, current: &Record) -> Result<(), Error> {
     if condition_holds(write, current) && write.ver.is_some_and(|ver| ver > current.ver + 1) {
         let why = "with a condition, ver must be omitted or be the current version plus 1";

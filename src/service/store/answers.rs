@@ -1,5 +1,5 @@
-//! Responses of unlimited size. Their records stay in the store, and are fetched page by page as
-//! the client reads them.
+//! Serves responses of unlimited size. Their records are not copied out of the store at once, but
+//! are fetched page by page as the client reads the response.
 
 use super::calls::Store;
 use crate::service::level::result_of_read;
@@ -15,13 +15,15 @@ use tokio::time::timeout_at;
 /// A read that visits at most this many keys runs directly in the request's task, so it never waits
 /// behind a larger read.
 pub(super) const INLINE_READ_KEYS_MAX: usize = 1024;
-/// The number of keys or records visited for one page. A page takes a few microseconds.
+/// The number of keys or records that are visited to produce one page of a response. That takes a
+/// few microseconds.
 pub(crate) const KEYS_PER_PAGE: usize = 128;
 
 /// The memory budget for sorting records.
 struct SortMemory {
     free: Semaphore,
-    /// Counts the requests that wait for this memory: each of them holds a receiver.
+    /// Counts the requests that wait for sorting memory. Each waiting request holds a receiver of
+    /// this channel, on which nothing is ever sent.
     waiting: watch::Sender<()>,
 }
 
@@ -42,20 +44,22 @@ pub(crate) trait Paged: Clone + Send + Sync + 'static {
     /// Returns the next page, or `None` at the end. A page may be empty.
     fn next_page(&mut self) -> Option<Vec<Self::Item>>;
 
-    /// Returns the resources that this sequence holds until it has been read.
+    /// Returns the resources that this sequence keeps in use until it has been read to the end.
     fn pins(&self) -> PinnedResource {
         PinnedResource::Nothing
     }
 }
 
-/// The resources, besides its own items, that a response holds until it has been read. Each variant
-/// includes the ones before it.
+/// The resources that a response keeps in use until the client has read it, in addition to the
+/// response's own items. Each variant also implies the variants before it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum PinnedResource {
     #[default]
     Nothing,
-    /// A whole applied state, which may be outdated by now.
+    /// A whole applied state, which stays in memory even after the node has moved on to newer
+    /// states.
     State,
+    /// A part of the node's memory budget for sorting records.
     SortingMemory,
 }
 
@@ -126,9 +130,9 @@ impl DeferredRecords {
         self.0.len() == 0
     }
 
-    /// Returns the records of the next range or deletion. If none were left in the store, returns
-    /// `listed`, the records in the response itself. Call this once for each range and deletion, in
-    /// the order of the operations.
+    /// Returns the records of the next range or deletion in the response. If the response deferred
+    /// no records, returns `listed`, the records that the response itself contains. Call this once
+    /// for each range and deletion, in the order of the operations.
     pub(crate) fn next_or(&mut self, listed: Vec<Record>) -> Records {
         self.0.next().unwrap_or_else(|| Records { listing: listed.into(), ..Records::default() })
     }
@@ -156,7 +160,8 @@ impl Store {
         self.node.vitals().operations.add_read(&read);
         let is_point_read = match &read {
             Read::Get(_) | Read::Lease { keys: false, .. } => true,
-            // A read at an old revision visits all later records of the key.
+            // A read at an old revision is not a cheap point read, because it visits all later
+            // records of the key.
             Read::Range(range) => range.keys.is_one() && range.revision <= 0,
             _ => false,
         };
@@ -219,7 +224,7 @@ impl Store {
             0 => None,
             _ => {
                 let _waiter = waiting.subscribe();
-                timeout_at(context.limit(), free.acquire_many(permits)).await.map_err(timed_out)?.ok()
+                timeout_at(context.latest_deadline(), free.acquire_many(permits)).await.map_err(timed_out)?.ok()
             }
         };
         let sort = move |_: &_, _: &_| {
@@ -229,7 +234,8 @@ impl Store {
         self.scan(context, 0, sort).await
     }
 
-    /// Completes the `abridged` response to `txn` by reading its omitted records from the history.
+    /// Completes the response to the executed transaction `txn`. The state machine has left the
+    /// records out of the `abridged` response, so this method reads them from the history.
     pub(super) async fn expand(
         &self,
         context: &Context<'_>,
@@ -238,7 +244,7 @@ impl Store {
     ) -> Result<AtRevision<(TxnResponse, DeferredRecords)>, Error> {
         let AtRevision { revision, repeated, value: mut response } = abridged;
         let expand = move |store: &mvcc::Mvcc, caller: &mvcc::Caller| {
-            store.expand(caller, (&txn, revision), &mut response).map(|listings| (response, listings))
+            store.expand(caller, &txn, revision, &mut response).map(|listings| (response, listings))
         };
         // The write may have used up the deadline, so allow extra time for reading the records.
         let context = &Context {
@@ -247,8 +253,9 @@ impl Store {
         };
         let expanded = async {
             let (response, listings) = self.scan(context, 0, expand).await??;
-            // Allow twice the usual memory: keys may have been added since the estimate, and the
-            // write can no longer be refused.
+            // Allow twice the usual memory for sorting. Keys may have been added since
+            // `check_memory_needs` estimated the need, and the write has already been executed, so
+            // it can no longer be refused.
             Ok((response, self.sorted(context, listings, 2 * sorted_bytes_max(self.node.memory())).await?))
         };
         match expanded.await {
@@ -262,11 +269,12 @@ impl Store {
     }
 }
 
-/// Extracts the typed result from a reply, as [`AtRevision::from_reply`] does, and pairs it with the
-/// records that are still in the store.
+/// Extracts the typed result from the reply `returned` with `pick`, as [`AtRevision::from_reply`]
+/// does. Pairs that result with `deferred`, the response's records that are still in the store.
 pub(super) fn with_stored<T>(
-    (returned, stored): (Arc<Returned>, DeferredRecords),
+    returned: Arc<Returned>,
+    deferred: DeferredRecords,
     pick: impl FnOnce(Response) -> Result<T, Response>,
 ) -> Result<AtRevision<(T, DeferredRecords)>, Error> {
-    AtRevision::from_reply(returned, |response| pick(response).map(|value| (value, stored)))
+    AtRevision::from_reply(returned, |response| pick(response).map(|value| (value, deferred)))
 }

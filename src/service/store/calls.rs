@@ -29,13 +29,14 @@ pub(crate) struct Store {
     /// How long each lease has left, by this node's clock.
     pub(super) lease_timers: Timers,
     pub(super) renewals: RenewalBatcher,
-    /// The time until which the readiness probe waits to learn the ages of leases. The first probe
-    /// that reaches a quorum sets it.
+    /// After a restart, the readiness probe waits for this node to learn from its peers how old the
+    /// leases are. This is the time at which the probe stops waiting. It is set by the first probe
+    /// that reaches a quorum.
     pub(super) ages_awaited_until: OnceLock<Instant>,
     /// Limits the node to `SCANS_MAX` concurrent scans.
     scans: Arc<Semaphore>,
-    /// Limits each connection to one scan at a time. An entry is used only while the connection has
-    /// scans.
+    /// One semaphore per client connection, which limits the connection to one scan at a time. A
+    /// semaphore lives only while its connection has running or waiting scans.
     scans_by_connection: Mutex<BTreeMap<Option<SocketAddr>, Weak<Semaphore>>>,
 }
 
@@ -55,7 +56,8 @@ impl Store {
 
     /// Authorizes `request` and executes it through the log, at most once per sequence number or
     /// idempotency key. A failure is returned as `Err`, so the `result` in the reply is always
-    /// `Ok`. In a session, the reply may belong to another request with the same sequence number.
+    /// `Ok`. If the client reuses a sequence number of its session, it gets the cached reply to the
+    /// first request with that number.
     pub(crate) async fn call(
         &self,
         context: &Context<'_>,
@@ -78,18 +80,18 @@ impl Store {
         let semaphore = self.scan_semaphore_for(context.caller.address);
         let permits = async { (semaphore.acquire_owned().await, self.scans.clone().acquire_owned().await) };
         let timed_out = |_| Error::read_failed("timed out waiting for other large reads to finish");
-        let permit = timeout_at(context.limit(), permits).await.map_err(timed_out)?;
-        let state = self.node.applied_state(context.limit(), slot).await?;
+        let permit = timeout_at(context.latest_deadline(), permits).await.map_err(timed_out)?;
+        let state = self.node.applied_state(context.latest_deadline(), slot).await?;
         let caller = context.caller.to_store_caller();
         let scan = spawn_blocking(move || {
             let _permit = permit;
             read(&state.machine, &caller)
         });
-        match timeout_at(context.limit(), scan).await {
+        match timeout_at(context.latest_deadline(), scan).await {
             Ok(Ok(found)) => Ok(found),
             Ok(Err(error)) if error.is_panic() => Err(Error::Internal("the read has panicked".into())),
             Ok(Err(_)) => Err(Unavailable::Stopping.because("the node is shutting down; try another endpoint")),
-            Err(_) => Err(Error::read_failed("the keys were not read in time")),
+            Err(_) => Err(Error::read_failed("timed out while reading the keys")),
         }
     }
 

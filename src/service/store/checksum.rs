@@ -1,4 +1,5 @@
-//! A checksum of all keys at a revision, by which an operator compares nodes.
+//! Computes a checksum of all keys at a revision, so that an operator can compare the data of
+//! different nodes.
 
 use super::answers::KEYS_PER_PAGE;
 use super::calls::Store;

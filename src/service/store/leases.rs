@@ -12,11 +12,11 @@ use tokio::time::Instant;
 /// How long a request waits for this node's lease timers to catch up with those of its peers.
 const TIMER_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a batch of renewals stays open, per member of the cluster, up to [`BATCH_TIME_MAX`].
-/// The time grows with the cluster, because every member sends batches and every member syncs each
-/// of them.
+/// The time grows with the cluster's size, because each member proposes its own batches, and each
+/// batch causes a disk sync on every member.
 const BATCH_TIME_PER_MEMBER: Duration = Duration::from_millis(100);
-/// The longest time that a batch stays open. etcd's Go client resends a renewal after this time
-/// without a response.
+/// The longest time that a batch of lease renewals stays open. etcd's Go client resends a renewal
+/// if it gets no response within this time.
 const BATCH_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// The range from which a node picks random lease IDs. Sequential IDs from the state machine would
@@ -60,9 +60,10 @@ impl Store {
     /// for the returned delay before calling [`Store::renew_leases`]. Returns `None` if the renewal
     /// should not wait.
     pub(crate) fn delay_renewal(&self, id: LeaseId, deadline: Instant) -> Option<RenewalDelay<'_>> {
-        let (ttl, remaining) = self.lease_timers.ttl_and_remaining(id)?;
-        // Do not delay a lease that is close to expiry, or one that still has its full TTL. The
-        // latter was renewed within the last tick, so its client is renewing in a tight loop.
+        let paxos_runtime::cluster::leases::LeaseTimes { ttl, remaining } = self.lease_timers.ttl_and_remaining(id)?;
+        // Do not delay the renewal if the lease is close to expiry. Do not delay it either if the
+        // lease still has its full TTL: it was then renewed within the last timer tick, so its
+        // client is renewing in a tight loop.
         if remaining == ttl || remaining < self.node.timeouts().extend(ttl / 3) {
             return None;
         }
@@ -109,7 +110,8 @@ impl Store {
         let read = || self.execute_read(context, Read::Lease { id, keys }, consistency);
         let mut returned = read().await?.0;
         if consistency == Consistency::Linearizable && matches!(returned.result, Ok(Response::Lease(Some(_), _))) {
-            // Half of the time is left for the second read.
+            // After a wait for the lease timers, the lease is read again. Wait for at most half of
+            // the remaining time, so that the second read can finish.
             let half = context.deadline.saturating_duration_since(Instant::now()) / 2;
             let wait = self.node.timeouts().extend(TIMER_CATCH_UP_TIMEOUT).min(half);
             if self.gate.catch_up(&self.lease_timers, Instant::now() + wait).await {
@@ -125,9 +127,10 @@ impl Store {
         })
     }
 
-    /// Waits, up to `deadline`, for this node to learn the ages of the leases from its peers after
-    /// a restart. Returns true if it has learned them, does not need them, or has given up. A
-    /// rolling restart must wait for this, or eventually no node would know the ages.
+    /// Waits, up to `deadline`, for this restarted node to learn from its peers how old the leases
+    /// are. Returns true if the node has learned the ages, does not need them, or has given up. A
+    /// rolling restart must wait for this on each node, or it would end with no node that knows
+    /// the ages.
     pub(crate) async fn has_learned_lease_ages(&self, deadline: Instant) -> bool {
         let give_up_at = *self.ages_awaited_until.get_or_init(|| self.node.deadline_after(TIMER_CATCH_UP_TIMEOUT));
         if Instant::now() >= give_up_at {
@@ -147,7 +150,7 @@ impl Store {
         consistency: Consistency,
     ) -> Result<AtRevision<Vec<LeaseId>>, Error> {
         let mut found = self.leases(context, consistency).await?;
-        let state = self.node.applied_state(context.limit(), 0).await?;
+        let state = self.node.applied_state(context.latest_deadline(), 0).await?;
         self.lease_timers.sort_by_expiry(&mut found.value, &state.machine);
         Ok(found)
     }

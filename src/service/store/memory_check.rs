@@ -44,15 +44,17 @@ fn sort_bytes(request: &Request, count: KeyCounter<'_>) -> u64 {
 struct MemoryEstimate {
     /// Whether sorting the response would exceed the memory limit for sorting.
     sorts_too_much: bool,
-    /// The number of keys to delete, if it is large and no memory is reserved for deletions. A long
-    /// key counts as several.
+    /// The number of keys to delete, or `None` if the deletion is safe because it is small or
+    /// because memory is reserved for deletions. A long key needs more memory, so it counts as
+    /// several keys.
     large_deletion: Option<u64>,
 }
 
 impl Store {
-    /// Returns `request` unchanged, unless its response is too large to sort, or its deletions
-    /// would run this node out of memory. Deletions can do that only if the store grew before it
-    /// had a memory quota.
+    /// Returns `request` unchanged if this node has enough memory for it. Fails if its response is
+    /// too large to sort, or if its deletions would use up the node's memory. The latter can happen
+    /// only if the store grew without a memory quota, or well beyond it, so that no memory is
+    /// reserved for deletions.
     pub(super) async fn check_memory_needs(&self, context: &Context<'_>, request: Request) -> Result<Request, Error> {
         let upper_bound = |keys: &KeyRange| if keys.is_one() { 1 } else { u64::MAX };
         let lacks_headroom = self.node.vitals().request_constraints().lacks_headroom;
@@ -64,8 +66,8 @@ impl Store {
                 large_deletion: Some(deleted).filter(|keys| *keys > INLINE_READ_KEYS_MAX as u64),
             }
         };
-        // Assume first that every range has unlimited keys. Most requests pass even then, and need
-        // no scan.
+        // First estimate the worst case, in which every range has infinitely many keys. Most
+        // requests pass even then, so their keys need not be counted.
         let worst_case = estimate(&request, &upper_bound, &upper_bound);
         if !worst_case.sorts_too_much && worst_case.large_deletion.is_none() {
             return Ok(request);
@@ -79,12 +81,12 @@ impl Store {
         if sorts_too_much {
             return Err(mvcc::Error::ReplyTooLarge(sorted_max).into());
         }
-        let deletable = large_deletion.map_or(0, |_| self.node.memory().left() / DELETION_BYTES);
+        let deletable = large_deletion.map_or(0, |_| self.node.memory().allocatable_bytes() / DELETION_BYTES);
         let Some(keys) = large_deletion.filter(|keys| *keys > deletable) else { return Ok(request) };
         let advised = (deletable / 2).max(INLINE_READ_KEYS_MAX as u64);
         let why =
             format!("this node has too little memory to delete {keys} keys at once: delete up to {advised} at a time");
-        let why = why + ", where a long key counts as several";
+        let why = why + ", where a long key counts as several keys";
         // Log the advice, because etcd's fixed error text cannot carry it.
         log_throttle::warn("a delete is refused", "deletion", &why);
         Err(Unavailable::StoreFull.because(format!("{why}; the request was not carried out")))

@@ -14,7 +14,8 @@ impl Store {
         range: Range,
         consistency: Consistency,
     ) -> Result<AtRevision<(RangeResponse, DeferredRecords)>, Error> {
-        with_stored(self.execute_read(context, Read::Range(range), consistency).await?, |response| match response {
+        let (returned, deferred) = self.execute_read(context, Read::Range(range), consistency).await?;
+        with_stored(returned, deferred, |response| match response {
             Response::Range(range) => Ok(range),
             other => Err(other),
         })

@@ -45,9 +45,9 @@ impl Paged for KeyListing {
 #[derive(Clone)]
 pub(crate) struct KeyState {
     pub(crate) record: Record,
-    /// The revision of that state, if it has revisions.
+    /// The store's revision in that applied state, or `None` below feature level 2.
     pub(crate) revision: Option<Revision>,
-    /// The first slot that is not applied in that state.
+    /// The first slot that was not yet applied when the record was read.
     pub(crate) applied: Slot,
 }
 
@@ -87,8 +87,8 @@ impl Store {
         }
     }
 
-    /// Lists up to `limit` keys that begin with `prefix` and have a value, starting at `start`.
-    /// Also returns the store's revision, if it has revisions.
+    /// Lists up to `limit` keys that begin with `prefix` and have a value, starting at the key
+    /// `start`. Also returns the store's revision, which is `None` below feature level 2.
     pub(crate) async fn list(
         &self,
         context: &Context<'_>,

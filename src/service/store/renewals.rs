@@ -13,13 +13,16 @@ use tokio::time::{Instant, timeout_at};
 
 /// Batching starts after this many renewals in close succession.
 const STREAK_MIN: u32 = 8;
-/// How long batching pauses after the first, second, third and later batches in a row that ended
-/// early. Each is a multiple of the time that the batch waited in vain.
+/// A batch ends early if no renewal joins it for an idle timeout, and batching then pauses. These
+/// are the lengths of the pause, as multiples of that idle timeout, after the first, second, third
+/// and any later early ending in a row.
 const PAUSES: [u32; 4] = [1, 4, 16, 32];
 
+/// Collects lease renewals that arrive in close succession into batches.
 #[derive(Default)]
 pub(super) struct RenewalBatcher(Mutex<Arrivals>);
 
+/// The recent history of renewals, from which the batcher decides whether to delay the next one.
 #[derive(Default)]
 struct Arrivals {
     /// When the last renewal arrived, and for which lease.
@@ -48,7 +51,8 @@ pub(crate) struct RenewalDelay<'a> {
 }
 
 impl Arrivals {
-    /// Releases the batch if it is due. Otherwise returns the time at which it will be due.
+    /// Releases the renewals in the open batch if its time is up, or if no renewal has joined it
+    /// for a while. Otherwise returns the time at which the batch will be due for release.
     fn release_if_due(&mut self, now: Instant) -> Option<Instant> {
         let &Batch { begin, last_joined, end, .. } = self.batch.as_ref()?;
         let idle_timeout = (end - begin) / 2;
@@ -69,7 +73,8 @@ impl RenewalBatcher {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records a renewal that may wait for up to `wait_max`. Returns `None` if it should proceed at
+    /// Adds the renewal of lease `id` to the open batch, where it waits for at most `wait_max`.
+    /// Opens a batch if renewals are frequent. Returns `None` if the renewal should proceed at
     /// once.
     pub(super) fn join(&self, id: LeaseId, wait_max: Duration, now: Instant) -> Option<RenewalDelay<'_>> {
         let mut arrivals = self.lock();
@@ -104,9 +109,16 @@ mod tests {
 
     const WAIT_MS: u64 = 300;
 
-    /// Simulates 10 s in which a renewal begins every `gap_ms`, unless all `clients` are waiting.
-    /// Returns the number of renewals, the number of syncs, and the longest wait in milliseconds.
-    fn simulate(gap_ms: u64, clients: usize, leases: i64) -> (i64, u32, u64) {
+    #[derive(Debug, PartialEq)]
+    struct Totals {
+        renewals: i64,
+        syncs: u32,
+        longest_wait_ms: u64,
+    }
+
+    /// Simulates 10 s in which a renewal begins every `gap_ms`, unless all `clients` are waiting
+    /// for responses. The renewals cycle through `leases` different leases.
+    fn simulate(gap_ms: u64, clients: usize, leases: i64) -> Totals {
         let renewals = RenewalBatcher::default();
         let start = Instant::now();
         let mut waiting = Vec::new();
@@ -125,20 +137,20 @@ mod tests {
             waiting.retain(|(_, delay)| delay.as_ref().is_some_and(|delay| delay.release.has_changed().is_ok()));
             syncs += u32::from(waiting.len() < before);
         }
-        (count, syncs, longest)
+        Totals { renewals: count, syncs, longest_wait_ms: longest }
     }
 
     #[test]
     fn frequent_renewals_share_a_sync_and_infrequent_ones_do_not_wait() {
-        assert_eq!(simulate(10, usize::MAX, 1000), (1000, 41, WAIT_MS));
-        assert_eq!(simulate(200, usize::MAX, 1000), (50, 50, 0));
-        assert_eq!(simulate(1, 1, 1), (10_000, 10_000, 0));
+        assert_eq!(simulate(10, usize::MAX, 1000), Totals { renewals: 1000, syncs: 41, longest_wait_ms: WAIT_MS });
+        assert_eq!(simulate(200, usize::MAX, 1000), Totals { renewals: 50, syncs: 50, longest_wait_ms: 0 });
+        assert_eq!(simulate(1, 1, 1), Totals { renewals: 10_000, syncs: 10_000, longest_wait_ms: 0 });
     }
 
     #[test]
     fn clients_that_wait_for_their_answers_keep_their_rate() {
         for clients in [1, 16] {
-            assert!(simulate(1, clients, 1000).0 > 9000, "{clients} clients");
+            assert!(simulate(1, clients, 1000).renewals > 9000, "{clients} clients");
         }
     }
 }

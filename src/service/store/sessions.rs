@@ -15,8 +15,8 @@ impl Store {
         let users = self.auth.authorize_by_quorum(context, &Required::WriteAny).await?;
         let caller = context.caller.to_store_caller();
         let cluster_id = match self.gate.cluster_id() {
-            // This node's status may not reflect the cluster's first log entry yet, so read the
-            // cluster ID from a confirmed state.
+            // This node may not have applied the cluster's first log entry yet, which sets the
+            // cluster ID. So read the ID after a linearizable read barrier.
             None => cluster_id_in(&self.node.confirmed_state(context, Consistency::Linearizable).await?),
             known => known,
         };

@@ -7,8 +7,8 @@ use crate::service::request::{AtRevision, Context, Error};
 use paxos_model::mvcc::{Mvcc, RETAIN_BY_AGE, Request, RequestLimits};
 use std::collections::BTreeMap;
 
-/// The name of the setting that limits the size of the history. The value 0 limits it by age
-/// instead.
+/// The name of the setting that limits the size of the history, in MiB. If the setting is 0, the
+/// history is limited by age instead.
 const HISTORY_MIB: &str = "history_mib";
 const HISTORY_MIB_MAX: u64 = 1 << 16;
 const MAX_TXN_OPS: &str = "max_txn_ops";
@@ -42,8 +42,9 @@ impl Store {
             None if limits == [None; 2] => return Ok(None),
             None => ("max_txn_ops and max_request_bytes", limits.iter().flatten().count()),
         };
-        // These settings cannot be combined with others: each group needs its own kind of log
-        // entry, and a request must be applied atomically.
+        // A request must be applied atomically, so it must fit into one log entry. The history
+        // limit, the request limits and the cluster's other settings each need a different kind of
+        // entry, so they cannot be combined.
         if wanted.len() > count {
             return Err(Error::invalid(format!("{names} cannot be set in the same request as other settings")));
         }

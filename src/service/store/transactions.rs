@@ -19,7 +19,7 @@ impl Store {
         consistency: Consistency,
         idempotency_key: Option<IdempotencyKey<'_>>,
     ) -> Result<AtRevision<(TxnResponse, DeferredRecords)>, Error> {
-        let answer = if txn.is_read_only() {
+        let (returned, deferred) = if txn.is_read_only() {
             self.execute_read(context, Read::Txn(txn), consistency).await?
         } else {
             let returns_records = txn.all_operations().any(|operation| match operation {
@@ -39,15 +39,15 @@ impl Store {
             }
             (returned, DeferredRecords::default())
         };
-        with_stored(answer, |response| match response {
+        with_stored(returned, deferred, |response| match response {
             Response::Txn(txn) => Ok(txn),
             other => Err(other),
         })
     }
 
-    /// Frees the compacted history immediately, using up to half of the request's remaining time.
-    /// The leader frees the rest in the background. No file is rewritten, because the store reuses
-    /// free pages.
+    /// Frees the history that compactions have made unreadable, for up to half of the request's
+    /// remaining time. The leader frees any remainder in the background. Unlike etcd's
+    /// defragmentation, this rewrites no file, because the database reuses its free pages.
     pub(crate) async fn defragment(&self, context: &Context<'_>, consistency: Consistency) -> Result<(), Error> {
         self.gate.authorize(context, &Required::Admin, consistency).await?;
         let end = context.deadline - context.deadline.saturating_duration_since(Instant::now()) / 2;

@@ -8,8 +8,8 @@ use std::cmp::Reverse;
 
 /// The maximum number of folders and keys in the report.
 const LARGEST_MAX: usize = 100;
-/// A name is truncated this many bytes after the prefix. It then stands for all keys that begin
-/// with the truncated name.
+/// The maximum length of a name in the usage report, in bytes after the prefix. Longer names are
+/// truncated, and all keys with the same truncated name are reported as one entry.
 const NAME_BYTES_MAX: usize = 512;
 
 /// The number and size of the current keys below a prefix. Sizes include both keys and values.
@@ -58,8 +58,8 @@ impl Usage {
     }
 }
 
-/// Sums the keys below `prefix`. Keys arrive in order, so a folder is complete when the next one
-/// begins.
+/// Sums the sizes of the keys below `prefix`, by folder. The keys are visited in sorted order, so
+/// all keys of a folder are adjacent.
 fn usage(store: &Mvcc, prefix: &[u8]) -> Usage {
     let mut usage = Usage::default();
     let keys = KeyRange::prefix(prefix);

@@ -24,14 +24,15 @@ impl Store {
             return Err(Error::invalid(format!("ver may be at most {VERSION_MAX}")));
         }
         if context.session.is_some() && condition.is_some() && idempotency_key.is_none() {
-            let why = "a write in a session cannot have a condition: use ver";
+            let why = "a write in a session cannot have a condition: give the version to write in `ver` instead";
             return Err(Rejection::UnsupportedCondition.because(why));
         }
         let Condition { one_of, none_of } = condition.unwrap_or_default();
         let write = mvcc::Write { key: key.bytes().clone(), value: val, ver, lease, one_of, none_of };
         if has_condition(&write) && ver.is_some() {
-            // Versions only increase, so if `ver` skips no version now, it skips none when the
-            // write is applied. Boxing keeps the future of an unconditional write small.
+            // Refuse a `ver` that would skip a version of the key. Checking now is enough: versions
+            // only increase, so a `ver` that skips none now also skips none when the write is
+            // applied. `Box::pin` keeps the future of `write` small for writes without a condition.
             let current = Box::pin(self.find(context, &key, Consistency::Linearizable)).await?;
             refuse_version_gap(&write, &current.record)?;
         }

@@ -1,6 +1,7 @@
-//! Passes each applied state to the range watchers, and ends their watches if the node cannot serve
-//! them. Watches of etcd's API survive a lost quorum and any lag, because few etcd clients resume a
-//! watch.
+//! Passes each applied state to the watchers of key ranges, and ends their watches if the node
+//! cannot serve them. A watch of the HTTP API ends when the node loses its quorum or lags far
+//! behind. A watch of etcd's API stays open in those cases, because few etcd clients resume a watch
+//! that has ended.
 
 use super::streams::Streams;
 use crate::service::node::Node;
@@ -14,13 +15,14 @@ use tokio::time::{Instant, sleep};
 
 /// How often a node with watchers confirms, by a read barrier, that it is up to date.
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(1);
-/// Watches of the HTTP API end if that read barrier takes longer than this timeout, and longer than
-/// a failover.
+/// Watches of the HTTP API end if no read barrier succeeds within this time. The timeout is
+/// extended if electing a new leader may take longer.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(4);
 /// The pause before a failed read barrier is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
-/// Runs the dispatcher. It costs nothing while there is no watcher. Never returns.
+/// Passes applied states to the watchers in `streams`, and ends their watches if the node cannot
+/// serve them. Does no work while there are no watchers. Never returns.
 pub(super) async fn dispatch(node: Arc<Node>, streams: Arc<Streams>) {
     let mut has_watchers = streams.has_watchers.subscribe();
     loop {
@@ -42,7 +44,8 @@ async fn follow_state(node: &Node, streams: &Streams) {
     while let Some(state) = states.next().await {
         streams.advance(state);
     }
-    // The node loop has ended, so the next barrier fails.
+    // The node loop has ended. Keep waiting, because `until_contact_lost` notices that and ends the
+    // watches.
     pending().await
 }
 
@@ -55,7 +58,8 @@ async fn until_contact_lost(node: &Node, streams: &Streams) -> Error {
             return error;
         }
         let since = Instant::now();
-        // The timeouts may grow during an election.
+        // Recompute the deadline for each attempt, because the node's timeouts may grow during an
+        // election.
         let deadline = || since + node.timeouts().across_failover(CONFIRM_TIMEOUT);
         while streams.has_ungrouped_watchers()
             && let Err(error) = node.barrier(deadline(), Consistency::Linearizable).await

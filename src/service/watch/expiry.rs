@@ -15,17 +15,19 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
-/// The minimum time between two estimates. Unless memory is short, a revision is kept for at least
-/// a second.
+/// The minimum time between two estimates of which revisions will soon be compacted. This is
+/// frequent enough because a revision is kept for at least a second, unless memory is short.
 const ESTIMATE_INTERVAL: Duration = Duration::from_millis(250);
-/// Estimates may use at most 1/50 of a CPU. Each one visits up to half of the history.
+/// The estimates of upcoming compactions may use at most 1/50 of a CPU. They need a limit because
+/// each estimate visits up to half of the history.
 const CPU_SHARE_DIVISOR: u32 = 50;
 /// How long a revision is kept if no retention is configured.
 const DEFAULT_AGE: Duration = Duration::from_secs(300);
 
-/// Returns the newest expiring revision. `aging` is a revision that is at most halfway to its age
-/// limit.
-fn estimate(node: &Node, state: &State, aging: Revision) -> Revision {
+/// Returns the newest revision that an automatic compaction may soon discard, because the history
+/// is halfway to its limit on size or on age. `aging_revision` is the result if only the limit on
+/// age applies: a revision that was current at most half of the retention time ago.
+fn estimate(node: &Node, state: &State, aging_revision: Revision) -> Revision {
     let store = &state.machine;
     let retention = node.deployment.serving.kept;
     let history_bytes = store.history_bytes();
@@ -45,7 +47,7 @@ fn estimate(node: &Node, state: &State, aging: Revision) -> Revision {
     let by_age = match retention {
         Some(HistoryRetention::Revisions(count)) => current.saturating_sub_unsigned(count / 2),
         None if !uses_default_retention || history_bytes <= HISTORY_BYTES / 2 => 0,
-        Some(HistoryRetention::Time(_)) | None => aging,
+        Some(HistoryRetention::Time(_)) | None => aging_revision,
     };
     // Include automatic compactions that were not predicted. Another member may have proposed one
     // because it was short of memory or disk space.
@@ -53,9 +55,11 @@ fn estimate(node: &Node, state: &State, aging: Revision) -> Revision {
     by_size.max(by_age).max(already_compacted)
 }
 
-/// Updates `expiring` periodically while it has receivers.
+/// Periodically estimates the newest revision that may soon be compacted, and publishes it in
+/// `expiring`. Skips the estimate while `expiring` has no receivers.
 pub(super) async fn announce(node: Arc<Node>, expiring: watch::Sender<Revision>) {
-    // With a short interval, the regular progress notifications are enough.
+    // If progress notifications are frequent anyway, they keep idle watches ahead of compactions,
+    // and no estimate is needed.
     if node.deployment.progress_interval <= WATCH_PROGRESS {
         return;
     }
@@ -64,7 +68,7 @@ pub(super) async fn announce(node: Arc<Node>, expiring: watch::Sender<Revision>)
     } else {
         DEFAULT_AGE
     };
-    let mut aging = 0;
+    let mut aging_revision = 0;
     let mut sampled_at = Instant::now();
     let mut sampled_revision = 0;
     loop {
@@ -73,14 +77,14 @@ pub(super) async fn announce(node: Arc<Node>, expiring: watch::Sender<Revision>)
             && let Ok(state) = node.applied_state(begun + INTERNAL_TIMEOUT, 0).await
         {
             if begun - sampled_at >= age / 4 {
-                aging = sampled_revision;
+                aging_revision = sampled_revision;
                 sampled_at = begun;
                 sampled_revision = state.machine.revision();
             }
             let node = node.clone();
             let work = move || {
                 let begun = Instant::now();
-                (estimate(&node, &state, aging), begun.elapsed())
+                (estimate(&node, &state, aging_revision), begun.elapsed())
             };
             let Ok((revision, time)) = spawn_blocking(work).await else { return };
             expiring.send_if_modified(|known| std::mem::replace(known, revision) < revision);

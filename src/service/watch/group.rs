@@ -11,10 +11,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::task::coop::consume_budget;
 
-/// [`WatchGroup::poll_all`] stops after this many events.
+/// [`WatchGroup::poll_all`] stops polling further watches once it has collected this many events.
 const EVENTS_MAX: usize = 4096;
-/// The maximum number of watches that share the result of one poll. Their stream reads no further
-/// request until the result has been sent to all of them.
+/// The maximum number of identical watches that receive the result of a single poll. It is limited
+/// because the client's stream reads no further request until the result has been sent to all of
+/// these watches.
 const SHARERS_MAX: usize = 128;
 
 /// A watch's number, with its next events or the error that ended it.
@@ -35,13 +36,16 @@ impl Watches {
         WatchGroup { watches: self.clone(), notifier: Arc::default(), watchers: BTreeMap::new(), last_polled: 0 }
     }
 
-    /// Performs one read barrier for all the watches that the caller has requested so far.
+    /// Performs one linearizable read barrier, and returns the position at which it passed. All
+    /// watches that the client has requested so far can start from that position.
     pub(crate) async fn confirm(&self, context: &Context<'_>) -> Result<BarrierPosition, Error> {
         self.auth.refuse_anonymous_if_removed(context, &self.auth.published_permissions(context).await?)?;
         let mut revision = Revision::MAX;
-        // By the time a lagging member passes the barrier, it may have applied much later writes,
-        // and the watch would miss them. So if the barrier is slow, ask the leader for its
-        // revision. An empty lease renewal serves for that, since the leader answers it at once.
+        // A new watch starts after the revision at which the barrier passed. By the time a lagging
+        // member passes the barrier, it may have applied much later writes, and the watch would
+        // miss them. So if the barrier is slow, ask the leader for its current revision, and use
+        // the lower of the two. A renewal of no leases gets that revision, since the leader answers
+        // renewals at once.
         let ask_leader = async {
             self.node.until_late().await;
             let renewed = Box::pin(self.store.renew_leases(context, Vec::new(), None)).await;
@@ -56,8 +60,8 @@ impl Watches {
     }
 }
 
-/// The slot and the revision at which a read barrier has passed. It holds no applied state, because
-/// a stalled stream would keep that state in memory.
+/// The slot and the revision at which a read barrier has passed. It deliberately omits the applied
+/// state, which would stay in memory for as long as the client's stream is stalled.
 #[derive(Clone, Copy)]
 pub(crate) struct BarrierPosition {
     slot: Slot,
@@ -65,8 +69,9 @@ pub(crate) struct BarrierPosition {
 }
 
 impl WatchGroup {
-    /// Adds a watch as [`Watches::watch`] would have at the barrier `confirmed`, and returns its
-    /// number. If `start` is compacted, the first poll reports the error.
+    /// Adds a watch on `keys` to the group, and returns the watch's number. The watch begins at
+    /// revision `start`, or just after the read barrier `confirmed` if `start` is 0. If `start` is
+    /// already compacted, the first poll reports the error.
     pub(crate) async fn add(
         &mut self,
         context: &Context<'_>,
@@ -75,7 +80,7 @@ impl WatchGroup {
         start: Revision,
         wants_previous: bool,
     ) -> Result<AtRevision<u64>, Error> {
-        let state = self.watches.node.applied_state(context.limit(), confirmed.slot).await?;
+        let state = self.watches.node.applied_state(context.latest_deadline(), confirmed.slot).await?;
         self.watches.auth.authorize_against(context, &Required::Read(keys.clone()), &state.machine.permissions())?;
         self.watches.validate(&keys)?;
         let revision = confirmed.revision;
@@ -94,13 +99,15 @@ impl WatchGroup {
         self.watchers.remove(&number).map_or(0, |watcher| watcher.next_revision() - 1)
     }
 
-    /// Returns the next batch of a watch, which may be empty. Returns `None` for an unknown watch.
+    /// Returns the next batch of events for watch `number`. The batch may be empty. Returns `None`
+    /// if the group has no such watch.
     pub(crate) fn poll(&mut self, number: u64) -> Option<Result<Events, Error>> {
         Some(self.watchers.get_mut(&number)?.poll())
     }
 
-    /// Waits until any watch has events or an error. Returns the numbers of all watches that share
-    /// this result, and the result. Cancel safe: dropping the future loses no events.
+    /// Waits until any watch has events or an error, and returns that result. Also returns the
+    /// numbers of the watches that the result is for, since identical watches share one poll.
+    /// Cancel safe: dropping the future loses no events.
     pub(crate) async fn next(&mut self) -> (Vec<u64>, Result<Events, Error>) {
         loop {
             consume_budget().await;
@@ -112,8 +119,8 @@ impl WatchGroup {
                 Err(error) => return (vec![self.last_polled], Err(error)),
             };
             let mut numbers = vec![self.last_polled];
-            // A batch that ends within a very large revision is not shared, because the other
-            // watches would keep its state in memory while the client stalls.
+            // Do not share a batch that has further pages (`rest`). Those pages are read from an
+            // applied state, which the other watches would keep in memory while the client stalls.
             while numbers.len() < SHARERS_MAX
                 && events.batch.rest.is_none()
                 && let Some(number) = self.notifier.notified_after(self.last_polled)

@@ -16,15 +16,16 @@ use std::future::pending;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{Notify, watch};
 
-/// If this many keys change at once, as when a snapshot is installed, all watchers are woken
-/// instead of finishing the slow diff.
+/// If this many keys change at once, as when a snapshot is installed, comparing the two states is
+/// too slow. The comparison then stops, and all waiting requests are woken.
 const CHANGES_MAX: usize = 10_000;
 
-/// A key's record in one applied state.
+/// A notification that a key may have changed. It holds the key's record in the new applied state.
 #[derive(Clone)]
 pub(super) struct KeyChange {
     pub(super) found: KeyState,
-    /// The permissions in that state, against which each waiting caller is authorized.
+    /// The users and permissions in the new applied state. Each waiting caller is authorized
+    /// against them before it sees the record.
     pub(super) permissions: PermissionsRecord,
 }
 
@@ -40,7 +41,7 @@ pub(super) struct KeyWatches {
 struct Registry {
     /// For each watched key, the channel that announces its changes.
     keys: BTreeMap<Bytes, watch::Sender<Option<KeyChange>>>,
-    /// Keys that were added since the last diff.
+    /// The keys whose watches began after the last comparison of two states.
     new: Vec<Bytes>,
 }
 
@@ -52,7 +53,7 @@ pub(super) struct KeyWatch {
 }
 
 impl KeyWatch {
-    /// Waits for a notification about the key that is newer than slot `seen`.
+    /// Waits for a notification about the key from a state that has applied more than `seen` slots.
     pub(super) async fn changed_since(&mut self, seen: Slot) -> KeyChange {
         let later = |change: &Option<KeyChange>| change.as_ref().is_some_and(|change| change.found.applied > seen);
         let change = match self.changes.wait_for(later).await {
@@ -130,8 +131,9 @@ impl KeyWatches {
         let changes: Vec<(ItemKey, Option<Item>)> = changes.take(CHANGES_MAX).collect();
         let mut registry = self.registry();
         let mut changed = std::mem::take(&mut registry.new);
-        // Wake all watchers if the diff may be incomplete. A higher version floor changes the
-        // version of every absent key, and compacted writes may not appear in the diff.
+        // Wake all watchers if the diff may miss a changed key. The version floor is the version
+        // that absent keys report, so raising it changes every absent key. Also, writes that are
+        // already compacted may not appear in the diff.
         let floor_rose = changes.iter().any(|(item_key, _)| *item_key == ItemKey::Floor);
         let are_compacted = before.is_some_and(|before| machine.compacted() > before.revision() + 1);
         if changes.len() == CHANGES_MAX || floor_rose || are_compacted {
@@ -178,7 +180,10 @@ mod tests {
         // was read.
         watches.notify(&executor, None);
         assert_eq!(a.changed_since(0).now_or_never().map(|seen| seen.found.record.ver), Some(1));
-        assert!(a.changed_since(1).now_or_never().is_none(), "it was read after that change");
+        assert!(
+            a.changed_since(1).now_or_never().is_none(),
+            "a change that was already seen must not wake the watcher"
+        );
         let before = executor.machine.clone();
         write(&mut executor, "b", "1");
         watches.notify(&executor, Some(&before));
@@ -191,7 +196,11 @@ mod tests {
         executor.machine.apply(&Command::RaiseFloor { to: 7 });
         executor.applied += 1;
         watches.notify(&executor, Some(&before));
-        assert_eq!(c.changed_since(1).now_or_never().map(|seen| seen.found.record.ver), Some(7), "an absent key");
+        assert_eq!(
+            c.changed_since(1).now_or_never().map(|seen| seen.found.record.ver),
+            Some(7),
+            "an absent key must get the raised version"
+        );
         drop((a, b, c));
         assert_eq!(watches.registry().keys.len(), 1);
         assert_eq!(also_a.changed_since(2).now_or_never().map(|seen| seen.found.record.ver), Some(1));

@@ -22,11 +22,12 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
 use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, sleep_until};
 
-/// Once a batch has reached this many bytes, it ends with the revision in progress.
+/// The target size of a batch of events. A batch that has reached this size ends after the last
+/// event of the current revision.
 const BATCH_BYTES: usize = 32 << 10;
 
-/// The events of a batch. The events of a very large revision stay in the store, and are read page
-/// by page.
+/// The events that one poll of a watch returns. The events of a very large revision stay in the
+/// store, and are read page by page.
 #[derive(Clone)]
 pub(crate) struct Events {
     /// The batch, with the first page of its events.
@@ -54,7 +55,8 @@ impl Paged for Events {
 }
 
 impl Events {
-    /// Replaces the unread pages with `all`, a copy of their events, and releases the state.
+    /// Replaces the unread events with `all`, which holds them in memory. The applied state from
+    /// which further pages would have been read is released.
     pub(crate) fn replace_pages(&mut self, all: Vec<Event>) {
         self.batch.events = all;
         self.batch.rest = None;
@@ -85,15 +87,18 @@ pub(super) struct Streams {
 
 #[derive(Default)]
 struct Registry {
-    /// Decides which watchers to wake. It holds a state only while there are watchers.
+    /// Decides which watchers to wake. It keeps the newest applied state, but only while there are
+    /// watchers.
     dispatcher: Dispatcher,
     watchers: BTreeMap<u64, Mailbox>,
-    /// The numbers of the watchers that do not belong to a group.
+    /// The numbers of the watchers that do not belong to a `WatchGroup`, and so have a connection
+    /// of their own.
     ungrouped: BTreeSet<u64>,
     last_number: u64,
 }
 
-/// Wakes a task, and records which of its watchers must poll.
+/// Wakes the task that serves one or more watchers, and records which of those watchers must poll
+/// for new events.
 #[derive(Default)]
 pub(super) struct Notifier {
     notified: Mutex<BTreeSet<u64>>,
@@ -137,8 +142,8 @@ struct Mailbox {
 }
 
 impl Registry {
-    /// Notifies the watchers that `state` wakes. Returns the previous state, so that the caller can
-    /// free it after releasing the lock.
+    /// Makes `state` the newest applied state, and notifies the watchers that it affects. Returns
+    /// the previous state, so that the caller can free it after releasing the lock.
     fn advance(&mut self, state: &State) -> Option<State> {
         if self.watchers.is_empty() {
             return None;
@@ -152,7 +157,8 @@ impl Registry {
         previous
     }
 
-    /// Prepares a poll of the newest state for a watcher. Fails if the watch has ended.
+    /// Prepares the next poll of watcher `number`, which will read the newest applied state. Fails
+    /// if the watch has ended.
     fn resume(&mut self, number: u64, caller: mvcc::Caller, cursor: &mut Cursor) -> Result<Poll, Error> {
         match self.dispatcher.resume(number, caller, cursor).zip(self.watchers.get(&number)) {
             Some((poll, mailbox)) => mailbox.ended.clone().map_or(Ok(poll), Err),
@@ -207,18 +213,20 @@ impl Streams {
         drop(previous_state);
     }
 
-    /// Resumes several watchers at once, so that all get the same state.
+    /// Prepares the next poll of every watcher in `all`. Holds the lock throughout, so that all
+    /// polls read the same applied state.
     pub(super) fn resume_all<'a>(&self, all: impl Iterator<Item = &'a mut Watcher>) -> Vec<Result<Poll, Error>> {
         let all: Vec<_> = all.map(|watcher| (watcher.caller.to_store_caller(), watcher)).collect();
         let mut registry = self.registry();
         all.into_iter().map(|(caller, watcher)| registry.resume(watcher.number, caller, &mut watcher.cursor)).collect()
     }
 
-    /// Puts a watcher to sleep after `poll`. Returns false if it must poll again instead.
+    /// Registers watcher `number`, which has just run `poll`, to be woken by the next change of its
+    /// keys. Returns false if the watcher must instead poll again at once.
     fn wait(&self, number: u64, poll: &Poll, cursor: &Cursor) -> bool {
         let mut registry = self.registry();
-        // The watch may have ended since it was resumed, and that notification may already be
-        // consumed.
+        // The watch may have been ended since `poll` was prepared, and the notification about that
+        // may already be consumed. The watcher must then poll again to see the error.
         let has_ended = registry.watchers.get(&number).is_some_and(|mailbox| mailbox.ended.is_some());
         !has_ended && registry.dispatcher.wait(number, poll, cursor)
     }
@@ -227,8 +235,8 @@ impl Streams {
         !self.registry().ungrouped.is_empty()
     }
 
-    /// Ends all ungrouped watches with the error `why`. If `ends_groups` is true, also ends the
-    /// watches in groups.
+    /// Ends all watches that do not belong to a `WatchGroup`, with the error `why`. If
+    /// `ends_groups` is true, also ends the watches in groups.
     pub(super) fn end_all(&self, why: &Error, ends_groups: bool) {
         let Registry { watchers, ungrouped, .. } = &mut *self.registry();
         for (number, mailbox) in watchers.iter_mut().filter(|(number, _)| ends_groups || ungrouped.contains(number)) {
@@ -243,12 +251,14 @@ pub(crate) struct Watcher {
     streams: Arc<Streams>,
     /// Becomes true when the node begins to shut down.
     stop: watch::Receiver<bool>,
-    /// The caller. Each poll authorizes it again, since a certificate may expire or be revoked.
+    /// The client that started the watch. Each poll authorizes the client again, since its
+    /// certificate may expire or be revoked.
     caller: Caller,
     pub(super) number: u64,
     cursor: Cursor,
     notifier: Arc<Notifier>,
-    /// The permit to hold the connection open. `None` in a group, whose watches share a connection.
+    /// The permit to hold a connection open. `None` for a watch in a `WatchGroup`, whose watches
+    /// share one connection.
     _connection: Option<OwnedSemaphorePermit>,
 }
 
@@ -306,27 +316,30 @@ impl Watcher {
         }
     }
 
-    /// Polls the newest state.
+    /// Returns the next batch of events from the newest applied state. The batch may be empty.
     pub(super) fn poll(&mut self) -> Result<Events, Error> {
         let poll = self.resume()?;
         self.run(&poll)
     }
 
-    /// Prepares a poll of the newest state. Fails if the watch has ended.
+    /// Prepares this watcher's next poll, which will read the newest applied state. Fails if the
+    /// watch has ended.
     pub(super) fn resume(&mut self) -> Result<Poll, Error> {
         let caller = self.caller.to_store_caller();
         self.streams.registry().resume(self.number, caller, &mut self.cursor)
     }
 
-    /// Runs a poll that `resume` has prepared. The watcher is notified when there is more to poll.
+    /// Runs `poll`, which `resume` has prepared, and returns its events. The watcher's notifier
+    /// fires when there may be more events.
     pub(super) fn run(&mut self, poll: &Poll) -> Result<Events, Error> {
         let batch = poll.run(BATCH_BYTES)?;
         self.advance_past(poll, &batch);
         Ok(Events { state: batch.rest.map(|_| poll.state.clone()), revision: poll.state.machine.revision(), batch })
     }
 
-    /// Reuses the `batch` of another watcher's `poll` if this watcher's own poll would be
-    /// equivalent. Returns whether it did. Call this only for a watcher that has been notified.
+    /// Tries to reuse the result of another watcher's `poll`. If this watcher's own poll would
+    /// return the same `batch`, moves its cursor past `batch` and returns true. Call this only for
+    /// a watcher that has been notified.
     pub(super) fn share(&mut self, poll: &Poll, batch: &Batch) -> bool {
         let is_same = self.cursor.keys == poll.cursor.keys && self.resume().is_ok_and(|own| own.may_share(poll));
         if is_same {

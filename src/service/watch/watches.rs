@@ -19,7 +19,8 @@ use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout_at;
 
-/// The operations that wait for changes. Clones share the watchers.
+/// The operations that wait for changes: watches of key ranges, and long polls on single keys. All
+/// clones share the same watchers.
 #[derive(Clone)]
 pub(crate) struct Watches {
     pub(super) node: Arc<Node>,
@@ -28,7 +29,7 @@ pub(crate) struct Watches {
     pub(super) store: Arc<Store>,
     /// The watches of ranges.
     pub(super) streams: Arc<Streams>,
-    /// The keys that requests wait for.
+    /// The keys for whose changes long polls are waiting.
     keys: Arc<KeyWatches>,
     /// The newest revision that may soon be compacted automatically.
     expiring: watch::Sender<Revision>,
@@ -38,8 +39,8 @@ pub(crate) struct Watches {
 }
 
 impl Watches {
-    /// Creates the component. Requests cannot hold a connection open until
-    /// [`Watches::limit_connections`] is called.
+    /// Creates the component. It refuses long-lived requests, such as watches, until
+    /// [`Watches::limit_connections`] gives it a connection limit.
     pub(crate) fn new(node: Arc<Node>, auth: Arc<Authorizer>, gate: Arc<LevelGate>, store: Arc<Store>) -> Watches {
         Watches {
             node,
@@ -54,15 +55,16 @@ impl Watches {
         }
     }
 
-    /// Allows long-lived requests to use 3/4 of the connection `limit`. The count is shared with
-    /// clones that are made after this call.
+    /// Allows long-lived requests, such as watches, to use 3/4 of the connection `limit`. The limit
+    /// applies jointly to `self` and to the clones that are made after this call.
     pub(crate) fn limit_connections(&mut self, limit: ConnectionLimit) {
         self.connection_limit = limit;
         self.connections = Arc::new(ConnectionPermits::default());
     }
 
-    /// Starts the tasks that wake the watchers. Each kind has a task of its own, since comparing
-    /// two states is slow after a snapshot is installed.
+    /// Adds the background tasks for watches to `tasks`. Long polls on keys and watches of ranges
+    /// have separate tasks, so that they do not delay each other: comparing two states is slow
+    /// after a snapshot is installed.
     pub(crate) fn spawn_into(&self, tasks: &mut JoinSet<()>) {
         tasks.spawn(self.keys.clone().run(self.node.clone()));
         tasks.spawn(dispatch(self.node.clone(), self.streams.clone()));
@@ -139,8 +141,9 @@ impl Watches {
         Ok(())
     }
 
-    /// Starts a watch in a `state` that a read barrier has confirmed. A watch in a group passes the
-    /// group's notifier, and needs no connection permit of its own.
+    /// Starts a watch in `state`, which must have been read after a linearizable read barrier.
+    /// `group_notifier` is given for a watch in a `WatchGroup`. Such a watch needs no connection
+    /// permit of its own.
     pub(super) fn begin_watch(
         &self,
         context: &Context<'_>,
@@ -151,8 +154,9 @@ impl Watches {
     ) -> Result<AtRevision<Watcher>, Error> {
         let revision = state.machine.revision();
         let cursor = state.machine.watch(keys, start);
-        // A trial poll refuses a watch that would fail at once. In a group, a compacted start
-        // revision is reported by the first real poll instead.
+        // Poll once without fetching events, to refuse a watch that would fail at once. For a watch
+        // in a group, a compacted start revision is not an error here: the watch's first real poll
+        // reports it.
         match state.machine.poll_page(&context.caller.to_store_caller(), &cursor, 0, 0) {
             Err(mvcc::Error::Compacted(_)) if group_notifier.is_some() => {}
             polled => drop(polled?),

@@ -203,7 +203,8 @@ fn run_in(settings: &Settings, directory: &Path) -> Result<Report, String> {
     report.stopped = stopped;
     report.verdict("after every fault somebody is answered again, and no node ends that should not", injected);
     report.end(&load, nodes, &network, settings);
-    report.add_revisions(workload.check(disks_were_full));
+    let (verdicts, exercised) = workload.check(disks_were_full);
+    report.add_revisions(verdicts, exercised);
     Ok(report)
 }
 

@@ -73,7 +73,7 @@ impl Report {
         self.verdicts.push((what, verdict));
     }
 
-    pub(crate) fn add_revisions(&mut self, (verdicts, exercised): (Vec<Verdict>, CaseCounts)) {
+    pub(crate) fn add_revisions(&mut self, verdicts: Vec<Verdict>, exercised: CaseCounts) {
         self.verdicts.extend(verdicts);
         self.exercised = exercised;
     }

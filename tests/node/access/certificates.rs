@@ -94,7 +94,8 @@ fn kv_explains_why_a_tls_handshake_fails() {
     until_error_contains(&plain, &["get", "k"], "use http:// in place of https://");
 
     let mut options = tls("off", "required");
-    (options["certificate"], options["key"]) = ("tls/ca.pem".into(), "tls/ca.key".into());
+    options["certificate"] = "tls/ca.pem".into();
+    options["key"] = "tls/ca.key".into();
     let mut self_signed = Cluster::new(1, &[("tls", options)]);
     node(&self_signed, &["certs", "config.json"]);
     self_signed.start(0);

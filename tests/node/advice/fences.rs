@@ -133,7 +133,7 @@ fn a_removed_node_comes_back() {
         } else {
             hosts.fence("Removed", 1)
         };
-        hosts.follow_advice(1, &why, "If you want it back");
+        hosts.follow_advice(1, &why, "If you want to add it again");
         hosts.assert_data_is_served(0..3);
     }
 }

@@ -110,7 +110,7 @@ fn a_compaction_may_be_repeated() {
     for revision in [3, 3, 2] {
         assert_prints(&cluster, &format!("kv compact {revision}"), 0, &format!(r#"{{"compacted":{revision}}}"#));
     }
-    assert_prints(&cluster, "kv compact 99", 2, "above the present one");
+    assert_prints(&cluster, "kv compact 99", 2, "higher than the current revision");
 }
 
 #[test]

@@ -93,6 +93,6 @@ fn a_node_that_other_hosts_can_reach_warns_without_tls_and_users() {
     let mut node = host.start();
     assert!(first_line(&mut node).contains("http://10.9.9.1:4000/"));
     host.until_logged("INSECURE: other hosts reach this node, and TLS is not required on every connection");
-    host.until_logged("INSECURE: other hosts reach this node, and whoever does may read and change everything");
+    host.until_logged("INSECURE: other hosts reach this node, and anyone who connects can read and change all data");
     stop(node);
 }

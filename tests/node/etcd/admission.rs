@@ -8,6 +8,18 @@ use serde_json::{Value, json};
 use std::fs;
 use std::process::Command;
 
+/// The APIs through which a client can read keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct ServedApis {
+    grpc: bool,
+    /// etcd's JSON gateway.
+    gateway: bool,
+    own_http: bool,
+}
+
+const ALL_APIS: ServedApis = ServedApis { grpc: true, gateway: true, own_http: true };
+const NO_API: ServedApis = ServedApis { grpc: false, gateway: false, own_http: false };
+
 pub(super) const TLS: &str = "--cert-file=own.pem --key-file=own.pem --trusted-ca-file=ca.pem";
 const ROOT: &str = r#"{"name": "root", "password": "secret", "user": "root", "role": "root"}"#;
 
@@ -109,9 +121,8 @@ impl Member {
         }
     }
 
-    /// Returns whether `who` can read keys at `url` through gRPC, the JSON gateway and our own HTTP
-    /// API, in that order.
-    fn served_apis(&self, who: &str, url: &str) -> [bool; 3] {
+    /// Returns whether `who` can read keys at `url` through each API.
+    fn served_apis(&self, who: &str, url: &str) -> ServedApis {
         self.write("range", "\0\0\0\0\x03\x0a\x01k");
         let grpc = [
             "-D-",
@@ -121,11 +132,11 @@ impl Member {
             "--data-binary",
             "@range",
         ];
-        [
-            self.curl(who, &format!("{url}/etcdserverpb.KV/Range"), &grpc).contains("grpc-status: 0"),
-            self.curl(who, &format!("{url}/v3/kv/range"), &["-d", r#"{"key": "aw=="}"#]).contains("revision"),
-            !self.curl(who, &format!("{url}/kvstore/"), &["-f"]).is_empty(),
-        ]
+        ServedApis {
+            grpc: self.curl(who, &format!("{url}/etcdserverpb.KV/Range"), &grpc).contains("grpc-status: 0"),
+            gateway: self.curl(who, &format!("{url}/v3/kv/range"), &["-d", r#"{"key": "aw=="}"#]).contains("revision"),
+            own_http: !self.curl(who, &format!("{url}/kvstore/"), &["-f"]).is_empty(),
+        }
     }
 
     fn until_logged(&self, words: &str) {
@@ -142,15 +153,15 @@ fn the_last_common_name_logs_in_unless_the_flag_is_false() {
     member.until_logged("--client-cert-auth is absent");
     for (flag, finding) in [("", "implicit_certificate_login"), ("--client-cert-auth", "gateway_certificate_login")] {
         member.serve(&format!("{TLS} {flag}"));
-        assert_eq!(["users-root", "root-ann"].map(|who| member.served_apis(who, &member.url)), [[true; 3], [false; 3]]);
+        assert_eq!(["users-root", "root-ann"].map(|who| member.served_apis(who, &member.url)), [ALL_APIS, NO_API]);
         assert!(member.get("users-root", "/diagnosis").contains(&format!(r#""code":"{finding}""#)));
     }
     member.serve(&format!("{TLS} --client-cert-auth=false"));
-    assert_eq!(member.served_apis("users-root", &member.url), [false; 3]);
+    assert_eq!(member.served_apis("users-root", &member.url), NO_API);
     assert!(member.post("users-root", "auth/authenticate", ROOT).contains("token"));
     let section = "{cert-file: own.pem, key-file: own.pem, trusted-ca-file: ca.pem, client-cert-auth: no}";
     member.serve_file(&format!("client-transport-security: {section}\nclient-cert-auth: true"));
-    assert_eq!(member.served_apis("users-root", &member.url), [false; 3]);
+    assert_eq!(member.served_apis("users-root", &member.url), NO_API);
 }
 
 #[test]
@@ -160,7 +171,7 @@ fn the_file_of_etcd_3_7_restricts_the_common_names_of_clients() {
     let section = "cert-file: own.pem, key-file: own.pem, trusted-ca-file: ca.pem, skip-client-san-verification: true";
     let gates = "feature-gates: LeaseCheckpoint=true, Misspelt=true";
     member.serve_file(&format!("client-transport-security: {{{section}, allowed-cn: [own]}}\n{gates}"));
-    assert_eq!(["own", "other"].map(|who| member.served_apis(who, &member.url)), [[true; 3], [false; 3]]);
+    assert_eq!(["own", "other"].map(|who| member.served_apis(who, &member.url)), [ALL_APIS, NO_API]);
     member.until_logged("skip-client-san-verification in client-transport-security has no effect");
     member.until_logged("leases always keep their remaining time");
     member.until_logged("etcd 3.7 has no such gate");
@@ -168,12 +179,15 @@ fn the_file_of_etcd_3_7_restricts_the_common_names_of_clients() {
 
 #[test]
 fn a_port_serves_keys_only_by_the_protocols_that_etcd_has_there() {
-    const GRPC: [bool; 3] = [true, false, false];
+    const GRPC: ServedApis = ServedApis { grpc: true, ..NO_API };
     let mut member = Member::new("http", "http");
     let http = format!("http://{}", member.cluster.address());
     for gateway in [true, false] {
         member.serve(&format!("--listen-client-http-urls={http} --enable-grpc-gateway={gateway}"));
-        assert_eq!([&member.url, &http].map(|url| member.served_apis("own", url)), [GRPC, [false, gateway, gateway]]);
+        assert_eq!(
+            [&member.url, &http].map(|url| member.served_apis("own", url)),
+            [GRPC, ServedApis { grpc: false, gateway, own_http: gateway }]
+        );
         let is_served = |path| !member.curl("own", &format!("{http}/{path}"), &["-f"]).is_empty();
         assert_eq!(["health", "metrics", "backup", "members"].map(is_served), [true, true, gateway, gateway]);
         assert!(member.get("own", "/diagnosis").contains("findings"));
@@ -186,7 +200,7 @@ fn a_port_serves_keys_only_by_the_protocols_that_etcd_has_there() {
     member.serve_file("base: &base {Enable-GRPC-Gateway: false}\n<<: *base");
     assert_eq!(member.served_apis("own", &member.url), GRPC);
     member.serve_file("host-whitelist: ''\nenable-grpc-gateway:");
-    assert_eq!(member.served_apis("own", &member.url), [true; 3]);
+    assert_eq!(member.served_apis("own", &member.url), ALL_APIS);
 }
 
 #[test]
@@ -202,7 +216,7 @@ fn a_request_without_tls_must_name_a_host_of_the_whitelist() {
         assert!(answer(host).contains("--host-whitelist"), "{host}");
     }
     member.serve("--host-whitelist=localhost,*");
-    assert_eq!(member.served_apis("own", &member.url), [true; 3]);
+    assert_eq!(member.served_apis("own", &member.url), ALL_APIS);
 }
 
 #[test]
@@ -276,7 +290,7 @@ fn one_address_may_serve_clients_with_and_without_tls() {
     member.restart(&format!("{TLS} --host-whitelist=127.0.0.1"));
     member.url = secure.clone();
     until("the member to be ready", || (member.get("own", "/readyz") == "ok\n").then_some(()));
-    assert_eq!([&secure, &plain].map(|url| member.served_apis("own", url)), [[true; 3]; 2]);
+    assert_eq!([&secure, &plain].map(|url| member.served_apis("own", url)), [ALL_APIS; 2]);
     let from_other_host = member.curl("own", &format!("{plain}/v3/kv/range"), &["-Hhost: shop.test", "-d{}"]);
     assert!(from_other_host.contains("--host-whitelist"));
 }

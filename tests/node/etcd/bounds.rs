@@ -20,7 +20,7 @@ fn malformed_requests_are_refused_with_little_memory_and_the_connection_stays_op
         (nested(2000), 3, "nests deeper"),
         (nested(17), 3, "nest 16 deep"),
         (Message(vec![0x0b; 100_000]), 3, "cannot be read"),
-        (Message(vec![0x0a, 0xff, 0xff, 0xff, 0xff, 0x0f]), 3, "longer than its message"),
+        (Message(vec![0x0a, 0xff, 0xff, 0xff, 0xff, 0x0f]), 3, "beyond the end of its message"),
         (Message(vec![0; 3 << 20]), 8, "larger than max (3145728 vs. 2097152)"),
     ] {
         let refused = client.call(TXN, request).unwrap_err();

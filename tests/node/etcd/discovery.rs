@@ -102,7 +102,7 @@ fn a_member_whose_discovery_cannot_work_forms_no_cluster_of_its_own() {
     let mut registry = Member::new("http", "http");
     registry.serve("");
     let members = Members::new(1);
-    assert_refused(members.with_registry(0, &registry.url, &[]), "put the number of members there");
+    assert_refused(members.with_registry(0, &registry.url, &[]), "set it to the number of initial members");
     set_size(&registry, "three");
     assert_refused(members.with_registry(0, &registry.url, &[]), "must be the number of members");
     assert_refused(members.with_registry(0, "ftp://127.0.0.1:1", &[]), "a list of host:port");

@@ -29,7 +29,7 @@ fn gateway_answers_match_etcd_and_cross_origin_requests_are_refused() {
     assert_eq!(post("/v3/kv/range", json!({}), ""), (400, error(3, "etcdserver: key is not provided")));
     assert_eq!(post("/v3/kv/nothing", json!({}), ""), (404, error(5, "Not Found")));
     let deep = format!("{{\"x\":{}", "[".repeat(100_000));
-    for (body, why) in [("{", "broke off"), (&*deep, "nests deeper"), (r#"{"key": 5}"#, "key: must be")] {
+    for (body, why) in [("{", "middle of a message"), (&*deep, "nests deeper"), (r#"{"key": 5}"#, "key: must be")] {
         let (status, answer) = post("/v3/kv/range", json!({}), body);
         assert!(status == 400 && answer["message"].as_str().unwrap().contains(why), "{answer}");
     }

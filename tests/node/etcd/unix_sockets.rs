@@ -55,7 +55,7 @@ fn members_of_a_cluster_serve_a_socket_beside_tcp() {
     let both = format!("--listen-client-urls=unix:m0.sock,http://{}", members.cluster.http_addresses[0]);
     let without_tcp = ["--listen-peer-urls=unix://peers.sock"];
     assert_refused(members.command(0, &list, &without_tcp), "this member has peers, which need TCP");
-    assert_refused(members.command(0, "m0=unix://a:1,m1=unix://b:1", &[]), "only a single member");
+    assert_refused(members.command(0, "m0=unix://a:1,m1=unix://b:1", &[]), "only in a single-member cluster");
     assert_refused(members.command(0, &list, &["--listen-client-urls=unix://"]), "the path of a socket");
 
     members.start(0, &list, &[&both]);

@@ -70,7 +70,8 @@ fn progress_comes_after_all_events_up_to_it_and_before_all_later_ones() {
             let answer = stream.next().unwrap();
             seen += answer.all(11).len() as i64;
             if answer.number(2) == -1 {
-                (progress, reports) = (answer.revision(), reports + 1);
+                progress = answer.revision();
+                reports += 1;
                 assert_eq!(progress, seen);
             }
         }
@@ -141,7 +142,8 @@ fn watches_of_the_same_keys_each_get_their_own_events_once() {
         client.put("a", "v".repeat(size));
     }
     let mut wanted = vec![sizes.to_vec(); 170];
-    (wanted[150], wanted[160]) = (sizes[2..].to_vec(), Vec::new());
+    wanted[150] = sizes[2..].to_vec();
+    wanted[160] = Vec::new();
     while wanted.iter().any(|rest| !rest.is_empty()) {
         let answer = stream.next().unwrap();
         let id = answer.number(2) as usize;

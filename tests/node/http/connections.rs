@@ -119,7 +119,7 @@ fn failures_to_accept_a_connection_are_logged_once_and_retried() {
         (0..3).map(|_| TcpStream::connect(&cluster.http_addresses[0]).expect("the node listens")).collect();
     let logged = || {
         let log = std::fs::read_to_string(cluster.log(0)).expect("a log");
-        log.lines().filter(|line| line.contains("cannot take a client's connection")).count()
+        log.lines().filter(|line| line.contains("cannot accept a client's connection")).count()
     };
     until("a warning", || (logged() > 0).then_some(()));
     // In this time the node fails about ten more times to accept the connection.

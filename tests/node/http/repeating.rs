@@ -38,7 +38,7 @@ fn sessions_let_a_write_be_sent_again_and_be_done_once() {
     assert_eq!(cluster.get(0, "k").expect("an answer").body["ver"], 2);
     assert_error(&cluster.ask(0, "DELETE", "/session/x", None).expect("an answer"), 400, &["slot.position"]);
     let half = b"PUT /kvstore/k HTTP/1.1\r\nhost: x\r\nconnection: close\r\npaxos-session: 1.0\r\ncontent-length: 13\r\n\r\n{\"val\": \"v\"}\n";
-    assert_error(&raw(&cluster.http_addresses[0], half).expect("an answer"), 400, &["go together"]);
+    assert_error(&raw(&cluster.http_addresses[0], half).expect("an answer"), 400, &["must be sent together"]);
     assert!(cluster.terminate(0).success());
 }
 

@@ -83,12 +83,15 @@ fn start_cluster() -> Cluster {
     cluster
 }
 
+/// Runs `kv import`. Returns its exit status, output and error output.
 fn import(cluster: &Cluster, etcd: &str, options: &[&str]) -> (i32, String, String) {
     kv(&cluster.http_addresses, &[&["--timeout-ms=30000", "import", "--from-etcd", etcd], options].concat())
 }
 
+/// Asserts that a run of `kv` wrote nothing, exited with the status `expected`, and printed `why`.
 #[track_caller]
-fn assert_refused((status, out, err): (i32, String, String), expected: i32, why: &str) {
+fn assert_refused(result: (i32, String, String), expected: i32, why: &str) {
+    let (status, out, err) = result;
     let says_why = err.contains("nothing was written") && err.contains(why);
     assert!(status == expected && out.is_empty() && says_why, "{status} {out} {err}: not {why:?}");
 }

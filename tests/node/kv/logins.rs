@@ -42,6 +42,7 @@ pub(super) fn enable_authentication(cluster: &Cluster) {
 
 pub(super) const PASSWORD: &str = "s3cret: ü";
 
+/// Runs `kv` as `user`. Returns its exit status, output and error output.
 fn kv_as(user: &str, password: &str, endpoints: &str, arguments: &[&str]) -> (i32, String, String) {
     kv_with_env(&[("PAXOS_ENDPOINTS", endpoints), ("PAXOS_USER", user), ("PAXOS_PASSWORD", password)], arguments)
 }

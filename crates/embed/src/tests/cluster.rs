@@ -38,7 +38,7 @@ pub(super) async fn write(node: &Node<Shapes>, keys: Range<u64>) {
 /// The configuration, addresses and directories of a test cluster.
 pub(super) struct TestCluster {
     pub(super) config: Config,
-    /// The addresses in `config`, followed by spare ones for new members.
+    /// The addresses in `config`, followed by spare addresses for members that a test adds.
     pub(super) addresses: Vec<String>,
     data: tempfile::TempDir,
     _ports: Launcher,

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::fs;
 
 #[tokio::test]
-async fn an_unreadable_item_keeps_the_log_until_it_is_removed() {
+async fn an_unreadable_item_prevents_snapshots_until_it_is_removed() {
     let mut cluster = TestCluster::new(1);
     cluster.config.options.store_max_mib = 32;
     let [node] = cluster.start().await;
@@ -41,7 +41,8 @@ async fn an_unreadable_item_keeps_the_log_until_it_is_removed() {
 
 #[tokio::test]
 async fn an_undecodable_store_is_neither_reported_as_damaged_nor_modified() {
-    // The first interval leaves the value in the journal, and the second puts it into the snapshot.
+    // With a snapshot every 256 slots, the value stays in the journal. With a snapshot after every
+    // slot, it is in the snapshot.
     for snapshot_every in [256, 1] {
         let mut cluster = TestCluster::new(1);
         cluster.config.options.snapshot_every = snapshot_every;
@@ -133,7 +134,7 @@ async fn a_full_store_refuses_a_write_long_before_its_deadline() {
             return;
         }
     }
-    panic!("the store took six times its size");
+    panic!("the store accepted six times as much data as its size limit");
 }
 
 #[tokio::test]
@@ -163,14 +164,14 @@ async fn deletes_free_space_for_a_large_value_in_a_store_that_was_never_quite_fu
 
 /// A value that no quorum can store would block the log, so the leader must not propose it.
 #[tokio::test]
-async fn every_node_answers_deletes_after_more_values_than_the_stores_hold() {
-    let needs_credit = |command: Command| Shared::<Shapes>::adds_data(&command.into());
-    assert!(needs_credit(put(0)) && !needs_credit(Command::Remove(number(0))));
+async fn every_node_still_accepts_deletes_when_all_stores_are_full() {
+    let needs_free_space = |command: Command| Shared::<Shapes>::adds_data(&command.into());
+    assert!(needs_free_space(put(0)) && !needs_free_space(Command::Remove(number(0))));
 
     let mut cluster = TestCluster::new(3);
     let options = &mut cluster.config.options;
-    // Use a short timeout: a lagging node may admit the last put, which then waits for space credit
-    // until its deadline.
+    // Use a short timeout. A lagging node may accept the last put although the stores are full.
+    // That put then waits for free disk space until its deadline.
     options.request_timeout_ms = 5000;
     options.store_max_mib = 4;
     options.snapshot_every = 256;
@@ -183,8 +184,8 @@ async fn every_node_answers_deletes_after_more_values_than_the_stores_hold() {
         assert!(keys < 20, "the stores never become full");
     }
     for key in 0..=keys {
-        // Retry, because a node that has no space for what the other two have stored interrupts its
-        // requests.
+        // Retry, because a node fails its pending requests if it has no space for entries that the
+        // other two nodes have stored.
         within_timeout(async { while node_for(key).write(Command::Remove(number(key))).await.is_err() {} }).await;
     }
     within_timeout(async { while write(0).await.is_err() {} }).await;

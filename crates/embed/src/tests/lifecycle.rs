@@ -16,7 +16,9 @@ async fn a_lost_disk_is_refused_and_then_replaced_at_its_address() {
     c.stop().await.unwrap();
     assert!(matches!(Node::<Shapes>::open(&cluster.config, cluster.path("empty")).await, Err(StartError::Storage(_))));
     let wiped = Node::<Shapes>::start(&cluster.config, 2, cluster.path("empty")).await.unwrap();
-    let NodeState::Refused(why) = within_timeout(wiped.handle().ended()).await else { panic!("it is not refused") };
+    let NodeState::Refused(why) = within_timeout(wiped.handle().ended()).await else {
+        panic!("the node with the empty directory was not refused")
+    };
     assert!(why.contains("`Handle::replace`") && !why.contains("`kv") && !why.contains("`node"), "{why}");
     assert!(matches!(b.handle().remove(0).await, Err(Error::NotDone(why)) if why.contains("too few")));
 
@@ -105,8 +107,8 @@ async fn a_recovery_that_cannot_retire_its_survivor_starts_no_second_cluster() {
     write(&node, 0..3).await;
     node.stop().await.unwrap();
     let old = OldStore::read(&cluster.path(0), 1, &(&cluster.config.options).into()).unwrap();
-    // A directory in place of the file makes the write fail even for root, unlike missing
-    // permissions.
+    // Make writing the marker file fail by creating a directory with its name. Removing permissions
+    // would not work if the test runs as root.
     let obstacle = cluster.path(0).join(RETIRED_FILE);
     fs::create_dir(&obstacle).unwrap();
 

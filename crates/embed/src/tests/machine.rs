@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::CString;
 use std::ops::Bound::{Excluded, Unbounded};
 
-macro_rules! values {
+macro_rules! derive_value_traits {
     ($($item:item)*) => {$(#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)] $item)*};
 }
 
-values! {
+derive_value_traits! {
     pub(super) struct Unit;
     pub(super) struct Newtype(pub(super) Shape);
     pub(super) struct Pair(pub(super) Shape, pub(super) Shape);
@@ -42,7 +42,7 @@ values! {
         Skipped { #[serde(skip)] cache: u8 },
         Omitted { #[serde(default, skip_serializing_if = "Option::is_none")] memo: Option<u8> },
         Units(Vec<()>),
-        Outdated(#[serde(deserialize_with = "unless_next_version")] u8),
+        Outdated(#[serde(deserialize_with = "decode_unless_next_version")] u8),
     }
 
     pub(super) enum Command {
@@ -58,8 +58,8 @@ values! {
 }
 
 impl From<(f32, f64)> for Floats {
-    fn from((short, long): (f32, f64)) -> Floats {
-        Floats(short.to_bits(), long.to_bits())
+    fn from(floats: (f32, f64)) -> Floats {
+        Floats(floats.0.to_bits(), floats.1.to_bits())
     }
 }
 
@@ -74,7 +74,7 @@ thread_local! {
     pub(super) static IS_NEXT_VERSION: Cell<bool> = const { Cell::new(false) };
 }
 
-fn unless_next_version<'de, D: Deserializer<'de>>(from: D) -> Result<u8, D::Error> {
+fn decode_unless_next_version<'de, D: Deserializer<'de>>(from: D) -> Result<u8, D::Error> {
     if IS_NEXT_VERSION.get() { Err(de::Error::custom("unknown")) } else { u8::deserialize(from) }
 }
 

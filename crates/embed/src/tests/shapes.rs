@@ -16,7 +16,7 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use serde::Serialize;
 
-fn shape() -> impl Strategy<Value = Shape> {
+fn any_shape() -> impl Strategy<Value = Shape> {
     let leaf = prop_oneof![
         Just(Shape::Empty),
         any::<(bool, char, u32, u64)>().prop_map(|(a, b, c, d)| Shape::Scalars(a, b, (), Unit, Floats(c, d))),
@@ -120,7 +120,11 @@ proptest! {
     })]
 
     #[test]
-    fn every_shape_survives_wire_journal_snapshot_digest_and_trace(key in shape(), value in shape(), other in shape()) {
+    fn every_shape_survives_wire_journal_snapshot_digest_and_trace(
+        key in any_shape(),
+        value in any_shape(),
+        other in any_shape(),
+    ) {
         assert_round_trips(key, value, other);
     }
 }
@@ -150,8 +154,8 @@ fn a_promise_carries_exactly_the_commands_that_are_admitted() {
         }
         assert!(check_command::<Shapes>(&Command::Remove(value)).unwrap_err().contains("NESTING_MAX"));
     }
-    // Each byte is one element, so this message has more elements than the key-value store's
-    // decoder would accept.
+    // The decoder counts each byte of a `Vec<u8>` as one element. So this message exceeds the limit
+    // on elements that applies to the key-value store, and must still be decoded.
     assert!(survives_wire_round_trip(&promise(&Command::Remove(Shape::Octets(vec![1; 1_000_000])), 5)));
 }
 

@@ -61,7 +61,7 @@ impl Follower {
 }
 
 #[test]
-fn after_any_five_commands_the_saved_bytes_lead_to_the_applied_state() {
+fn after_any_five_commands_a_restart_restores_the_applied_state() {
     fn visit(before: &Follower, depth: u32) {
         for command in [put(1), Command::PutUnreadable, Command::ReplyUnreadable, Command::Remove(Shape::Empty)] {
             let mut node = before.clone();
@@ -92,7 +92,7 @@ fn a_larger_state_is_snapshotted_less_often() {
 }
 
 #[test]
-fn a_full_store_compacts_no_unreadable_item_into_its_snapshot() {
+fn a_full_store_does_not_put_an_unreadable_item_into_a_snapshot() {
     for (first, compacts) in [(put(0), true), (Command::PutUnreadable, false)] {
         let mut node = Follower::new(1000);
         let data = tempfile::tempdir().unwrap();

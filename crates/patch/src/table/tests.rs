@@ -21,7 +21,7 @@ fn prepare(ballot: Ballot) {
 const HEAD: &str = "file = 'acceptor.rs'\n[[mutant]]\nname = 'bug'\nbug = 'b'\nfrom = 'f'\n";
 
 /// Returns the new texts of the files that the first mutant of `table` changes.
-fn mutated(table: &str) -> Result<Vec<String>, String> {
+fn apply_first_mutant(table: &str) -> Result<Vec<String>, String> {
     let root = tempfile::tempdir().unwrap();
     fs::create_dir_all(root.path().join("mutants/replica")).unwrap();
     for (file, text) in [("acceptor.rs", ACCEPTOR), ("other.rs", "a(1);"), ("mutants/replica/a.toml", table)] {
@@ -31,7 +31,7 @@ fn mutated(table: &str) -> Result<Vec<String>, String> {
     Ok(changes.into_iter().map(|change| change.after).collect())
 }
 
-fn edit(find: &str, replace: &str) -> String {
+fn edit_toml(find: &str, replace: &str) -> String {
     format!("find = '''{find}'''\nreplace = '''{replace}'''\n")
 }
 
@@ -46,38 +46,42 @@ fn an_edit_ignores_layout_and_comments_and_keeps_those_around_the_change() {
         ("accept(ballot: Ballot)", "accept()", "accept(\n    ballot: Ballot,\n)", "accept()"),
     ] {
         let expected = ACCEPTOR.replacen(old, new, 1);
-        assert_eq!(mutated(&(HEAD.to_owned() + &edit(find, replace))), Ok(vec![expected]), "{find}");
+        assert_eq!(apply_first_mutant(&(HEAD.to_owned() + &edit_toml(find, replace))), Ok(vec![expected]), "{find}");
     }
 }
 
 #[test]
 fn a_mutant_may_have_several_edits_in_several_files() {
-    let edits = [edit("refuse", "vote"), edit("self.vote()", "self.wait()"), edit("1", "2") + "file = 'other.rs'"];
+    let edits = [
+        edit_toml("refuse", "vote"),
+        edit_toml("self.vote()", "self.wait()"),
+        edit_toml("1", "2") + "file = 'other.rs'",
+    ];
     let table = edits.iter().fold(HEAD.to_owned(), |table, edit| table + "[[mutant.edit]]\n" + edit);
     let expected = ACCEPTOR.replace("    self.vote", "    self.wait").replace("refuse", "vote");
-    assert_eq!(mutated(&table), Ok(vec![expected, "a(2);".into()]));
+    assert_eq!(apply_first_mutant(&table), Ok(vec![expected, "a(2);".into()]));
 }
 
 #[test]
 fn an_error_is_one_line_with_the_table_the_mutant_and_the_cause() {
-    let twice = format!("[[mutant.edit]]\n{}", edit("return", "panic!()")).repeat(2);
-    let second = edit("return", "") + HEAD.split_once('\n').unwrap().1 + &edit("return", "");
-    let elsewhere = |file| format!("[[mutant.edit]]\nfile = '{file}'\n{}", edit("a", "b"));
+    let twice = format!("[[mutant.edit]]\n{}", edit_toml("return", "panic!()")).repeat(2);
+    let second = edit_toml("return", "") + HEAD.split_once('\n').unwrap().1 + &edit_toml("return", "");
+    let elsewhere = |file| format!("[[mutant.edit]]\nfile = '{file}'\n{}", edit_toml("a", "b"));
     for (keys, expected) in [
-        (edit("ballot >\n self", ""), ": mutant `bug`: `find` matches no code of acceptor.rs: `ballot > self`"),
-        (edit("self.promise", ""), ": mutant `bug`: `find` matches no code"),
-        (edit("// Without", ""), ": mutant `bug`: `find` matches no code"),
-        (edit("if ballot", ""), ": mutant `bug`: `find` matches lines 5, 12 of acceptor.rs: `if ballot`"),
-        (edit("return;", "return ; // same"), ": mutant `bug`: `replace` changes no code"),
+        (edit_toml("ballot >\n self", ""), ": mutant `bug`: `find` matches no code of acceptor.rs: `ballot > self`"),
+        (edit_toml("self.promise", ""), ": mutant `bug`: `find` matches no code"),
+        (edit_toml("// Without", ""), ": mutant `bug`: `find` matches no code"),
+        (edit_toml("if ballot", ""), ": mutant `bug`: `find` matches lines 5, 12 of acceptor.rs: `if ballot`"),
+        (edit_toml("return;", "return ; // same"), ": mutant `bug`: `replace` changes no code"),
         (twice.clone(), ": mutant `bug`: two edits change line 6 of acceptor.rs"),
-        (edit("a", "b") + &twice, ": mutant `bug`: give either `find` and `replace`, or"),
+        (edit_toml("a", "b") + &twice, ": mutant `bug`: give either `find` and `replace`, or"),
         ("find = 'return'".into(), ": mutant `bug`: give either"),
         (elsewhere("gone.rs"), ": mutant `bug`: there is no gone.rs"),
         (elsewhere("../other.rs"), ": mutant `bug`: `file` must be a path from the root"),
         (second, ": mutant `bug`: mutants/replica/a.toml has this name too"),
         ("scop = 'a'".into(), ":6: unknown field `scop`"),
     ] {
-        let error = mutated(&(HEAD.to_owned() + &keys)).unwrap_err();
+        let error = apply_first_mutant(&(HEAD.to_owned() + &keys)).unwrap_err();
         assert!(error.starts_with(&format!("mutants/replica/a.toml{expected}")) && !error.contains('\n'), "{error}");
     }
 }

@@ -22,11 +22,12 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// How long the node waits for its configured address to appear on this host while the network
 /// starts. The wait is bounded so that a wrong address is reported.
 const MISSING_ADDRESS_TIMEOUT: Duration = Duration::from_secs(30);
-/// The same reason for waiting is logged again after this time.
+/// While the node cannot listen, it logs an unchanged reason again only after this time.
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
 /// How many connections may wait to be accepted.
 const BACKLOG: i32 = 1024;
-/// How many times the system is asked for a port that is free at all addresses.
+/// If the configured port is 0, how many times the node asks the system for a port until it gets
+/// one that is free at all of its addresses.
 const PORT_TRIES: usize = 16;
 
 /// The sockets at which a node listens: one for each address of its names.
@@ -70,7 +71,7 @@ impl NodeSockets {
         if config.nodes.len() > 1 && store.is_some_and(|(_, port)| port == 0) {
             tracing::warn!(
                 "{}: port 0 stands for any free port, which this node prints only in its first line of output. `kv \
-                 status --table` and `node replace` at other nodes do not find it",
+                 status --table` and `node replace` at other nodes cannot find this node",
                 config.field(index, "store")
             );
         }
@@ -107,14 +108,14 @@ impl NodeSockets {
 
 /// One of the two addresses at which a node listens: that for peers, or that for clients.
 struct ListenAddress {
-    /// The option that says where to listen.
+    /// The name of the option that says where to listen, for error messages.
     field: String,
-    /// Its value: `host:port`.
+    /// The value of that option, as `host:port`.
     text: String,
     /// Whether this is also the node's advertised address.
     is_advertised: bool,
     addresses: Vec<SocketAddr>,
-    /// See [`Port::is_shared`].
+    /// Whether other sockets may bind the same port (`SO_REUSEPORT`): see [`Port::is_shared`].
     is_shared: bool,
 }
 
@@ -123,7 +124,7 @@ impl ListenAddress {
         let node = config.node(index).map_err(|error| ListenError::Fatal(error.to_string()))?;
         let advertised = if name == "rpc" { &node.rpc } else { &node.store };
         let (is_advertised, (field, text)) = match config.listen(index, name) {
-            Some(listen) => (false, listen),
+            Some(listen) => (false, (listen.path, listen.address)),
             None => (true, (config.field(index, name), advertised.clone())),
         };
         ListenAddress::resolve(field, text, is_advertised).await
@@ -144,20 +145,21 @@ impl ListenAddress {
         self.is_advertised && own_host::is_loopback(&self.addresses)
     }
 
-    /// Whether that loopback address comes from an ordinary host name, which other hosts may
-    /// resolve to a real interface.
+    /// Whether the node advertises an ordinary host name that resolves to a loopback address on
+    /// this host. Other hosts may resolve the same name to a real interface.
     fn has_name_on_loopback(&self) -> bool {
         self.advertises_loopback() && own_host::has_host_name(&self.text)
     }
 
-    /// Listens on all addresses of this host instead.
+    /// Replaces the loopback address with the wildcard addresses of IPv4 and IPv6, and logs a
+    /// warning.
     fn listen_on_all_interfaces(&mut self) {
         let ListenAddress { field, text, addresses, .. } = self;
         let Some(loopback) = addresses.first() else { return };
         tracing::warn!(
-            "{field}: on this host {text} is the loopback address {loopback}, where no other host reaches it (see \
-             /etc/hosts). The node listens on all addresses of the host instead; the option `listen` of the node \
-             names a single one"
+            "{field}: on this host {text} is the loopback address {loopback}, which no other host can reach (see \
+             /etc/hosts). The node listens on all addresses of the host instead; to listen on a single address, set \
+             the node's option `listen`"
         );
         let port = loopback.port();
         self.addresses = vec![(Ipv4Addr::UNSPECIFIED, port).into(), (Ipv6Addr::UNSPECIFIED, port).into()];
@@ -200,7 +202,7 @@ async fn try_bind(config: &Options, index: usize) -> Result<NodeSockets, ListenE
     let mut http = ListenAddress::look_up(config, index, "store").await?;
     let has_name_on_loopback = rpc.has_name_on_loopback() || http.has_name_on_loopback();
     if has_name_on_loopback || rpc.advertises_loopback() {
-        match own_host::peers(config, index).await {
+        match own_host::locate_peers(config, index).await {
             PeerLocation::Elsewhere => {
                 if !rpc.has_name_on_loopback() && rpc.advertises_loopback() {
                     tracing::warn!("{}: no other host reaches {}, and a peer is on another host", rpc.field, rpc.text);
@@ -247,7 +249,7 @@ fn listen_on(listen: &ListenAddress, whom: &str, datagrams: bool) -> Result<Boun
 
 fn listen_once(listen: &ListenAddress, whom: &str, datagrams: bool) -> Result<BoundSockets, ListenError> {
     let mut addresses = listen.addresses.clone();
-    // The address `[::]` stands for those of IPv4, too.
+    // A configured `[::]` means all addresses of both IPv6 and IPv4, so bind `0.0.0.0` too.
     if let [SocketAddr::V6(only)] = *addresses
         && only.ip().is_unspecified()
     {
@@ -266,7 +268,7 @@ fn listen_once(listen: &ListenAddress, whom: &str, datagrams: bool) -> Result<Bo
                 listeners.push(listener);
                 sockets.extend(datagrams.map(Arc::new));
             }
-            Err(error) if is_missing(&error) => missing.push(why(at, error)),
+            Err(error) if is_address_unavailable(&error) => missing.push(why(at, error)),
             Err(error) => return Err(ListenError::Fatal(why(at, error))),
         }
     }
@@ -278,11 +280,12 @@ fn listen_once(listen: &ListenAddress, whom: &str, datagrams: bool) -> Result<Bo
 }
 
 /// Whether `error` means that the host does not have the address, or does not support IPv6.
-fn is_missing(error: &io::Error) -> bool {
+fn is_address_unavailable(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::AddrNotAvailable || error.raw_os_error() == Some(Errno::AFNOSUPPORT.raw_os_error())
 }
 
-/// Listens for connections at one address, and also for `datagrams` if they are wanted.
+/// Binds a TCP listener at `at`. If `datagrams` is set, also binds a UDP socket at the same address
+/// and port.
 fn bind(at: SocketAddr, datagrams: bool, is_shared: bool) -> io::Result<(TcpListener, Option<UdpSocket>)> {
     let socket = |at: SocketAddr, kind| {
         let socket = Socket::new(Domain::for_address(at), kind, None)?;

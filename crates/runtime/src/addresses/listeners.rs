@@ -18,13 +18,25 @@ pub enum ClientStream {
     Unix(UnixStream),
 }
 
+/// A client's connection that has just been accepted.
+#[derive(Debug)]
+pub struct AcceptedClient<'a> {
+    /// The connection.
+    pub stream: ClientStream,
+    /// The address of the client.
+    pub address: SocketAddr,
+    /// The options of the port that the client has connected to, if the node has `Serving::ports`.
+    pub port: Option<&'a Port>,
+}
+
 /// Listening sockets: one for each address of a name.
 #[derive(Debug)]
 pub struct Listeners {
     sockets: Vec<TcpListener>,
-    /// The port options of each socket. Empty if the node has no `Serving::ports`.
+    /// The options of each socket in `sockets`, at the same index. Empty if the node has no
+    /// `Serving::ports`.
     ports: Vec<Port>,
-    /// Only clients connect to these.
+    /// The Unix sockets with their options. Only clients connect to them.
     unix_sockets: Vec<(UnixSocket, Port)>,
     /// The socket to poll first. It rotates, so that a busy address cannot starve the others.
     first: AtomicUsize,
@@ -59,28 +71,34 @@ impl Listeners {
         poll_fn(|cx| poll_in_turn(turn, self.sockets.len(), |at| self.sockets[at].poll_accept(cx))).await
     }
 
-    /// Waits for the next connection of any kind, and also returns the port that it came to.
+    /// Waits for the next connection of a client, over TCP or a Unix socket.
     ///
-    /// A client on a Unix socket has no address. It gets 0.0.0.0, which no other client has, with a
-    /// running number as its port, so that limits and logs can tell such connections apart.
+    /// A client on a Unix socket has no IP address. It is given 0.0.0.0, which no TCP client has,
+    /// with a counter as its port, so that limits and logs can tell such connections apart.
     #[doc(hidden)]
-    pub async fn accept_client(&self) -> io::Result<(ClientStream, SocketAddr, Option<&Port>)> {
+    pub async fn accept_client(&self) -> io::Result<AcceptedClient<'_>> {
         let turn = self.first.fetch_add(1, Ordering::Relaxed);
         let poll = |at: usize, cx: &mut Context<'_>| match self.sockets.get(at) {
-            Some(socket) => {
-                socket.poll_accept(cx).map_ok(|(stream, from)| (ClientStream::Tcp(stream), from, self.ports.get(at)))
-            }
+            Some(socket) => socket.poll_accept(cx).map_ok(|(stream, from)| AcceptedClient {
+                stream: ClientStream::Tcp(stream),
+                address: from,
+                port: self.ports.get(at),
+            }),
             None => {
                 let (socket, port) = &self.unix_sockets[at - self.sockets.len()];
                 let from = SocketAddr::from((Ipv4Addr::UNSPECIFIED, turn as u16));
-                socket.listener.poll_accept(cx).map_ok(|(stream, _)| (ClientStream::Unix(stream), from, Some(port)))
+                socket.listener.poll_accept(cx).map_ok(|(stream, _)| AcceptedClient {
+                    stream: ClientStream::Unix(stream),
+                    address: from,
+                    port: Some(port),
+                })
             }
         };
         poll_fn(|cx| poll_in_turn(turn, self.sockets.len() + self.unix_sockets.len(), |at| poll(at, cx))).await
     }
 }
 
-/// Polls `count` sockets until one is ready. `turn` decides which comes first.
+/// Polls `count` sockets until one is ready, starting with the socket at index `turn % count`.
 fn poll_in_turn<T>(turn: usize, count: usize, poll: impl FnMut(usize) -> Poll<T>) -> Poll<T> {
     let first = turn % count.max(1);
     (first..count).chain(0..first).map(poll).find(Poll::is_ready).unwrap_or(Poll::Pending)

@@ -14,7 +14,7 @@ mod unix;
 
 pub(crate) use connect::{connect, connect_by_name};
 pub use listen::NodeSockets;
-#[doc(hidden)]
-pub use listeners::ClientStream;
 pub use listeners::Listeners;
+#[doc(hidden)]
+pub use listeners::{AcceptedClient, ClientStream};
 pub(crate) use names::HostName;

@@ -28,7 +28,7 @@ impl HostName {
 
     /// Creates a name whose next lookup returns `addresses`.
     #[cfg(test)]
-    pub(crate) fn with(addresses: Vec<SocketAddr>) -> HostName {
+    pub(crate) fn resolving_to(addresses: Vec<SocketAddr>) -> HostName {
         HostName { look_up: Some(tokio::spawn(async { Ok(addresses) })), ..HostName::new("test".into()) }
     }
 

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 /// How long the look-up of a peer's name may take.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Where the other nodes are.
+/// Whether this node's peers run on the same host as this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PeerLocation {
     /// At least one is on another host.
@@ -44,7 +44,7 @@ pub(super) fn has_host_name(address: &str) -> bool {
 }
 
 /// Looks up where the peers of node `index` are.
-pub(super) async fn peers(config: &Options, index: usize) -> PeerLocation {
+pub(super) async fn locate_peers(config: &Options, index: usize) -> PeerLocation {
     let host = |node: usize| split(&config.nodes[node].rpc).map(|(host, _)| host);
     let others = (0..config.nodes.len()).filter(|node| *node != index);
     let look_ups = others.map(|node| async move {
@@ -85,7 +85,7 @@ mod tests {
             (&["box:1", "[2001:db8::1]:2"], PeerLocation::Elsewhere),
         ] {
             let config = Options::of_nodes(addresses.iter().map(node).collect());
-            assert_eq!(peers(&config, 0).await, found, "{addresses:?}");
+            assert_eq!(locate_peers(&config, 0).await, found, "{addresses:?}");
         }
     }
 

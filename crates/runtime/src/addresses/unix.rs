@@ -1,6 +1,6 @@
 //! A Unix socket on which a node listens for clients, and its file.
 
-#![allow(clippy::disallowed_types, reason = "this is where files are")]
+#![allow(clippy::disallowed_types, reason = "this module manages the file of a Unix socket")]
 
 use socket2::{Domain, SockAddr, Socket, Type};
 use std::fs;
@@ -29,7 +29,7 @@ impl UnixSocket {
 
 impl Drop for UnixSocket {
     fn drop(&mut self) {
-        // If the file stays, the next start replaces it.
+        // Ignore an error: if the socket file remains, the next start replaces it.
         let _ = fs::remove_file(&self.path);
     }
 }
@@ -38,7 +38,7 @@ impl Drop for UnixSocket {
 fn is_abandoned(path: &Path) -> bool {
     let connect = || {
         let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
-        // A listener with a full backlog would block the call.
+        // Do not block: `connect` would wait if a listener exists and its backlog is full.
         socket.set_nonblocking(true)?;
         socket.connect(&SockAddr::unix(path)?)
     };

@@ -1,8 +1,9 @@
 //! Plans the steps of a membership change that an operator requests.
 //!
-//! The request names the desired membership, not the way there, so anyone can safely repeat it
-//! after an interruption. Each step is a log operation conditional on the current settings. If
-//! the settings change before the step is applied, the step has no effect and is planned again.
+//! The request names the desired membership rather than the steps that lead to it, so anyone can
+//! safely repeat it after an interruption. Each step is a log operation conditional on the current
+//! settings. If the settings change before the step is applied, the step has no effect and is
+//! planned again.
 
 use crate::Command;
 use paxos_model::machine::Value;
@@ -54,8 +55,8 @@ fn members_of(settings: &Settings) -> Members {
     settings.latest().members.iter().map(|(node, role)| (*node, *role)).collect()
 }
 
-/// Returns a refusal if `new` uses an address that `node` has registered in `known`. Equal `rpc`
-/// addresses are not detected here: the caller compares them.
+/// Returns a refusal if the registration `new` uses an address in `known`, the registration of
+/// `node`. Does not compare the two peer (`rpc`) addresses with each other: the caller does that.
 fn address_conflict(node: Id, known: &Registration, new: &Registration) -> Option<Step> {
     let is_known = !new.http.is_empty() && [&known.http, &known.rpc].contains(&&new.http);
     let address = if is_known { &new.http } else { Some(&new.rpc).filter(|rpc| **rpc == known.http)? };
@@ -110,7 +111,7 @@ impl Desired {
                     promotion: *promotion,
                     ..Default::default()
                 };
-                self.add(settings, &members, new, *is_told, is_complete, removal)
+                self.plan_addition(settings, &members, new, *is_told, is_complete, removal)
             }
             Desired::Votes(node) => {
                 let known = registration(*node);
@@ -127,10 +128,10 @@ impl Desired {
                 } else if members.get(node) == Some(&Role::Learner) {
                     Step::Done(*node)
                 } else {
-                    self.change(settings, is_complete)
+                    self.plan_member_change(settings, is_complete)
                 }
             }
-            Desired::Gone(_) => self.change(settings, is_complete),
+            Desired::Gone(_) => self.plan_member_change(settings, is_complete),
             Desired::At { node, rpc, http } => {
                 let known = registration(*node);
                 let or_keep = |new: &Option<String>, old| new.as_deref().map_or(old, Into::into);
@@ -139,8 +140,8 @@ impl Desired {
                     http: or_keep(http, known.http.clone()),
                     ..known.clone()
                 };
-                // This only checks for conflicts. The caller dials a new `rpc` to see if the node
-                // answers.
+                // Check only that no other member has the new addresses. Whether the node answers
+                // at a new peer address is checked by the caller.
                 let mut others =
                     settings.registered.iter().filter(|(other, _)| other != node && members.contains_key(other));
                 let taken = others.find_map(|(other, theirs)| {
@@ -158,8 +159,8 @@ impl Desired {
         }
     }
 
-    /// Plans the next step towards a member at the addresses of `new`.
-    fn add(
+    /// Plans the next step in adding a member that has the addresses in `new`.
+    fn plan_addition(
         &self,
         settings: &Settings,
         members: &Members,
@@ -228,12 +229,12 @@ impl Desired {
         };
         match members.iter().find(is_unregistered) {
             Some((node, _)) => register(settings, *node, new),
-            None => self.change(settings, is_complete),
+            None => self.plan_member_change(settings, is_complete),
         }
     }
 
     /// Plans the operation that changes the set of members or their roles.
-    fn change(&self, settings: &Settings, is_complete: bool) -> Step {
+    fn plan_member_change(&self, settings: &Settings, is_complete: bool) -> Step {
         let mut members = members_of(settings);
         match self {
             Desired::Add { .. } => {

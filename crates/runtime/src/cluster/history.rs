@@ -9,7 +9,8 @@
 //! | space | any node short of space | all history; with a retention, only the oldest part |
 //! | deleted values | the leader | the revision that a client compacted to, if it deleted much |
 //!
-//! The leader also frees compacted revisions (a *sweep*), and forgets old idempotency keys.
+//! The leader also frees the records of compacted revisions (a *sweep*), and makes the store forget
+//! old idempotency keys.
 
 use super::maintenance::{Limits, Samples, submit, until_level};
 use crate::memory::{Headroom, Pressure};
@@ -26,20 +27,24 @@ use tokio::time::{Instant, sleep};
 
 /// The interval at which the rules are evaluated.
 const PAUSE: Duration = Duration::from_millis(100);
-/// The minimum time between two sweeps by a node that is out of memory and has nothing to compact.
+/// The minimum time between two [`Maintenance::Sweep`] commands of a node that is out of memory and
+/// has nothing to compact.
 const STUCK_PAUSE: Duration = Duration::from_secs(1);
 /// The time between two compactions while writes wait for the space that the history occupies.
 const SHORT_PAUSE: Duration = Duration::from_millis(200);
-/// How long one attempt of a full follower to free space by compacting lasts.
+/// How long a follower with a full disk keeps proposing compactions before it pauses.
 const ATTEMPT_DURATION: Duration = Duration::from_secs(5);
-/// A full follower begins another attempt after this time, or earlier if keys were deleted.
+/// The time after which a follower with a full disk may propose compactions again. It may do so
+/// earlier if keys were deleted.
 const RETRY_PAUSE: Duration = Duration::from_secs(300);
-/// How long a nearly full store is given to free space from its log or from the last compaction.
+/// How long the policy waits before it compacts a nearly full store. In this time the store may
+/// free enough space by truncating its log or by finishing the last compaction.
 const FREEING_TIME: Duration = Duration::from_secs(1);
 /// The minimum time for which the revision that a client compacted to stays readable.
 const DELETED_VALUES_DELAY: Duration = Duration::from_secs(5);
-/// That revision is then compacted too, but only if it deleted at least this many bytes, and at
-/// least a quarter of the size of the current keys.
+/// After [`DELETED_VALUES_DELAY`], the revision that a client compacted to is itself compacted, if
+/// the values that it deleted take at least this many bytes. They must also take at least a quarter
+/// of the size of the current keys.
 const DELETED_BYTES_MIN: u64 = 16 << 20;
 
 /// Limits how often a follower with a full disk compacts. Otherwise it would keep the history of
@@ -47,7 +52,7 @@ const DELETED_BYTES_MIN: u64 = 16 << 20;
 #[derive(Default)]
 struct CompactionThrottle(Option<CompactionAttempt>);
 
-/// A period in which a full follower may compact.
+/// A period in which a follower with a full disk may propose compactions.
 struct CompactionAttempt {
     /// The size of the current keys when the attempt began, in bytes.
     present_bytes: u64,
@@ -55,7 +60,8 @@ struct CompactionAttempt {
 }
 
 impl CompactionThrottle {
-    /// Returns whether this node may compact for space at `now`.
+    /// Returns whether this node may propose a compaction to free disk space at `now`.
+    /// `present_bytes` is the size of the current keys.
     fn allow(&mut self, is_full_follower: bool, present_bytes: u64, now: Instant) -> bool {
         self.0.take_if(|last| {
             !is_full_follower || present_bytes < last.present_bytes || now >= last.began_at + RETRY_PAUSE
@@ -76,30 +82,33 @@ enum Shortage {
     Space,
 }
 
-/// The command that a rule wants proposed, if any, and the shortage that forces it.
+/// The maintenance command that is due, if any. If a lack of memory or disk space forces the
+/// command, that shortage comes with it.
 type DueCommand = Option<(Maintenance, Option<Shortage>)>;
 type AppliedState = Arc<Executor<Mvcc>>;
 
-/// The state that the rules keep between two evaluations.
+/// The compaction policy of one node, with the state that it keeps between two evaluations.
 #[derive(Default)]
 pub struct Policy {
-    /// This node's number, under which it declares its memory quota. `None` disables the memory
-    /// rule.
+    /// This node's number, under which its memory quota is recorded in the log. If it is `None`,
+    /// the node never compacts to free memory.
     number: Option<u64>,
     store_bytes_max: u64,
     is_leader: bool,
     /// Applies the operator's retention, if one is configured.
     auto_compaction: Option<AutoCompaction>,
-    /// Tracks the age of revisions for the memory rule.
+    /// Tracks the age of revisions, to choose which ones to compact when freeing memory.
     ages: Retention,
     freed_memory_at: Option<Instant>,
-    /// The revision at the previous space check. Watchers that keep up have read it by now.
+    /// The store's revision at the previous check of disk space. Compacting up to it does not
+    /// disturb watchers that keep up, because they have read it by now.
     earlier_revision: Option<Revision>,
     throttle: CompactionThrottle,
     nearly_full_since: Option<Instant>,
     /// The revision of the last compaction by a client.
     client_compaction: Revision,
-    /// When to check how much that revision has deleted. `None` if there is nothing to check.
+    /// When to check how many bytes were deleted in the revision `client_compaction`. `None` if no
+    /// check is pending.
     check_deleted_at: Option<Instant>,
 }
 
@@ -116,8 +125,9 @@ impl Policy {
         }
     }
 
-    /// The retention rule. Also publishes the oldest revision that the operator wants to keep.
-    fn retention(&mut self, node: &NodeHandle<Mvcc>, store: &Mvcc, now_ms: u64) -> DueCommand {
+    /// Returns the compaction that the operator's retention setting requires, if one is due and
+    /// this node leads. Also publishes the oldest revision that the operator wants to keep.
+    fn due_for_retention(&mut self, node: &NodeHandle<Mvcc>, store: &Mvcc, now_ms: u64) -> DueCommand {
         store.ceiling()?;
         self.ages.observe(now_ms, store.revision());
         let due = self.auto_compaction.as_mut().and_then(|it| it.due(now_ms, store));
@@ -126,8 +136,8 @@ impl Policy {
         Some((due.filter(|_| self.is_leader)?, None))
     }
 
-    /// The memory rule.
-    async fn memory(&mut self, node: &NodeHandle<Mvcc>, state: AppliedState, now_ms: u64) -> DueCommand {
+    /// Returns the command that keeps the history within the memory quota, if one is due.
+    async fn due_for_memory(&mut self, node: &NodeHandle<Mvcc>, state: AppliedState, now_ms: u64) -> DueCommand {
         let number = state.machine.ceiling().and(self.number)?;
         let pressure = node.memory.pressure();
         if pressure >= Pressure::Short || Mvcc::lacks_memory(&state) {
@@ -135,15 +145,16 @@ impl Policy {
                 "the memory quota is nearly used up: writes may be refused, but reads and deletes are still served";
             log_throttle::warn("the node or its cluster is short of memory", "memory", detail);
         }
-        // If the data has outgrown this node, no compaction brings the node back within its quota,
-        // and trying would keep the history of all nodes empty. So such a node compacts only when
-        // its headroom runs out, to avoid dropping out of the cluster.
+        // If the current data alone fills this node's quota, no compaction brings the node back
+        // within it, and trying would keep the history of all nodes empty. So such a node compacts
+        // only when it comes close to the system's memory limit, to avoid dropping out of the
+        // cluster.
         let may_help = !Mvcc::has_outgrown(&state, number) || node.memory.headroom() != Headroom::Enough;
         let is_short = pressure >= Pressure::Short && may_help;
         let quota = Mvcc::memory_quota(&state).filter(|_| !is_short).unwrap_or(node.memory.quota());
         let shortage = (is_short || state.machine.history_bytes_max() == RETAIN_BY_AGE).then_some(Shortage::Memory);
         // Log entries that were kept for an unreachable member are freed only by a snapshot of a
-        // later slot. So the node proposes sweeps, which advance the log.
+        // later slot. So the node proposes `Sweep` commands, which move the log towards that slot.
         let has_paused = self.freed_memory_at.is_none_or(|at| at.elapsed() >= STUCK_PAUSE);
         let mut due = (is_short && pressure == Pressure::Exhausted && has_paused).then_some(Maintenance::Sweep);
         if (self.is_leader || is_short) && state.machine.history_bytes() > 0 {
@@ -153,9 +164,9 @@ impl Policy {
         due.inspect(|_| self.freed_memory_at = Some(Instant::now())).map(|due| (due, shortage))
     }
 
-    /// The space rule. A delete frees no space until it is compacted. The rule also keeps the
-    /// history from filling a small store.
-    fn space(&mut self, node: &NodeHandle<Mvcc>, store: &Mvcc, now: Instant) -> DueCommand {
+    /// Returns the compaction that frees disk space, if one is due. A delete frees no space until
+    /// its revision is compacted. This also keeps the history from filling a small store.
+    fn due_for_space(&mut self, node: &NodeHandle<Mvcc>, store: &Mvcc, now: Instant) -> DueCommand {
         let (usage, reserve) = node.vitals().space();
         let is_full = node.status().borrow().full;
         let is_tight = is_full || reserve.is_some_and(|reserve| reserve.is_tight);
@@ -166,8 +177,8 @@ impl Policy {
         let last = self.earlier_revision.replace(store.revision()).filter(|_| may_help && store.history_bytes() > 0)?;
         let lacks_disk = is_tight && (usage.limit < self.store_bytes_max || !usage.is_nearly_full());
         let revision = if node.vitals().has_retention() && !is_full && !lacks_disk {
-            // First give the store time to free its log, unless it is beyond its limit. Then
-            // compact enough to free a fifth of the store.
+            // Unless the store is already over its size limit, first give it time to truncate its
+            // log. Then compact enough history to leave a fifth of the limit free.
             self.nearly_full_since = usage.is_nearly_full().then(|| self.nearly_full_since.unwrap_or(now));
             self.nearly_full_since.take_if(|since| now >= *since + FREEING_TIME || usage.used > usage.limit)?;
             (!store.needs_sweep()).then(|| store.revision_that_frees(usage.used - usage.limit / 5 * 4, last))?
@@ -178,9 +189,10 @@ impl Policy {
             .then_some((Maintenance::Trim(revision), Some(Shortage::Space)))
     }
 
-    /// The rule for deleted values. A client's compaction keeps the values that were deleted in the
-    /// revision that it compacts to. This rule frees them if they are large.
-    async fn deleted_values(&mut self, state: AppliedState, now: Instant) -> DueCommand {
+    /// Returns the compaction that frees large deleted values, if one is due. A client's compaction
+    /// to a revision keeps the values that were deleted in that revision itself, until the next
+    /// compaction.
+    async fn due_for_deleted_values(&mut self, state: AppliedState, now: Instant) -> DueCommand {
         let revision = self.is_leader.then(|| state.machine.compacted_by_client())?;
         if self.client_compaction != revision {
             self.client_compaction = revision;
@@ -204,27 +216,28 @@ pub async fn run(node: &NodeHandle<Mvcc>, mut policy: Policy, limits: Limits) ->
     let mut has_swept = false;
     loop {
         if !has_swept {
-            sleep(PAUSE.min(Samples::pause(&limits))).await;
+            sleep(PAUSE.min(Samples::check_interval(&limits))).await;
         }
         let state = node.applied_states().next().await.ok()?;
         let now = Instant::now();
         let store = &state.machine;
         let now_ms = (now - begun).as_millis() as u64;
         policy.is_leader = node.status().borrow().role == "leader";
-        let mut due = Vec::from_iter(policy.retention(node, store, now_ms));
+        let mut due = Vec::from_iter(policy.due_for_retention(node, store, now_ms));
         if due.is_empty() && now >= memory_checked_at + PAUSE {
             memory_checked_at = now;
-            due.extend(policy.memory(node, state.clone(), now_ms).await);
+            due.extend(policy.due_for_memory(node, state.clone(), now_ms).await);
         }
         let writes_wait_for_space = node.vitals().space().1.is_some_and(|reserve| reserve.is_tight && reserve.free > 0);
-        if now >= space_checked_at + if writes_wait_for_space { SHORT_PAUSE } else { Samples::pause(&limits) } {
+        if now >= space_checked_at + if writes_wait_for_space { SHORT_PAUSE } else { Samples::check_interval(&limits) }
+        {
             space_checked_at = now;
             let is_remembered =
                 |serial: &_| policy.is_leader && store.oldest_remembered().is_some_and(|it| it <= *serial);
             let forgotten = serials.value_at_timeout(now, store.last_serial(), &limits).filter(is_remembered);
             due.extend(forgotten.map(|serial| (Maintenance::Forget(serial), None)));
-            due.extend(policy.deleted_values(state.clone(), now).await);
-            due.extend(if has_swept { None } else { policy.space(node, store, now) });
+            due.extend(policy.due_for_deleted_values(state.clone(), now).await);
+            due.extend(if has_swept { None } else { policy.due_for_space(node, store, now) });
         }
         let should_sweep = (has_swept || space_checked_at == now) && policy.is_leader && store.needs_sweep();
         drop(state);

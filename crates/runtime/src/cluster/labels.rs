@@ -8,7 +8,8 @@ use stateright::actor::Id;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// The interval between checks while no label is missing. The store may drop old labels.
+/// The interval between checks while no label is missing. The checks go on because the store may
+/// drop old labels.
 const PAUSE: Duration = Duration::from_secs(10);
 /// The interval between checks while some labels are missing.
 const SHORT_PAUSE: Duration = Duration::from_millis(20);

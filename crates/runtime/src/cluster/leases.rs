@@ -1,4 +1,5 @@
-//! Drives [`LeaseTimers`] with a clock, and proposes the lease expiries and reports that are due.
+//! Drives [`LeaseTimers`] with a clock. Proposes the expiry of leases that have run out, and the
+//! reports by which nodes exchange the remaining times of leases.
 
 use super::maintenance::{submit, until_level};
 pub use crate::compat::start::maintain as run;
@@ -14,20 +15,29 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// The time between two ticks. A lease can expire up to two ticks late: one tick until the timers
-/// see its renewal, and one until they see its end.
+/// The time between two updates (*ticks*) of the lease timers. A lease can expire up to two ticks
+/// late: the timers need one tick to notice its renewal, and another to notice its end.
 #[doc(hidden)]
 pub const TICK: Duration = Duration::from_millis(100);
-/// The delay before an expiry or a report is proposed. A tick counts whole milliseconds and carries
-/// the remainder over to the next tick, so a new timer can run up to 1 ms ahead.
+/// The delay before an expiry or a report of remaining times is proposed, which keeps a lease from
+/// ending early. The timers count whole milliseconds and carry the remainder over to their next
+/// update, so a new timer can run up to 1 ms ahead.
 #[doc(hidden)]
 pub const ROUNDING: Duration = Duration::from_millis(1);
 /// The minimum time that a read barrier waits for a quorum, in milliseconds.
 #[doc(hidden)]
 pub const BARRIER_TIMEOUT_MS: u32 = 2000;
-/// The pause after a failed barrier. It is short, because the barrier competes with clients for the
-/// permits of a busy node.
+/// The pause before a failed read barrier is retried. It is short, because on a busy node the
+/// barrier competes with client requests for admission.
 const BARRIER_PAUSE: Duration = Duration::from_millis(10);
+
+/// The TTL of a lease, and how much of it is left.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct LeaseTimes {
+    pub ttl: Duration,
+    pub remaining: Duration,
+}
 
 /// The lease timers of a node. Clones share them.
 #[derive(Clone, Debug, Default)]
@@ -50,20 +60,24 @@ impl Timers {
         // Copy the timers instead of holding the lock during the sort, because renewals wait for
         // it.
         let timers = self.timers.lock().clone();
-        // Leases that were granted within one tick have the same deadline.
+        // Break ties by `serial`, because leases that were granted within one tick have the same
+        // deadline.
         ids.sort_by_cached_key(|id| store.lease(*id).map(|lease| (timers.remaining_ms(*id, lease), lease.serial)));
     }
 
     /// Returns the TTL of a lease and its remaining time, or `None` if the timers have not seen it.
     #[doc(hidden)]
-    pub fn ttl_and_remaining(&self, id: LeaseId) -> Option<(Duration, Duration)> {
+    pub fn ttl_and_remaining(&self, id: LeaseId) -> Option<LeaseTimes> {
         let timers = self.timers.lock();
         let lease = timers.lease(id)?;
-        Some((Duration::from_secs(lease.ttl.unsigned_abs()), Duration::from_millis(timers.remaining_ms(id, lease))))
+        Some(LeaseTimes {
+            ttl: Duration::from_secs(lease.ttl.unsigned_abs()),
+            remaining: Duration::from_millis(timers.remaining_ms(id, lease)),
+        })
     }
 
-    /// Waits until [`LeaseTimers::is_catching_up`] ends, or until the `deadline`. Returns whether
-    /// it had to wait.
+    /// Waits until the remaining times of the leases are reliable (see
+    /// [`LeaseTimers::is_catching_up`]), or until `deadline`. Returns whether it had to wait.
     #[doc(hidden)]
     pub async fn catch_up(&self, level: u32, deadline: Instant) -> bool {
         let mut ticked = self.ticked.subscribe();
@@ -77,7 +91,8 @@ impl Timers {
     }
 }
 
-/// The logic of a lease tick. It has no clock or channel, so that the simulation can run it too.
+/// Advances the lease timers, and says which commands are due. It has no clock or channel of its
+/// own, so that the simulation can run it too.
 #[doc(hidden)]
 pub struct Ticker {
     timers: Timers,
@@ -85,7 +100,7 @@ pub struct Ticker {
 }
 
 impl Ticker {
-    /// Counts time for `timers` from `now` on.
+    /// Creates a ticker that advances `timers` by the time that passes after `now`.
     pub fn new(timers: Timers, now: std::time::Instant) -> Ticker {
         Ticker { timers, counted_until: now }
     }
@@ -96,8 +111,9 @@ impl Ticker {
         elapsed_ms
     }
 
-    /// Advances the timers to `now`. `has_passed` says whether a read barrier has passed since the
-    /// last call. The caller must obtain `state` before it reads the clock.
+    /// Advances the timers to `now`. `has_passed` says whether a linearizable read barrier has
+    /// succeeded since the last call, which proves contact with a quorum. The caller must obtain
+    /// `state` before it reads the clock for `now`.
     pub fn observe(&mut self, now: std::time::Instant, status: &Status, has_passed: bool, state: &Executor<Mvcc>) {
         let contact =
             status.leader.map_or(Contact::NoLeader, |_| if has_passed { Contact::Quorum } else { Contact::Leader });
@@ -105,8 +121,9 @@ impl Ticker {
         self.timers.timers.lock().observe(elapsed_ms, contact, state);
     }
 
-    /// Adopts the node's current timeouts. Call this only after evidence of a quorum: timeouts grow
-    /// during an outage, and the longer ones would make that outage count against the leases.
+    /// Tells the timers how much the node currently extends its timeouts for slow links and disks.
+    /// Call this only after contact with a quorum. Timeouts grow during an outage, and with the
+    /// longer timeouts the timers would count the outage against the leases' TTLs.
     pub fn set_timeouts(&self, timeouts: Timeouts) {
         self.timers.timers.lock().set_allowance(timeouts.extend_ms(0));
     }
@@ -117,7 +134,8 @@ impl Ticker {
         self.timers.timers.lock().tick(elapsed_ms, status.leader.is_some(), store);
     }
 
-    /// See [`LeaseTimers::needs_barrier`].
+    /// Whether the timers need a read barrier to confirm contact with a quorum: see
+    /// [`LeaseTimers::needs_barrier`].
     pub fn needs_barrier(&self) -> bool {
         self.timers.timers.lock().needs_barrier()
     }
@@ -128,19 +146,21 @@ impl Ticker {
         (!due.is_empty()).then(|| Act::Apply(Maintenance::Expire(due).into()))
     }
 
-    /// Returns the report to propose after [`ROUNDING`], if any: see [`LeaseTimers::take_report`].
+    /// Returns the report of the leases' remaining times that is due, if any: see
+    /// [`LeaseTimers::take_report`]. The node proposes it after [`ROUNDING`].
     pub fn take_report(&self, status: &Status) -> Option<Act<Command>> {
         status.leader.and_then(|_| self.timers.timers.lock().take_report()).map(|report| Act::Apply(report.into()))
     }
 
-    /// See [`LeaseTimers::reported`].
+    /// Tells the timers whether the report from [`Ticker::take_report`] was applied: see
+    /// [`LeaseTimers::reported`].
     pub fn reported(&self, is_applied: bool) {
         self.timers.timers.lock().reported(is_applied);
     }
 }
 
-/// Ticks `timers`, and proposes the expiries and reports that are due. Runs until the task is
-/// aborted.
+/// Advances `timers` every [`TICK`], and proposes the lease expiries and the reports of remaining
+/// times that are due. Runs until the task is aborted.
 #[doc(hidden)]
 pub async fn expire(node: &NodeHandle<Mvcc>, timers: &Timers) -> Option<()> {
     until_level(node, LEVEL).await?;
@@ -162,7 +182,8 @@ pub async fn expire(node: &NodeHandle<Mvcc>, timers: &Timers) -> Option<()> {
             Some(passed) = OptionFuture::from(barrier.as_mut()) => (barrier, has_passed) = (None, passed),
         }
         let status = node.status().borrow().clone();
-        // Subscribe only for this one state: a lasting subscription would slow down every write.
+        // Subscribe to the applied states just long enough to get one. A permanent subscription
+        // would slow down every write.
         let Ok(state) = node.applied_states().next().await else { continue };
         ticker.observe(Instant::now().into_std(), &status, has_passed, &state);
         let has_applied_more = std::mem::replace(&mut applied, state.applied) < state.applied;

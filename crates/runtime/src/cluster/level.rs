@@ -1,8 +1,8 @@
 //! The feature level: a cluster-wide number that enables the features of newer releases. Until it
 //! is raised, any node can still be downgraded to the previous release.
 //!
-//! A new cluster starts at the newest level. [`paxos_model::replica::founding`] has the rule; the
-//! node only marks the store that it creates.
+//! A new cluster starts at the newest level, by the rule in [`paxos_model::replica::founding`].
+//! This module only marks a newly created store as that of an initial member.
 //!
 //! An existing cluster is raised automatically if `raise_level_after_ms` is set. The leader waits
 //! until all peers are connected and support the next level. Once that has been true for
@@ -27,8 +27,9 @@ use tokio::time::{Instant, sleep};
 /// The interval at which the leader checks which level its peers support.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Returns whether the node with the directory `data` starts for the first time. If so, and if new
-/// clusters start above level 0, marks `store` as that of an initial member.
+/// Returns whether the node with the directory `data` starts for the first time. If so, and if
+/// `level`, the feature level for new clusters, is above 0, marks `store` as the store of an
+/// initial member.
 ///
 /// Call this before [`pins::Pins::open`]. Every release creates `peers.json` at its first start, so
 /// a store next to that file is never marked, even if it is empty. After a crash before the file
@@ -112,9 +113,9 @@ pub fn next(log: &Common, versions: &PeerVersions, file: &Settings, this_node: u
     }
 }
 
-/// Raises the feature level by one whenever all members have supported the next level for `time`,
-/// if this node leads. Runs until the highest level is reached or the task is aborted. `file` has
-/// the settings of this node's configuration file.
+/// While this node leads, raises the feature level by one whenever all members have supported the
+/// next level for the duration `time`. Runs until the highest level is reached or the task is
+/// aborted. `file` has the settings of this node's configuration file.
 pub(crate) async fn run<M: Hosted>(
     node: NodeHandle<M>,
     versions: Arc<PeerVersions>,

@@ -29,13 +29,13 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// regularly samples how far it has applied the log. A session is ended if its last use precedes a
 /// sample that is at least one session timeout old.
 ///
-/// The minimum time between two samples is the *step*: the session timeout divided by `STEPS`. A
-/// session can outlive its timeout by about one step, plus up to [`INTERVAL`] until the next check.
+/// The minimum time between two samples is the session timeout divided by this number. A session
+/// can outlive its timeout by about that time, plus up to [`INTERVAL`] until the next check.
 const STEPS: u32 = 16;
-/// The shortest step.
+/// The lower bound on the time between two samples of the applied slot.
 const STEP_MIN: Duration = Duration::from_millis(50);
-/// The most deleted keys that one command forgets. A longer command would delay the heartbeats of
-/// the node that applies it.
+/// The maximum number of tombstones (deleted keys) that one command removes. A larger command would
+/// delay the heartbeats of the node that applies it.
 const COLLECT_MAX: usize = 4096;
 /// How many slots must be decided after a snapshot's slot before every node has saved that
 /// snapshot. A node does not save a new snapshot at once, but together with its next votes.
@@ -53,20 +53,21 @@ const TIMEOUT_MS: u32 = 5000;
 pub(super) struct Samples(VecDeque<(Instant, Slot)>);
 
 impl Samples {
-    fn step(timeout: Duration) -> Duration {
+    fn sample_interval(timeout: Duration) -> Duration {
         (timeout / STEPS).max(STEP_MIN)
     }
 
     /// Returns the interval between two rounds of maintenance.
-    pub(super) fn pause(limits: &Limits) -> Duration {
-        limits.session_timeout.map_or(INTERVAL, |time| Samples::step(time).min(INTERVAL))
+    pub(super) fn check_interval(limits: &Limits) -> Duration {
+        limits.session_timeout.map_or(INTERVAL, |time| Samples::sample_interval(time).min(INTERVAL))
     }
 
-    /// Records `present`, and returns the value that the number had one session timeout ago.
+    /// Records `present`, the current value of the sampled number, and returns the value that the
+    /// number had one session timeout ago.
     pub(super) fn value_at_timeout(&mut self, now: Instant, present: u64, limits: &Limits) -> Option<u64> {
         let time = limits.session_timeout?;
-        self.record(now, present, Samples::step(time));
-        self.ago(now, time)
+        self.record(now, present, Samples::sample_interval(time));
+        self.value_ago(now, time)
     }
 
     /// Adds a sample if the latest one is at least a `step` old.
@@ -78,7 +79,7 @@ impl Samples {
 
     /// Returns how far this node had applied the log `time` ago: the slot of the latest sample that
     /// is at least that old. Returns `None` if this node has not run for that long.
-    fn ago(&mut self, now: Instant, time: Duration) -> Option<Slot> {
+    fn value_ago(&mut self, now: Instant, time: Duration) -> Option<Slot> {
         let old = |sample: Option<&(Instant, Slot)>| sample.is_some_and(|(at, _)| now.duration_since(*at) >= time);
         while old(self.0.get(1)) {
             self.0.pop_front();
@@ -92,14 +93,14 @@ pub async fn run<M: Hosted>(node: NodeHandle<M>, limits: Limits) {
     let mut samples = Samples::default();
     let mut last_fill = None;
     loop {
-        sleep(Samples::pause(&limits)).await;
+        sleep(Samples::check_interval(&limits)).await;
         let (applied, is_leader, tombstones, full) = {
             let status = node.status();
             let status = status.borrow();
             (status.applied, status.role == "leader", status.tombstones, status.full)
         };
         let now = Instant::now();
-        // Followers collect samples, too, since each of them may lead next.
+        // Followers sample their applied slot too, since any of them may become the next leader.
         let unused = samples.value_at_timeout(now, applied, &limits);
         if !is_leader {
             continue;
@@ -111,8 +112,8 @@ pub async fn run<M: Hosted>(node: NodeHandle<M>, limits: Limits) {
             collect_tombstones(&node, limits.tombstones_max).await;
         }
         // If the store is nearly full, force a snapshot to free log space. If nothing was applied
-        // since the last forced snapshot, wait `FILL_RETRY_INTERVAL` before repeating it. Until then the
-        // node may be keeping its log for a peer, so another snapshot might free nothing.
+        // since the last forced snapshot, wait `FILL_RETRY_INTERVAL` before repeating it. Until then
+        // the node may be keeping its log for a peer, so another snapshot might free nothing.
         let can_compact_log = node.vitals().space().1.is_some();
         if full
             && !can_compact_log
@@ -148,8 +149,9 @@ async fn collect_tombstones<M: Hosted>(node: &NodeHandle<M>, tombstones_max: usi
         let mut machine = executor.machine;
         let there = machine.tombstones();
         let Some(command) = M::collect(there.saturating_sub(COLLECT_MAX).max(tombstones_max) as u64) else { return };
-        // Try the command on a copy of the machine first. It may change nothing, because deleted
-        // keys with very high versions cannot be forgotten. Such a command is not worth a slot.
+        // Try the command on a copy of the state machine first, and do not propose it if it changes
+        // nothing. That can happen because deleted keys with very high versions cannot be
+        // forgotten.
         machine.apply(&command);
         let left = machine.tombstones();
         if left >= there || submit(node, Act::Apply(command)).await.is_none() {
@@ -173,15 +175,15 @@ async fn fill_until_snapshot<M: Hosted>(node: &NodeHandle<M>, every: Slot) -> Op
     let begin = applied();
     let end = begin.next_multiple_of(every) + SAVED_AFTER;
     while applied() < end {
-        // This changes nothing: no session was last used before slot 0.
+        // This operation serves as a no-op, because no session was last used before slot 0.
         submit(node, Act::ExpireUnused(0)).await?;
     }
-    tracing::info!(begin, end, "the store is nearly full: filled the slots up to the next snapshot");
+    tracing::info!(begin, end, "the store is nearly full: proposed no-ops to force a snapshot, which frees the log");
     Some(applied())
 }
 
-/// Submits a command to this node. Returns `None` if it failed or its outcome is unknown; the next
-/// interval tries again.
+/// Submits a command to this node. Returns `None` if the command failed or its outcome is unknown.
+/// It is not retried here: callers try again in their next round.
 #[doc(hidden)]
 pub async fn submit<M: Hosted>(node: &NodeHandle<M>, act: Act<M::Command>) -> Option<Done<M::Reply>> {
     submit_in(node, None, act).await
@@ -237,7 +239,7 @@ pub(super) async fn until_level<M: Hosted>(node: &NodeHandle<M>, level: u32) -> 
     node.common().wait_for(|it| it.settings.as_ref().is_some_and(|it| it.level >= level)).await.ok().map(drop)
 }
 #[cfg(test)]
-#[allow(clippy::disallowed_methods, reason = "any moment will do, and there is no other way to have one")]
+#[allow(clippy::disallowed_methods, reason = "the test needs an arbitrary `Instant`, and only the clock provides one")]
 mod tests {
     use super::*;
 
@@ -249,7 +251,7 @@ mod tests {
         for ms in 0..100_000 {
             let now = begin + Duration::from_millis(ms);
             samples.record(now, ms, second);
-            let ago = samples.ago(now, 16 * second);
+            let ago = samples.value_ago(now, 16 * second);
             assert_eq!(ago, (ms >= 16_000).then(|| ms / 1000 * 1000 - 16_000), "at {ms}");
             assert!(samples.0.len() <= 18, "{}", samples.0.len());
         }

@@ -40,7 +40,8 @@ impl Members {
         self.of(self.common.borrow().settings.as_deref())
     }
 
-    /// Returns the members according to `settings`. `None` stands for feature level 0.
+    /// Returns the members according to `settings`. If `settings` is `None`, as at feature level 0,
+    /// returns the members in the configuration file.
     pub fn of(&self, settings: Option<&Settings>) -> BTreeMap<u64, Member> {
         match settings {
             None => (0..).zip(self.file.iter().cloned()).collect(),
@@ -48,8 +49,8 @@ impl Members {
         }
     }
 
-    /// Returns the members that an incomplete membership change is removing. The others may still
-    /// need them.
+    /// Returns the members that an incomplete membership change is removing. The remaining members
+    /// may still need data from them.
     pub fn leaving(&self, common: &Common) -> BTreeMap<u64, Member> {
         let Some(settings) = common.settings.as_ref().filter(|_| !common.is_complete) else { return BTreeMap::new() };
         let before = settings.configurations.iter().flat_map(|(_, before)| before.members.keys());

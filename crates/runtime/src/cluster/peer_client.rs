@@ -9,7 +9,8 @@ use std::time::Duration;
 use ureq::Agent;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// The upper bound on the allowance that is taken from a node's status.
+/// The upper bound on the extra timeout for slow links and disks that is read from a node's
+/// `/status`.
 const ALLOWANCE_MAX: Duration = Duration::from_secs(60);
 
 /// The credentials and the timeout with which a node queries other nodes over HTTP.
@@ -18,17 +19,19 @@ pub struct PeerClient {
     pub tls: Option<Arc<Tls>>,
     /// The bearer token, which is required if the cluster has users.
     pub token: Option<String>,
-    /// How much longer an answer may take than on fast links and disks.
+    /// Extra time that is added to the timeout of each request, for slow links and disks.
     pub allowance: Duration,
 }
 
-/// Returns the [`PeerClient::allowance`] that a node reports in its `/status`.
+/// Returns the extra time that a node adds to its timeouts for slow links and disks, as reported in
+/// `status`, the body of its `/status`.
 pub fn allowance_in(status: &Value) -> Duration {
     Duration::from_millis(status["allowance_ms"].as_u64().unwrap_or(0)).min(ALLOWANCE_MAX)
 }
 
 impl PeerClient {
-    /// Returns the timeout of a request. It is in whole seconds, because error messages show it.
+    /// Returns the timeout of a request. It is rounded down to whole seconds, because error
+    /// messages show it.
     fn timeout(&self) -> Duration {
         TIMEOUT + Duration::from_secs(self.allowance.as_secs())
     }

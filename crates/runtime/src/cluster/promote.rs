@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// The pause between two attempts.
+/// The pause between two attempts to promote learners.
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// Returns the learners that await promotion. A learner is listed only after it has registered its

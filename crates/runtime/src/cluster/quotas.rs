@@ -1,7 +1,7 @@
-//! Keeps the store of feature level 3 within the memory of this node.
+//! Keeps the replicated data within the memory of this node, from feature level 3 on.
 //!
-//! The node declares its limits in the log. A leader that runs out of memory hands over to a voter
-//! with a larger quota.
+//! The node records its memory quota and its request size limit in the log. A leader that runs out
+//! of memory hands the leadership over to a voter with a larger quota.
 
 use super::maintenance::{submit, until_level};
 use crate::machine::Hosted;
@@ -17,17 +17,20 @@ use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-/// The pause between two attempts to hand over or to declare the limits.
+/// The pause between two attempts to hand over the leadership, or to record this node's limits in
+/// the log.
 const PAUSE: Duration = Duration::from_millis(100);
-/// The interval at which the memory for deleting the largest lease is estimated again.
+/// The interval at which the node estimates how much memory it needs to delete the keys of the
+/// largest lease.
 const COUNT_PAUSE: Duration = Duration::from_secs(1);
-/// The initial pause between two handovers. It doubles each time, because a voter that has declared
-/// no quota may be just as full.
+/// The initial pause between two leadership handovers. It doubles each time, because a voter whose
+/// quota is unknown may be just as short of memory as this node.
 const HAND_OVER_PAUSE_MIN: Duration = Duration::from_millis(500);
 const HAND_OVER_PAUSE_MAX: Duration = Duration::from_secs(600);
 
-/// Returns the memory needed to delete the keys of the largest lease, in bytes. A store without
-/// headroom must keep this much free.
+/// Returns the memory needed to delete the keys of the largest lease, in bytes. If the data has
+/// grown without a memory quota, or beyond it, the node must reserve this much so that the lease
+/// can expire.
 fn largest_lease_bytes(store: &Mvcc, memory: Gauge) -> u64 {
     // Deleting long keys takes several times as much memory as the keys themselves.
     let may_matter = memory::used().is_some_and(|used| used > memory.limit() / 8);
@@ -35,25 +38,26 @@ fn largest_lease_bytes(store: &Mvcc, memory: Gauge) -> u64 {
     store.leases().take_while(|_| may_matter).map(of_lease).max().unwrap_or(0)
 }
 
-/// Declares the limits of node `number`, and hands over when it is out of memory. Runs until the
-/// task is aborted.
+/// Records the limits of this node, which has the number `number`, in the log. Also hands over the
+/// leadership when this node is out of memory. Runs until the task is aborted.
 pub async fn run(node: &NodeHandle<Mvcc>, number: u64, limits: OwnLimits) {
-    tokio::join!(declare(node, number, limits), hand_over(node, number));
+    tokio::join!(declare_limits(node, number, limits), hand_over_when_out_of_memory(node, number));
 }
 
 /// Hands the leadership to a voter with more memory whenever this node leads and is out of memory.
 /// Such a leader proposes no values, so it would block the writes of all nodes.
-async fn hand_over(node: &NodeHandle<Mvcc>, this_node: u64) {
+async fn hand_over_when_out_of_memory(node: &NodeHandle<Mvcc>, this_node: u64) {
     let mut pause = HAND_OVER_PAUSE_MIN;
     let mut attempts = 0;
     loop {
         sleep(PAUSE).await;
-        node.memory.until(|pressure| pressure == Pressure::Exhausted).await;
+        node.memory.wait_for_pressure(|pressure| pressure == Pressure::Exhausted).await;
         if node.status().borrow().role != "leader" {
             continue;
         }
         let Ok(state) = node.applied_states().next().await else { continue };
-        // The system may grant less than the quota.
+        // The operating system may provide less memory than the quota. If its limit is reached,
+        // treat the memory in use as the quota.
         let granted = memory::used().filter(|_| node.memory.headroom() == Headroom::Exhausted);
         let quota = node.memory.quota().min(granted.unwrap_or(u64::MAX));
         let is_outgrown = Mvcc::has_outgrown(&state, this_node);
@@ -61,7 +65,7 @@ async fn hand_over(node: &NodeHandle<Mvcc>, this_node: u64) {
         let peers = node.vitals().read().peers;
         drop(state);
         larger.retain(|voter| peers.iter().any(|peer| !peer.silent && peer.node == *voter));
-        // A voter that lags ignores the request, so try the candidates in turn.
+        // A voter that lags ignores the request to take over, so try the candidates in turn.
         let Some(&successor) = larger.get(attempts % larger.len().max(1)) else { continue };
         tracing::warn!(successor, "handing over: this node is out of memory");
         node.hand_over(Some(Id::from(successor as usize)));
@@ -71,14 +75,15 @@ async fn hand_over(node: &NodeHandle<Mvcc>, this_node: u64) {
     }
 }
 
-/// Keeps this node's declaration in the log up to date, and reserves memory for lease expiry.
-async fn declare(node: &NodeHandle<Mvcc>, number: u64, limits: OwnLimits) -> Option<()> {
+/// Keeps the log's record of this node's memory quota and request size limit up to date. Also
+/// reserves the memory needed to delete the keys of an expiring lease.
+async fn declare_limits(node: &NodeHandle<Mvcc>, number: u64, limits: OwnLimits) -> Option<()> {
     until_level(node, LEVEL_3).await?;
     loop {
         let state = node.applied_states().next().await.ok()?;
         let memory = node.memory;
         let declaration = state.machine.ceiling().map(|_| Declaration {
-            memory_bytes: memory.enforce(!state.machine.is_upgraded()),
+            memory_bytes: memory.enforce_default_quota(!state.machine.is_upgraded()),
             request_bytes: limits.bytes,
         });
         let is_declared = declaration == Some(state.machine.declaration(number));

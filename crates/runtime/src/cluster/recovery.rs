@@ -18,22 +18,25 @@ use stateright::actor::{Actor, Id, Out};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The file that marks an old data directory as retired. It holds the command that starts the new
-/// node.
+/// The file that marks a data directory as retired, which means that a new node has taken over its
+/// data. The file holds the command that starts the new node.
 pub const RETIRED_FILE: &str = "retired";
 
-/// Returns the digest of a `command`, which the planner uses to compare commands.
+/// Returns a checksum of `command`, the command line that starts a new node. A recovery compares
+/// such commands by their checksums.
 pub fn digest(command: &[u8]) -> u32 {
     crc32fast::hash(command)
 }
 
-/// If the node in `data` was retired, returns the digest of the command that starts its successor.
+/// If the directory `data` has a [`RETIRED_FILE`], returns the checksum of the command in that
+/// file, which starts the node that has taken over the data.
 pub fn retired_for(data: &Path) -> Option<u32> {
     let path = data.join(RETIRED_FILE);
     path.exists().then(|| digest(&fs::read(path).unwrap_or_default()))
 }
 
-/// The contents of a survivor's data directory. No node can start on it while this value exists.
+/// The contents of the data directory of a surviving node, from which a recovery creates a new
+/// cluster. No node can start on the directory while this value exists.
 pub struct OldStore<M: Hosted> {
     pub identity: Identity,
     pub stored: StoredOf<M>,
@@ -42,15 +45,16 @@ pub struct OldStore<M: Hosted> {
     pub voted: Executor<M>,
     /// Whether the node has applied its own removal.
     pub has_left: bool,
+    /// The summary of this store from which the recovery is planned.
     pub facts: Survivor,
     pub data: PathBuf,
     _lock: Option<Lock>,
 }
 
 impl<M: Hosted> OldStore<M> {
-    /// Reads the directory `data`. It writes nothing, so an earlier release can still open its
-    /// store. `initial_members` is the size of the cluster at bootstrap, or 0 if the node joined
-    /// later.
+    /// Reads the directory `data` without writing to it, so that an earlier release can still open
+    /// the store. `initial_members` is the size of the cluster at bootstrap, or 0 if the node
+    /// joined later.
     pub fn read(data: &Path, initial_members: usize, config: &Options) -> Result<Self, OpenError> {
         let _lock = lock_for_reading(data);
         let (identity, stored) = peek_locked::<M>(data, _lock.as_ref())?;

@@ -1,4 +1,5 @@
-//! Registers the addresses and the disk ID of a starting node in the log, if the log's differ.
+//! Registers the addresses and the disk ID of a starting node in the log, unless the log already
+//! has the same values.
 
 use crate::cluster::maintenance::submit_in_own_session;
 use crate::identity::pins::Pins;

@@ -5,7 +5,7 @@
 use crate::advice::Setup;
 use crate::cluster::maintenance::submit_in_own_session;
 use crate::errors::{Failure, LOST_VOTES};
-use crate::identity::identity_files::{self, IdentityContent, IdentityFiles, version};
+use crate::identity::identity_files::{self, IdentityContent, IdentityFiles, binary_version};
 use crate::identity::pins::{self, Pins};
 use crate::machine::Hosted;
 use crate::node::NodeHandle;
@@ -22,7 +22,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// The repair of this node's store. It holds the lock of the data directory.
+/// A repair of this node's damaged store that is in progress. It holds the lock on the data
+/// directory.
 pub struct Repair {
     data: PathBuf,
     content: IdentityContent,
@@ -30,17 +31,28 @@ pub struct Repair {
     _lock: Lock,
 }
 
+/// What a node with a damaged store needs to ask its peers for a repair.
+pub struct StartedRepair<M: Hosted> {
+    pub repair: Repair,
+    /// An empty store in memory, on which the node runs until the peers grant the repair.
+    pub store: MemoryStore<M>,
+    /// The identity with which the node asks for the repair in its handshakes.
+    pub pins: Pins,
+}
+
 impl Repair {
-    /// Begins a repair after node `number` has stopped, or failed to start, with `failure`. If its
-    /// store is damaged and may be repaired, returns an empty store and the [`Pins`] with which the
-    /// node asks its peers for the repair. Otherwise returns the error, with the reason why there
-    /// is no repair.
+    /// Begins a repair after node `number` has stopped, or failed to start, with `failure`. If the
+    /// node's store is damaged and may be repaired, returns what the node needs to ask its peers
+    /// for the repair. Otherwise returns the message of `failure`, with the reason why no repair is
+    /// possible.
     pub fn begin<M: Hosted>(
-        (config, index): (&Options, usize),
+        config: &Options,
+        index: usize,
         number: u64,
         is_enabled: bool,
-        (mut failure, setup): (Failure, &Setup),
-    ) -> Result<(Repair, MemoryStore<M>, Pins), String> {
+        mut failure: Failure,
+        setup: &Setup,
+    ) -> Result<StartedRepair<M>, String> {
         let data = &config.nodes[index].data;
         let cause = failure.cause().clone();
         let steps = setup.lost_disk_advice(true);
@@ -54,7 +66,7 @@ impl Repair {
             |note: &str| format!("{error}{note}. {steps}. If no other node has the data, restore a backup");
         let damage_in_disk_ids = match failure {
             Failure::Damaged(_) => None,
-            Failure::DamagedDiskIds(_) => identity_files::damage(|name| std::fs::read(data.join(name))),
+            Failure::DamagedDiskIds(_) => identity_files::find_damage(|name| std::fs::read(data.join(name))),
             Failure::Lost(_) => return Err(advise_replacement("")),
             Failure::OutOfMemory(_) | Failure::Other(_) => return Err(error),
         };
@@ -62,22 +74,27 @@ impl Repair {
         let damage = Damage {
             may_repair: is_enabled,
             has_files_aside: data.join(set_aside::DIRECTORY).try_exists().unwrap_or(true),
-            is_new_version: content.opened_by != Some(version()),
+            is_new_version: content.opened_by != Some(binary_version()),
             second_store_fits: set_aside::second_store_fits(data),
         };
         let identity =
             Identity::start_damaged(Id::from(number as usize), content.record.clone(), damage, rand::random());
-        // Read the files again: the damage counts only if a second read confirms it.
+        // Open the store again. It counts as damaged only if this second read fails too.
         let cluster = config.cluster_of::<M>();
-        let opened =
-            DiskStore::<M>::with_memory(data, &cluster, number, config.store_max_mib << 20, config.storage_options());
+        let opened = DiskStore::<M>::open_with_options(
+            data,
+            &cluster,
+            number,
+            config.store_max_mib << 20,
+            config.storage_options(),
+        );
         let loaded = opened.and_then(|mut store| store.load());
         let loaded =
             loaded.and_then(|_| damage_in_disk_ids.map_or(Ok(()), |why| Err(OpenError::Damaged(data.clone(), why))));
         if loaded.is_ok() {
             return Err(format!("{cause}. But a second check found no damage: start the node again"));
         }
-        let identity = identity.map_err(|why| advise_replacement(&format!(". {}", explain(why))))?;
+        let identity = identity.map_err(|why| advise_replacement(&format!(". {}", explain_no_repair(why))))?;
         let (Err(OpenError::Damaged(_, why)), Ok(lock)) = (loaded, lock(data)) else {
             return Err(advise_replacement(""));
         };
@@ -85,11 +102,11 @@ impl Repair {
         let store = StoreIdentity { store: StoreId(content.record.store), ..StoreIdentity::new(&cluster, number) };
         let pins = Pins::for_repair(number, identity, content.clone())?;
         let repair = Repair { data: data.clone(), content, granted: pins.successor.subscribe(), _lock: lock };
-        Ok((repair, MemoryStore::with_identity(store), pins))
+        Ok(StartedRepair { repair, store: MemoryStore::with_identity(store), pins })
     }
 
     /// Waits until the peers have registered the new disk ID, and returns the new store's record.
-    pub async fn granted(&mut self) -> Record {
+    pub async fn until_granted(&mut self) -> Record {
         let record = self.granted.wait_for(Option::is_some).await.ok().and_then(|record| record.clone());
         match record {
             Some(record) => record,
@@ -97,12 +114,12 @@ impl Repair {
         }
     }
 
-    /// Saves the `record` of the new store. From then on, opening the directory finishes the
-    /// repair.
-    pub fn accept(self, record: Record) -> Result<(), String> {
+    /// Saves `record`, the identity record of the new store. The next time that the data directory
+    /// is opened, the damaged files are moved aside and the new store is created.
+    pub fn save_new_identity(self, record: Record) -> Result<(), String> {
         let Repair { data, content, .. } = self;
         if !set_aside::second_store_fits(&data) {
-            return Err(format!("{} is damaged. {}", data.display(), explain(NoRepair::NoSpace)));
+            return Err(format!("{} is damaged. {}", data.display(), explain_no_repair(NoRepair::NoSpace)));
         }
         let content = IdentityContent { record, opened_by: None, awaits_store: true, ..content };
         let saved = set_aside::prepare(&data, &[pins::RECORD_FILE, pins::FILE]);
@@ -111,14 +128,16 @@ impl Repair {
     }
 }
 
-/// If a repair was accepted, sets the damaged files aside and creates the new store.
-pub(crate) fn finish<M: Hosted>(config: &Options, index: usize, (number, joins): (u64, bool)) -> Result<(), String> {
+/// Finishes a repair if the identity record of the new store has been saved: moves the damaged
+/// files aside, and creates the new store. `joins` says whether the node joined a running cluster.
+pub(crate) fn finish<M: Hosted>(config: &Options, index: usize, number: u64, joins: bool) -> Result<(), String> {
     let data = &config.nodes[index].data;
     let accepted = || IdentityFiles::new(data).read_record().ok().flatten().filter(|content| content.awaits_store);
     let Some(_lock) = accepted().map(|_| lock(data)).transpose().map_err(|error| error.to_string())? else {
         return Ok(());
     };
-    // Another process may have finished it before this one had the lock.
+    // Read the record again: another process may have finished the repair before this process got
+    // the lock.
     let Some(content) = accepted() else { return Ok(()) };
     let store =
         StoreIdentity { store: StoreId(content.record.store), ..StoreIdentity::new(&config.cluster_of::<M>(), number) };
@@ -132,14 +151,14 @@ pub(crate) fn finish<M: Hosted>(config: &Options, index: usize, (number, joins):
     Ok(())
 }
 
-fn explain(why: NoRepair) -> String {
+fn explain_no_repair(why: NoRepair) -> String {
     let why = match why {
         NoRepair::TurnedOff => "the node was started with --no-repair",
         NoRepair::Fenced => "this store is fenced, or belongs to another node",
-        NoRepair::Unsupported => "that needs feature level 3 and three voters",
+        NoRepair::Unsupported => "a repair needs feature level 3 and three voters",
         NoRepair::FilesAside => {
             "the files of an earlier repair are still in the subdirectory `damaged`. To have it repaired instead, \
-             check the disk, move that out of the data directory, and start the node again"
+             check the disk, move that subdirectory out of the data directory, and start the node again"
         }
         NoRepair::NewVersion => {
             "this version has never opened the store, so it may be wrong about the damage. Try the previous version \
@@ -150,7 +169,7 @@ fn explain(why: NoRepair) -> String {
              node again"
         }
     };
-    format!("Its peers do not repair it, because {why}")
+    format!("The peers do not repair this node, because {why}")
 }
 
 /// Takes the next repair step for each damaged peer that has answered a handshake. Runs until the

@@ -24,9 +24,10 @@ use tokio::time::sleep;
 
 /// The timeout of the read barrier that precedes an admission, in milliseconds.
 const TIMEOUT_MS: u32 = 2000;
-/// The maximum number of steps for one newcomer. After that, it must dial again.
+/// The maximum number of steps that this node takes to admit one new disk. If they do not suffice,
+/// the admission continues when that peer dials again.
 const STEPS_MAX: usize = 16;
-/// The pause while a membership change completes.
+/// How long an admission waits before it checks again whether a membership change is complete.
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// Admits the new disk of each peer that the operator has declared replaced, as soon as that is
@@ -41,7 +42,7 @@ pub(crate) async fn run<M: Hosted>(pins: Arc<Pins>, node: NodeHandle<M>) {
             } else {
                 let why = format_args!(
                     "node {peer} was replaced and is back, and must wait until this node reaches a majority of the \
-                     others. If these are lost for good, stop this node and run `node recover`"
+                     others. If those nodes are lost for good, stop this node and run `node recover`"
                 );
                 log_throttle::warn("not admitted yet", "newcomer", why);
             }
@@ -55,7 +56,8 @@ pub(crate) async fn run<M: Hosted>(pins: Arc<Pins>, node: NodeHandle<M>) {
     }
 }
 
-/// Takes the steps that admit the disk `store` of `peer`. `barrier` is a current read index.
+/// Takes the steps that admit `peer` with its new disk ID `store`. `barrier` is the read index of a
+/// linearizable read that has just succeeded.
 async fn admit<M: Hosted>(peer: u64, store: StoreId, barrier: Slot, pins: &Pins, node: &NodeHandle<M>) {
     for _ in 0..STEPS_MAX {
         // The peer may meanwhile have lost this disk too, and dialed with yet another one.

@@ -1,5 +1,5 @@
-//! Scrubs the data directory periodically, and reports damage in the log, to `kv doctor` and as a
-//! metric.
+//! Periodically reads the data directory to find damage (a *scrub*). Reports damage in the node's
+//! log output, to `kv doctor` and as a metric.
 
 use crate::identity::identity_files;
 use crate::node::health::vitals::Vitals;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The pause between two passes is this many times as long as the last pass, and at least
+/// The pause between two scrubs is this many times the duration of the last scrub, and at least
 /// [`PAUSE_MIN`].
 const PAUSE_FACTOR: u32 = 4;
 const PAUSE_MIN: Duration = Duration::from_secs(5);
@@ -34,7 +34,7 @@ impl ScrubThread {
         let (keep_alive, stop) = bounded(0);
         let scrubbing = ScrubThread { scrub: Arc::new(scrub), vitals: vitals.clone(), _keep_alive: keep_alive };
         let scrub = scrubbing.scrub.clone();
-        // Register the metric now, because the first scrape may come before the thread runs.
+        // Register the metric now, because Prometheus may ask for it before the thread runs.
         let passes = metrics::counter!("paxos_scrubs_total", group::labels(&[("node", &node)]));
         passes.increment(0);
         group::spawn("scrub", move || run(&scrub, &vitals, remedy, &passes, &stop))
@@ -42,8 +42,8 @@ impl ScrubThread {
         Ok(scrubbing)
     }
 
-    /// Evicts the files from the page cache if they are damaged, so that the next start sees the
-    /// damage. Call this once the store is closed.
+    /// If the store's files are damaged, evicts them from the page cache, so that the next start
+    /// reads the damage from the disk. Call this once the store is closed.
     pub(crate) fn after_close(&self) {
         if self.vitals.read().damage.is_some()
             && let Err(error) = self.scrub.evict()
@@ -61,8 +61,8 @@ fn run(scrub: &Scrub, vitals: &Vitals, remedy: &str, passes: &metrics::Counter, 
     let mut wait = PAUSE_MIN;
     while pause(wait) {
         let begin = Instant::now();
-        let check_identity_files = || identity_files::damage(|name| scrub.read(name));
-        // Damage in these files counts only if a second read confirms it.
+        let check_identity_files = || identity_files::find_damage(|name| scrub.read(name));
+        // The identity files count as damaged only if a second read fails too.
         let ended = match check_identity_files().and_then(|_| check_identity_files()) {
             Some(why) => Err(ScrubError::Damaged(why)),
             None => scrub.pass(&pause),

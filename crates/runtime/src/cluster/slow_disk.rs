@@ -1,8 +1,9 @@
-//! Logs a slow disk, and makes a leader hand over if its disk stays much slower than those of a
-//! majority.
+//! Logs a warning if this node's disk is slow. Makes a leader hand over the leadership if its disk
+//! stays much slower than the disks of a majority.
 //!
-//! A peer's round trip includes its sync, so it gives the leader an upper bound on that peer's sync
-//! time. This module only chooses when to hand over; the replica makes a handover safe at any time.
+//! A peer syncs its disk before it answers, so the round-trip time to a peer is an upper bound on
+//! that peer's sync time. This module only chooses when to hand over; the replica makes a handover
+//! safe at any time.
 
 use crate::machine::Hosted;
 use crate::node::NodeHandle;
@@ -13,21 +14,25 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The number of consecutive checks after which a disk counts as slow, counts as fast again, or
-/// causes a handover. Checks without a new sync do not count.
+/// The number of consecutive checks with a slow sync after which the disk counts as slow. Checks
+/// without a new sync do not count, here and in the next two constants.
 const CHECKS_UNTIL_SLOW: u32 = 3;
+/// The number of consecutive checks with a fast sync after which the disk counts as fast again.
 const CHECKS_UNTIL_FAST: u32 = 10;
+/// The leader hands over after this many consecutive checks have found a much faster majority.
 const CHECKS_UNTIL_HAND_OVER: u32 = 10;
-/// A peer is much faster if its round trip takes at most this fraction of the leader's sync time.
+/// A peer's disk counts as much faster than the leader's if the round trip to that peer takes at
+/// most this fraction of the leader's sync time.
 const FASTER_RATIO: f64 = 0.25;
-/// The minimum time between two handovers of one node. It doubles each time, because the cause may
-/// be the leader's extra load, which any leader would have.
+/// The initial minimum time between two handovers of one node. It doubles after each handover,
+/// because the disk may be slow only under the extra load of leading, which any leader would have.
 const PAUSE_MIN: Duration = Duration::from_secs(60);
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
 
-/// Returns the fastest voter, if this node's disk is slow and the much faster peers form a quorum
-/// without this node.
-fn successor(sync_ms: f64, peers: &[Contact], members: &Configuration) -> Option<Id> {
+/// Returns the voter that should take over the leadership: the one with the shortest round trip.
+/// Returns `None` unless this node's disk is slow, and the much faster peers form a quorum without
+/// this node.
+fn faster_successor(sync_ms: f64, peers: &[Contact], members: &Configuration) -> Option<Id> {
     let responsive = peers.iter().filter(|peer| !peer.silent);
     let timed = responsive.filter_map(|peer| Some((Id::from(peer.node as usize), peer.round_trip_ms?)));
     let faster = timed.filter(|(peer, ms)| members.is_voter(*peer) && *ms <= FASTER_RATIO * sync_ms);
@@ -55,7 +60,7 @@ impl DiskSpeed {
     }
 }
 
-/// Keeps the leadership from flapping.
+/// Limits how often this node hands over because of its disk, so that the leadership does not flap.
 #[derive(Default)]
 struct HandoverDamper {
     checks: u32,
@@ -64,7 +69,8 @@ struct HandoverDamper {
 }
 
 impl HandoverDamper {
-    /// Records whether a successor exists at this check, and returns whether to hand over now.
+    /// Records whether this check has found a much faster voter to take over, and returns whether
+    /// to hand over now.
     fn check(&mut self, has_successor: bool, now: Instant) -> bool {
         self.checks = if has_successor { self.checks + 1 } else { 0 };
         if self.checks < CHECKS_UNTIL_HAND_OVER || self.last.is_some_and(|(at, pause)| now < at + pause) {
@@ -95,9 +101,9 @@ pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, this_node: u64) {
             (false, _) => {}
         }
         let status = node.status().borrow().clone();
-        // At feature level 0 there are no settings, and no hand-over.
+        // At feature level 0 the log has no cluster settings, and a leader cannot hand over.
         let settings = node.common().borrow().settings.clone().filter(|_| status.role == "leader");
-        let to = settings.and_then(|settings| successor(sync_ms, &reading.peers, settings.latest()));
+        let to = settings.and_then(|settings| faster_successor(sync_ms, &reading.peers, settings.latest()));
         if damper.check(to.is_some(), Instant::now()) {
             let successor = to.map(usize::from);
             tracing::warn!(this_node, successor, sync_ms, "handing over: a majority has much faster disks");
@@ -117,7 +123,8 @@ mod tests {
     #[test]
     fn only_a_majority_of_much_faster_voters_gets_the_leadership() {
         let peer = |node, ms| Contact { node, round_trip_ms: Some(ms), ..Contact::default() };
-        let successor_for = |sync_ms, peers: [Contact; 2]| successor(sync_ms, &peers, &Configuration::of_voters(3));
+        let successor_for =
+            |sync_ms, peers: [Contact; 2]| faster_successor(sync_ms, &peers, &Configuration::of_voters(3));
         assert_eq!(successor_for(200.0, [peer(1, 50.0), peer(2, 3.0)]), Some(2.into()));
         assert_eq!(successor_for(200.0, [peer(1, 51.0), peer(2, 3.0)]), None);
         assert_eq!(successor_for(49.0, [peer(1, 1.0), peer(2, 1.0)]), None);

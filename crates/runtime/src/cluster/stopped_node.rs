@@ -2,6 +2,7 @@
 //! other nodes over HTTP.
 
 use crate::StoredOf;
+use crate::cluster::Member;
 use crate::cluster::peer_client::{PeerClient, allowance_in, ask, error_message, get};
 use crate::machine::Hosted;
 use crate::options::{NodeConfig, Options};
@@ -43,7 +44,7 @@ fn is_up_to_date(address: &str, client: &PeerClient) -> Result<(), String> {
 #[doc(hidden)]
 pub struct StoppedNode<'a, M: Hosted = Kv> {
     config: &'a Options,
-    /// The members of the configuration file; none if the node has joined.
+    /// The members in the configuration file. Empty if the node joined a running cluster.
     file: &'a [NodeConfig],
     number: usize,
     /// The store holds the decision of every slot below this one.
@@ -53,9 +54,9 @@ pub struct StoppedNode<'a, M: Hosted = Kv> {
 }
 
 impl<'a, M: Hosted> StoppedNode<'a, M> {
-    /// Replays `stored`, the durable state of node `number`. For a node that `has_joined`, the
-    /// nodes of `config` do not count.
-    pub fn new(config: &'a Options, (number, has_joined): (usize, bool), stored: Option<&StoredOf<M>>) -> Self {
+    /// Replays `stored`, the durable state of node `number`. If the node joined a running cluster
+    /// (`has_joined`), the list of nodes in `config` is ignored.
+    pub fn new(config: &'a Options, number: usize, has_joined: bool, stored: Option<&StoredOf<M>>) -> Self {
         let file = if has_joined { &[] } else { &config.nodes[..] };
         let replica = Replica::new(Configuration::of_voters(file.len()), config.of_replica());
         let state = replica.on_start(Id::from(number), &stored.cloned(), &mut Out::new());
@@ -77,29 +78,31 @@ impl<'a, M: Hosted> StoppedNode<'a, M> {
         identity::is_pair(&self.replica, &self.state, self.number.into(), peer.into())
     }
 
-    /// Whether `--accept-lost-writes` is allowed. The answer depends on the feature level, and an
-    /// undecided vote may be for a higher level, so votes count too.
+    /// Whether `--accept-lost-writes` is allowed, which depends on the feature level. The node may
+    /// have voted for an undecided entry of a higher level, so the highest level among its votes is
+    /// used.
     pub fn may_accept_lost_writes(&self) -> bool {
         let voted = self.state.durable.log.range(self.decided..).map(|(_, entry)| entry_level::<M>(entry));
         let level = voted.fold(self.state.executor.level(), u32::max);
         succession::may_accept_lost_writes(level)
     }
 
-    /// Returns the peer and client addresses of `node`: first those in the configuration file, then
-    /// those in the log.
-    fn addresses(&self, node: usize) -> impl Iterator<Item = (String, String)> {
-        let in_file = self.file.get(node).map(|known| (known.rpc.clone(), known.store.clone()));
+    /// Returns the known addresses of `node`: first those in the configuration file, then those in
+    /// the log.
+    fn addresses(&self, node: usize) -> impl Iterator<Item = Member> {
+        let in_file = self.file.get(node).map(|known| Member { rpc: known.rpc.clone(), store: known.store.clone() });
         let in_log = self.state.executor.settings.as_ref().and_then(|settings| settings.registration(node.into()));
-        let in_log = in_log.map(|known| (known.rpc.to_string(), known.http.to_string()));
-        let in_log = in_log.filter(|addresses| in_file.as_ref().is_none_or(|listed| listed.1 != addresses.1));
+        let in_log = in_log.map(|known| Member { rpc: known.rpc.to_string(), store: known.http.to_string() });
+        let in_log = in_log.filter(|addresses| in_file.as_ref().is_none_or(|listed| listed.store != addresses.store));
         in_file.into_iter().chain(in_log)
     }
 
-    /// Returns the first client address at which `node` answers, and its status. Several are tried,
-    /// because the configuration file may have the old address of a node that has moved.
+    /// Returns the first client address at which `node` answers, and the node's `/status`. Several
+    /// addresses are tried, because the configuration file may have the old address of a node that
+    /// has moved.
     fn find_status(&self, node: usize, client: &PeerClient) -> Result<(String, Value), String> {
         let mut tried = Vec::new();
-        for (_, address) in self.addresses(node) {
+        for Member { store: address, .. } in self.addresses(node) {
             match ask(&address, "/status", client) {
                 Ok(status) => return Ok((address, status)),
                 Err(why) => tried.push(format!("{address} ({why})")),
@@ -109,9 +112,9 @@ impl<'a, M: Hosted> StoppedNode<'a, M> {
     }
 
     fn client(&self) -> Result<PeerClient, String> {
-        let (address, _) = self.addresses(self.number).next().unwrap_or_default();
+        let address = self.addresses(self.number).next().unwrap_or_default().rpc;
         let open =
-            |options| tls::open(self.config, (options, self.config.serving.tls.clone()), self.number as u64, &address);
+            |options| tls::open(self.config, options, self.config.serving.tls.clone(), self.number as u64, &address);
         let tls = self.config.tls.as_ref().map(open).transpose()?.map(Arc::new);
         Ok(PeerClient { tls, token: self.state.executor.machine.peer_token(), ..PeerClient::default() })
     }

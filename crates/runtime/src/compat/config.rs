@@ -1,7 +1,8 @@
-//! The released form of the configuration file, which library users build and read.
+//! The configuration type of the public API, which library users build and read.
 //!
-//! [`Config`] has a field for each option of the first releases. Later options are read from a file
-//! like the others, and some have accessor methods.
+//! [`Config`] has a field for each option of the first releases, and cannot get more fields without
+//! breaking user code. Options that were added later are still read from the configuration file,
+//! and some have accessor methods.
 
 use crate::options::Options;
 use crate::options::node::{NodeOptions, Spelling};
@@ -23,8 +24,9 @@ pub struct Config {
     pub cluster: String,
     /// The nodes. A node's number is its index here.
     pub nodes: Vec<NodeConfig>,
-    /// Further options of the nodes, in the same order. [`Config::parse`] reads them from `nodes`.
-    /// They also hold the options for which `Config` has no field.
+    /// Further options of each node, in the same order as `nodes`. [`Config::parse`] reads them
+    /// from the file's `nodes` list. The first element also holds the cluster-wide options for
+    /// which `Config` has no field.
     pub details: Vec<NodeDetails>,
     /// How nodes send messages to each other.
     pub transport: Kind,
@@ -34,33 +36,37 @@ pub struct Config {
     /// The time between two heartbeats of a leader. Messages without an answer are sent again at
     /// the same interval.
     pub resend_ms: u64,
-    /// How many slots may be proposed and undecided at a time. It must be the same at every node.
-    /// From feature level 1 on, the value is replicated through the log instead of taken from here.
+    /// How many slots may be proposed and undecided at a time. The value must be the same at every
+    /// node. From feature level 1 on, nodes use the value in the replicated log instead of this
+    /// field.
     pub window: u64,
-    /// A batch that is not full is proposed only while fewer than this many slots are undecided. If
-    /// this is not set, the node adapts the number to the round trip time.
+    /// The leader proposes a partly filled batch only while fewer than this many slots are
+    /// undecided. If this option is not set, the node adapts the number to the round trip time.
     pub pipeline: u64,
-    /// The most operations in one slot.
+    /// The maximum number of operations that are batched into one log slot.
     pub batch_max: usize,
-    /// The number of slots from one snapshot to the next. It must be the same at every node. From
-    /// feature level 1 on, the value is replicated through the log instead of taken from here.
+    /// The number of slots from one snapshot to the next. The value must be the same at every node.
+    /// From feature level 1 on, nodes use the value in the replicated log instead of this field.
     pub snapshot_every: u64,
-    /// The number of slots before the snapshot whose entries stay in the log. A node that is only
-    /// that far behind gets entries instead of the whole snapshot.
+    /// How many log entries a node keeps although its snapshot already covers them. A peer that
+    /// lags by no more than this many slots catches up from these entries instead of the whole
+    /// snapshot.
     pub tail: u64,
     /// How many requests may wait at one node. Further ones are refused.
     pub requests_max: usize,
-    /// The time that a request may take if it has no `timeout_ms` of its own. The default grows on
-    /// slow links and disks; any other value is fixed.
+    /// The timeout of a request that has no `timeout_ms` of its own. If this option has its default
+    /// value, the node extends the timeout on slow links and disks. Any other value is used as it
+    /// is.
     pub request_timeout_ms: u32,
-    /// The most client connections that a node keeps open. At this limit, a new connection evicts
-    /// an unused connection, or is refused if there is none. The binary lowers it to what its file
-    /// descriptors and its memory allow.
+    /// The maximum number of client connections that a node keeps open. At this limit, a new
+    /// connection evicts an unused connection, or is refused if all are in use. The server lowers
+    /// the limit if it has too few file descriptors or too little memory.
     pub connections_max: usize,
     /// A client's session ends after this time without a write; 0 means never.
     pub session_timeout_ms: u64,
-    /// The leader raises the feature level, which enables the features of newer releases, once all
-    /// nodes have supported the next level for this long. With 0, only an operator raises it.
+    /// How long all nodes must have supported the next feature level before the leader raises the
+    /// cluster to that level, which enables the features of newer releases. If this is 0, only an
+    /// operator raises the level.
     pub raise_level_after_ms: u64,
     /// The options for TLS. Without them, no connection is encrypted.
     pub tls: Option<TlsOptions>,
@@ -85,20 +91,21 @@ pub struct NodeDetails {
     extra: ExtraOptions,
 }
 
-/// The options for which [`Config`] has no field; all others have their defaults here. They are
-/// stored in the first [`NodeDetails`], because that is the only part of a `Config` with private
-/// fields.
+/// Holds the options for which [`Config`] has no field. Options that do have a field keep their
+/// default values in this copy. It is stored in the first [`NodeDetails`], because that is the only
+/// part of a `Config` with private fields.
 #[derive(Clone, Debug, Default, Eq)]
 struct ExtraOptions(Box<Options>);
 
-/// Ignores `pipeline`, so that it makes no difference whether a file spells out its default.
+/// Ignores `pipeline`, so that a file that sets this option to its default value equals a file that
+/// omits the option.
 impl PartialEq for ExtraOptions {
     fn eq(&self, other: &ExtraOptions) -> bool {
         Options { pipeline: other.0.pipeline, ..*self.0.clone() } == *other.0
     }
 }
 
-fn unless_default(pipeline: u64) -> Option<u64> {
+fn non_default_pipeline(pipeline: u64) -> Option<u64> {
     (pipeline != replica::Options::default().pipeline).then_some(pipeline)
 }
 
@@ -111,20 +118,23 @@ macro_rules! conversions {
             fn from(config: &Config) -> Options {
                 let Config { $($field,)* details, pipeline } = config.clone();
                 let extra = *config.details(0).extra.0;
-                let inner = |NodeDetails { listen, peers, spelling, .. }| NodeOptions { listen, peers, spelling };
-                let pipeline = extra.pipeline.and(Some(pipeline)).or(unless_default(pipeline));
-                Options { $($field,)* details: details.into_iter().map(inner).collect(), pipeline, ..extra }
+                let to_node_options =
+                    |NodeDetails { listen, peers, spelling, .. }| NodeOptions { listen, peers, spelling };
+                let pipeline = extra.pipeline.and(Some(pipeline)).or(non_default_pipeline(pipeline));
+                Options { $($field,)* details: details.into_iter().map(to_node_options).collect(), pipeline, ..extra }
             }
         }
 
         impl Config {
-            fn of(mut options: Options) -> Config {
+            fn from_options(mut options: Options) -> Config {
                 let defaults = Options::default();
                 let extra = ExtraOptions::default();
-                let outer = |NodeOptions { listen, peers, spelling }| NodeDetails { listen, peers, spelling, extra: extra.clone() };
+                let to_details = |NodeOptions { listen, peers, spelling }| {
+                    NodeDetails { listen, peers, spelling, extra: extra.clone() }
+                };
                 let mut config = Config {
                     $($field: replace(&mut options.$field, defaults.$field),)*
-                    details: options.details.drain(..).map(outer).collect(),
+                    details: options.details.drain(..).map(to_details).collect(),
                     pipeline: options.pipeline.unwrap_or(replica::Options::default().pipeline),
                 };
                 options.pipeline.take_if(|_| config.details.is_empty());
@@ -146,7 +156,7 @@ conversions! {
 impl Default for Config {
     /// Returns the default of each option, and no nodes.
     fn default() -> Config {
-        Config::of(Options::default())
+        Config::from_options(Options::default())
     }
 }
 
@@ -158,19 +168,19 @@ impl Serialize for Config {
 
 impl<'de> Deserialize<'de> for Config {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Config, D::Error> {
-        Options::deserialize(from).map(Config::of)
+        Options::deserialize(from).map(Config::from_options)
     }
 }
 
 impl Config {
     /// Reads and checks the configuration in `file`.
     pub fn read(file: &Path) -> Result<Config, ConfigError> {
-        Options::read(file).map(Config::of)
+        Options::read(file).map(Config::from_options)
     }
 
     /// Parses and checks the configuration in `text`.
     pub fn parse(text: &str) -> Result<Config, ConfigError> {
-        Options::parse(text).map(Config::of)
+        Options::parse(text).map(Config::from_options)
     }
 
     /// Returns a configuration with these nodes. All other options have their defaults.
@@ -178,22 +188,25 @@ impl Config {
         Config { nodes, ..Config::default() }
     }
 
-    /// Derives the configuration of a joining node. It keeps the options and lists only that node.
+    /// Returns the configuration of a `node` that joins an existing cluster. The result keeps the
+    /// cluster-wide options of `self`, and lists only that node.
     pub fn of_joining(self, cluster: String, node: NodeConfig, listen: Listen) -> Result<Config, ConfigError> {
-        Options::from(&self).of_joining(cluster, node, listen).map(Config::of)
+        Options::from(&self).of_joining(cluster, node, listen).map(Config::from_options)
     }
 
-    /// Overrides the addresses that the log has for these peers.
+    /// Sets the addresses at which to reach `peers`, by node number. They override the addresses in
+    /// the replicated log.
     pub fn with_peers(self, peers: impl IntoIterator<Item = (u64, String)>) -> Result<Config, ConfigError> {
-        Options::from(&self).with_peers(peers).map(Config::of)
+        Options::from(&self).with_peers(peers).map(Config::from_options)
     }
 
-    /// Accepts a certificate for `host` from `node`, until the log has that member.
+    /// Lets the peer `node` authenticate with a TLS certificate for `host`. This applies until the
+    /// replicated log lists that peer as a member.
     #[doc(hidden)]
     pub fn with_peer_host(self, node: u64, host: String) -> Config {
         let mut options = Options::from(&self);
         options.peer_hosts.insert(node, host);
-        Config::of(options)
+        Config::from_options(options)
     }
 
     /// Checks all options.
@@ -201,7 +214,8 @@ impl Config {
         Options::from(self).validate()
     }
 
-    /// Whether the first release knows all options that this configuration uses.
+    /// Returns whether this configuration uses only options that the project's first release
+    /// supports.
     pub fn is_of_first_release(&self) -> bool {
         Options::from(self).is_of_first_release()
     }
@@ -216,7 +230,8 @@ impl Config {
         self.details.get(index).cloned().unwrap_or_default()
     }
 
-    /// Returns the path in the file of the [`NodeConfig`] field `name`, such as `nodes[0].http`.
+    /// Returns how the configuration file refers to the [`NodeConfig`] field `name` of node
+    /// `index`, for example `nodes[0].http`.
     pub fn field(&self, index: usize, name: &str) -> String {
         Options::from(self).field(index, name)
     }
@@ -226,30 +241,33 @@ impl Config {
         Options::from(self).of_replica()
     }
 
-    /// Returns the limits that the leader's maintenance enforces.
+    /// Returns the limits that the leader's periodic cleanup enforces, such as the timeout of idle
+    /// sessions.
     pub fn limits(&self) -> Limits {
         Options::from(self).limits()
     }
 
-    /// Returns the feature level at which a new cluster starts: by default the newest. A node reads
-    /// it only when it creates its store, and caps it at the highest level of its state machine.
+    /// Returns the feature level at which a new cluster starts: by default the newest. A node uses
+    /// this option only when it creates its store. If its state machine does not support the level,
+    /// the node uses the machine's highest level.
     pub fn initial_feature_level(&self) -> u32 {
         Options::from(self).initial_level()
     }
 
     /// Sets [`Config::initial_feature_level`].
     pub fn with_initial_feature_level(self, level: u32) -> Config {
-        Config::of(Options { initial_feature_level: Some(level), ..Options::from(&self) })
+        Config::from_options(Options { initial_feature_level: Some(level), ..Options::from(&self) })
     }
 
-    /// Returns the interval of progress notifications for idle etcd watches that ask for them.
+    /// Returns how often an idle etcd watch gets a progress notification, if its client has asked
+    /// for such notifications.
     pub fn watch_progress(&self) -> Duration {
         Options::from(self).watch_progress
     }
 
     /// Sets [`Config::watch_progress`]. An interval below one millisecond is rounded up.
     pub fn with_watch_progress(self, interval: Duration) -> Config {
-        Config::of(Options { watch_progress: interval.max(Duration::from_millis(1)), ..Options::from(&self) })
+        Config::from_options(Options { watch_progress: interval.max(Duration::from_millis(1)), ..Options::from(&self) })
     }
 }
 

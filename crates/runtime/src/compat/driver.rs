@@ -1,8 +1,10 @@
 //! [`Order`] and [`Report`], with which library users run a [`ReplicaDriver`] themselves.
 //!
-//! They carry less information than [`Job`] and [`Completion`]. So such a driver measures a commit
-//! until its report arrives, passes the applied state to the store with every commit, and asks a
-//! full store only whether it has any free space.
+//! These two types carry less information than the internal [`Job`] and [`Completion`]. A driver
+//! that is run with them therefore differs in three ways. It counts the time until the report
+//! arrives as part of a commit's duration. It passes the applied state to the store with every
+//! commit. And it asks a full store only whether any space is free, not whether a particular state
+//! fits.
 
 use crate::machine::Hosted;
 use crate::memory::Gauge;
@@ -24,7 +26,8 @@ use tokio::sync::watch;
 /// A job for the disk.
 #[derive(Debug)]
 pub enum Order<M: Hosted = Kv> {
-    /// Commit the save of this batch, and then release the messages after it.
+    /// Write the batch's durable state to disk, and then send the messages that wait for this
+    /// write.
     Commit(Batch<M>),
     /// Check whether a store that was full has free space again.
     Probe,
@@ -33,17 +36,17 @@ pub enum Order<M: Hosted = Kv> {
 /// The result of an [`Order`].
 #[derive(Debug)]
 pub enum Report<M: Hosted = Kv> {
-    /// The save is synced, and the messages that waited for it are released. Holds the messages
-    /// that the node sent to itself, the durable state that is now stored, and how full the store
-    /// is.
+    /// The state is synced to disk, and the messages that waited for the sync have been sent. The
+    /// fields are the messages that the node sent to itself, the durable state that is now stored,
+    /// and how full the store is.
     Committed(Vec<MessageOf<M>>, StoredOf<M>, Usage),
-    /// The store had no space for the save. No message was released.
+    /// The store had no space for the new state. None of the waiting messages was sent.
     Full {
         /// The store's error message.
         why: String,
-        /// The value that did not fit.
+        /// The durable state that did not fit.
         failed: StoredOf<M>,
-        /// The value that the store holds.
+        /// The durable state that the store holds now.
         stored: Option<StoredOf<M>>,
     },
     /// The node must stop. Either a commit failed for a reason other than lack of space, so the
@@ -54,7 +57,7 @@ pub enum Report<M: Hosted = Kv> {
 }
 
 impl<M: Hosted> Order<M> {
-    /// The value that this order commits, if it is a commit.
+    /// Returns the durable state that this order writes to disk, if any.
     pub fn saves(&self) -> Option<&StoredOf<M>> {
         match self {
             Order::Commit(batch) => batch.save.as_ref(),
@@ -63,7 +66,7 @@ impl<M: Hosted> Order<M> {
     }
 
     /// Commits a batch to `store`, or probes `store` for free space. The messages that wait for the
-    /// commit leave through `router`, and only after `store` has synced it.
+    /// commit are sent through `router`, but only after `store` has synced the commit.
     pub fn carry_out<S: Store<M> + ?Sized>(self, store: &mut S, router: &OutputRouter<M>) -> Report<M> {
         let job = match self {
             Order::Commit(batch) => Job::Commit(batch),
@@ -82,8 +85,8 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// Returns the next job for the disk, if any: a commit, or a probe for free space. Also sends
     /// the pending messages that do not depend on unsaved state.
     ///
-    /// While the disk is busy, this returns `None` and releases nothing, because any pending
-    /// message may depend on a commit that is still in progress.
+    /// While the previous job is still running, this returns `None` and sends nothing, because any
+    /// pending message may depend on a commit that is still in progress.
     pub fn next_order(&mut self, now: Instant) -> Option<Order<M>> {
         Some(match self.next_job(now)? {
             Job::Commit(batch) => Order::Commit(batch),
@@ -91,7 +94,8 @@ impl<M: Hosted> ReplicaDriver<M> {
         })
     }
 
-    /// Handles the result of the disk's last order. An error says why the node must stop.
+    /// Handles the result of the last job that [`ReplicaDriver::next_order`] returned. An error
+    /// says why the node must stop.
     pub fn take_report(&mut self, report: Report<M>, now: Instant) -> Result<(), String> {
         let (outcome, usage) = match report {
             Report::Committed(to_self, stored, usage) => (Outcome::Committed(to_self, stored), Some(usage)),
@@ -133,5 +137,11 @@ pub fn start<M: Hosted, S: Store<M>>(
 ) -> Result<(NodeHandle<M>, JoinHandle<Ended>), String> {
     let stored = store.load().map_err(|error| error.to_string())?;
     let admission = watch::channel(Default::default()).1;
-    node::launch(settings, None, (Box::new(store), stored), (peers, trace), admission, &Options::default())
+    node::launch(
+        settings,
+        None,
+        node::NodeIo { store: Box::new(store), stored, peers, trace },
+        admission,
+        &Options::default(),
+    )
 }

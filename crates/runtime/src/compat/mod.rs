@@ -1,5 +1,5 @@
-//! Released types that the runtime no longer uses internally, and the released functions that take
-//! them.
+//! Types of the public API that the runtime no longer uses internally, and the public functions
+//! that take them.
 //!
 //! These types cannot change, because library users construct them and match on them. So this
 //! module converts them to the internal types, and other modules only re-export them under their

@@ -1,4 +1,5 @@
-//! The methods of [`Pins`] for library users whose own transport has no handshakes.
+//! Methods that check peers' disk IDs ([`Pins`]), for library users whose own transport does not
+//! use this crate's handshake.
 
 use crate::identity::pins::{Pins, id};
 use crate::storage::identity::StoreId;
@@ -9,8 +10,9 @@ impl Pins {
     /// Reads the peers' disk IDs from `directory`. Without a directory, they are kept only in
     /// memory.
     ///
-    /// Fails if the file belongs to a cluster with another number of nodes, if it is damaged, or if
-    /// it is missing although `used` says that this node's store already holds data.
+    /// Fails if the file of disk IDs, `peers.json`, is damaged or belongs to a cluster with another
+    /// number of nodes. Also fails if the file is missing although `used` is true, which means that
+    /// this node's store already holds data.
     pub fn open(directory: Option<&Path>, nodes: u64, used: bool) -> Result<Pins, String> {
         Pins::read(directory, nodes, used, false).map_err(String::from)
     }
@@ -21,9 +23,10 @@ impl Pins {
         Pins::read(Some(directory), 0, used, true).map_err(String::from)
     }
 
-    /// Returns whether the peer `node` may connect with the store ID `store`, that is, whether this
-    /// is the ID remembered (pinned) for it. At first contact, saves the ID to disk before
-    /// returning. A peer that was declared replaced is refused until [`Pins::clear`] is called.
+    /// Returns whether the peer `node` may connect with the disk ID `store`, that is, whether this
+    /// is the ID recorded for the peer. At the first contact with a peer, saves its ID to disk
+    /// before returning. A peer whose disk was declared replaced is refused until [`Pins::clear`]
+    /// is called.
     pub fn admit(&self, node: u64, store: StoreId) -> bool {
         let mut state = self.lock();
         // Without a handshake this node's own number is unknown, so use one that differs from the
@@ -43,7 +46,8 @@ impl Pins {
     /// Records `store` as the new disk ID of a replaced peer, so that it is admitted from now on.
     /// The caller must ensure that this is safe.
     pub fn clear(&self, node: u64, store: StoreId) {
-        // The peer may meanwhile have lost this disk too, and dialed with yet another one.
+        // Do nothing unless `store` is the disk ID with which the peer last connected. The peer may
+        // meanwhile have lost that disk too, and connected with another one.
         if self.newcomers.borrow().get(&node) != Some(&store) {
             return;
         }

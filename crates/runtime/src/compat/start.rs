@@ -12,7 +12,7 @@ use crate::node::{NodeHandle, differing_state};
 use crate::options::Limits;
 use crate::options::Options;
 use crate::running::{self, NodeIdentity, Running};
-use crate::storage::disk::DiskStore;
+use crate::storage::disk::{DiskStore, DiskStoreOptions};
 use crate::storage::{OpenError, Store};
 use crate::telemetry::trace::Trace;
 use crate::transport::udp::{self, UdpSockets};
@@ -28,8 +28,8 @@ use std::sync::OnceLock;
 use tokio::net::UdpSocket;
 
 impl NodeSockets {
-    /// Binds the sockets of node `index`. Waits for names that do not resolve yet, as happens when
-    /// a whole site boots. An error names the faulty option.
+    /// Binds the sockets of node `index`. If a host name does not resolve yet, as happens while a
+    /// whole data center boots, waits until it does. An error names the faulty option.
     pub fn bind(config: &Config, index: usize) -> BoxFuture<'_, Result<NodeSockets, String>> {
         Box::pin(async move { NodeSockets::of_node(&config.into(), index).await })
     }
@@ -40,18 +40,20 @@ pub fn cluster_of<M: Hosted>(config: &Config) -> String {
     Options::from(config).cluster_of::<M>()
 }
 
-/// Opens the store of node `number`, and the file in which the node records its peers' store IDs.
-/// The options come from `config.nodes[index]`. `joins` is true for a node that joins an existing
-/// cluster: its membership comes from the log instead of the configuration. Any other store that
-/// this call creates starts a new cluster at [`Config::initial_feature_level`], or at the highest
-/// level of `M` if that is lower.
+/// Opens the store of node `number`, and the file in which the node records its peers' disk IDs.
+/// The options come from `config.nodes[index]`.
+///
+/// `joins` is true for a node that joins an existing cluster, and so takes the members from the log
+/// instead of the configuration. If `joins` is false and the store does not exist yet, the node
+/// starts a new cluster. That cluster has [`Config::initial_feature_level`], or the highest level
+/// of `M` if that is lower.
 pub fn open_store<M: Hosted>(
     config: &Config,
     index: usize,
     (number, joins): (u64, bool),
     allow_network_disk: bool,
 ) -> Result<(DiskStore<M>, Pins), String> {
-    Ok(running::open_directory(&config.into(), index, (number, joins), allow_network_disk)?)
+    Ok(running::open_directory(&config.into(), index, number, joins, allow_network_disk)?)
 }
 
 /// Lowers `store_max_mib` if `nodes` stores of that size would exceed the process's resource
@@ -72,7 +74,10 @@ impl<M: Hosted> Running<M> {
         sockets: (Listeners, Vec<Arc<UdpSocket>>),
         trace: Option<Trace<M>>,
     ) -> Result<Running<M>, String> {
-        Ok(Running::launch((&config.into(), index), identity, store, sockets, trace)?)
+        let (store, pins) = store;
+        let (listeners, datagrams) = sockets;
+        let sockets = running::PeerSockets { listeners, datagrams };
+        Ok(Running::launch(&config.into(), index, identity, store, pins, sockets, trace)?)
     }
 
     /// Waits until the node stops with a fatal error, and returns the reason.
@@ -81,8 +86,8 @@ impl<M: Hosted> Running<M> {
     }
 }
 
-/// Checks that it is safe to tell the stopped node `index` that `peer` has a new store.
-/// `stored` is the node's durable state.
+/// Checks that the stopped node `index` may safely accept a new data directory for `peer`. `stored`
+/// is the durable state of the stopped node.
 #[cfg(feature = "server")]
 pub fn check(
     config: &Config,
@@ -91,7 +96,7 @@ pub fn check(
     known: StoreId,
     stored: Option<&Stored>,
 ) -> Result<(), String> {
-    StoppedNode::new(&config.into(), (index, false), stored).check(peer, known)
+    StoppedNode::new(&config.into(), index, false, stored).check(peer, known)
 }
 
 impl From<Failure> for String {
@@ -100,29 +105,34 @@ impl From<Failure> for String {
     }
 }
 
-/// Fails if the node with the data in `directory` must be replaced first.
+/// Fails if the node in `directory` was found to have a different state than the other nodes. Such
+/// a node must be replaced instead of restarted.
 pub fn refuse(directory: &Path) -> Result<(), String> {
     Ok(differing_state::check(directory)?)
 }
 
-/// Starts the queue task of each peer, which connects to the peer and sends what is queued for it.
+/// Starts a task for each peer, which connects to the peer over TCP and sends the messages that are
+/// queued for it.
 pub fn connect_tcp(book: &Arc<AddressBook>, pins: &Arc<Pins>) -> PeerQueues {
     tcp::queues(book, pins, Gauge::default())
 }
 
-/// Starts the queue task of each peer, which sends datagrams from `sockets`.
+/// Starts a task for each peer, which sends the peer's queued messages as UDP datagrams from
+/// `sockets`.
 pub fn connect_udp(book: &Arc<AddressBook>, sockets: impl Into<UdpSockets>) -> PeerQueues {
     udp::queues(book, sockets.into(), Gauge::default())
 }
 
-/// Runs the store's timed maintenance from feature level 2 on: expires leases, compacts the
-/// history, and forgets idempotency keys. Runs until the task is aborted.
+/// Runs the key-value store's periodic cleanup until the task is aborted: expires leases, compacts
+/// old revisions, and forgets idempotency keys. The cleanup begins once the cluster has feature
+/// level 2.
 pub async fn maintain(node: NodeHandle<Mvcc>, timers: Timers, limits: Limits, store_bytes_max: u64) {
     let policy = history::Policy::new(None, None, store_bytes_max);
     tokio::join!(leases::expire(&node, &timers), history::run(&node, policy, limits));
 }
 
-/// The gauge for library users who pass none. All their nodes share it, and nothing updates it.
+/// The default memory gauge, for library users who do not pass their own. All their nodes share
+/// this gauge, and nothing updates its measurements.
 impl Default for Gauge {
     fn default() -> Gauge {
         static SHARED: OnceLock<Gauge> = OnceLock::new();
@@ -133,16 +143,17 @@ impl Default for Gauge {
 impl<M: Hosted> DiskStore<M> {
     /// Like [`DiskStore::open`], for a custom state machine.
     pub fn of_machine(path: &Path, cluster: &str, node: u64, bytes_max: usize) -> Result<Self, OpenError> {
-        DiskStore::with_memory(
+        DiskStore::open_with_options(
             path,
             cluster,
             node,
             bytes_max,
-            (paxos_model::storage::Limits::PRODUCTION, Gauge::default()),
+            DiskStoreOptions { limits: paxos_model::storage::Limits::PRODUCTION, memory: Gauge::default() },
         )
     }
 
-    /// Like [`DiskStore::of_machine`], with other thresholds for the journal.
+    /// Like [`DiskStore::of_machine`], but uses `limits` instead of the production thresholds for
+    /// the journal (the write-ahead log).
     #[doc(hidden)]
     pub fn with_limits(
         path: &Path,
@@ -151,7 +162,13 @@ impl<M: Hosted> DiskStore<M> {
         bytes_max: usize,
         limits: paxos_model::storage::Limits,
     ) -> Result<Self, OpenError> {
-        DiskStore::with_memory(path, cluster, node, bytes_max, (limits, Gauge::default()))
+        DiskStore::open_with_options(
+            path,
+            cluster,
+            node,
+            bytes_max,
+            DiskStoreOptions { limits, memory: Gauge::default() },
+        )
     }
 }
 

@@ -1,5 +1,5 @@
-//! The released error type of [`Store::commit`](crate::storage::Store::commit). It has no variant
-//! for damage, which only its text reveals.
+//! The public error type of [`Store::commit`](crate::storage::Store::commit). It has no separate
+//! variant for a damaged store: only the error's message shows that cause.
 
 use crate::storage::SaveError;
 
@@ -7,8 +7,8 @@ use crate::storage::SaveError;
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CommitError {
     /// The store is full. It normally still holds the previously committed state, but after a
-    /// failed sync it may hold the new one. [`Store::load`](crate::storage::Store::load) tells
-    /// which.
+    /// failed sync it may hold the new state. Call [`Store::load`](crate::storage::Store::load) to
+    /// find out which state it holds.
     #[error("no space in the store: {0}")]
     Full(String),
     /// Any other failure. It is unknown whether the disk holds the new state or the previous one,

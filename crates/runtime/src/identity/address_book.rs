@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 /// This node's identity in handshakes, and the configured addresses of its peers.
 #[derive(Clone, Debug)]
 pub struct AddressBook {
-    /// The start of this node's handshakes. The field `to` is overwritten for each peer.
+    /// The `Hello` with which this node begins each handshake. Its field `to` is overwritten with
+    /// the number of the peer.
     pub me: Hello,
     /// The address of each other member, as `host:port`, by the member's number.
     pub addresses: BTreeMap<u64, String>,

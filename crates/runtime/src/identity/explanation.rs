@@ -1,21 +1,24 @@
-//! The messages that explain fences and refused handshakes to the operator, each with its remedy.
+//! The messages that tell the operator why a node is fenced (neither votes nor serves) or why a
+//! handshake was refused, and what to do about it.
 
 use crate::advice::EMBEDDED_LOST_DISK_ADVICE;
 use crate::advice::Setup;
 use crate::wire::rejection::Rejection;
 use paxos_model::identity::{Fence, History, Holder, Identity, Origin, Refusal, View};
 
-const JOIN_AGAIN: &str = "To bring it back, call `Handle::add` at a member, and `Node::join` with a new directory";
+/// The advice for an embedded node that is no longer a member of the cluster.
+const JOIN_AGAIN: &str = "To add the node again, call `Handle::add` at a member, and `Node::join` with a new directory";
 
-/// If the node neither votes nor serves, returns the reason and the remedy.
+/// If this node is excluded from voting and from serving clients, returns a message with the reason
+/// and the remedy.
 pub(crate) fn explain_exclusion(identity: &Identity, view: &View, setup: &Setup) -> Option<String> {
     let record = identity.record();
     if let Some(founder) = record.lone_founder.map(usize::from) {
         return Some(format!(
             "it waits with its restored snapshot, because node {founder} has restored it alone, with \
-             --force-new-cluster. If that flag was forgotten, stop that member, move its directory aside, restore the \
-             snapshot there again, and start it without the flag: its writes since are lost. If you want this node in \
-             its cluster, {}",
+             --force-new-cluster. If that flag was forgotten, stop that member, move its directory aside, restore \
+             the snapshot there again, and start it without the flag: the writes since its restore are then lost. If \
+             you want this node in its cluster, {}",
             setup.add()
         ));
     }
@@ -44,15 +47,15 @@ pub(crate) fn explain_exclusion(identity: &Identity, view: &View, setup: &Setup)
     let how_to_replace = || setup.lost_disk_advice(record.cluster.is_none() && !is_in_log);
     let how_to_keep_data = || {
         format!(
-            "Either cluster may have your data: {} prints the keys of this one. If this node has your data, switch \
+            "Either cluster may have your data: {} prints the keys of this node. If this node has your data, switch \
              the other cluster off, {}",
             setup.show_keys(),
             setup.unfence()
         )
     };
     let remedy = match fence {
-        // At level 0 there is no cluster ID, so the older disk that fences this node may be of any
-        // cluster.
+        // At feature level 0 there is no cluster ID. So the peer whose evidence has fenced this
+        // node may belong to an unrelated cluster.
         Fence::OtherStore { .. } if record.cluster.is_none() && view.history != History::Blank => {
             format!("That node may belong to another cluster. {}. {}", how_to_keep_data(), how_to_replace())
         }
@@ -70,10 +73,11 @@ pub(crate) fn explain_exclusion(identity: &Identity, view: &View, setup: &Setup)
              its identity.json. If the original exists, use only that. Otherwise the disk is lost. {}",
             how_to_replace()
         ),
-        Fence::Removed => format!("If you want it back, under a new number, {}", setup.add()),
+        Fence::Removed => format!("If you want to add it again, under a new number, {}", setup.add()),
         Fence::Damaged { .. } => format!(
-            "They repair one node at a time, if most voters are healthy and reach this one at its registered \
-             address, and if its data directory is not an old copy. Otherwise the disk is lost. {}",
+            "The peers repair one node at a time. They repair this node only if most voters are healthy and reach it \
+             at its registered address, and if its data directory is not an old copy. Otherwise the disk is lost. \
+             {}",
             how_to_replace()
         ),
         Fence::Succeeded { .. } => {
@@ -90,21 +94,26 @@ pub(crate) fn explain_exclusion(identity: &Identity, view: &View, setup: &Setup)
             setup.unfence()
         )
     });
-    Some(format!("{}. {remedy}{}", cause(fence, false), as_new.unwrap_or_default()))
+    Some(format!("{}. {remedy}{}", describe_cause(fence, false), as_new.unwrap_or_default()))
 }
 
-/// Explains `fence` for commands that find it in a data directory, and do not know how the node is
-/// started.
+/// Explains `fence` without a specific remedy. This is for commands that read the fence from a data
+/// directory: they do not know the node's flags, which a remedy would have to name.
 pub(crate) fn explain_fence(fence: Fence) -> String {
-    format!("{}. While it runs, its log and `kv doctor` print the commands that lift the fence", cause(fence, false))
+    format!(
+        "{}. While it runs, its log and `kv doctor` print the commands that lift the fence",
+        describe_cause(fence, false)
+    )
 }
 
-fn cause(fence: Fence, is_embedded: bool) -> String {
+/// Describes why the node has `fence`. A fence's `witness` is the peer that supplied the evidence.
+fn describe_cause(fence: Fence, is_embedded: bool) -> String {
     let number = usize::from;
     match fence {
         Fence::OtherStore { witness, .. } => format!("node {} knows another store under its number", number(witness)),
         Fence::SecondCluster { witness } => format!(
-            "it seems to have bootstrapped a second cluster: node {} of another one knows another store at its address",
+            "it seems to have bootstrapped a second cluster: node {} of another cluster knows another store at its \
+             address",
             number(witness)
         ),
         Fence::Copy { witness } => format!(
@@ -131,11 +140,14 @@ pub(crate) fn explain_refusal(refusal: Refusal, refuser: u64, refused: u64) -> O
         }
         Refusal::Displaced => {
             format!(
-                "a copy of the data directory of node {refused} was started, and node {refuser} has admitted that one"
+                "a copy of the data directory of node {refused} was started, and node {refuser} has admitted the \
+                 copy instead"
             )
         }
         Refusal::PeerExcluded => format!("node {refused} is fenced: its log says why"),
-        Refusal::Excluded => format!("node {refuser} is fenced, or node {refused} refuses its store: its log says why"),
+        Refusal::Excluded => format!(
+            "node {refuser} is fenced, or its store is refused by node {refused}: the log of node {refuser} says why"
+        ),
         Refusal::BelowFloor => {
             format!(
                 "node {refuser} has a new store, and waits until node {refused} has stored the entries that the lost \
@@ -146,18 +158,21 @@ pub(crate) fn explain_refusal(refusal: Refusal, refuser: u64, refused: u64) -> O
     })
 }
 
-/// Explains `fence` with the remedies of the embedding library.
+/// Explains `fence` for a node that is embedded in another program. The remedy names functions of
+/// the library instead of commands.
 fn explain_embedded_fence(fence: Fence, is_paused: bool) -> String {
     let remedy = match fence {
         Fence::Removed | Fence::Succeeded { .. } => JOIN_AGAIN,
-        _ => &format!("If its own disk exists, start it on that. {EMBEDDED_LOST_DISK_ADVICE}"),
+        _ => &format!(
+            "If the node's original disk still exists, start the node on that disk. {EMBEDDED_LOST_DISK_ADVICE}"
+        ),
     };
     let pause = if is_paused { ". It pauses until that cluster stops connecting to it" } else { "" };
-    format!("{}{pause}. {remedy}", cause(fence, true))
+    format!("{}{pause}. {remedy}", describe_cause(fence, true))
 }
 
-/// Explains `rejection`. Its own text suggests the server's commands, so an embedded node gets
-/// another text.
+/// Explains `rejection`. Its `Display` text suggests commands of the server, so for an embedded
+/// node this function returns a text that names functions of the library instead.
 pub(crate) fn explain_rejection(rejection: &Rejection, setup: &Setup) -> String {
     match rejection {
         _ if !setup.is_embedded => rejection.to_string(),
@@ -167,10 +182,13 @@ pub(crate) fn explain_rejection(rejection: &Rejection, setup: &Setup) -> String 
         ),
         Rejection::Removed(node) => format!("node {node} was removed from the cluster. {JOIN_AGAIN}"),
         Rejection::Store(node) => {
-            format!("node {node} has another disk than before. If that is lost, call `Handle::replace`")
+            format!("node {node} has another disk than before. If the old disk is lost, call `Handle::replace`")
         }
         Rejection::Level(level, _) => {
-            format!("the cluster has feature level {level}, which the sender's state machine lacks: upgrade the sender")
+            format!(
+                "the cluster has feature level {level}, which the connecting node's state machine does not \
+                support: upgrade that node"
+            )
         }
         _ => rejection.to_string(),
     }

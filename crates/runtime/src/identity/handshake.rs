@@ -16,9 +16,10 @@
 //! | whether it lacks a quorum, and how much data it has | feature level 4 |
 //! | whether it reads delegations, the kind of its digests | release 0.5.0 |
 //!
-//! An answer is either `Ok` followed by a handshake, or a [`Rejection`]. A rejection is followed by
-//! a full handshake, which the dialer may use as evidence, if the dialer sent an [`IdentityPart`] and is
-//! refused because of a disk ID, by a recovered cluster, or by another cluster of the same name.
+//! An answer is either `Ok` followed by a handshake, or a [`Rejection`]. Some rejections are also
+//! followed by a handshake, from which the dialer may learn that its own data directory is wrong.
+//! That happens if the dialer sent an [`IdentityPart`] and is refused because of a disk ID, by a
+//! recovered cluster, or by another cluster of the same name.
 
 use crate::identity::pins::id;
 use crate::identity::roster::{Advertisement, Hosts};
@@ -33,11 +34,14 @@ use paxos_model::identity::{Abandoned, Greeting, Refusal, Testimony};
 use paxos_model::replica::registration::TEXT_MAX;
 use serde::{Deserialize, Serialize};
 
-/// The part of a handshake that the identity rules need.
+/// The part of a handshake that [`paxos_model::identity`] needs to check that both nodes have the
+/// right data directories.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct IdentityPart {
+    /// What the sender knows about its own disk and about the receiver's disk.
     pub(crate) testimony: Testimony,
-    /// Whether the dialer only wants to know who answers. No messages follow a probe.
+    /// Whether the dialer only wants to find out which node answers at this address. No messages
+    /// follow such a handshake.
     pub(crate) is_probe: bool,
     /// In an answer, the reason why the dialer is refused.
     pub(crate) refusal: Option<Refusal>,
@@ -54,19 +58,23 @@ pub(crate) struct Handshake {
     pub(crate) identity_part: Option<IdentityPart>,
     /// The hosts of the members, as far as the sender knows them. Only nodes with TLS send any.
     pub(crate) hosts: Hosts,
-    /// The draft number of the sender's highest feature level; 0 if that level is released.
+    /// If the sender's highest feature level is still in development, the number of its draft. 0 if
+    /// that level is released.
     pub(crate) draft: u32,
-    /// See [`Greeting::successor`].
+    /// If the sender asks for a repair, the ID of the disk that is to replace its damaged one.
     pub(crate) successor: Option<u128>,
-    /// Whether the sender accepts a space report after a message: see
+    /// Whether the sender can decode a message that is followed by a report of free disk space: see
     /// [`paxos_model::replica::room`].
     pub(crate) reads_reports: bool,
+    /// The clusters that the sender's cluster has replaced by a recovery.
     pub(crate) predecessors: Predecessors,
-    /// See [`Serving::founders`](crate::options::Serving::founders).
-    pub(crate) founders: u64,
+    /// A digest of the sender's list of initial members: see
+    /// [`Serving::initial_members_digest`](crate::options::Serving::initial_members_digest).
+    pub(crate) initial_members_digest: u64,
     /// Whether the sender reads the frames that measure a link: see `node/flow/probe.rs`.
     pub(crate) reads_probes: bool,
-    /// See [`Greeting::lacks_quorum`].
+    /// Whether the sender would lack a quorum even with the receiver: see
+    /// [`Greeting::lacks_quorum`].
     pub(crate) lacks_quorum: bool,
     /// A summary of the sender's data, which helps the operator to tell two clusters apart.
     pub(crate) data_summary: Option<DataSummary>,
@@ -80,7 +88,7 @@ fn append(bytes: Vec<u8>, part: &impl Serialize) -> Vec<u8> {
 }
 
 /// Decodes the next field. Once a field is missing or malformed, all later calls return `None`.
-fn take<'a, T: Deserialize<'a>>(bytes: &mut &'a [u8]) -> Option<T> {
+fn decode_next<'a, T: Deserialize<'a>>(bytes: &mut &'a [u8]) -> Option<T> {
     let (part, rest) = postcard::take_from_bytes(std::mem::take(bytes)).ok()?;
     *bytes = rest;
     Some(part)
@@ -90,26 +98,26 @@ impl Handshake {
     /// Decodes a handshake. Returns `None` if the `Hello` or the versions are malformed.
     pub(crate) fn read(bytes: &[u8]) -> Option<Handshake> {
         let rest = &mut &*bytes;
-        let hello = take(rest)?;
-        let versions = if rest.is_empty() { Versions::RELEASED } else { take(rest)? };
-        let advertised = take::<Advertisement>(rest).filter(|advertised| advertised.address.len() <= TEXT_MAX);
+        let hello = decode_next(rest)?;
+        let versions = if rest.is_empty() { Versions::RELEASED } else { decode_next(rest)? };
+        let advertised = decode_next::<Advertisement>(rest).filter(|advertised| advertised.address.len() <= TEXT_MAX);
         let rest = if advertised.is_some() { rest } else { &mut &[][..] };
         Some(Handshake {
             hello,
             versions,
             advertised: advertised.unwrap_or_default(),
-            identity_part: take(rest),
-            hosts: take(rest).unwrap_or_default(),
-            draft: take(rest).unwrap_or_default(),
-            successor: take(rest).unwrap_or_default(),
-            reads_reports: take(rest).unwrap_or_default(),
-            predecessors: take(rest).unwrap_or_default(),
-            founders: take(rest).unwrap_or_default(),
-            reads_probes: take(rest).unwrap_or_default(),
-            lacks_quorum: take(rest).unwrap_or_default(),
-            data_summary: take(rest).unwrap_or_default(),
-            reads_delegations: take(rest).unwrap_or_default(),
-            digests: take(rest).unwrap_or_default(),
+            identity_part: decode_next(rest),
+            hosts: decode_next(rest).unwrap_or_default(),
+            draft: decode_next(rest).unwrap_or_default(),
+            successor: decode_next(rest).unwrap_or_default(),
+            reads_reports: decode_next(rest).unwrap_or_default(),
+            predecessors: decode_next(rest).unwrap_or_default(),
+            initial_members_digest: decode_next(rest).unwrap_or_default(),
+            reads_probes: decode_next(rest).unwrap_or_default(),
+            lacks_quorum: decode_next(rest).unwrap_or_default(),
+            data_summary: decode_next(rest).unwrap_or_default(),
+            reads_delegations: decode_next(rest).unwrap_or_default(),
+            digests: decode_next(rest).unwrap_or_default(),
         })
     }
 
@@ -124,7 +132,14 @@ impl Handshake {
         loop {
             let whole = append(
                 bytes.clone(),
-                &(&hosts, self.draft, self.successor, self.reads_reports, &self.predecessors, self.founders),
+                &(
+                    &hosts,
+                    self.draft,
+                    self.successor,
+                    self.reads_reports,
+                    &self.predecessors,
+                    self.initial_members_digest,
+                ),
             );
             let whole =
                 append(whole, &(self.reads_probes, self.lacks_quorum, self.data_summary, self.reads_delegations));
@@ -146,12 +161,14 @@ impl Handshake {
         own.into_iter().fold(append(Vec::new(), verdict), |bytes, own| own.write(bytes))
     }
 
-    /// Returns the part of the handshake that the identity rules read.
+    /// Converts this handshake to a [`Greeting`], which has only the fields that
+    /// [`paxos_model::identity`] checks.
     pub(crate) fn greeting(&self) -> Greeting {
         let cluster = Some(self.advertised.cluster_id).filter(|cluster| *cluster != 0);
         let testimony = self.identity_part.as_ref().map(|identity_part| identity_part.testimony.clone());
         let mut greeting = Greeting::new(id(self.hello.from), self.hello.store.0, cluster, testimony);
-        (greeting.successor, greeting.lacks_quorum) = (self.successor, self.lacks_quorum);
+        greeting.successor = self.successor;
+        greeting.lacks_quorum = self.lacks_quorum;
         greeting
     }
 
@@ -196,7 +213,7 @@ mod tests {
         assert_eq!(Handshake::read(&[first.as_slice(), &[0x80]].concat()), None);
         let with_hosts = |count| Handshake { hosts: (0..count).map(|n| (n, "h".repeat(250))).collect(), ..own.clone() };
         assert_eq!(Handshake::read(&with_hosts(3).write(Vec::new())), Some(with_hosts(3)));
-        let drafted = Handshake { draft: 7, founders: 9, successor: Some(u128::MAX), ..with_hosts(1) };
+        let drafted = Handshake { draft: 7, initial_members_digest: 9, successor: Some(u128::MAX), ..with_hosts(1) };
         assert_eq!(Handshake::read(&drafted.write(Vec::new())), Some(drafted));
         let crowded = with_hosts(64).write(Vec::new());
         assert!(crowded.len() <= HELLO_MAX && Handshake::read(&crowded).unwrap().hosts.contains_key(&63));

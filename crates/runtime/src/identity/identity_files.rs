@@ -2,12 +2,12 @@
 //!
 //! `peers.json` has the layout that every release reads: the disk IDs of the peers, and the number
 //! of nodes. That number determines the size of a majority at feature level 0, so the data must not
-//! be used with a different number. `identity.json` has the whole record. An earlier release, which
-//! updates only `peers.json`, may have run in between. So if the files disagree on a disk ID,
-//! `peers.json` wins.
+//! be used with a different number. `identity.json` has the whole record. After a downgrade, an
+//! earlier release updates only `peers.json`. So if the files disagree on a disk ID, `peers.json`
+//! wins.
 //!
-//! Losing `peers.json` would disable the checks. So each file has a checksum, and a missing
-//! `peers.json` is an error unless the store has never been used.
+//! Without `peers.json`, the node would not notice that a peer has lost its disk. So each file has
+//! a checksum, and a missing `peers.json` is an error unless the store has never been used.
 
 use super::pins::{FILE, RECORD_FILE, id};
 use crate::errors::Failure;
@@ -22,14 +22,16 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 /// What an operator can do if `peers.json` is damaged or missing.
-const REMEDY: &str = "It says how many nodes the cluster has, and which store each peer has. Bring it back as it \
-    was, or replace this node as one that lost its disk. If no peer has ever lost or changed its disk, you may \
-    instead write a new file, where N is the number of nodes in the cluster: {\"nodes\": N, \"stores\": {}}";
+const REMEDY: &str = "This file records how many nodes the cluster has, and the disk ID of each peer. Restore an \
+    exact copy of the file, or replace this node as one that lost its disk. If no peer has ever lost or changed its \
+    disk, you may instead write a new file, where N is the number of nodes in the cluster: {\"nodes\": N, \
+    \"stores\": {}}";
 
-/// Stands for [`Holder::Expected`]. The first release reads it as an ordinary ID, and also refuses
-/// the peer, because no store has this ID.
+/// The disk ID that `peers.json` lists for a peer whose new disk is not admitted yet
+/// ([`Holder::Expected`]). The first release reads it as an ordinary ID, and so refuses the peer
+/// too, because no store has this ID.
 const EXPECTED: StoreId = StoreId(0);
-/// Stands for [`Holder::Any`].
+/// The disk ID that `peers.json` lists for a peer that is admitted with any disk ([`Holder::Any`]).
 const ANY: StoreId = StoreId(u128::MAX);
 
 fn disk_id_in_peers_file(holder: Holder) -> StoreId {
@@ -40,9 +42,13 @@ fn checksum(content: &impl Serialize) -> String {
     format!("{:08x}", crc32fast::hash(&serde_json::to_vec(content).expect("the content can be serialized as JSON")))
 }
 
-fn verify(stored: &str, content: &impl Serialize) -> Result<(), String> {
+fn verify_checksum(stored: &str, content: &impl Serialize) -> Result<(), String> {
     let sum = checksum(content);
-    if stored == sum { Ok(()) } else { Err(format!("its checksum is {stored:?}, but its content has {sum:?}")) }
+    if stored == sum {
+        Ok(())
+    } else {
+        Err(format!("its checksum is {stored:?}, but its content has the checksum {sum:?}"))
+    }
 }
 
 /// The content of `peers.json`.
@@ -64,7 +70,7 @@ impl PeersFile {
 
     fn read(bytes: &[u8]) -> Result<PeersFile, String> {
         let Object::<PeersFile>(peers) = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
-        peers.checksum.as_ref().map_or(Ok(()), |stored| verify(stored, &(peers.nodes, &peers.stores)))?;
+        peers.checksum.as_ref().map_or(Ok(()), |stored| verify_checksum(stored, &(peers.nodes, &peers.stores)))?;
         Ok(peers)
     }
 }
@@ -76,25 +82,27 @@ pub(crate) struct IdentityContent {
     pub(crate) record: Record,
     /// The addresses that the configuration had at the last start, this node's included.
     pub(crate) addresses: BTreeMap<u64, String>,
-    /// See [`paxos_model::identity::Calling`].
+    /// The old peer addresses that this node no longer dials: see
+    /// [`paxos_model::identity::Calling`].
     pub(crate) abandoned: Abandoned,
-    /// The [`version`] that last ran on the store. Earlier releases refuse this field and the next,
-    /// so they are saved only from feature level 3 on.
+    /// The [`binary_version`] that last ran on the store. Earlier releases refuse a file
+    /// with `opened_by` or `awaits_store`, so these fields are saved only from feature level 3 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) opened_by: Option<String>,
-    /// Whether the record belongs to the replacement of a damaged store, which has yet to be
-    /// created.
+    /// Whether a repair is unfinished: `record` already describes the new store that replaces a
+    /// damaged one, but that store has not been created yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) awaits_store: bool,
 }
 
 /// Returns the version of this binary.
-pub(crate) fn version() -> String {
+pub(crate) fn binary_version() -> String {
     env!("CARGO_PKG_VERSION").into()
 }
 
-/// Checks both files, and describes the first damage found. `read` reads a file by its name.
-pub(crate) fn damage(read: impl Fn(&str) -> io::Result<Vec<u8>>) -> Option<String> {
+/// Checks `peers.json` and `identity.json`, and describes the first damage found. `read` returns
+/// the content of the file with the given name.
+pub(crate) fn find_damage(read: impl Fn(&str) -> io::Result<Vec<u8>>) -> Option<String> {
     let check = |name: &str, parse: fn(&[u8]) -> Option<String>| {
         let why = match read(name) {
             Ok(bytes) => parse(&bytes)?,
@@ -134,7 +142,7 @@ impl RecordFile {
     fn read(bytes: &[u8]) -> Result<IdentityContent, String> {
         let Object(RecordFile { content, checksum }) =
             serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
-        verify(&checksum, &content).map(|()| content)
+        verify_checksum(&checksum, &content).map(|()| content)
     }
 }
 
@@ -151,8 +159,9 @@ impl IdentityFiles {
         IdentityFiles { directory: directory.into(), peers: PeersFile::default() }
     }
 
-    /// Reads both files. Creates `peers.json` if it is missing and the store was never `used`. That
-    /// file must record `nodes` nodes, unless the members come from the log (`in_log`).
+    /// Reads `peers.json` and `identity.json`. Creates `peers.json` if it is missing and the store
+    /// was never `used`. Fails if `peers.json` records another cluster size than `nodes`, unless
+    /// the members come from the log (`in_log`).
     pub(crate) fn open(&mut self, nodes: u64, used: bool, in_log: bool) -> Result<IdentityContent, Failure> {
         let file = self.directory.join(FILE);
         let path = file.display();
@@ -218,14 +227,15 @@ impl IdentityFiles {
         };
         RecordFile::read(&bytes).map(Some).map_err(|why| {
             Failure::Lost(format!(
-                "{path} is damaged: {why}. It says whether this store may vote. Bring it back as it was, or replace \
-                 this node as one that lost its disk"
+                "{path} is damaged: {why}. This file records whether this node may vote. Restore an exact copy of \
+                 the file, or replace this node as one that lost its disk"
             ))
         })
     }
 
-    /// Writes and syncs both files. The record is written first, because a peer's disk ID must not
-    /// take effect without its floor, which only the record has.
+    /// Writes and syncs `identity.json`, then `peers.json`. The order matters when a peer's disk is
+    /// replaced. The new disk ID must not take effect without its `floor`, the slot below which the
+    /// lost disk may have voted, and only `identity.json` stores that slot.
     pub(crate) fn write(&mut self, content: &IdentityContent) -> io::Result<()> {
         self.write_record(content)?;
         let pins = content.record.pins.iter();
@@ -237,8 +247,8 @@ impl IdentityFiles {
         self.write_file(RECORD_FILE, &RecordFile { checksum: checksum(content), content: content.clone() })
     }
 
-    /// Writes both files for a new store, which knows no peer disk IDs. Its configuration has
-    /// `nodes` nodes.
+    /// Writes `peers.json` and `identity.json` for a new store, which knows no peer disk IDs.
+    /// `nodes` is the number of nodes in the configuration file.
     pub(crate) fn write_for_new_store(&mut self, nodes: u64, content: &IdentityContent) -> io::Result<()> {
         self.write_peers(PeersFile::new(nodes, BTreeMap::new()))?;
         self.write_record(content)

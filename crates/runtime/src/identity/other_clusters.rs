@@ -1,5 +1,6 @@
-//! Tracks recent handshakes with nodes of other clusters that have the same name. Two such clusters
-//! merely refuse each other, so each must show the operator enough to see which one has the data.
+//! Tracks recent handshakes with nodes of other clusters that have the same name as this one. Two
+//! such clusters refuse each other, but both keep running. So each node shows a summary of both
+//! sides, from which the operator can see which cluster has the right data.
 
 use super::refused_stores::REFUSAL_TTL;
 use crate::advice::Setup;
@@ -12,7 +13,8 @@ use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
-/// The maximum number of foreign nodes that are remembered, since anybody can claim any address.
+/// The maximum number of nodes of other clusters that are remembered. The limit is needed because a
+/// handshake can claim any address.
 const NODES_MAX: usize = 16;
 
 /// Describes one node's cluster, so that the operator can tell it from another cluster.
@@ -20,10 +22,10 @@ const NODES_MAX: usize = 16;
 pub struct ClusterSummary {
     /// The node's address for peers.
     pub address: String,
-    /// `None` at feature level 0.
+    /// The ID of the node's cluster. `None` at feature level 0, which has no cluster IDs.
     pub cluster_id: Option<u64>,
-    /// The node's revision and key count. `None` until it has counted, or if its release sends
-    /// none.
+    /// The node's revision and key count. `None` until the node has counted its keys, or if it runs
+    /// an earlier release that does not report them.
     pub data_summary: Option<DataSummary>,
 }
 
@@ -75,27 +77,29 @@ impl OtherClusters {
         }
     }
 
-    /// Returns the summary of this node's data, if it is recent. An outdated one could make the
-    /// real cluster look empty.
+    /// Returns the summary of this node's data, if it is recent. An outdated summary could make the
+    /// cluster that has the data look empty.
     pub fn own_data_summary(&self) -> Option<DataSummary> {
         self.recent().data_summary.filter(|(at, _)| at.elapsed() < REFUSAL_TTL).map(|(_, data_summary)| data_summary)
     }
 
-    /// Requests a summary of this node's data for the next handshakes.
+    /// Asks [`OtherClusters::count_keys`] to compute a summary of this node's data, so that the
+    /// next handshakes can include it.
     pub(crate) fn request_data_summary(&self) {
         self.summary_wanted.notify_one();
     }
 
     /// Records a handshake with `other`, a node of another cluster. Warns when that node is first
     /// seen, and again when it first reports its data.
-    pub(crate) fn note(&self, setup: Option<&Setup>, own: ClusterSummary, other: ClusterSummary) {
+    pub(crate) fn record_handshake(&self, setup: Option<&Setup>, own: ClusterSummary, other: ClusterSummary) {
         let sightings = &mut *self.recent();
         let before = sightings.others.extract_if(.., |(_, known)| known.address == other.address).last();
         if sightings.others.len() < NODES_MAX {
             if before.is_none_or(|(_, known)| known.data_summary.is_none() && other.data_summary.is_some()) {
                 let hint = if setup.is_some_and(|it| it.is_embedded) { "" } else { ": see `kv doctor`" };
                 tracing::warn!(
-                    "this node, {own}, refuses a node of another cluster, {other}. Either may have your data{hint}"
+                    "this node, {own}, refuses a node of another cluster, {other}. Either cluster may have your \
+                     data{hint}"
                 );
             }
             sightings.others.push((Instant::now(), other));
@@ -104,7 +108,8 @@ impl OtherClusters {
         sightings.own = Some(own);
     }
 
-    /// Forgets the node at `address`, because it has now been admitted.
+    /// Removes the node at `address` from the list of other clusters' nodes. Call this when this
+    /// node has admitted it as a peer.
     pub(crate) fn forget(&self, address: &str) {
         self.recent().others.retain(|(_, known)| known.address != address);
     }
@@ -113,8 +118,8 @@ impl OtherClusters {
         self.recent().others.iter().map(|(_, other)| other.clone()).collect()
     }
 
-    /// Returns `message`, followed by a description of both sides if another cluster was seen
-    /// recently.
+    /// Returns `message`. If a node of another cluster was seen recently, appends the summaries of
+    /// this node and of that node.
     pub fn appended_to(&self, message: &str) -> String {
         let Sightings { own, others, .. } = &*self.recent();
         match own.as_ref().zip(others.first()) {

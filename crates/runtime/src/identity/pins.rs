@@ -5,7 +5,7 @@
 //! saves their changes (`identity_files.rs`). `verification.rs` applies them to handshakes.
 
 use super::explanation;
-use super::identity_files::{IdentityContent, IdentityFiles, version};
+use super::identity_files::{IdentityContent, IdentityFiles, binary_version};
 use super::predecessors::PredecessorFile;
 use super::refused_stores::RefusedStores;
 use crate::errors::Failure;
@@ -34,9 +34,11 @@ use tokio::time::timeout;
 
 /// The file in a node's data directory that holds the disk IDs of its peers.
 pub const FILE: &str = "peers.json";
-/// The file in a node's data directory that holds the whole record. Earlier releases ignore it.
+/// The file in a node's data directory that holds its identity [`Record`]: what it knows about its
+/// own disk and its peers' disks. Earlier releases ignore this file.
 pub const RECORD_FILE: &str = "identity.json";
-/// How long a handshake waits for the record to be saved. The dialer's timeout is longer.
+/// How long a handshake waits for `identity.json` to be saved. This is shorter than the time for
+/// which the dialing peer waits for the answer.
 const SAVE_TIMEOUT: Duration = Duration::from_millis(250);
 
 pub(crate) fn id(node: u64) -> Id {
@@ -44,7 +46,10 @@ pub(crate) fn id(node: u64) -> Id {
 }
 
 /// Returns the current Unix time in milliseconds, as the creation time of a new store.
-#[allow(clippy::disallowed_methods, reason = "the time only says which of two clusters at level 0 yields")]
+#[allow(
+    clippy::disallowed_methods,
+    reason = "the time only decides which of two clusters at feature level 0 is fenced"
+)]
 pub(crate) fn now_ms() -> u64 {
     SystemTime::UNIX_EPOCH.elapsed().map_or(1, |time| time.as_millis() as u64)
 }
@@ -53,16 +58,18 @@ pub(crate) fn now_ms() -> u64 {
 pub(crate) struct IdentityState {
     pub(crate) identity: Identity,
     pub(crate) node: u64,
-    /// The history of the store when it was opened.
+    /// How much data the store had when it was opened, for example none, or votes.
     history: History,
     /// The content of the identity files as last read or written.
     pub(crate) saved: IdentityContent,
-    /// For each admitted peer, its last handshake and the current verdict on that handshake.
+    /// The last handshake of each peer that was admitted, and whether this node would still admit
+    /// it.
     pub(crate) handshakes: BTreeMap<u64, (Greeting, Result<(), Refusal>)>,
 }
 
 impl IdentityState {
-    /// Changes the record directly, outside the identity rules, and rebuilds the identity from it.
+    /// Applies `change` directly to the identity record, bypassing the checks of [`Identity`], and
+    /// rebuilds `self.identity` from the changed record.
     pub(crate) fn edit<T>(&mut self, change: impl FnOnce(&mut Record) -> T) -> T {
         let mut record = self.identity.record().clone();
         let result = change(&mut record);
@@ -70,8 +77,9 @@ impl IdentityState {
         result
     }
 
-    /// Whether the disk ID or the floor of `peer`, or this node's own floor, is not saved yet.
-    /// These keep a replaced disk from voting wrongly.
+    /// Whether something that keeps a replacement disk from voting unsafely is not saved yet: the
+    /// disk ID of `peer`, or the `floor` of `peer` or of this node. A `floor` is the slot below
+    /// which a node's lost disk may have voted.
     pub(crate) fn is_unsaved_for(&self, peer: Id) -> bool {
         let pin = |record: &Record| record.pins.get(&peer).map(|pin| (pin.holder.store(), pin.floor));
         let record = self.identity.record();
@@ -79,7 +87,8 @@ impl IdentityState {
         pin(record) != pin(saved) || record.floor > saved.floor
     }
 
-    /// Whether the record has an unsaved change that cannot wait for the background task.
+    /// Whether the identity record has a change that must be saved at once. Other changes are saved
+    /// later by a background task.
     fn must_save(&self) -> bool {
         let urgent_fields = |record: &Record| {
             (
@@ -104,27 +113,29 @@ pub struct Pins {
     /// Held while the files are written. Lock order: `files` before `state`.
     files: Option<Mutex<IdentityFiles>>,
     state: Mutex<IdentityState>,
-    /// The state of the replica, once it runs.
+    /// The state of the replica, as far as the identity checks need it. Unset until the replica
+    /// runs.
     view: OnceLock<watch::Receiver<View>>,
     /// Whether this node may vote and serve. Receivers are also notified when a peer's admission
     /// changes.
     pub(crate) admission: watch::Sender<Admission>,
     /// The new disk IDs of replaced peers that have dialed this node and are not admitted yet.
     pub(crate) newcomers: watch::Sender<BTreeMap<u64, StoreId>>,
-    /// Wakes the replacement task when a newcomer dials, or when a new disk needs this node to
-    /// write.
+    /// Wakes the task in `cluster/replacement.rs`. It is notified when a replaced peer dials with
+    /// its new disk, or when a new disk cannot take part until this node proposes a write.
     pub(crate) wake_replacement_task: Notify,
     /// Pending repair requests of damaged peers, by node.
     pub(crate) repair_requests: watch::Sender<BTreeMap<u64, Request>>,
-    /// If this node's store is damaged: the record for its new store, once the peers have
-    /// registered it.
+    /// While this node asks for a repair of its damaged store, this receives the identity record
+    /// for the new store, once the peers have registered the new disk ID.
     pub(crate) successor: watch::Sender<Option<Record>>,
     pub(crate) timeouts: TimeoutSource,
-    /// Asks the background task to save now.
+    /// Asks the background task to save the identity files now.
     pub(crate) save_requested: Notify,
-    /// Notified after each attempt of the background task to save.
+    /// Notified each time the background task has tried to save the identity files.
     pub(crate) save_tried: watch::Sender<()>,
-    /// The current refusals of disks, which are reported to the operator.
+    /// The peers whose disks this node currently refuses, and the peers that refuse this node's
+    /// disk. They are reported to the operator.
     #[doc(hidden)]
     pub refused: Arc<RefusedStores>,
     /// The versions that the peers have advertised.
@@ -138,12 +149,14 @@ pub struct Pins {
     pub roster: Roster,
     /// How connections are encrypted, if they are.
     pub(crate) tls: Option<Arc<Tls>>,
-    /// See [`Serving::peer_source`](crate::options::Serving::peer_source).
+    /// The local address from which this node connects to peers: see
+    /// [`Serving::peer_source`](crate::options::Serving::peer_source).
     pub(crate) source: Option<IpAddr>,
-    /// See [`View::is_restored`].
+    /// Whether the store was created by restoring a snapshot: see [`View::is_restored`].
     pub(crate) is_restored: bool,
-    /// Read-locked by each handshake that must finish before this node's initial listening period
-    /// ends.
+    /// A restored node waits for a moment at startup before it votes. Each handshake that it begins
+    /// in that time holds a read lock, and the task that ends the wait takes the write lock. So the
+    /// wait lasts until these handshakes have finished.
     pub(crate) initial_handshakes: tokio::sync::RwLock<()>,
 }
 
@@ -156,15 +169,16 @@ pub fn fence_in(directory: &Path) -> Result<Option<String>, String> {
         .map(explanation::explain_fence))
 }
 
-/// Does what `node init --force` does to the stopped node with the data in `directory`. Returns
-/// false, and changes nothing, unless the node is fenced.
+/// Lifts the fence of the stopped node whose data is in `directory`, as `node init --force` does.
+/// Returns false, and changes nothing, if the node is not fenced.
 #[doc(hidden)]
 pub fn unfence_in(directory: &Path) -> Result<bool, String> {
     let _lock = crate::storage::directory::lock(directory).map_err(|error| error.to_string())?;
     Ok(fence_in(directory)?.is_some() && Pins::open_in_log(directory, true)?.init(true)?)
 }
 
-/// Returns the peer address with which `node` last started on the data in `directory`.
+/// Returns the peer address that was configured for `node` at the last start on the data in
+/// `directory`.
 #[doc(hidden)]
 pub fn last_address_in(directory: &Path, node: u64) -> Option<String> {
     IdentityFiles::new(directory).read_record().ok()??.addresses.remove(&node)
@@ -184,15 +198,17 @@ pub fn has_joined_in(directory: &Path) -> Result<bool, String> {
 }
 
 impl Pins {
-    /// Creates the state for a node that asks for a repair. It is never saved.
+    /// Creates the `Pins` of a node that asks its peers to repair its damaged store. They are kept
+    /// only in memory, and never saved.
     pub(crate) fn for_repair(node: u64, identity: Identity, saved: IdentityContent) -> Result<Pins, String> {
         let pins = Pins::read(None, 0, false, true)?;
         *pins.lock() = IdentityState { identity, node, history: History::Voted, saved, handshakes: BTreeMap::new() };
         Ok(pins)
     }
 
-    /// Reads the identity files in `directory`. `used` says whether the store there has data, and
-    /// `in_log` whether the members come from the log.
+    /// Reads the identity files in `directory`. `nodes` is the number of nodes in the configuration
+    /// file. `used` says whether the store in `directory` has data, and `in_log` says whether the
+    /// members come from the log instead of that file.
     pub(crate) fn read(directory: Option<&Path>, nodes: u64, used: bool, in_log: bool) -> Result<Pins, Failure> {
         let mut files = directory.map(IdentityFiles::new);
         let saved =
@@ -232,7 +248,8 @@ impl Pins {
         self.state.lock()
     }
 
-    /// Returns the clusters that this node reports as replaced. A fenced node reports none.
+    /// Returns the earlier clusters that this node's cluster has replaced by a recovery, for use in
+    /// a handshake. Returns none if this node is fenced.
     pub(crate) fn predecessors(&self) -> Predecessors {
         if self.lock().identity.is_excluded() { Predecessors::default() } else { self.predecessors.get() }
     }
@@ -249,26 +266,30 @@ impl Pins {
         self.fence().is_some() && self.lock().identity.record().clone().init(true)
     }
 
-    /// Whether this node has a fence that does not end by itself.
+    /// Whether this node is fenced until an operator acts, as opposed to a pause that ends by
+    /// itself.
     #[doc(hidden)]
     pub fn is_permanently_fenced(&self) -> bool {
         self.apply(|identity, view| identity.record().fence.is_some() && !identity.is_paused(view))
     }
 
-    /// Binds this state to the node number `node` and the disk ID `store`. Creates the record if
+    /// Sets this node's number to `node` and its disk ID to `store`. Creates the identity record if
     /// the store has none.
-    pub(crate) fn bind_to_store(&self, (node, store): (u64, StoreId), opened: Opened) -> Result<(), String> {
+    pub(crate) fn bind_to_store(&self, node: u64, store: StoreId, opened: Opened) -> Result<(), String> {
         let mut state = self.lock();
         let history = opened.history();
-        (state.node, state.history) = (node, history);
+        state.node = node;
+        state.history = history;
         state.edit(|record| record.adopt(store.0, opened, now_ms()));
         let is_new = history == History::Blank && state.saved.record.store != store.0;
         drop(state);
-        // Only a new store is saved here, because a store with data must start even on a full disk.
+        // Save the record now only for a new store. A store with data must start even if the disk
+        // is full.
         if is_new { self.save().map_err(|error| format!("{RECORD_FILE} cannot be written: {error}")) } else { Ok(()) }
     }
 
-    /// Sets the node number and disk ID that the rules use to those that the handshakes advertise.
+    /// Makes the identity checks use `node` and `store`, the number and the disk ID that this node
+    /// advertises in its handshakes.
     pub(crate) fn set_own_ids(&self, node: u64, store: StoreId) {
         let mut state = self.lock();
         if (state.node, state.identity.record().store) != (node, store.0) {
@@ -277,8 +298,8 @@ impl Pins {
         }
     }
 
-    /// Records a new run (start) of this node. `cluster` is the ID of the cluster that it joins, or
-    /// 0.
+    /// Records that this node has started, under a new random run number. `cluster` is the ID of
+    /// the cluster that the node joins, or 0 if none was given.
     pub(crate) fn begin_run(&self, node: u64, store: StoreId, cluster: u64) {
         self.set_own_ids(node, store);
         let before = {
@@ -293,29 +314,30 @@ impl Pins {
             before
         };
         if let Err(error) = self.save() {
-            // Peers must not see a run that is not saved, because a restart would forget it.
+            // Undo the change. Peers must not see a run number that is not saved, because this node
+            // would not know that number after a restart.
             self.lock().identity = before;
             tracing::warn!(%error, "{RECORD_FILE} cannot be written");
         }
         let mut state = self.lock();
         let mut view = View::default();
         view.history = state.history;
-        self.publish(&mut state, &view);
+        self.publish_admission(&mut state, &view);
     }
 
-    /// Makes the rules use `view`, the state of the running replica, from now on.
+    /// Makes the identity checks read the state of the running replica from `view` from now on.
     pub(crate) fn follow(&self, view: watch::Receiver<View>) {
         let _ = self.view.set(view);
     }
 
-    /// Whether the rules use the state of a running replica.
+    /// Whether the replica is running, so that the identity checks can read its state.
     pub(crate) fn has_replica(&self) -> bool {
         self.view.get().is_some()
     }
 
-    /// Applies `rule` to the identity and the latest state of the replica, and saves urgent
-    /// changes. If no replica runs, the rule sees an empty one whose configuration has `node_count`
-    /// nodes.
+    /// Calls `rule` with the identity and the latest state of the replica. If the identity then has
+    /// changes that must be durable at once, saves them. If no replica runs, `rule` gets the state
+    /// of an empty replica in a cluster of `node_count` nodes.
     pub(crate) fn apply_with_node_count<T>(&self, node_count: u64, rule: impl FnOnce(&mut Identity, &View) -> T) -> T {
         let mut state = self.lock();
         let mut view = View::default();
@@ -331,14 +353,15 @@ impl Pins {
         let must_save = state.must_save();
         drop(state);
         if must_save && let Err(error) = self.save() {
-            // Throttled: anybody who claims to be a peer can cause this again and again.
+            // Throttle the warning, because anybody who claims to be a peer can trigger it
+            // repeatedly.
             log_throttle::warn(
                 "cannot save the disk ID of a peer",
                 "pin",
                 format_args!("{FILE} cannot be written: {error}"),
             );
         }
-        self.publish(&mut self.lock(), &view);
+        self.publish_admission(&mut self.lock(), &view);
         result
     }
 
@@ -362,9 +385,9 @@ impl Pins {
         }
     }
 
-    /// Checks the admitted peers again, and notifies the node loop and the connections of any
-    /// change.
-    fn publish(&self, state: &mut IdentityState, view: &View) {
+    /// Recomputes whether this node may vote, and whether each connected peer is still admitted.
+    /// Notifies the node loop and the connections if anything has changed.
+    fn publish_admission(&self, state: &mut IdentityState, view: &View) {
         let IdentityState { identity, handshakes, node, .. } = state;
         let mut has_changed = false;
         for (greeting, verdict) in handshakes.values_mut().filter(|_| self.has_replica()) {
@@ -389,9 +412,9 @@ impl Pins {
         });
     }
 
-    /// Counts and logs input that was dropped for `reason`. A fenced node refuses all connections
-    /// of its peers. It only counts these refusals, so that they do not bury the log line with the
-    /// remedy.
+    /// Counts and logs a connection or datagram that was dropped for `reason`. A fenced node
+    /// refuses all connections of its peers. Those refusals are counted but not logged, so that
+    /// they do not bury the log line that says how to lift the fence.
     pub(crate) fn note_dropped(&self, reason: &'static str, why: fmt::Arguments<'_>) {
         if reason == "recipient" && self.admission.borrow().fenced.is_some() {
             log_throttle::count_dropped(reason);
@@ -412,9 +435,10 @@ impl Pins {
             let state = self.lock();
             (state.saved.clone(), IdentityContent { record: state.identity.record().clone(), ..state.saved.clone() })
         };
-        // A running replica proves that this version has read the whole store.
+        // Record the version of this binary only once the replica runs, which proves that this
+        // version can read the whole store.
         if self.has_replica() && content.record.is_repairable {
-            content.opened_by = Some(version());
+            content.opened_by = Some(binary_version());
         }
         change(&mut content);
         if content != saved {
@@ -430,8 +454,9 @@ impl Pins {
         *state.identity.record() != state.saved.record
     }
 
-    /// Waits until the run of a peer that was just admitted is saved. The wait is bounded, because
-    /// a full or hanging disk must not cut this node off from its peers.
+    /// Waits until the identity record is saved, which includes the run number of a peer that was
+    /// just admitted. Gives up after [`SAVE_TIMEOUT`], because a full or hanging disk must not cut
+    /// this node off from its peers.
     pub(crate) async fn until_saved(&self) {
         let mut tried = self.save_tried.subscribe();
         if self.has_replica() && self.is_unsaved() {
@@ -507,14 +532,16 @@ impl Pins {
         self.save().map(|()| was_known)
     }
 
-    /// Whether this node's store holds everything that was ever stored under its node number.
-    /// `stored` is its first undecided slot.
+    /// Whether this node's store holds everything that was ever stored under its node number. That
+    /// may not be so if the store has replaced a lost one. `stored` is the store's first undecided
+    /// slot.
     pub fn is_whole(&self, stored: u64) -> bool {
         self.lock().identity.record().is_whole(stored)
     }
 
-    /// Whether this node knows enough of the `nodes` nodes in a configuration file to use that file
-    /// although the log lists the members: see [`Identity::has_met_majority_of`].
+    /// Whether this node has met a majority of the `nodes` nodes in its configuration file. If so,
+    /// it may use that file although the log lists the members: see
+    /// [`Identity::has_met_majority_of`].
     pub(crate) fn has_met_majority_of(&self, nodes: usize) -> bool {
         self.lock().identity.has_met_majority_of(nodes)
     }
@@ -543,7 +570,7 @@ mod tests {
         let refused = |bytes: &[u8], what: &str| {
             fs::write(&file, bytes).unwrap();
             let why = open(directory.path()).expect_err(what);
-            assert!(why.contains("peers.json is damaged") && why.contains("Bring it back"), "{what}: {why}");
+            assert!(why.contains("peers.json is damaged") && why.contains("Restore an exact copy"), "{what}: {why}");
             assert_eq!(fs::read(&file).unwrap(), bytes, "it is left as it is");
         };
         for at in 0..whole.len() {
@@ -603,7 +630,7 @@ mod tests {
     fn the_record_survives_a_restart_and_is_refused_if_it_is_altered() {
         let directory = tempfile::tempdir().unwrap();
         let pins = Pins::open(Some(directory.path()), 3, false).unwrap();
-        pins.bind_to_store((0, StoreId(5)), Opened::of(&Durable::<paxos_model::kv::Kv>::of_founder(5), false)).unwrap();
+        pins.bind_to_store(0, StoreId(5), Opened::of(&Durable::<paxos_model::kv::Kv>::of_founder(5), false)).unwrap();
         assert!(pins.admit(1, StoreId(u128::MAX / 3)) && pins.expect_new(1).unwrap());
         let record = pins.lock().identity.record().clone();
         assert_eq!(*open(directory.path()).unwrap().lock().identity.record(), record);
@@ -616,7 +643,7 @@ mod tests {
     fn a_missing_file_is_refused_if_the_store_was_used() {
         let directory = tempfile::tempdir().unwrap();
         let why = open(directory.path()).unwrap_err();
-        assert!(why.contains("peers.json is missing") && why.contains("Bring it back"), "{why}");
+        assert!(why.contains("peers.json is missing") && why.contains("Restore an exact copy"), "{why}");
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);
         assert!(Pins::open(Some(directory.path()), 3, false).is_ok());
         assert!(open(directory.path()).is_ok());

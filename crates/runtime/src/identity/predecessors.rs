@@ -1,8 +1,8 @@
-//! The file that lists the clusters which this node's cluster has replaced. The rules are in
-//! [`paxos_model::identity::succession`].
+//! The file that lists the *predecessors* of this node's cluster: the earlier clusters that it has
+//! replaced by a recovery. The rules are in [`paxos_model::identity::succession`].
 //!
-//! It is separate from `identity.json`, because earlier releases refuse unknown fields in that
-//! file.
+//! The list is not stored in `identity.json`, because earlier releases refuse unknown fields in
+//! that file.
 
 use crate::util::mutex::Mutex;
 use crate::util::private_files::NewFile;
@@ -12,7 +12,8 @@ use std::path::{Path, PathBuf};
 
 const FILE: &str = "predecessors.json";
 
-/// The predecessors that a node knows. Without a directory, they last as long as the process.
+/// The earlier clusters that this node's cluster has replaced, and the file that stores them.
+/// Without a directory, the list is kept only in memory.
 #[derive(Debug, Default)]
 pub struct PredecessorFile {
     directory: Option<PathBuf>,
@@ -20,20 +21,21 @@ pub struct PredecessorFile {
 }
 
 impl PredecessorFile {
-    /// Reads the file in `directory`. The file only serves to fence other nodes, so a missing or
-    /// unreadable one counts as empty.
+    /// Reads `predecessors.json` in `directory`. A missing or unreadable file counts as an empty
+    /// list, because the list is needed only to fence leftover nodes of the replaced clusters.
     pub fn open(directory: &Path) -> PredecessorFile {
         let read = || io::Result::Ok(serde_json::from_slice(&std::fs::read(directory.join(FILE))?)?);
         let known = read().unwrap_or_else(|error| {
             if error.kind() != ErrorKind::NotFound {
-                tracing::warn!(%error, "{FILE} cannot be read, so this node fences no node of a replaced cluster");
+                tracing::warn!(%error, "{FILE} cannot be read, so this node cannot fence leftover nodes of a cluster \
+                    that a recovery has replaced");
             }
             Predecessors::default()
         });
         PredecessorFile { directory: Some(directory.into()), known: Mutex::new(known) }
     }
 
-    /// Returns the known predecessors.
+    /// Returns the earlier clusters that this node's cluster is known to have replaced.
     pub fn get(&self) -> Predecessors {
         self.known.lock().clone()
     }
@@ -45,7 +47,8 @@ impl PredecessorFile {
         file.finish(true)
     }
 
-    /// Adopts the predecessors that an admitted peer has `advertised`, and saves any change.
+    /// Adopts the list of replaced clusters that an admitted peer has `advertised`, and saves the
+    /// list if it has changed.
     pub(crate) fn adopt(&self, advertised: &Predecessors) {
         let mut known = self.known.lock();
         if known.adopt(advertised)

@@ -23,6 +23,7 @@ use tokio::time::Instant;
 /// attempts to connect are up to six seconds apart.
 pub(super) const REFUSAL_TTL: Duration = Duration::from_secs(10);
 
+/// Part of the advice for a peer that must start again with an empty data directory.
 const MOVE_ASIDE: &str = "move its data directory aside (`kv backup --data DIR -` prints the keys in it)";
 
 /// Why this node refuses the disk of a peer.
@@ -32,7 +33,8 @@ pub(crate) enum RefusalReason {
     Unexpected,
     /// The peer was replaced, and acknowledged writes could be lost if its new disk voted now.
     NotSafeYet,
-    /// The peer was replaced, but comes with a log that may be another cluster's.
+    /// The peer was declared replaced, but its new disk is not empty: it has a log that may come
+    /// from another cluster.
     NotEmpty,
     /// The peer's data directory is a copy, or a copy of it was admitted in its place.
     Copy,
@@ -56,14 +58,15 @@ impl<T: Copy> Observations<T> {
     }
 
     /// Returns the observations that have not expired at `now`.
-    fn at(&self, now: Instant) -> Vec<(u64, T)> {
+    fn unexpired_at(&self, now: Instant) -> Vec<(u64, T)> {
         let notes = self.lock();
         let recent = notes.iter().filter(|(_, (_, noted))| now.saturating_duration_since(*noted) < REFUSAL_TTL);
         recent.map(|(node, (note, _))| (*node, *note)).collect()
     }
 }
 
-/// The current refusals of disks between this node and its peers.
+/// Which peers this node currently refuses because of their disk IDs, and which peers refuse this
+/// node because of its disk ID.
 #[derive(Debug, Default)]
 pub struct RefusedStores {
     /// The peers that this node refuses.
@@ -72,7 +75,7 @@ pub struct RefusedStores {
     by_peers: Observations<()>,
     /// The peers that this node has refused since its start.
     ever: Observations<()>,
-    /// The peers at whose addresses another cluster answers.
+    /// The peers whose configured address is answered by a node of another cluster.
     displaced: Observations<()>,
     /// Whether a client has connected to the peer port since the node's start.
     pub(crate) has_refused_client: AtomicBool,
@@ -80,13 +83,14 @@ pub struct RefusedStores {
     pub other_clusters: OtherClusters,
     /// Whether a peer has said that this node was removed from the cluster.
     removed: watch::Sender<bool>,
-    /// How this node was started, to fill in the commands in its advice. Set before the node
-    /// starts.
+    /// This node's addresses and paths, which are filled into the commands that the advice
+    /// suggests. Set before the node starts.
     pub setup: OnceLock<Setup>,
 }
 
 impl RefusedStores {
-    /// Returns the setup. If none was set, as in a node that a library runs, it has placeholders.
+    /// Returns this node's addresses and paths for use in advice. If they were never set, as in a
+    /// node that a library runs, returns placeholders.
     pub(crate) fn setup_of(&self, this_node: u64) -> &Setup {
         self.setup.get_or_init(|| Setup::unknown(this_node))
     }
@@ -136,7 +140,7 @@ impl RefusedStores {
     /// Returns the peers at whose addresses another cluster answers.
     #[doc(hidden)]
     pub fn displaced_peers(&self) -> Vec<u64> {
-        self.displaced.at(Instant::now()).into_iter().map(|(peer, ())| peer).collect()
+        self.displaced.unexpired_at(Instant::now()).into_iter().map(|(peer, ())| peer).collect()
     }
 
     /// Whether a client has connected to the peer port since the node's start.
@@ -149,8 +153,11 @@ impl RefusedStores {
     /// reason and tells the operator what to do. `this_node` is this node's number, for use in that
     /// text.
     pub fn of_peers(&self, this_node: u64) -> Vec<(u64, String)> {
-        let refused = self.of_peers.at(Instant::now());
-        refused.into_iter().map(|(peer, reason)| (peer, advice(self.setup_of(this_node), peer, reason))).collect()
+        let refused = self.of_peers.unexpired_at(Instant::now());
+        refused
+            .into_iter()
+            .map(|(peer, reason)| (peer, refusal_advice(self.setup_of(this_node), peer, reason)))
+            .collect()
     }
 
     /// Returns the peers whose disk this node has refused since its start.
@@ -158,39 +165,42 @@ impl RefusedStores {
         self.ever.lock().keys().copied().collect()
     }
 
-    /// Returns the peers that refuse this node's disk.
+    /// Returns the peers that currently refuse this node because of its disk ID.
     pub fn by_peers(&self) -> Vec<u64> {
-        self.by_peers.at(Instant::now()).into_iter().map(|(peer, ())| peer).collect()
+        self.by_peers.unexpired_at(Instant::now()).into_iter().map(|(peer, ())| peer).collect()
     }
 }
 
-fn advice(setup: &Setup, peer: u64, reason: RefusalReason) -> String {
+/// Explains why this node refuses the disk of `peer`, and what the operator can do.
+fn refusal_advice(setup: &Setup, peer: u64, reason: RefusalReason) -> String {
     let this_node = setup.node;
     match reason {
         RefusalReason::Unexpected | RefusalReason::NotEmpty | RefusalReason::Copy if setup.is_embedded => format!(
-            "node {peer} has another disk than before, or a copy, and this node refuses it. Give it the disk that it \
-             had. If that is lost, call `Handle::replace`"
+            "node {peer} has another disk than before, or a copy of its disk, so this node refuses it. Start node \
+             {peer} on its original disk. If that disk is lost, call `Handle::replace`"
         ),
         RefusalReason::Unexpected if setup.is_etcd() => format!(
-            "node {peer} has another store than before, and this node refuses it. Give it the disk that it had. If \
-             that is lost, `kv doctor` prints the commands that replace the member"
+            "node {peer} has another store than before, and this node refuses it. Start node {peer} on its original \
+             disk. If that disk is lost, `kv doctor` prints the commands that replace the member"
         ),
         RefusalReason::Unexpected => format!(
             "node {peer} has another store than before, and this node refuses it. If the disk of node {peer} was \
              replaced, give it a new number: `kv member replace {peer} HOST:PORT`. Or, if this node has a \
              configuration file, stop it, run `node replace CONFIG {this_node} {peer}`, and start it again. If \
-             nothing was replaced, give node {peer} the disk that it had"
+             nothing was replaced, start node {peer} on its original disk"
         ),
         RefusalReason::NotSafeYet => format!(
-            "node {peer} was replaced, and this node admits its new store as soon as it is up to date with a majority"
+            "node {peer} was replaced, and this node admits its new store as soon as this node has caught up with a \
+             majority"
         ),
         RefusalReason::NotEmpty => format!(
-            "node {peer} was replaced, but comes with data that may be another cluster's. Stop it, {MOVE_ASIDE}, and \
-             start it again"
+            "node {peer} was replaced, but its new disk has data that may belong to another cluster. Stop it, \
+             {MOVE_ASIDE}, and start it again"
         ),
         RefusalReason::Copy => format!(
-            "two copies of the data directory of node {peer} were started, and this node refuses one. Stop that one \
-             for good. If it is the only one left, {MOVE_ASIDE}, and replace node {peer} as one that lost its disk"
+            "two copies of the data directory of node {peer} were started, and this node refuses one of them. Stop \
+             the refused copy for good. If it is the only one left, {MOVE_ASIDE}, and replace node {peer} as one \
+             that lost its disk"
         ),
         RefusalReason::NotSaved => {
             format!("this node refuses node {peer}, because it cannot write its file peers.json")
@@ -210,7 +220,7 @@ mod tests {
         assert!(matches!(&*refused.of_peers(0), [(2, why)] if why.contains("`node replace CONFIG 0 2`")));
         assert_eq!(refused.by_peers(), [1]);
         let later = Instant::now() + REFUSAL_TTL;
-        assert!(refused.of_peers.at(later).is_empty() && refused.by_peers.at(later).is_empty());
+        assert!(refused.of_peers.unexpired_at(later).is_empty() && refused.by_peers.unexpired_at(later).is_empty());
         refused.admit(2);
         refused.record_answer(1, false);
         assert!(refused.of_peers(0).is_empty() && refused.by_peers().is_empty());

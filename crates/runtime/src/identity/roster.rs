@@ -7,9 +7,9 @@
 //! changes. So each peer announces its address in the connection handshake, and that address is
 //! preferred until the local log catches up. The peer's other known addresses are fallbacks.
 //!
-//! A certificate without a node name must name its node's host. A node with a stale log learns
-//! these hosts from the peers that it can verify. A joining node starts with those on its command
-//! line.
+//! With TLS, a peer's certificate must name either the node or the node's host, so this node needs
+//! to know each peer's host. If its log is stale, it learns the hosts from the peers whose
+//! certificates it can verify. A joining node starts with the hosts on its command line.
 
 use super::address_book::AddressBook;
 use crate::identity::pins::id;
@@ -34,12 +34,13 @@ pub(crate) struct PeerSources {
     pub(crate) log: Common,
     /// The addresses that peers advertised in their handshakes.
     advertised: BTreeMap<u64, AdvertisedAddress>,
-    /// The hosts that the peer with the newest settings reported.
+    /// The hosts of the members, as reported by the peer that has the newest cluster settings.
     vouched_hosts: Hosts,
-    /// The slot since which that peer's settings apply.
+    /// The slot at which the cluster settings of the peer that reported `vouched_hosts` took
+    /// effect.
     vouched_since: Slot,
     /// Decides which of the addresses in the log this node dials.
-    pub(crate) calling: Calling,
+    pub(crate) dialing: Calling,
     /// The configured addresses of the members that the configuration identifies by name.
     pub(crate) named: BTreeMap<u64, String>,
 }
@@ -50,7 +51,8 @@ struct AdvertisedAddress {
     address: String,
     /// Whether the address was not yet in the log, as far as the peer knew.
     is_new: bool,
-    /// The slot since which the peer's settings applied.
+    /// The slot at which the cluster settings that the peer had applied took effect. It shows
+    /// whether the peer's log is newer than this node's.
     since: Slot,
     /// The peer's address in this node's log at the time of the handshake.
     before: Option<String>,
@@ -65,7 +67,7 @@ pub struct Roster {
     is_registered: AtomicBool,
 }
 
-/// The facts about this node that are fixed at startup.
+/// The properties of this node that are fixed at startup.
 #[derive(Debug, Default)]
 pub(crate) struct OwnNode {
     /// Whether the node joins a running cluster, and so takes its members only from the log.
@@ -80,24 +82,26 @@ pub(crate) struct OwnNode {
     pub(crate) snapshot_every_max: u64,
     /// The hosts to assume for peers whose host neither the log nor another peer provides.
     pub(crate) peer_hosts: BTreeMap<u64, String>,
-    /// See [`Serving::founders`](crate::options::Serving::founders).
+    /// A digest of the list of initial members: see
+    /// [`Serving::initial_members_digest`](crate::options::Serving::initial_members_digest).
     pub(crate) founders: u64,
-    /// Whether only the operator changes its address in the log, as in etcd.
+    /// Whether this node leaves changes of its peer address in the log to the operator, as in etcd,
+    /// instead of registering a new address itself.
     pub(crate) keeps_address: bool,
 }
 
 /// What a node advertises about itself in its handshake, besides its versions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Advertisement {
-    /// Its address for peers.
+    /// The address at which peers reach the node.
     pub(crate) address: String,
-    /// Whether the log has another address, as far as the node knows.
+    /// Whether `address` is not registered in the log yet, as far as the node knows.
     pub(crate) is_new: bool,
     /// The largest snapshot interval, in slots, for which its store has space.
     pub(crate) snapshot_every_max: u64,
-    /// Its cluster ID, or 0 if it does not know it.
+    /// The node's cluster ID, or 0 if the node does not know it yet.
     pub(crate) cluster_id: u64,
-    /// The slot since which its current settings apply.
+    /// The slot at which the node's current cluster settings took effect.
     pub(crate) since: Slot,
 }
 
@@ -125,31 +129,33 @@ impl Roster {
         self.is_registered.store(true, Ordering::Relaxed);
     }
 
-    /// If only the operator may change this node's address, makes a moved node wait to be dialed.
-    pub(crate) fn prepare(&self, calling: &mut Calling, stored: &Common) {
+    /// If only the operator may change this node's address, and the node has a new address, makes
+    /// it wait until a peer dials it before it dials any peer. Such a node may be a copy.
+    pub(crate) fn wait_for_dial_if_moved(&self, dialing: &mut Calling, stored: &Common) {
         if let Some(log) = stored.settings.as_ref().filter(|_| self.own.keeps_address) {
-            calling.require_dial_after_move(id(self.own.number), log);
+            dialing.require_dial_after_move(id(self.own.number), log);
         }
     }
 
-    /// Whether this node leaves its address in the log to the operator. If all nodes have moved, it
-    /// registers its new address itself, so this waits until it knows whether they have.
+    /// Whether this node must leave its peer address in the log unchanged, for the operator to
+    /// update. The exception is a cluster in which all nodes have new addresses: there each node
+    /// registers its own. This function waits until the node knows whether that exception applies.
     pub(crate) async fn keeps_address(&self) -> bool {
         if !self.own.keeps_address {
             return false;
         }
         self.until_started().await;
-        let _ = self.known.subscribe().wait_for(|known| !known.calling.awaits_call()).await;
+        let _ = self.known.subscribe().wait_for(|known| !known.dialing.awaits_call()).await;
         let known = self.known.borrow();
         let own = self.own.number;
-        known.registered(own).is_none_or(|address| known.calling.calls(own, &address))
+        known.registered_address(own).is_none_or(|address| known.dialing.calls(own, &address))
     }
 
     pub(crate) fn own_number(&self) -> u64 {
         self.own.number
     }
 
-    pub(crate) fn founders(&self) -> u64 {
+    pub(crate) fn initial_members_digest(&self) -> u64 {
         self.own.founders
     }
 
@@ -164,15 +170,16 @@ impl Roster {
         let OwnNode { number, address, snapshot_every_max, .. } = &self.own;
         let known = self.known.borrow();
         // Prefer the address in the log: the operator may have set one at which others reach this
-        // node. But skip an abandoned address, since a copy must not direct its peers to the
-        // original.
-        let in_log = known.registered(*number).filter(|address| !is_new && known.calling.calls(*number, address));
+        // node. But skip it if it is an old address that this node no longer dials. This node may
+        // then be a copy, and must not direct its peers to the original.
+        let in_log =
+            known.registered_address(*number).filter(|address| !is_new && known.dialing.calls(*number, address));
         Advertisement {
             address: in_log.unwrap_or_else(|| address.clone()),
             is_new,
             snapshot_every_max: *snapshot_every_max,
             cluster_id,
-            since: known.since(),
+            since: known.settings_since(),
         }
     }
 
@@ -184,7 +191,7 @@ impl Roster {
     /// Whether `address` is that of `node` in the log or, if the log has none, in the
     /// configuration.
     pub(crate) fn is_address_of(&self, node: u64, address: &str, book: &AddressBook) -> bool {
-        let known = self.known.borrow().registered(node).or_else(|| book.addresses.get(&node).cloned());
+        let known = self.known.borrow().registered_address(node).or_else(|| book.addresses.get(&node).cloned());
         known.is_some_and(|known| known == address)
     }
 
@@ -195,13 +202,14 @@ impl Roster {
         all.into_iter().cycle().nth(next)
     }
 
-    /// Whether the members come from the log.
+    /// Whether the list of members comes from the log rather than from the configuration file.
     pub(crate) fn is_in_log(&self) -> bool {
         self.own.joins || self.known.borrow().log.settings.is_some()
     }
 
-    /// Returns the host that the certificate of peer `node` may name. A peer's own claim before it
-    /// is admitted never counts, because any holder of a certificate could make it.
+    /// Returns the host that the certificate of peer `node` must name if it does not name the node.
+    /// The address that the peer advertises for itself is never used, because any holder of a
+    /// certificate could advertise its own host.
     pub(crate) fn host(&self, node: u64, book: &AddressBook) -> Option<String> {
         self.known.borrow().host(node, book).or_else(|| self.own.peer_hosts.get(&node).cloned())
     }
@@ -212,8 +220,9 @@ impl Roster {
         known.peers().filter_map(|node| Some((node, known.host(node, book)?))).collect()
     }
 
-    /// Records the `hosts` that an admitted peer reports. Its settings apply since the slot
-    /// `since`.
+    /// Records the members' `hosts` as an admitted peer reports them, unless a peer with newer
+    /// cluster settings has reported them before. `since` is the slot at which the peer's settings
+    /// took effect.
     pub(crate) fn record_hosts(&self, since: Slot, hosts: &Hosts) {
         self.known.send_if_modified(|known| {
             if !hosts.is_empty() && since >= known.vouched_since {
@@ -232,14 +241,15 @@ impl Roster {
         }
         self.known.send_if_modified(|known| {
             let is_named = known.peers().any(|peer| peer == node);
-            // Until the log lists the members, only the configuration file does.
+            // Until the log lists the members, the configuration file is the only source of their
+            // addresses, so advertised addresses are ignored.
             let is_in_file = !self.own.joins && known.log.settings.is_none() && advertised.cluster_id == 0;
             let should_record = !is_in_file
                 && (is_named || known.advertised.len() < UNLISTED_PEERS_MAX || known.advertised.contains_key(&node));
             let before = known.addresses(book).remove(&node);
             if should_record {
                 let Advertisement { address, is_new, since, .. } = advertised.clone();
-                let in_log = known.registered(node);
+                let in_log = known.registered_address(node);
                 known.advertised.insert(node, AdvertisedAddress { address, is_new, since, before: in_log });
             }
             known.addresses(book).remove(&node) != before
@@ -257,31 +267,33 @@ impl PeerSources {
         members.map(|node| usize::from(*node) as u64)
     }
 
-    /// Returns the slot since which this node's current settings apply.
-    fn since(&self) -> Slot {
+    /// Returns the slot at which this node's current cluster settings took effect, or 0 if the log
+    /// has no settings.
+    fn settings_since(&self) -> Slot {
         self.log.settings.as_ref().map_or(0, |settings| settings.since)
     }
 
     /// Returns the address of `node` in the log.
-    fn registered(&self, node: u64) -> Option<String> {
+    fn registered_address(&self, node: u64) -> Option<String> {
         let rpc = self.log.settings.as_ref()?.registration(id(node))?.rpc.to_string();
         Some(rpc).filter(|address| !address.is_empty())
     }
 
-    fn configured<'a>(&'a self, node: u64, book: &'a AddressBook) -> Option<&'a String> {
+    fn configured_address<'a>(&'a self, node: u64, book: &'a AddressBook) -> Option<&'a String> {
         book.addresses.get(&node).or(self.named.get(&node))
     }
 
-    /// Returns the host of `node` according to the newest source.
+    /// Returns the host of `node` from the most recent source that has it: the configuration, a
+    /// peer's report or the log.
     fn host(&self, node: u64, book: &AddressBook) -> Option<String> {
         let host = |address: &String| split(address).map(|(host, _)| host.to_owned());
-        let registered = self.registered(node);
-        let in_file = self.configured(node, book).and_then(host);
-        let has_moved = self.calling.abandoned().iter().any(|(other, _)| *other == node)
-            && registered.as_ref().is_some_and(|address| !self.calling.calls(node, address));
+        let registered = self.registered_address(node);
+        let in_file = self.configured_address(node, book).and_then(host);
+        let has_moved = self.dialing.abandoned().iter().any(|(other, _)| *other == node)
+            && registered.as_ref().is_some_and(|address| !self.dialing.calls(node, address));
         let since = self.vouched_since;
         let vouched = self.vouched_hosts.get(&node).cloned();
-        let newer = vouched.clone().filter(|_| since > self.since());
+        let newer = vouched.clone().filter(|_| since > self.settings_since());
         let moved = in_file.clone().filter(|_| has_moved);
         moved.or(newer).or(registered.as_ref().and_then(host)).or(in_file).or(vouched)
     }
@@ -292,17 +304,18 @@ impl PeerSources {
     /// yet, and this node has not seen the log's address for the peer change since then.
     fn advertised_if_newer(&self, node: u64) -> Option<String> {
         let advertised = self.advertised.get(&node)?;
-        let is_older = self.since() < advertised.since;
-        let is_awaited =
-            advertised.is_new && (self.since() == advertised.since || self.registered(node) == advertised.before);
+        let is_older = self.settings_since() < advertised.since;
+        let is_awaited = advertised.is_new
+            && (self.settings_since() == advertised.since || self.registered_address(node) == advertised.before);
         (is_older || is_awaited).then(|| advertised.address.clone())
     }
 
     /// Returns all addresses at which `node` may be reached, the likeliest first.
     fn all_addresses(&self, node: u64, book: &AddressBook) -> Vec<String> {
         let advertised = self.advertised.get(&node).map(|advertised| advertised.address.clone());
-        let registered = self.registered(node).filter(|address| self.calling.calls(node, address));
-        let known = [self.advertised_if_newer(node), registered, self.configured(node, book).cloned(), advertised];
+        let registered = self.registered_address(node).filter(|address| self.dialing.calls(node, address));
+        let known =
+            [self.advertised_if_newer(node), registered, self.configured_address(node, book).cloned(), advertised];
         let mut all: Vec<String> = Vec::new();
         for address in known.into_iter().flatten() {
             if !all.contains(&address) {
@@ -341,7 +354,8 @@ mod tests {
         AddressBook { me, addresses: (1..count).map(|node| (node, format!("file:{node}"))).collect() }
     }
 
-    /// Nodes 0 to `count` - 1 are members, and node 2 has registered its address.
+    /// Returns cluster settings in which nodes 0 to `count` - 1 are members, and node 2 has
+    /// registered its address.
     fn log(count: usize) -> Common {
         let settings = Settings::of_file(&Configuration::of_voters(count), &Options::default());
         let moved = Registration { rpc: "log:2".into(), store: StoreId(7).to_string().into(), ..Default::default() };
@@ -362,30 +376,31 @@ mod tests {
         let advertise = |node, is_new| {
             roster.record_advertised(
                 node,
-                &Advertisement { address: format!("told:{node}"), is_new, ..Advertisement::default() },
+                &Advertisement { address: format!("advertised:{node}"), is_new, ..Advertisement::default() },
                 &book,
             )
         };
         advertise(3, false);
         advertise(2, false);
-        assert_eq!(addresses(), ["file:1", "log:2", "told:3"]);
+        assert_eq!(addresses(), ["file:1", "log:2", "advertised:3"]);
         advertise(2, true);
-        assert_eq!(addresses(), ["file:1", "told:2", "told:3"], "it has moved");
-        assert_eq!(roster.address_after(2, "told:2", &book).as_deref(), Some("log:2"));
-        assert_eq!(roster.address_after(2, "file:2", &book).as_deref(), Some("told:2"));
-        // The peer has registered it meanwhile, and this node has not applied that yet.
+        assert_eq!(addresses(), ["file:1", "advertised:2", "advertised:3"], "it has moved");
+        assert_eq!(roster.address_after(2, "advertised:2", &book).as_deref(), Some("log:2"));
+        assert_eq!(roster.address_after(2, "file:2", &book).as_deref(), Some("advertised:2"));
+        // The peer has since registered a new address, and this node has not applied that entry
+        // yet.
         roster.record_advertised(
             2,
             &Advertisement { address: "later:2".into(), since: 9, ..Advertisement::default() },
             &book,
         );
-        assert_eq!(addresses(), ["file:1", "later:2", "told:3"]);
+        assert_eq!(addresses(), ["file:1", "later:2", "advertised:3"]);
         let mut later = log(3);
         if let Some(settings) = &mut later.settings {
             Arc::make_mut(settings).since = 9;
         }
         roster.known.send_modify(|known| known.log = later);
-        assert_eq!(addresses(), ["file:1", "log:2", "told:3"], "the log is as new as what was told");
+        assert_eq!(addresses(), ["file:1", "log:2", "advertised:3"], "the log is as new as the advertised address");
         let mut smaller = log(2);
         if let Some(settings) = &mut smaller.settings {
             Arc::make_mut(settings).next_number = 4;
@@ -422,7 +437,7 @@ mod tests {
         for node in 1..100 {
             roster.record_advertised(
                 node,
-                &Advertisement { address: "told:1".into(), ..Advertisement::default() },
+                &Advertisement { address: "advertised:1".into(), ..Advertisement::default() },
                 &book,
             );
         }

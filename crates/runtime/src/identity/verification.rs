@@ -21,15 +21,16 @@ use paxos_model::identity::Abandoned;
 use paxos_model::identity::{Contact, Greeting, History, Refusal};
 use stateright::actor::Id;
 
-/// The maximum number of remembered handshakes, since anybody can claim an unassigned node number.
+/// The maximum number of peers whose last handshake is remembered. The limit is needed because a
+/// handshake can claim any unassigned node number.
 const HANDSHAKES_MAX: usize = 128;
 
 /// Why a handshake is refused.
 #[derive(Clone, Debug)]
 pub(crate) enum Refused {
-    /// Because of its cluster name, node numbers or versions. The peer learns nothing more.
+    /// The peer's cluster name, node numbers or versions are not acceptable.
     Outright(Rejection),
-    /// Because of the peer's disk, or this node's own.
+    /// The peer's disk ID or this node's own is not acceptable.
     Store(Refusal),
 }
 
@@ -39,7 +40,8 @@ impl Refused {
         matches!(self, Refused::Store(Refusal::OtherCluster | Refusal::OtherStore | Refusal::Copy | Refusal::Displaced))
     }
 
-    /// Converts the reason to the form that every release understands. `hello` is the peer's.
+    /// Converts the reason to a [`Rejection`], the wire format that every release understands.
+    /// `hello` is the `Hello` of the refused peer.
     pub(crate) fn rejection(&self, hello: &Hello) -> Rejection {
         match self {
             Refused::Outright(rejection) => rejection.clone(),
@@ -63,7 +65,7 @@ impl AddressBook {
         let (greeting, lacks_quorum) = pins.apply_with_node_count(self.me.nodes, |identity, view| {
             (identity.greet(id(peer), contact, view), identity.lacks_quorum(id(peer), connected, view))
         });
-        let abandoned = pins.roster.known.borrow().calling.told();
+        let abandoned = pins.roster.known.borrow().dialing.told();
         Handshake {
             hello: Hello { to: peer, ..self.me.clone() },
             versions: pins.versions.own(),
@@ -84,7 +86,7 @@ impl AddressBook {
             lacks_quorum,
             data_summary: pins.data_summary(),
             predecessors: pins.predecessors(),
-            founders: pins.roster.founders(),
+            initial_members_digest: pins.roster.initial_members_digest(),
         }
     }
 
@@ -132,7 +134,9 @@ impl AddressBook {
         pins.apply_verdict(&greeting, checked)?;
         pins.refused.other_clusters.forget(&advertised.address);
         pins.versions.note(hello.from, |it| {
-            (it.draft, it.reads_reports, it.digests) = (peer.draft, peer.reads_reports, peer.digests)
+            it.draft = peer.draft;
+            it.reads_reports = peer.reads_reports;
+            it.digests = peer.digests;
         });
         pins.predecessors.adopt(&peer.predecessors);
         pins.versions.admit(hello.from, *versions).map_err(Refused::Outright)?;
@@ -142,8 +146,8 @@ impl AddressBook {
         let before = has_capacity.then(|| state.handshakes.insert(hello.from, (greeting, Ok(())))).flatten();
         drop(state);
         if before.is_some() {
-            // An earlier run of the peer may still be connected, so make its connection check
-            // again.
+            // The peer may have restarted while its previous process is still connected. Wake the
+            // existing connections, so that each checks again whether its peer is admitted.
             pins.admission.send_modify(|_| ());
         }
         if let Some(identity_part) = &peer.identity_part {
@@ -184,7 +188,8 @@ impl AddressBook {
     /// Checks a peer's `Hello`, and returns the peer's node number. At first contact, this also
     /// records (pins) the peer's disk ID.
     pub fn check(&self, hello: &Hello, pins: &Pins) -> Result<Id, Rejection> {
-        // A datagram has only a `Hello`, so take the rest from the peer's last handshake.
+        // A datagram has only a `Hello` instead of a full handshake, so reuse the result of the
+        // peer's last handshake over TCP.
         let last_handshake = pins.lock().handshakes.get(&hello.from).and_then(|(greeting, verdict)| {
             (greeting.store == hello.store.0).then_some((greeting.cluster.is_some(), *verdict))
         });
@@ -239,12 +244,13 @@ impl Pins {
                         .is_none_or(|pin| pin.holder.store().is_some_and(|it| it != greeting.store))
             }
         };
-        // An empty node that this node fences also shows the summary to the operator.
+        // An empty peer that this handshake fences shows this node's data summary to the operator,
+        // so the summary is needed for such a peer too.
         if is_foreign || !has_data {
             self.refused.other_clusters.request_data_summary();
         }
         if is_foreign {
-            self.refused.other_clusters.note(
+            self.refused.other_clusters.record_handshake(
                 self.refused.setup.get(),
                 ClusterSummary {
                     address: self.roster.own_address(),
@@ -260,8 +266,9 @@ impl Pins {
         }
     }
 
-    /// Acts on the `verdict` on `peer`: records a refusal for the operator, and wakes the task that
-    /// admits new disks.
+    /// Handles `verdict`, this node's decision whether to admit `peer`. Records a refusal so that
+    /// the operator sees it, and wakes the task that admits new disks. Also refuses an acceptable
+    /// peer if its disk ID could not be saved.
     pub(crate) fn apply_verdict(&self, peer: &Greeting, verdict: Result<(), Refusal>) -> Result<(), Refused> {
         let node = usize::from(peer.node) as u64;
         if peer.testimony.as_ref().is_some_and(|evidence| evidence.floor > 0) {
@@ -290,14 +297,15 @@ impl Pins {
     }
 }
 
-/// Adopts the addresses that the admitted peer `node` has `abandoned`, since this node may be
-/// unable to find that out by itself. The peer's own `address` is dialed in any case.
+/// Lets this node stop dialing the old addresses that the admitted peer `node` no longer dials
+/// (`abandoned`). This node may be unable to detect by itself that the cluster has moved.
+/// `address`, the peer's own current address, is always dialed.
 fn adopt_abandoned_addresses(node: u64, address: &str, abandoned: &Abandoned, pins: &Pins) {
     let known = &pins.roster.known;
-    if known.send_if_modified(|known| known.calling.follow(abandoned) | known.calling.met_at(node, address)) {
-        warn_if_not_saved(pins.save_with(|content| content.abandoned.clone_from(known.borrow().calling.abandoned())));
+    if known.send_if_modified(|known| known.dialing.follow(abandoned) | known.dialing.met_at(node, address)) {
+        warn_if_not_saved(pins.save_with(|content| content.abandoned.clone_from(known.borrow().dialing.abandoned())));
     }
-    if known.send_if_modified(|known| known.calling.was_called()) {
+    if known.send_if_modified(|known| known.dialing.was_called()) {
         let number = pins.roster.own_number();
         let address = pins.roster.own_address();
         warn_if_not_saved(pins.save_with(|content| drop(content.addresses.insert(number, address))));

@@ -20,7 +20,7 @@ impl OperationCounts {
         [&self.puts, &self.deletes, &self.ranges, &self.transactions].map(|count| count.load(Relaxed))
     }
 
-    /// Counts a read that this node has admitted.
+    /// Counts a read request that this node has accepted.
     pub fn add_read(&self, read: &Read) {
         match read {
             Read::Get(_) | Read::Range(_) => _ = self.ranges.fetch_add(1, Relaxed),

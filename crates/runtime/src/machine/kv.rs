@@ -18,7 +18,8 @@ const WRITE_BYTES: usize = 128;
 /// the byte 0xff.
 const EMPTY_KEY: &[u8] = b"\xffusers";
 
-/// Whether this entry is valid. The empty key is hidden from clients and may only hold the users.
+/// Whether `key` and `val` are within the size limits. The empty key is hidden from clients, and
+/// its value must be a valid user table.
 fn is_valid_entry(key: &str, val: &str) -> bool {
     val.len() <= VALUE_MAX && key.len() <= KEY_MAX && (!key.is_empty() || is_users_record(val))
 }

@@ -1,4 +1,5 @@
-//! Tests that a state machine obeys the laws of [`Hosted`], on which the storage layer relies.
+//! Tests that a state machine obeys the laws of [`Hosted`]: the requirements that its methods
+//! document, and on which the storage layer relies.
 
 use super::Hosted;
 use super::readable::{KEY_MAX, check_command, check_item, check_reply};
@@ -7,8 +8,9 @@ use std::collections::BTreeMap;
 /// The number of commands to apply.
 const STEPS: usize = 200;
 
-/// Tests the laws of [`Hosted`] on `M` with `commands`, and returns a violated law if it finds one.
-/// `paxos_spec::broken_law` tests the laws of the state machine itself.
+/// Applies `commands` to a machine of type `M`, and checks that its methods of [`Hosted`] meet
+/// their documented requirements (laws). Returns a description of the first violation, if any.
+/// `paxos_spec::broken_law` checks the requirements of `StateMachine` instead.
 ///
 /// ```
 /// use paxos_model::kv::{Command, Kv, Put};
@@ -30,7 +32,8 @@ pub fn broken_law<M: Hosted>(commands: &[M::Command]) -> Option<String> {
         let violation = check_changes(&before, &machine).or_else(|| check_disk_round_trip(&machine));
         let violation = violation.or_else(|| {
             let items = || machine.items(None).try_for_each(|(place, item)| check_item::<M>(&place, &item));
-            // A command that the machine itself refuses breaks no law.
+            // A command that `is_allowed` rejects never enters the log, so it need not survive
+            // encoding.
             let command_check = if M::is_allowed(command) { check_command::<M>(command) } else { Ok(()) };
             command_check.and(check_reply::<M>(&reply)).and_then(|()| items()).err().filter(|_| !M::IS_BUILT_IN)
         });

@@ -61,30 +61,33 @@ use std::sync::Arc;
 /// The maximum length of a key on disk, in bytes. LMDB allows 511.
 const KEY_BYTES_MAX: usize = 480;
 
-/// The version and the text of a machine's record of permissions. The text is empty if it has none.
+/// The version and the serialized text of a machine's table of users and permissions. The text is
+/// empty if the machine has no such table.
 pub type PermissionsRecord = (u64, Arc<str>);
 
-/// The limits that the applied state puts on the requests that a node accepts.
+/// The conditions in a node's applied state that restrict which requests the node accepts.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RequestConstraints {
-    /// The state holds a partly restored backup, and must not serve clients.
+    /// Whether a backup is only partly restored, so that the node must not serve clients.
     pub awaits_restore: bool,
-    /// The state has as much data as the memory quota of a quorum allows.
+    /// Whether the data has reached the memory quota: the most that a quorum of nodes can hold in
+    /// memory.
     pub lacks_memory: bool,
-    /// The state has grown without a memory quota, or beyond it, so no memory was kept free for
-    /// deleting its data.
+    /// Whether the data has grown without a memory quota, or well beyond the quota. Deleting keys
+    /// needs extra memory, and in that case none has been kept free for it.
     pub lacks_headroom: bool,
     /// For each [`AlarmKind`](paxos_model::mvcc::AlarmKind), whether such an alarm is raised.
     pub alarms: [bool; 2],
     /// The cluster's limits on a request, if they are configurable.
     pub limits: Option<RequestLimits>,
-    /// The size of the largest command that any node accepts, in bytes. 0 if the minimum space
-    /// credit covers every command.
+    /// The size of the largest command that any node accepts, in bytes. The disk space that a node
+    /// reserves for future log entries must cover such a command. 0 if the minimum reservation is
+    /// enough for every command.
     pub command_bytes: usize,
 }
 
-/// How much data a node has.
+/// A summary of a node's data: its current revision and its number of keys.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct DataSummary {
@@ -94,15 +97,15 @@ pub struct DataSummary {
 
 /// A state machine that nodes run.
 ///
-/// Only `NAME` and `probe` are required. A machine that knows what has changed can shorten the
-/// pause of a snapshot by implementing [`Hosted::changes`].
+/// Only `NAME` and `probe` are required. A machine that tracks its own changes can also implement
+/// [`Hosted::changes`], so that the node pauses for less time when it saves a snapshot.
 pub trait Hosted: StateMachine {
     /// The name of the machine. A node refuses data directories and peers that belong to a machine
     /// with another name.
     const NAME: &'static str;
 
-    /// Raise this if a new version of the machine derives different snapshot items from the same
-    /// log. Embedded nodes compare their states only with peers of the same version.
+    /// The version of the machine. Raise it if new code derives different snapshot items from the
+    /// same log. Embedded nodes compare their states only with peers of the same version.
     const VERSION: u32 = 0;
 
     /// Whether this is the built-in key-value store. It is cheap to clone, and its values are known
@@ -154,13 +157,14 @@ pub trait Hosted: StateMachine {
         })
     }
 
-    /// Whether `command` is refused while the disk is nearly full. Must be false for commands that
-    /// free space.
+    /// Whether `command` adds data, so that it is refused while the disk is nearly full. Must be
+    /// false for commands that free space.
     fn brings_values(_command: &Self::Command) -> bool {
         true
     }
 
-    /// Whether `command` must not wait behind ordinary writes, like a lease renewal.
+    /// Whether `command` is too urgent to wait in a queue behind ordinary writes. A lease renewal
+    /// is an example.
     #[doc(hidden)]
     fn is_urgent(_command: &Self::Command) -> bool {
         false
@@ -170,22 +174,23 @@ pub trait Hosted: StateMachine {
     #[doc(hidden)]
     const HAS_QUICK_QUERIES: bool = false;
 
-    /// Whether applying `command` takes only microseconds, in any state. If so, any thread may
-    /// apply it.
+    /// Whether applying `command` takes only microseconds, whatever the state is. Such a command
+    /// blocks no thread for long, so any thread may apply it.
     #[doc(hidden)]
     fn is_quick(_command: &Self::Command) -> bool {
         false
     }
 
-    /// Whether a member may delegate `command` to its leader, and also propose it itself. The
-    /// command may then be applied twice.
+    /// Whether a follower may ask the leader to submit `command` on its behalf, and also submit the
+    /// command itself. This is safe only if applying the command twice is harmless, as it is for a
+    /// lease renewal.
     #[doc(hidden)]
     fn is_delegable(_command: &Self::Command) -> bool {
         false
     }
 
-    /// Counts an applied `command` for the metrics. `reply` is `None` if the session no longer
-    /// holds it.
+    /// Counts an applied `command` for the metrics. `reply` is `None` if the client's session no
+    /// longer caches the command's reply.
     #[doc(hidden)]
     fn count_operations(_command: &Self::Command, _reply: Option<&Self::Reply>, _counts: &OperationCounts) {}
 
@@ -195,8 +200,8 @@ pub trait Hosted: StateMachine {
         RequestConstraints::default()
     }
 
-    /// Returns the copy of this machine that is published to background tasks, together with the
-    /// sessions and settings.
+    /// Returns the copy of this machine that background tasks can read. A machine that is expensive
+    /// to copy may leave out the data that those tasks do not need.
     #[doc(hidden)]
     fn clone_for_background_tasks(&self) -> Self {
         self.clone()
@@ -220,7 +225,8 @@ pub trait Hosted: StateMachine {
         true
     }
 
-    /// Makes `item`, from an incoming snapshot, share its memory with an equal item of this state.
+    /// Saves memory while a snapshot is being received: if this state already has an item equal to
+    /// the received `item`, makes `item` point to the existing allocation.
     #[doc(hidden)]
     fn share_memory(&self, _item: &mut Self::Item) {}
 
@@ -229,8 +235,9 @@ pub trait Hosted: StateMachine {
         Self::size(command) <= COMMAND_MAX
     }
 
-    /// Whether a snapshot from another node may contain `item` at `place`. With `None`, whether a
-    /// snapshot transfer may resume after `place`.
+    /// Whether a snapshot from another node may contain `item` under the key `place`. If `item` is
+    /// `None`, checks only the key, which a peer may send as the position at which to resume a
+    /// snapshot transfer.
     fn is_allowed_at(place: &Self::Place, item: Option<&Self::Item>) -> bool {
         item.is_none_or(|item| Self::item_size(place, item) <= ITEM_MAX)
     }
@@ -240,9 +247,10 @@ pub trait Hosted: StateMachine {
         Self::size(command)
     }
 
-    /// Returns the record of users and permissions, with a version that rises when the record
-    /// changes. A node publishes it before sending any answer, so that a read can be authorized
-    /// against the state that answers it. This is called often, so it must be cheap.
+    /// Returns the serialized table of users and permissions, with a version that rises when the
+    /// table changes. A node publishes the table to its request handlers before it answers any
+    /// request, so that a read is authorized against the same state that answers it. This is called
+    /// often, so it must be cheap.
     #[cfg_attr(not(feature = "server"), doc(hidden))]
     fn permissions(&self) -> PermissionsRecord {
         PermissionsRecord::default()
@@ -255,8 +263,8 @@ pub trait Hosted: StateMachine {
         None
     }
 
-    /// Returns the size of the history: the items that the node compacts by itself when space is
-    /// low.
+    /// Returns the size in bytes of the history: the old revisions, which the node compacts on its
+    /// own when space is low.
     #[doc(hidden)]
     fn history_bytes(&self) -> u64 {
         0
@@ -281,15 +289,16 @@ pub trait Hosted: StateMachine {
         None
     }
 
-    /// Returns a number from the machine's state that the store saves separately from the snapshot
-    /// items. A snapshot item that holds only this number then needs no record on disk. The
-    /// key-value store returns its version floor, the version reported for absent keys.
+    /// Returns one number of the machine's state that is saved on disk separately from the snapshot
+    /// items. The key-value store uses this for its version floor: the version that it reports for
+    /// keys that do not exist. A snapshot item that holds only this number needs no record on disk.
     #[cfg_attr(not(feature = "server"), doc(hidden))]
     fn floor(&self) -> u64 {
         0
     }
 
-    /// Restores the number that [`Hosted::floor`] returned.
+    /// Restores the separately saved number that [`Hosted::floor`] returned, when the state is
+    /// loaded from disk.
     #[cfg_attr(not(feature = "server"), doc(hidden))]
     fn set_floor(&mut self, _floor: u64) {}
 
@@ -300,7 +309,7 @@ pub trait Hosted: StateMachine {
         Some(shorten_key(append_encoded(place, vec![0])).into())
     }
 
-    /// Appends the on-disk record of an item to `to`.
+    /// Appends the on-disk record of `item` to the buffer `to`, and returns the buffer.
     fn write_item(place: &Self::Place, item: &Self::Item, to: Vec<u8>) -> Vec<u8> {
         append_encoded(&(place, item), to)
     }

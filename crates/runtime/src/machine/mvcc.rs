@@ -1,7 +1,9 @@
-//! Implements `Hosted` for the store of feature level 2.
+//! Implements `Hosted` for [`Mvcc`], the multi-version key-value store that feature level 2
+//! enables.
 //!
-//! Everything that exists below level 2 is delegated to the implementation for [`Kv`]. So a node
-//! keeps the legacy keys and records on disk until the level is raised.
+//! Commands and snapshot items that already existed below feature level 2 are handled by the
+//! implementation for [`Kv`]. A node therefore keeps its old on-disk format until the feature level
+//! is raised.
 
 use super::users::peer_token;
 use super::{Hosted, PermissionsRecord, RequestConstraints, append_encoded, decode_exact, shorten_key};
@@ -16,11 +18,13 @@ use paxos_model::replica::executor::Executor;
 use stateright::actor::Id;
 use std::borrow::Cow;
 
-/// The size of a command beyond the keys and values of its request: the framing and the caller.
+/// The maximum size of a command beyond the keys and values of its request, in bytes. This covers
+/// the encoding overhead and the credentials of the client that sent the request.
 const COMMAND_OVERHEAD_BYTES: usize = FRAMING_BYTES_MAX + (16 << 10);
 /// The size of the largest command, in bytes.
 pub(crate) const COMMAND_BYTES_MAX: usize = RequestLimits::CEILING.bytes + COMMAND_OVERHEAD_BYTES;
-/// An upper bound on the size of any snapshot item, whether it is a record or the whole user table.
+/// An upper bound on the size of any snapshot item, in bytes. An item may be one revision of a key,
+/// or the whole user table.
 const ITEM_BYTES_MAX: usize = COMMAND_BYTES_MAX;
 /// The approximate memory of a tombstone: a deleted key whose `ver` is remembered.
 const TOMBSTONE_BYTES: u64 = 128;
@@ -31,7 +35,7 @@ const LEVEL_2_KEY_PREFIX: u8 = 0xfe;
 impl Hosted for Mvcc {
     const NAME: &'static str = Kv::NAME;
     const IS_BUILT_IN: bool = true;
-    /// Each nested transaction adds three levels.
+    /// Each nested transaction adds three levels of nesting to the encoded message.
     const NESTING_MAX: usize = 32 + 3 * DEPTH_MAX;
 
     fn probe() -> Query {
@@ -162,7 +166,8 @@ impl Hosted for Mvcc {
         Mvcc::history_bytes(self)
     }
 
-    /// Returns `None` below feature level 2, because the legacy keys are not counted.
+    /// Returns `None` below feature level 2, because the store does not track the size of its keys
+    /// there.
     fn state_bytes(&self) -> Option<u64> {
         let tombstone_bytes = TOMBSTONE_BYTES * Mvcc::tombstones(self) as u64;
         self.released().is_none().then(|| self.present_bytes() + Mvcc::history_bytes(self) + tombstone_bytes)
@@ -184,8 +189,9 @@ impl Hosted for Mvcc {
         self.put(ItemKey::Floor, Item::Released(Versioned { val: "".into(), ver: floor }));
     }
 
-    /// The keys of records and of remembered requests sort by age, so that a snapshot writes
-    /// adjacent pages.
+    /// Revisions of keys, and requests that are remembered to detect retries, get disk keys that
+    /// sort by age. New items of each kind are then adjacent, so saving a snapshot writes adjacent
+    /// pages.
     fn key(place: &ItemKey) -> Option<Cow<'_, [u8]>> {
         let key = match place {
             ItemKey::Floor => return None,

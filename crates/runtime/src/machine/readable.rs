@@ -19,7 +19,8 @@ pub fn check_command<M: Hosted>(command: &M::Command) -> Result<(), String> {
     round_trip.map_err(|why| format!("the command {why}"))
 }
 
-/// Fails unless every node can decode `reply`, which a session keeps.
+/// Fails unless every node can decode `reply`. Replies must be decodable because sessions cache
+/// them, and snapshots contain the sessions.
 pub fn check_reply<M: Hosted>(reply: &M::Reply) -> Result<(), String> {
     check_round_trip(reply, ITEM_MAX, M::NESTING_MAX).map_err(|why| format!("the reply {} {why}", debug_prefix(reply)))
 }

@@ -1,8 +1,9 @@
 //! Serial numbers, which distinguish a user from earlier users with the same name.
 //!
-//! Sessions and idempotency keys belong to an *owner*: a name with its serial number. The first
-//! user of a name has no number, so nodes that do not know about serial numbers derive the same
-//! owner. Removing a user reserves a fresh number for the next user with that name.
+//! Sessions and idempotency keys belong to an *owner*: a user name with its serial number, such as
+//! `alice/3`. The first user with a given name has no serial number, so that nodes of releases
+//! without serial numbers derive the same owner. Removing a user reserves a fresh number for the
+//! next user with that name.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -17,15 +18,18 @@ pub(super) struct Serials {
     last: u64,
     /// For each name, the serial number of its current or next user.
     by_name: BTreeMap<String, u64>,
-    /// Whether some removed names were forgotten. Any name may then have had an earlier user.
+    /// Whether the names of removed users have ever been dropped from `by_name` to limit its size.
+    /// If so, any name may have had an earlier user, so every new user gets a serial number.
     forgotten: bool,
-    /// After all users were removed: the owners and token hashes of those users.
+    /// The users that existed when all users were last removed at once. Each is stored as its owner
+    /// string (see [`Serials::owner`]) and the hash of its token. Creating a user clears this list.
     pub(super) former: Vec<(String, Option<String>)>,
 }
 
 impl Serials {
-    /// Returns the owner string of the user `name`. It is unambiguous because names contain no
-    /// slash.
+    /// Returns the string that identifies the user `name` as the owner of sessions: `NAME/SERIAL`,
+    /// or just the name if the user has no serial number. The string is unambiguous because names
+    /// contain no slash.
     pub(super) fn owner(&self, name: &str) -> String {
         self.by_name.get(name).map_or_else(|| name.to_owned(), |serial| format!("{name}/{serial}"))
     }

@@ -15,8 +15,8 @@ use stateright::actor::Id;
 
 /// The memory that a request, operation or message takes in addition to its keys and values.
 pub(crate) const OVERHEAD_BYTES: usize = 128;
-/// Toward the decoder's limit on elements, an element counts once for each `ELEMENT_BYTES` bytes
-/// that it takes in memory.
+/// The decoder limits the number of sequence elements in a message. An element that is large in
+/// memory counts as several: one for every `ELEMENT_BYTES` bytes.
 pub(crate) const ELEMENT_BYTES: usize = 80;
 
 /// Estimates the memory that `request` takes, in bytes.

@@ -20,15 +20,18 @@ pub const USERS_KEY: &str = "";
 const USERS_MAX: usize = 1000;
 /// The maximum number of permissions of one user.
 const PERMISSIONS_MAX: usize = 64;
-/// The key in `first_tokens` under which the serial numbers are stored. No node has this number.
-/// They cannot have a field of their own, because version 0.2.0 rejects unknown fields. That
-/// version does preserve `first_tokens` when it changes the users.
+/// The key in the map `first_tokens` under which the users' serial numbers are stored. The other
+/// keys of that map are node numbers, and no node has this number. The serial numbers cannot have a
+/// field of their own, because release 0.2.0 rejects unknown fields, whereas it preserves
+/// `first_tokens` when it changes the users.
 const SERIALS_KEY: u64 = u64::MAX;
 /// The longest name of a user, in bytes.
 const NAME_MAX: usize = 64;
-/// The size of the ownership tag in a session's name, in bytes. See [`Users::mark`].
+/// The size of the HMAC tag that proves who owns a session, in bytes. The tag is part of the
+/// session's name. See [`Users::mark`].
 const MARK_BYTES: usize = 16;
-/// The owner name that stands for all nodes. No user can have it, because it contains a slash.
+/// The name that takes the place of a user's name when the token for requests between nodes is
+/// signed. No user can have this name, because it contains a slash.
 pub const NODES: &str = "nodes/";
 /// The prefix of every token, by which secret scanners can recognize it.
 const TOKEN_PREFIX: &str = "pxs_";
@@ -37,7 +40,8 @@ const TOKEN_PREFIX: &str = "pxs_";
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct User {
-    /// The user's permissions. The field's name is fixed by the stored format.
+    /// The user's permissions.
+    #[serde(rename = "rights")]
     pub rights: Vec<Permission>,
     /// The hash of the user's token. Without one, the user needs a certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -52,8 +56,9 @@ pub struct Users {
     pub users: BTreeMap<String, User>,
     /// The random key with which session names are signed. See [`Users::mark`].
     secret: String,
-    /// For each node, the latest first token that it has submitted. It is remembered so that it
-    /// takes effect only once.
+    /// For each node, identifies the last administrator token that was created locally with `node
+    /// token` and that the node has submitted. Remembering this ensures that such a token takes
+    /// effect only once.
     #[serde(default)]
     pub first_tokens: BTreeMap<u64, String>,
     #[serde(skip)]
@@ -83,13 +88,14 @@ impl Users {
         serde_json::to_string(&stored).expect("users can be serialized as JSON")
     }
 
-    /// Whether permissions are enforced, which they are once there is a user.
+    /// Whether permissions are enforced. They are enforced as soon as at least one user exists.
     pub fn are_enforced(&self) -> bool {
         !self.users.is_empty()
     }
 
-    /// Returns the owner of the sessions and idempotency keys of the user `name`: the name with its
-    /// serial number. No past or future user has the same owner.
+    /// Returns the string that identifies the user `name` as the owner of sessions and idempotency
+    /// keys. It consists of the name and a serial number, so it differs from the string of any past
+    /// or future user with the same name.
     pub fn owner(&self, name: &str) -> String {
         self.serials.owner(name)
     }
@@ -134,7 +140,8 @@ impl Users {
         was_user
     }
 
-    /// Removes all users. `first_tokens` is kept, so that no first token takes effect again.
+    /// Removes all users. `first_tokens` is kept, so that a token created with `node token` does
+    /// not take effect a second time.
     pub fn remove_all(&mut self) {
         self.serials.former = self.users.iter().map(|(name, user)| (self.owner(name), user.token.clone())).collect();
         for name in std::mem::take(&mut self.users).keys() {
@@ -163,7 +170,7 @@ impl Users {
         before.users.iter().any(|(name, old)| {
             self.users.get(name).is_none_or(|new| {
                 old.token.is_some() && old.token != new.token
-                    || old.rights.iter().any(|right| !new.rights.contains(right))
+                    || old.rights.iter().any(|permission| !new.rights.contains(permission))
             })
         })
     }
@@ -171,18 +178,21 @@ impl Users {
 
 /// Converts the entry of [`USERS_KEY`] into a record of permissions.
 pub fn permissions_record(entry: Entry) -> PermissionsRecord {
-    // The version of an absent key changes with the version floor, although the permissions do not.
+    // If the key is absent, report version 0. The store's own version for an absent key rises
+    // whenever it forgets deleted keys, which would look like a change of the permissions.
     (if entry.val.is_empty() { 0 } else { entry.ver }, entry.val)
 }
 
-/// Like [`Users::mark`], for a cluster with the given `secret`.
+/// Returns the HMAC tag that proves that `owner` opened `session`, signed with the cluster's
+/// `secret`.
 pub fn mark(secret: &str, owner: &str, session: &str) -> String {
     let key = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
     let tag = hmac::sign(&key, format!("{session} {owner}").as_bytes());
     hex(&tag.as_ref()[..MARK_BYTES])
 }
 
-/// Like [`Users::peer_token`], for a cluster with the given `secret`.
+/// Returns the token that authenticates HTTP requests between nodes, derived from the cluster's
+/// `secret`.
 pub fn peer_token(secret: &str) -> String {
     format!("{TOKEN_PREFIX}node_{}", mark(secret, NODES, ""))
 }
@@ -232,8 +242,8 @@ mod tests {
     use super::*;
     use crate::KEY_MAX;
 
-    fn rights(texts: &[&str]) -> Vec<Permission> {
-        texts.iter().map(|right| right.parse().expect("a permission")).collect()
+    fn parse_permissions(texts: &[&str]) -> Vec<Permission> {
+        texts.iter().map(|permission| permission.parse().expect("a permission")).collect()
     }
 
     #[test]
@@ -249,12 +259,13 @@ mod tests {
     #[test]
     fn an_administrator_must_remain_and_the_users_round_trip_through_their_record() {
         let mut users = Users::default();
-        let user = |right: &str, token: &str| User { rights: rights(&[right]), token: Some(hash(token)) };
-        users.set("a", user("read:", "x")).expect("a reader");
+        let user =
+            |permission: &str, token: &str| User { rights: parse_permissions(&[permission]), token: Some(hash(token)) };
+        users.set("a", user("read:", "x")).expect("a user with read permission can be added");
         assert!(users.check_has_admin(true).is_err());
-        users.set("root", User { token: None, ..user("admin", "") }).expect("an administrator");
+        users.set("root", User { token: None, ..user("admin", "") }).expect("an administrator can be added");
         assert!(users.check_has_admin(true).is_ok() && users.check_has_admin(false).is_err());
-        users.set("root", user("admin", "y")).expect("an administrator");
+        users.set("root", user("admin", "y")).expect("an administrator can be added");
         assert_eq!(users.check_has_admin(false), Ok(()));
         let before = users.clone();
         assert!(users.remove("a") && users.revokes_access_of(&before) && !before.revokes_access_of(&users));
@@ -268,7 +279,7 @@ mod tests {
         assert_ne!(users.mark("a", "1.0"), users.mark("b", "1.0"));
         assert!(users.peer_token().is_some() && Users::default().peer_token().is_none());
         let mut others = Users::default();
-        others.set("root", user("admin", "y")).expect("an administrator");
+        others.set("root", user("admin", "y")).expect("an administrator can be added");
         assert_ne!(users.mark("a", "1.0"), others.mark("a", "1.0"));
         assert_eq!(Users::parse("").map(|users| users.are_enforced()), Ok(false));
         assert!(Users::parse("{}").is_err(), "an unreadable record must not grant access");

@@ -1,8 +1,9 @@
 //! Limits the number of client connections in proportion to the memory quota.
 //!
-//! Requests take a fraction of a fixed number of permits ([`shares::permits_for`]). That does not
-//! work for connections, which may stay open for days while the quota changes. So each connection
-//! takes one permit, and the total number of permits follows the quota.
+//! A request takes permits from a semaphore of fixed size, in proportion to the quota at that
+//! moment ([`shares::permits_for`]). This does not work for connections, which may stay open for
+//! days while the quota changes. So each connection takes one permit, and the semaphore is resized
+//! when the quota changes.
 
 use super::{Gauge, shares};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -10,14 +11,15 @@ use tokio::sync::Semaphore;
 
 /// The approximate memory use of an idle connection, in bytes.
 const CONNECTION_BYTES: usize = 32 << 10;
-/// The memory quota never lowers the limit below this number of connections.
+/// However small the memory quota is, it allows at least this many client connections.
 pub const CONNECTIONS_MIN: usize = 1024;
 
 /// The maximum number of client connections that a node accepts.
 #[derive(Clone, Copy)]
 pub struct ConnectionLimit {
     connections_max: usize,
-    /// The memory quota that also bounds the limit. `None` for a fixed limit.
+    /// The memory quota, which may lower the limit below `connections_max`. `None` if the limit
+    /// does not depend on memory.
     shared_memory: Option<SharedMemory>,
 }
 
@@ -36,7 +38,7 @@ impl ConnectionLimit {
 
     /// Returns a limit of `connections_max` that is lowered if the memory quota is small. The
     /// quota's share for connections is divided among `nodes` nodes.
-    pub(crate) fn within(connections_max: usize, memory: Gauge, nodes: usize) -> ConnectionLimit {
+    pub(crate) fn bounded_by_memory(connections_max: usize, memory: Gauge, nodes: usize) -> ConnectionLimit {
         ConnectionLimit { connections_max, shared_memory: Some(SharedMemory { memory, nodes }) }
     }
 
@@ -62,8 +64,9 @@ impl Default for ConnectionPermits {
 }
 
 impl ConnectionPermits {
-    /// Resizes the semaphore to `connections_max` permits, and returns it. Connections above a
-    /// lowered limit stay open; later calls remove their permits once they are released.
+    /// Resizes the semaphore to `connections_max` permits, and returns it. If more connections than
+    /// that are open, they stay open, and later calls remove the surplus permits as those
+    /// connections close.
     pub fn semaphore_for_limit(&self, connections_max: usize) -> Arc<Semaphore> {
         let mut total = self.total.lock().unwrap_or_else(PoisonError::into_inner);
         if *total < connections_max {

@@ -22,7 +22,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Limits {
     pub(super) quota: u64,
-    /// The usage at which the system kills the process. Equals `quota` if the operator set one.
+    /// The memory use at which the system kills the process. If the operator has set a quota, this
+    /// field equals that quota instead.
     pub(super) ceiling: u64,
     /// The cgroup's limit, or else the machine's total memory.
     pub(super) resident_max: u64,
@@ -35,7 +36,8 @@ pub(super) struct LimitSources {
     explicit_quota: Option<u64>,
     /// The machine's total memory.
     machine: u64,
-    /// The usable part of the data segment limit (`ulimit -d`).
+    /// Two thirds of the data segment limit (`ulimit -d`), which is the part that the process can
+    /// count on using.
     data_max: Option<u64>,
     /// The last limit that was read from each cgroup file, keyed by path.
     cgroups: BTreeMap<PathBuf, u64>,
@@ -57,7 +59,8 @@ impl LimitSources {
     fn refresh(&mut self) {
         let before = self.cgroup_limit();
         self.update_cgroups(platform::cgroup_limits());
-        // LXCFS shows a container's limit as the memory of the machine.
+        // In a container with LXCFS, the machine's memory is reported as the container's limit. So
+        // read it again when that limit has changed.
         if self.cgroup_limit() != before {
             self.machine = platform::machine_memory().unwrap_or(self.machine);
         }
@@ -105,8 +108,8 @@ impl Gauge {
     pub async fn follow_limit(self) {
         let _poller_guard = self.0.poller.lock().await;
         loop {
-            // This may block: reading a cgroup's statistics makes the kernel sum up all its
-            // descendants.
+            // Use a blocking thread: to report a cgroup's statistics, the kernel sums them over all
+            // descendant cgroups, which may be slow.
             let _ = spawn_blocking(move || self.update_limits()).await;
             sleep(POLL_INTERVAL).await;
         }
@@ -135,7 +138,9 @@ impl Gauge {
                 "this process uses more memory than its new limit allows: raise the limit, or delete keys"
             );
         } else if sources.explicit_quota.is_some_and(|quota| quota > limits.resident_max) {
-            tracing::warn!("--memory-max-mib is above the new memory limit: raise the limit, or lower the flag");
+            tracing::warn!(
+                "--memory-max-mib is above the new memory limit: raise the limit, or lower --memory-max-mib"
+            );
         }
     }
 
@@ -144,8 +149,9 @@ impl Gauge {
         self.0.limits.load().resident_max
     }
 
-    /// Waits until the [system's limit](Gauge::system_limit) exceeds `bytes`, the limit under which
-    /// loading a node's data failed. Then allows loading again.
+    /// Waits until the [system's limit](Gauge::system_limit) exceeds `bytes`, and then lets
+    /// [`Gauge::check_load`] succeed again. Pass the limit at which loading a node's data failed
+    /// for lack of memory.
     pub async fn allow_load_above(self, bytes: u64) {
         while self.system_limit() <= bytes {
             sleep(POLL_INTERVAL).await;
@@ -160,35 +166,35 @@ mod tests {
 
     const GIB: u64 = 1 << 30;
 
-    fn read(sources: &mut LimitSources, files: &[(&str, Option<u64>)]) -> Limits {
+    fn limits_after_reading(sources: &mut LimitSources, files: &[(&str, Option<u64>)]) -> Limits {
         sources.update_cgroups(files.iter().map(|(file, limit)| (file.into(), *limit)).collect());
         sources.limits()
     }
 
     #[test]
-    fn the_quota_follows_the_limit_down_and_up_and_to_another_group() {
+    fn the_quota_follows_the_limit_when_it_changes_or_the_process_moves_to_another_cgroup() {
         let mut sources = LimitSources { machine: 20 * GIB, ..LimitSources::default() };
-        assert_eq!(read(&mut sources, &[("own", Some(8 * GIB))]).quota, 6 * GIB);
-        assert_eq!(read(&mut sources, &[("own", Some(4 * GIB))]).quota, 3 * GIB);
-        assert_eq!(read(&mut sources, &[("other", Some(12 * GIB))]).quota, 9 * GIB);
-        assert_eq!(read(&mut sources, &[("other", Some(u64::MAX))]).quota, 16 * GIB);
+        assert_eq!(limits_after_reading(&mut sources, &[("own", Some(8 * GIB))]).quota, 6 * GIB);
+        assert_eq!(limits_after_reading(&mut sources, &[("own", Some(4 * GIB))]).quota, 3 * GIB);
+        assert_eq!(limits_after_reading(&mut sources, &[("other", Some(12 * GIB))]).quota, 9 * GIB);
+        assert_eq!(limits_after_reading(&mut sources, &[("other", Some(u64::MAX))]).quota, 16 * GIB);
     }
 
     #[test]
     fn a_limit_that_cannot_be_read_stays_in_force() {
         let mut sources = LimitSources { machine: 20 * GIB, ..LimitSources::default() };
-        let first = read(&mut sources, &[("own", Some(4 * GIB)), ("parent", Some(8 * GIB))]);
-        assert_eq!(read(&mut sources, &[("own", None), ("parent", Some(8 * GIB))]), first);
-        assert_eq!(read(&mut sources, &[("own", None), ("parent", None)]), first);
-        assert_eq!(read(&mut sources, &[]), first);
-        assert_eq!(read(&mut sources, &[("own", None), ("parent", Some(2 * GIB))]).ceiling, 2 * GIB);
+        let first = limits_after_reading(&mut sources, &[("own", Some(4 * GIB)), ("parent", Some(8 * GIB))]);
+        assert_eq!(limits_after_reading(&mut sources, &[("own", None), ("parent", Some(8 * GIB))]), first);
+        assert_eq!(limits_after_reading(&mut sources, &[("own", None), ("parent", None)]), first);
+        assert_eq!(limits_after_reading(&mut sources, &[]), first);
+        assert_eq!(limits_after_reading(&mut sources, &[("own", None), ("parent", Some(2 * GIB))]).ceiling, 2 * GIB);
     }
 
     #[test]
     fn an_explicit_quota_is_kept_and_the_system_limit_is_still_tracked() {
         let mut sources = LimitSources { explicit_quota: Some(2 * GIB), machine: 20 * GIB, ..LimitSources::default() };
         for resident_max in [8 * GIB, GIB] {
-            let limits = read(&mut sources, &[("own", Some(resident_max))]);
+            let limits = limits_after_reading(&mut sources, &[("own", Some(resident_max))]);
             assert_eq!(limits, Limits { quota: 2 * GIB, ceiling: 2 * GIB, resident_max });
         }
     }

@@ -1,13 +1,15 @@
-//! The memory quota of a process, and how close the process is to it and to the system's limit.
+//! Tracks the memory quota of a process, and how close its memory use is to that quota and to the
+//! operating system's limit.
 //!
 //! Memory use is measured as the kernel measures it: as the anonymous pages of the process. To
 //! enforce the quota, a program must call [`Gauge::measure`] frequently. Queues and buffers are
-//! sized by the quota even without that: see [`shares`]. The quota changes with the cgroup's limit,
-//! so do not cache it.
+//! sized by the quota even if it never does: see [`shares`]. The quota changes with the cgroup's
+//! limit, so do not cache the quota.
 //!
-//! The data can outgrow the quota of a node that has less memory than the nodes of a quorum. Such a
-//! node keeps running while it has headroom, and then stops taking part in its cluster. Its peers
-//! see only lost messages or a node that is down, so this module affects liveness but not safety.
+//! If a quorum of nodes has more memory than this node, the data can outgrow this node's quota. The
+//! node then keeps running until it nears the operating system's limit, at which point it stops
+//! voting and serving. Its peers see only lost messages or a node that is down, so this module
+//! affects liveness but not safety.
 
 pub mod connections;
 mod limits;
@@ -22,52 +24,56 @@ use std::any::Any;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use tokio::sync::watch;
 
-/// The message, with a remedy, for a node that has stopped taking part for lack of memory.
-pub const INSUFFICIENT_MEMORY: &str = "it has too little memory for the data, so it neither votes nor serves. Its store is \
-                             intact: start it again with more memory, and a higher --memory-max-mib if that is set";
+/// The message, with a remedy, for a node that has stopped voting and serving for lack of memory.
+pub const INSUFFICIENT_MEMORY: &str = "the node has too little memory for the data, so it neither votes nor serves. \
+    Its store is intact: restart the node with more memory, and raise --memory-max-mib if that flag is set";
 
 /// The memory that a running node needs in addition to its loaded data, in bytes.
 const BASE_OVERHEAD_BYTES: u64 = 24 << 20;
 /// While a node loads its data, memory use is measured each time this many bytes have been loaded.
 const LOAD_CHECK_INTERVAL_BYTES: usize = 256 << 10;
-/// The number of copies of the largest request that may appear in memory between two measurements.
-/// A request exists as a body, a message, a record and a page, and several may be in flight.
+/// How many copies of the largest request may be allocated between two measurements of memory use.
+/// Each request is copied several times (as a request body, a peer message, a stored record and a
+/// database page), and several requests may be in flight.
 pub(crate) const REQUEST_COPIES: u64 = 12;
-/// The memory that the deletion of a short key occupies until the history is trimmed, in bytes.
+/// The bytes of memory that the record of a deleted key occupies until old revisions are compacted.
+/// A long key needs more: see [`deletion_bytes`].
 pub const DELETION_BYTES: u64 = 512;
 
-/// Returns the memory that the deletion of `key` occupies until the history is trimmed, in bytes.
+/// Returns the bytes of memory that the record of deleting `key` occupies until old revisions are
+/// compacted.
 pub fn deletion_bytes(key: &[u8]) -> u64 {
     DELETION_BYTES + paxos_model::mvcc::long_key_bytes(key)
 }
 
-/// How close memory use is to the quota. At each level, a node also takes the measures of the lower
-/// levels.
+/// How close memory use is to the quota. Each level names what a node does to save memory. The node
+/// also keeps doing what the lower levels name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Pressure {
-    /// The node takes no measures.
+    /// Less than 5/8 of the quota is used. The node does nothing to save memory.
     #[default]
     Low,
     /// At least 5/8 of the quota is used. The node takes snapshots early, to free its log.
     Tight,
-    /// At least 7/8 is used. The node trims its history, and disconnects clients that do not read
-    /// their responses.
+    /// At least 7/8 of the quota is used. The node compacts old revisions, and disconnects clients
+    /// that do not read their responses.
     Short,
-    /// At least 15/16 is used. The node refuses writes that add values.
+    /// At least 15/16 of the quota is used. The node refuses writes that add values.
     Exhausted,
 }
 
-/// How much memory is left below the system's limit.
+/// How much memory is left below the operating system's limit, compared with the [`safety_margin`]
+/// that the process tries to keep free.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Headroom {
     Enough,
-    /// Less than twice the safety margin is left.
+    /// The free memory is less than twice the [`safety_margin`].
     Low,
-    /// Less than the safety margin is left.
+    /// The free memory is less than the [`safety_margin`].
     Exhausted,
 }
 
-/// The result of one measurement.
+/// The result of one call of [`Gauge::measure`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Reading {
     pressure: Pressure,
@@ -77,7 +83,8 @@ struct Reading {
 /// A memory limit of the system, and the bytes that are free below it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct SystemLimit {
-    /// Comes first, so that the smallest value is the limit that will be reached first.
+    /// This field comes first, so that the derived `Ord` sorts the limit with the fewest free bytes
+    /// lowest.
     free: u64,
     limit: u64,
 }
@@ -91,8 +98,8 @@ fn pressure_of(bytes: u64, limit: u64) -> Pressure {
     }
 }
 
-/// Returns the safety margin below `limit`, in bytes: a fifth of a small limit, or a 16th of a
-/// large one.
+/// Returns how many bytes the process tries to keep free below the system's memory `limit`: a fifth
+/// of the limit up to 48 MiB, but at least a 16th of the limit.
 fn safety_margin(limit: u64) -> u64 {
     (limit / 16).max((limit / 5).min(48 << 20)).max(1)
 }
@@ -113,12 +120,12 @@ struct GaugeState {
     sources: Mutex<LimitSources>,
     /// Held by the task that polls the cgroup's limit.
     poller: tokio::sync::Mutex<()>,
-    /// Whether the default quota is enforced: see [`Gauge::enforce`].
+    /// Whether the default quota is enforced: see [`Gauge::enforce_default_quota`].
     is_enforced: AtomicBool,
-    /// Bytes that count as used although they are not allocated yet.
+    /// Bytes that count as used although they are not allocated yet: see [`Gauge::reserve`].
     reserved: AtomicU64,
-    /// The size of the largest recent request or message, in bytes. It decays with each
-    /// measurement.
+    /// The size of the largest recent request or message, in bytes. Each measurement lowers the
+    /// value by 1/128, so that old requests are gradually forgotten.
     largest_recent_bytes: AtomicU64,
     /// The last measurement. Until there is one, the system's limit is not enforced.
     reading: watch::Sender<Option<Reading>>,
@@ -149,8 +156,8 @@ impl Gauge {
         self.0.limits.load().quota
     }
 
-    /// Returns the pool of type `T` that all nodes with this gauge share. The first call creates
-    /// it.
+    /// Returns the one value of type `T`, such as a pool of buffers, that all nodes with this gauge
+    /// share. The first call for a type creates the value with `create`.
     pub fn pool<T: Any + Send + Sync>(self, create: impl FnOnce() -> T) -> &'static T {
         let mut pools = self.0.pools.lock();
         pools.iter().find_map(|pool| pool.downcast_ref()).unwrap_or_else(|| {
@@ -160,10 +167,13 @@ impl Gauge {
         })
     }
 
-    /// Enforces the default quota if `is_new_store` is set, that is, if the store has had a quota
-    /// since its creation. Before this call, and for older stores, only an explicit quota is
-    /// enforced. Returns the quota if it is the effective limit.
-    pub(crate) fn enforce(self, is_new_store: bool) -> Option<u64> {
+    /// Sets whether the default quota, which is derived from the system's limits, is enforced. It
+    /// is enforced only if `is_new_store` is true, which means that the store has had a quota since
+    /// its creation. Otherwise, and before this call, only a quota that the operator has set is
+    /// enforced.
+    ///
+    /// Returns the quota if [`Gauge::limit`] now equals it, and `None` if the process may use more.
+    pub(crate) fn enforce_default_quota(self, is_new_store: bool) -> Option<u64> {
         self.0.is_enforced.store(is_new_store, Relaxed);
         let limits = self.0.limits.load();
         Some(limits.quota).filter(|quota| *quota == self.limit_under(limits))
@@ -183,7 +193,7 @@ impl Gauge {
 
     /// Returns the number of bytes that the process can still allocate before the system may kill
     /// it.
-    pub fn left(self) -> u64 {
+    pub fn allocatable_bytes(self) -> u64 {
         let ceiling = self.0.limits.load().ceiling;
         ceiling.saturating_sub(used().unwrap_or(0) + (ceiling / 10).min(24 << 20))
     }
@@ -205,20 +215,23 @@ impl Gauge {
         self.0.reserved.store(bytes, Relaxed);
     }
 
-    /// Records the arrival of a request or a message of `bytes` bytes. Others that are already in
-    /// flight can no longer be refused, so memory is kept free for more of this size.
+    /// Records that a request or a message of `bytes` bytes has arrived. More of this size may
+    /// already be in flight, and it is too late to refuse those, so [`Gauge::measure`] keeps memory
+    /// free for them.
     pub(crate) fn note_arrival(self, bytes: usize) {
         if bytes as u64 > self.0.largest_recent_bytes.load(Relaxed) {
             self.0.largest_recent_bytes.fetch_max(bytes as u64, Relaxed);
         }
     }
 
-    /// Measures memory use and updates the pressure. Calls `purge` first if memory is scarce.
-    /// Returns roughly how many bytes the process can allocate before the result may change.
+    /// Measures memory use and updates the [`Pressure`]. If memory is scarce, first calls `purge`,
+    /// which should return unused memory to the system. Returns roughly how many bytes the process
+    /// can allocate before the pressure may rise.
     pub fn measure(self, purge: impl FnOnce()) -> u64 {
         let limit = self.limit();
         let largest_recent_bytes = self.0.largest_recent_bytes.load(Relaxed);
-        // The last 16th of the limit is always kept free, so it already covers some of the copies.
+        // Expect several copies of the largest recent request to be allocated soon. The last 16th
+        // of the limit is always kept free, so subtract it from the memory that these copies need.
         let expected = (REQUEST_COPIES * largest_recent_bytes).saturating_sub(limit / 16).min(limit / 3)
             + self.0.reserved.load(Relaxed);
         self.0.largest_recent_bytes.fetch_sub(largest_recent_bytes / 128, Relaxed);
@@ -227,8 +240,8 @@ impl Gauge {
         }
         let used = used().unwrap_or(0);
         let SystemLimit { free, limit: system_limit } = self.nearest_system_limit();
-        // An explicit quota may exceed the system's limit, so low headroom also raises the
-        // pressure.
+        // A quota that the operator has set may exceed the system's limit. So the pressure also
+        // rises when little memory is free below the system's limit.
         let (pressure_min, headroom) = match free / safety_margin(system_limit) {
             0 => (Pressure::Exhausted, Headroom::Exhausted),
             1 => (Pressure::Tight, Headroom::Low),
@@ -249,7 +262,7 @@ impl Gauge {
     }
 
     /// Waits until `wanted` returns true for the current pressure.
-    pub async fn until(self, wanted: impl Fn(Pressure) -> bool) {
+    pub async fn wait_for_pressure(self, wanted: impl Fn(Pressure) -> bool) {
         let _ = self
             .0
             .reading
@@ -258,22 +271,23 @@ impl Gauge {
             .await;
     }
 
-    /// Returns whether the system is about to kill the process, or the process has reached an
-    /// explicit quota.
+    /// Returns whether the system is about to kill the process for its memory use, or the process
+    /// has reached a quota that the operator has set.
     pub(crate) fn is_at_hard_limit(self) -> bool {
         self.pressure() == Pressure::Exhausted
             && used().is_some_and(|used| used / 15 >= self.0.limits.load().ceiling / 16)
     }
 
-    /// Returns whether the process can allocate `bytes`, and still keep `half_margins` halves of
-    /// the safety margin free.
+    /// Returns whether the process can allocate `bytes` and still have a reserve below the system's
+    /// limit. `half_margins` is the size of that reserve: 0 for none, 1 for half the
+    /// [`safety_margin`], and 2 for the whole margin.
     pub(crate) fn can_allocate(self, bytes: u64, half_margins: u64) -> bool {
         let SystemLimit { free, limit } = self.nearest_system_limit();
         self.0.reading.borrow().is_none() || free >= bytes + safety_margin(limit) / 2 * half_margins
     }
 
-    /// Returns the maximum size of the journal, in bytes. The journal must fit into the safety
-    /// margin, because all of it is held in memory when it grows.
+    /// Returns the maximum size of the journal (the write-ahead log), in bytes. The whole journal
+    /// is held in memory while it is enlarged, so it must fit into the [`safety_margin`].
     pub(crate) fn journal_bytes_max(self) -> usize {
         self.0.reading.borrow().map_or(usize::MAX, |_| {
             let limit_mib = (self.nearest_system_limit().limit >> 20) as usize;
@@ -287,9 +301,10 @@ impl Gauge {
         if self.has_refused_load() { Err(INSUFFICIENT_MEMORY.into()) } else { Ok(()) }
     }
 
-    /// Returns a callback to call with the size of each loaded record. It runs
-    /// [`Gauge::check_load`] after every `LOAD_CHECK_INTERVAL_BYTES`.
-    pub(crate) fn check_records(self) -> impl FnMut(usize) -> Result<(), String> {
+    /// Returns a callback that the loader calls with the size of each record that it reads from
+    /// disk. Each time another `LOAD_CHECK_INTERVAL_BYTES` have been read, the callback runs
+    /// [`Gauge::check_load`].
+    pub(crate) fn record_load_checker(self) -> impl FnMut(usize) -> Result<(), String> {
         let mut unmeasured = 0;
         move |bytes| {
             unmeasured = unmeasured % LOAD_CHECK_INTERVAL_BYTES + bytes;
@@ -301,8 +316,8 @@ impl Gauge {
         }
     }
 
-    /// Returns whether a node's data did not fit into memory. If so, all further loads are refused
-    /// until [`Gauge::allow_load_above`] returns.
+    /// Returns whether loading a node's data from disk has failed for lack of memory. If so,
+    /// [`Gauge::check_load`] keeps failing until [`Gauge::allow_load_above`] returns.
     pub(crate) fn has_refused_load(self) -> bool {
         self.0.has_refused_load.load(Relaxed)
     }

@@ -1,9 +1,10 @@
-//! The shares of the memory quota. Every buffer and queue whose size depends on the quota is listed
-//! here.
+//! Divides the memory quota among buffers and queues. Each may use a fixed fraction of the quota,
+//! called its share. All shares are listed here.
 //!
-//! The shares are upper limits, and add up to more than the quota. The test below shows which of
-//! them fit at the same time. Beyond that, the measured [`Pressure`](super::Pressure) protects the
-//! node. The shares of the data and the history depend on the keys, so the model computes them: see
+//! The shares are upper limits, and add up to more than the quota. The test below shows which
+//! shares can be fully used at the same time. If more are in use, the node relies on the measured
+//! [`Pressure`](super::Pressure) to save memory. The shares of the current data and of old
+//! revisions depend on the keys, so the model computes them: see
 //! [`Footprint`](paxos_model::mvcc::Footprint).
 
 use paxos_model::replica::Options;
@@ -21,8 +22,8 @@ impl super::Gauge {
         usize::try_from(self.quota() / share.divisor).map_or(bytes_max, |bytes| bytes.min(bytes_max))
     }
 
-    /// Returns the `configured` replica options, with the sizes of the log and the proposals capped
-    /// at their shares.
+    /// Returns the `configured` replica options, with the byte limits for the log and for undecided
+    /// proposals lowered to their shares of the memory quota.
     pub(crate) fn within_shares(self, configured: &Options) -> Options {
         Options {
             tail_bytes: self.share(LOG_TAIL, configured.tail_bytes),
@@ -46,9 +47,10 @@ shares! {
     writes {
         /// Large requests that are still being received.
         LARGE_UPLOADS = 1 / 32;
-        /// Medium-sized requests that are still being received. They never wait behind large ones.
+        /// Medium-sized requests that are still being received. They have their own share, so that
+        /// they never wait behind large requests.
         MEDIUM_UPLOADS = 1 / 64;
-        /// Large requests that wait for the node loop.
+        /// Large requests that are queued for the node's event loop.
         QUEUED_WRITES = 1 / 64;
         /// Writes that the replica has admitted but not yet answered.
         ADMITTED_WRITES = 1 / 64;
@@ -60,17 +62,17 @@ shares! {
     lagging_peer {
         /// The log that is kept for a peer that is catching up.
         KEPT_LOG = 1 / 8;
-        /// The chunks that are in flight to a peer that is catching up.
+        /// The data that is in flight to a peer that is catching up.
         CATCH_UP = 1 / 64;
         /// Messages that wait to be sent to one peer.
         PEER_QUEUE = 1 / 16;
-        /// Messages from peers that wait for the node loop.
+        /// Messages from peers that are queued for the node's event loop.
         INBOX = 1 / 16;
     }
     readers {
         /// Streams and watches, including their buffered bytes.
         STREAMS = 1 / 8;
-        /// Records that are being sorted.
+        /// Key-value records that are being sorted for a range read.
         SORTING = 1 / 16;
         /// HTTP/2 responses that wait to be written to a socket.
         UNSENT_ANSWERS = 1 / 32;
@@ -82,15 +84,15 @@ shares! {
     per_item {
         /// The default HTTP/2 flow-control window of a stream. It counts towards [`STREAMS`].
         NARROW_WINDOW = 1 / 4096;
-        /// The window of a connection that sends large requests. It also counts towards
-        /// [`STREAMS`].
+        /// The enlarged HTTP/2 flow-control window of a connection that sends large requests. It
+        /// counts towards [`STREAMS`].
         WIDE_WINDOW = 1 / 128;
         /// The TLS buffer of one client connection.
         TLS_BUFFER = 1 / 16384;
         /// The kernel's socket buffer for one client connection.
         SOCKET_BUFFER = 1 / 4096;
-        /// A number of worker threads, not of bytes: one for every 16 MiB of the quota. Each thread
-        /// has a stack and allocator caches.
+        /// The number of worker threads: one for every 16 MiB of the quota, because each thread has
+        /// a stack and allocator caches. Unlike the other shares, this is not a size in bytes.
         WORKERS = 1 / 16_777_216;
     }
 }
@@ -98,9 +100,9 @@ shares! {
 /// The total number of permits in a semaphore that is used with [`permits_for`].
 pub const ALL_PERMITS: usize = 1 << 28;
 
-/// Returns the number of permits that `bytes` need under a limit of `bytes_max`. A size above the
-/// limit takes all permits. So a request that waits while the quota shrinks never needs more
-/// permits than exist.
+/// Returns how many of the [`ALL_PERMITS`] semaphore permits a request of `bytes` bytes takes, if
+/// all permits together stand for `bytes_max` bytes. A larger request takes all permits. So even if
+/// the quota shrinks while a request waits, the request never needs more permits than exist.
 pub fn permits_for(bytes: usize, bytes_max: usize) -> u32 {
     if bytes >= bytes_max {
         return ALL_PERMITS as u32;
@@ -131,7 +133,10 @@ mod tests {
         let data = Footprint::default().data_max(QUOTA);
         let history = Footprint { data, deletion: 0 }.history_max(QUOTA, true);
         let writes = sum(&|name| name == "writes");
-        assert!(pressure_of(data + history + writes, QUOTA) < Pressure::Short, "writes alone cost no history");
+        assert!(
+            pressure_of(data + history + writes, QUOTA) < Pressure::Short,
+            "writes alone must not force a compaction"
+        );
         for (group, _) in ALL {
             let used = data + Footprint::history_min(QUOTA) + sum(&|name| name == "writes" || name == *group);
             assert!(pressure_of(used, QUOTA) < Pressure::Exhausted, "values are refused because of {group}");

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use tokio::sync::watch;
 
-/// What a node reports about itself, as of its latest step.
+/// The status of a node, as of the last input that its replica handled.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
     /// The node's role: `leader`, `candidate` or `follower`.
@@ -71,11 +71,13 @@ impl Common {
     }
 }
 
-/// Whether this node may take part in the cluster, according to [`paxos_model::identity`].
+/// Whether this node may take part in the cluster. The checks of its data directory's identity
+/// decide this: see [`paxos_model::identity`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Admission {
     pub(crate) participation: Participation,
-    /// If the node is fenced: the reason and the remedy.
+    /// If the node is fenced, so that it neither votes nor serves clients: the reason and the
+    /// remedy.
     pub(crate) fenced: Option<Arc<str>>,
     /// Whether the node is fenced because it was removed from the cluster.
     pub(crate) is_removed: bool,
@@ -84,16 +86,23 @@ pub(crate) struct Admission {
 }
 
 impl Admission {
-    /// Returns the admission of a node that lacks the memory to load its data.
+    /// Returns the value for a node that is fenced because it lacks the memory to load its data.
     pub(crate) fn too_small() -> Admission {
         let fenced = Some(INSUFFICIENT_MEMORY.into());
         Admission { participation: Participation::Excluded, fenced, is_removed: false, is_too_small: true }
     }
 }
 
-/// A message from a peer: the sender, the message, and an estimate of its size in bytes.
-pub(super) type PeerMessage<M = Kv> = (Id, Envelope<M>, usize);
-/// A client's request, and the number under which the client waits for the answer.
+/// A message from a peer that is queued for the node loop.
+pub struct PeerMessage<M: Hosted = Kv> {
+    pub(super) src: Id,
+    pub(super) envelope: Envelope<M>,
+    /// An estimate of the message's size.
+    pub(super) bytes: usize,
+}
+
+/// A client's request, preceded by its number in [`PendingRequests`](super::PendingRequests), the
+/// table in which the client waits for the answer.
 pub type NumberedRequest<M = Kv> = (u64, RequestOf<M>);
 
 /// One input for the node loop.
@@ -107,10 +116,11 @@ pub(super) enum Input<M: Hosted> {
 pub(super) struct Inbox<M: Hosted> {
     pub(super) peers: Receiver<PeerMessage<M>>,
     pub(super) requests: Receiver<NumberedRequest<M>>,
-    /// Reads, lease renewals and administrative requests. The loop takes them even while it admits
-    /// no ordinary writes.
+    /// Reads, lease renewals and administrative requests. The loop handles them even while it
+    /// leaves ordinary writes in their queue.
     pub(super) urgent: Receiver<NumberedRequest<M>>,
-    pub(super) hand_overs: Receiver<Option<Id>>,
+    /// Requests to hand the leadership over, each to the given node, or to any voter if `None`.
+    pub(super) handover_requests: Receiver<Option<Id>>,
     pub(super) stop: Receiver<()>,
     pub(super) admission: watch::Receiver<Admission>,
 }
@@ -127,13 +137,15 @@ pub(super) struct Publishers<M: Hosted> {
 /// The wake-up signals and flags that the node's threads share.
 #[derive(Default)]
 pub(super) struct Signals {
+    /// Wakes the actor thread, which runs the node loop.
     pub(super) actor: Notifier,
+    /// Wakes the disk thread.
     pub(super) disk: Notifier,
-    /// Whether any outputs wait for the running commit. If none do, the disk thread need not wake
-    /// the loop when the commit completes.
+    /// Whether the loop holds messages or unsaved state that wait for the running commit to end. If
+    /// not, the disk thread need not wake the loop when the commit completes.
     pub(super) awaits_completion: AtomicBool,
     /// The total size of the queued peer messages, in bytes.
     pub(super) inbox_bytes: AtomicUsize,
     /// Whether the node has been ignoring its peers for lack of memory. See `memory_guard.rs`.
-    pub(super) stays_out: AtomicBool,
+    pub(super) is_fenced_for_memory: AtomicBool,
 }

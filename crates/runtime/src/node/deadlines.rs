@@ -11,15 +11,15 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 
 /// The minimum time that a node must be without a leader before it reports a lost quorum.
-const LEADERLESS_MIN: Duration = Duration::from_secs(3);
+const LEADERLESS_TIME_MIN: Duration = Duration::from_secs(3);
 /// The maximum number of consecutive reads and writes in a change of members, users or settings.
-const ADMIN_STEPS: u32 = 4;
+const REQUESTS_PER_ADMIN_CHANGE_MAX: u32 = 4;
 /// How late the node loop may be in reporting an expired deadline.
-const LOOP_DELAY: Duration = Duration::from_millis(250);
+const DEADLINE_REPORT_DELAY_MAX: Duration = Duration::from_millis(250);
 
 impl Timeouts {
-    /// Returns the timeout for one small request. `floor` is the time that suffices on fast links
-    /// and disks.
+    /// Returns the timeout for one small request: `floor`, the timeout that suffices on fast links
+    /// and disks, plus the measured delays.
     pub fn extend(&self, floor: Duration) -> Duration {
         floor + self.request(0)
     }
@@ -29,26 +29,27 @@ impl Timeouts {
         floor_ms.saturating_add(u32::try_from(self.request(0).as_millis()).unwrap_or(u32::MAX))
     }
 
-    /// Returns how long a failover may leave a node without a leader. Its peers can keep following
-    /// the old leader for two of the longest election timeouts. That equals four of etcd's election
-    /// timeouts; etcd waits for three.
+    /// Returns how long a node may be without a leader during an ordinary failover. The node's
+    /// peers can keep following the old leader for twice the maximum election timeout. That equals
+    /// four of etcd's election timeouts, whereas etcd itself waits for three.
     pub fn leaderless(&self) -> Duration {
-        self.extend(LEADERLESS_MIN.max(2 * self.election))
+        self.extend(LEADERLESS_TIME_MIN.max(2 * self.election))
     }
 
     /// Returns the timeout for a request that must survive a failover, counted from the old
-    /// leader's last message.
+    /// leader's last message. The result is at least `floor`.
     pub fn across_failover(&self, floor: Duration) -> Duration {
         self.extend(floor.max(3 * self.election))
     }
 }
 
-/// Provides the current timeouts to code that starts before the node loop. Until the loop starts,
-/// it returns the defaults.
+/// Provides the current timeouts to code that starts before the node loop. Until the loop has
+/// started, it provides the default timeouts.
 #[derive(Default)]
 pub(crate) struct TimeoutSource(OnceLock<Arc<Vitals>>);
 
 impl TimeoutSource {
+    /// Makes [`Self::get`] return the timeouts that the running node measures.
     pub(crate) fn follow(&self, vitals: Arc<Vitals>) {
         self.0.get_or_init(|| vitals);
     }
@@ -81,23 +82,25 @@ impl DefaultTimeout {
         if is_set_by_operator { DefaultTimeout::Fixed(configured) } else { DefaultTimeout::AtLeast(configured) }
     }
 
-    /// Returns the kind of deadline that a request with this timeout has.
+    /// Returns how a request with this timeout waits: a configured timeout gives a fixed deadline,
+    /// and a default timeout gives a deadline that may be extended.
     pub fn waiter(self) -> Waiter {
         if matches!(self, DefaultTimeout::Fixed(_)) { Waiter::FixedDeadline } else { Waiter::ExtendableDeadline }
     }
 
     /// Returns the timeout for a read or a write of `bytes` bytes.
     pub fn for_request(self, timeouts: Timeouts, bytes: usize) -> Duration {
-        self.scaled(timeouts.election, timeouts.request(bytes))
+        self.with_measured_delays(timeouts.election, timeouts.request(bytes))
     }
 
     /// Returns the timeout for a change of members, users or settings.
     pub fn for_admin(self, timeouts: Timeouts) -> Duration {
-        self.scaled(timeouts.election, ADMIN_STEPS * timeouts.request(0))
+        self.with_measured_delays(timeouts.election, REQUESTS_PER_ADMIN_CHANGE_MAX * timeouts.request(0))
     }
 
-    /// Returns the timeout, given the current `election` timeout and the expected time for the `work`.
-    fn scaled(self, election: Duration, work: Duration) -> Duration {
+    /// Returns a fixed timeout unchanged. Any other timeout grows by `work`, the expected duration
+    /// of the request, and by the amount by which the `election` timeout exceeds its default.
+    fn with_measured_delays(self, election: Duration, work: Duration) -> Duration {
         let ms = |ms: u32| Duration::from_millis(ms.into());
         match self {
             DefaultTimeout::Fixed(time) => time,
@@ -119,7 +122,7 @@ impl Waiter {
         timeouts: impl FnOnce() -> Timeouts,
     ) -> Option<F::Output> {
         let end = match self {
-            Waiter::Sliding(sliding) => end.max(Instant::from_std(sliding.limit) + LOOP_DELAY),
+            Waiter::Sliding(sliding) => end.max(Instant::from_std(sliding.limit) + DEADLINE_REPORT_DELAY_MAX),
             _ => end,
         };
         match timeout_at(end, &mut answer).await {

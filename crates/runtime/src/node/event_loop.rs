@@ -1,5 +1,5 @@
-//! One iteration of the node loop: it takes the inputs, steps the replica, gives the disk its next
-//! job, and publishes the results. `run.rs` has the threads that run it.
+//! One iteration of the node loop: it passes the queued inputs to the replica, gives the disk
+//! thread its next job, and publishes the results. `run.rs` has the threads that run the loop.
 
 use super::channels::{Admission, Common, Inbox, Input, PeerMessage, Publishers, Signals, Status};
 use super::driver::disk::{Completion, Job, Outcome};
@@ -14,7 +14,7 @@ use super::health::peer_contact::PeerContact;
 use super::health::vitals::{EventKind, LoopSample};
 use super::kept_log::LogLimiter;
 use super::memory_guard::MemoryGuard;
-use super::stale_snapshot::StaleSnapshot;
+use super::stale_snapshot::StaleSnapshotDetector;
 use crate::errors::Failure;
 use crate::machine::Hosted;
 use crate::memory::Pressure;
@@ -29,18 +29,18 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-/// The most rounds of inputs between two checks of the timers. A round takes at most one input from
-/// each queue.
-const INPUT_ROUNDS_MAX: usize = 1024;
-/// The most rounds in which a thread other than the actor thread handles the node's messages to
-/// itself.
-const OWN_ROUNDS_MAX: usize = 4;
-/// How often the loop checks conditions that do not wake it: memory pressure, the node's admission,
-/// and whether its handles or its disk thread are gone.
+/// The maximum number of passes over the input queues between two checks of the timers. A pass
+/// takes at most one input from each queue.
+const INPUT_PASSES_MAX: usize = 1024;
+/// When another thread runs the loop in place of the actor thread, it makes at most this many
+/// passes over the node's messages to itself. The actor thread handles the rest.
+const SELF_MESSAGE_PASSES_MAX: usize = 4;
+/// How often the loop checks for changes that do not wake it: in the memory pressure, in whether
+/// the node is fenced, and in whether the node's handles and its disk thread still exist.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
-/// The interval between early snapshots while memory is tight but not exhausted, which may last
-/// indefinitely.
-const TIGHT_MEMORY_INTERVAL: Duration = Duration::from_millis(150);
+/// How often the node takes an early snapshot, to free its log, while memory is tight but not
+/// exhausted. This is longer than `CHECK_INTERVAL`, because memory may stay tight indefinitely.
+const TIGHT_MEMORY_SNAPSHOT_INTERVAL: Duration = Duration::from_millis(150);
 /// The minimum time that a stopping node waits for its last commits.
 const STOP_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 
@@ -56,18 +56,18 @@ pub(super) struct EventLoop<M: Hosted> {
     iterations: u64,
     /// When the actor thread wakes if no input arrives.
     wakes_at: Instant,
-    /// Local copies of the latest values in the watch channels, which the loop reads without a
-    /// lock.
+    /// The latest value in `inbox.admission`, copied so that the loop can read it without a lock.
     current_admission: Admission,
+    /// The status that was last published, copied so that the loop can read it without a lock.
     status: Status,
     leadership: LeadershipLog,
     contact: PeerContact,
     differences: DifferenceLog,
-    vitals_due: Instant,
-    memory_due: Instant,
+    next_health_sample_at: Instant,
+    next_memory_check_at: Instant,
     memory_guard: MemoryGuard,
-    stale_snapshot: StaleSnapshot,
-    kept_log: LogLimiter,
+    stale_snapshot: StaleSnapshotDetector,
+    log_limiter: LogLimiter,
     disagreement: differing_state::Disagreement<M>,
     options: Options,
     /// The options as configured, before the memory quota limits them. `None` if no quota applies.
@@ -108,10 +108,10 @@ impl<M: Hosted> EventLoop<M> {
             leadership: LeadershipLog::new(*id, begin),
             contact: PeerContact::new(*id, configuration.members.keys().copied(), options.election.end, begin),
             differences: DifferenceLog::new(CommonSettings::of_file(configuration, options)),
-            vitals_due: begin,
-            memory_due: begin,
-            stale_snapshot: StaleSnapshot::new(begin),
-            kept_log: LogLimiter::default(),
+            next_health_sample_at: begin,
+            next_memory_check_at: begin,
+            stale_snapshot: StaleSnapshotDetector::new(begin),
+            log_limiter: LogLimiter::default(),
             disagreement: Default::default(),
             options: options.clone(),
             configured,
@@ -122,8 +122,8 @@ impl<M: Hosted> EventLoop<M> {
 
     /// Runs until nothing is left to do. Returns when to run again, or `None` if the node stopped.
     pub(super) fn run(&mut self) -> Result<Option<Instant>, Failure> {
-        // `is_idle_for_quick_input` requires a future `wakes_at`. So if this run ends the node, no other thread
-        // can run the loop afterwards.
+        // Other threads run the loop only while `wakes_at` is in the future. Reset it first, so
+        // that they cannot run the loop any more if this call stops the node.
         self.wakes_at = now();
         loop {
             self.iterations += 1;
@@ -132,25 +132,25 @@ impl<M: Hosted> EventLoop<M> {
                 self.update_admission();
             }
             match self.completions.try_recv() {
-                Ok(completion) => self.complete(completion)?,
+                Ok(completion) => self.handle_disk_completion(completion)?,
                 Err(TryRecvError::Empty) => {}
                 Err(TryRecvError::Disconnected) => return Err(Failure::Other("the disk thread ended".into())),
             }
             if self.inbox.stop.try_recv() != Err(TryRecvError::Empty) {
-                return self.finish().map(|()| None);
+                return self.commit_before_stop().map(|()| None);
             }
-            while let Ok(to) = self.inbox.hand_overs.try_recv() {
+            while let Ok(to) = self.inbox.handover_requests.try_recv() {
                 self.driver.hand_over(to, now());
             }
             self.update_memory_pressure();
-            self.drain();
+            self.drain_inputs();
             self.driver.run_timers(now());
             self.submit_disk_job();
             if let Some(slot) = self.publish_status() {
                 return Err(Failure::Lost(differing_state::failure_message(slot)));
             }
             self.log_changes();
-            if self.may_sleep() {
+            if self.prepare_to_sleep() {
                 let next_check = now() + CHECK_INTERVAL;
                 self.wakes_at = self.driver.next_wake().map_or(next_check, |at| at.min(next_check));
                 return Ok(Some(self.wakes_at));
@@ -158,8 +158,9 @@ impl<M: Hosted> EventLoop<M> {
         }
     }
 
-    /// Whether any thread may handle a quick input now: no other input is queued, and the input
-    /// cannot trigger slow work.
+    /// Whether the calling thread may run the loop itself for one small input, instead of waking
+    /// the actor thread. This requires that no other input is queued, and that no slow work is
+    /// pending.
     pub(super) fn is_idle_for_quick_input(&self, now: Instant) -> bool {
         let Inbox { peers, requests, urgent, admission, .. } = &self.inbox;
         let is_idle = peers.is_empty() && requests.is_empty() && urgent.is_empty() && self.completions.is_empty();
@@ -169,15 +170,17 @@ impl<M: Hosted> EventLoop<M> {
     }
 
     /// Handles `input` on the calling thread. Returns whether the actor thread must be woken.
-    pub(super) fn run_one(&mut self, input: Input<M>, now: Instant) -> bool {
+    pub(super) fn handle_quick_input(&mut self, input: Input<M>, now: Instant) -> bool {
         self.iterations += 1;
         self.router.keepalive.begin_iteration(self.iterations);
         match input {
-            Input::Message(delivered) => self.take_peer_message(delivered, now),
+            Input::Message(delivered) => self.handle_peer_message(delivered, now),
             Input::Request(request) => self.driver.take_request(request, now),
-            Input::Committed(completion) => self.driver.complete(completion, now).expect("the save is committed"),
+            Input::Committed(completion) => {
+                self.driver.complete(completion, now).expect("only successful commits are handled on this path")
+            }
         }
-        for _ in 0..OWN_ROUNDS_MAX {
+        for _ in 0..SELF_MESSAGE_PASSES_MAX {
             while self.driver.take_own(now) {}
             self.driver.run_timers(now);
             self.submit_disk_job();
@@ -188,7 +191,7 @@ impl<M: Hosted> EventLoop<M> {
         }
         let leader = self.status.leader;
         let has_status_to_handle = self.publish_status().is_some() || self.status.leader != leader;
-        !self.may_sleep() || has_status_to_handle || self.driver.next_wake().is_some_and(|at| at < self.wakes_at)
+        !self.prepare_to_sleep() || has_status_to_handle || self.driver.next_wake().is_some_and(|at| at < self.wakes_at)
     }
 
     pub(super) fn awaits_disk(&self) -> bool {
@@ -205,20 +208,22 @@ impl<M: Hosted> EventLoop<M> {
         let now = now();
         let pressure = self.router.memory.pressure();
         self.driver.set_pressure(pressure);
-        if now >= self.memory_due {
-            self.memory_due = now + if pressure == Pressure::Tight { TIGHT_MEMORY_INTERVAL } else { CHECK_INTERVAL };
+        if now >= self.next_memory_check_at {
+            self.next_memory_check_at =
+                now + if pressure == Pressure::Tight { TIGHT_MEMORY_SNAPSHOT_INTERVAL } else { CHECK_INTERVAL };
             self.apply_memory_quota();
-            self.memory_guard.update(&self.signals.stays_out, now);
+            self.memory_guard.update(&self.signals.is_fenced_for_memory, now);
             let has_long_log =
-                M::IS_EMBEDDED && !M::IS_BUILT_IN && self.kept_log.is_due(self.driver.state(), &self.options, now);
-            self.router.vitals.no_snapshot.send_replace(self.kept_log.fault.clone());
+                M::IS_EMBEDDED && !M::IS_BUILT_IN && self.log_limiter.is_due(self.driver.state(), &self.options, now);
+            self.router.vitals.no_snapshot.send_replace(self.log_limiter.snapshot_failure.clone());
             if has_long_log || pressure >= Pressure::Tight || self.stale_snapshot.is_due(self.driver.state(), now) {
                 self.driver.request_snapshot();
             }
         }
     }
 
-    /// Adapts the replica's byte limits to the current memory quota.
+    /// Adapts the replica's limits on the bytes that it keeps and proposes to the current memory
+    /// quota.
     fn apply_memory_quota(&mut self) {
         let Some(configured) = &self.configured else { return };
         let options = self.router.memory.within_shares(configured);
@@ -228,17 +233,17 @@ impl<M: Hosted> EventLoop<M> {
         }
     }
 
-    /// Whether an input is waiting that the driver can take. No further signal would wake the loop
-    /// for it.
+    /// Whether a queued input is ready for the driver. The loop must not sleep then, because the
+    /// wake-up signal for that input may already have been consumed.
     fn has_waiting_input(&self) -> bool {
         let has_request = || !self.inbox.urgent.is_empty() || self.driver.admits() && !self.inbox.requests.is_empty();
         !self.driver.is_stalled() && (self.driver.has_own() || !self.inbox.peers.is_empty() || has_request())
     }
 
     /// Hands the waiting inputs to the driver.
-    fn drain(&mut self) {
+    fn drain_inputs(&mut self) {
         while self.driver.take_own(now()) {}
-        for _ in 0..INPUT_ROUNDS_MAX {
+        for _ in 0..INPUT_PASSES_MAX {
             if self.driver.is_stalled() {
                 return;
             }
@@ -249,7 +254,7 @@ impl<M: Hosted> EventLoop<M> {
                 return;
             }
             if let Ok(delivered) = peer {
-                self.take_peer_message(delivered, now());
+                self.handle_peer_message(delivered, now());
             }
             for request in urgent.into_iter().chain(request) {
                 self.driver.take_request(request, now());
@@ -257,14 +262,15 @@ impl<M: Hosted> EventLoop<M> {
         }
     }
 
-    fn take_peer_message(&mut self, (src, mut envelope, bytes): PeerMessage<M>, now: Instant) {
+    fn handle_peer_message(&mut self, message: PeerMessage<M>, now: Instant) {
+        let PeerMessage { src, mut envelope, bytes } = message;
         self.signals.inbox_bytes.fetch_sub(bytes, Ordering::Relaxed);
-        self.contact.heard(src, now);
+        self.contact.record_message(src, now);
         if !self.memory_guard.admits::<M>(&envelope.0, bytes, now) {
             return;
         }
-        // The old state stays in memory until the whole snapshot has arrived, so equal items share
-        // memory.
+        // The node keeps its old state in memory until the whole snapshot has arrived. To save
+        // memory, let each arriving item share the allocation of an equal item in the old state.
         if let Message::Part { pieces, .. } = &mut envelope.0 {
             for (_, piece) in pieces {
                 if let SnapshotItem::Item(item) = piece {
@@ -275,55 +281,58 @@ impl<M: Hosted> EventLoop<M> {
         self.driver.take_with_report(src, envelope, now);
     }
 
-    fn complete(&mut self, completion: Completion<M>) -> Result<(), Failure> {
+    fn handle_disk_completion(&mut self, completion: Completion<M>) -> Result<(), Failure> {
         if matches!(completion, Completion { outcome: Outcome::Full { .. }, .. }) {
-            self.leadership.restarted();
+            self.leadership.record_restart();
         }
         self.driver.complete(completion, now())
     }
 
     /// Gives the disk thread its next job, if it is idle and there is one.
     fn submit_disk_job(&mut self) {
-        // Publish the state first: whoever sees an answer or a status may ask for the state at
-        // once.
+        // Publish the applied state before any answer is sent, because a thread that sees an answer
+        // or a new status may read the state immediately.
         self.publish.state.update(self.driver.applied());
         if self.driver.take_progress() {
             self.publish_progress();
         }
         if let Some(job) = self.driver.next_job(now()) {
-            self.jobs.send(job).expect("the disk thread lives as long as this one");
+            self.jobs.send(job).expect("the disk thread runs as long as the node loop");
             self.signals.disk.ring();
         }
     }
 
-    /// Publishes what other threads must know before the outputs of the latest steps are sent.
+    /// Publishes the permissions, the state for the identity checks, and the cluster-wide settings.
+    /// Other threads must see these before the replica's latest messages are sent.
     fn publish_progress(&mut self) {
         // Answers are authorized against these permissions: see `NodeHandle::permissions`.
         let permissions = self.driver.applied().machine.permissions();
         if self.publish.permissions.borrow().as_ref().is_none_or(|(version, _)| *version != permissions.0) {
             self.publish.permissions.send_replace(Some(permissions));
         }
-        // The identity checks must learn of votes and new ballots before any peer does.
+        // The checks of disk identities must see this node's votes and new ballots before any peer
+        // receives them.
         let view = self.driver.view();
         self.publish.view.send_if_modified(|known| {
             *known = view;
             false
         });
-        self.publish_common();
+        self.publish_cluster_settings();
     }
 
     /// Prepares the loop to sleep. Returns true if no input is waiting, and every later input will
     /// wake the loop.
-    fn may_sleep(&self) -> bool {
+    fn prepare_to_sleep(&self) -> bool {
         self.router.keepalive.begin_iteration(0);
-        // The disk thread sends its completion before it swaps the flag. So either this thread sees
-        // the completion, or the disk thread sees the flag.
+        // The disk thread sends its completion before it swaps `awaits_completion`. So either this
+        // thread sees the completion below, or the disk thread sees the flag and wakes the loop.
         self.signals.awaits_completion.swap(self.driver.has_outputs(), Ordering::SeqCst);
         self.completions.is_empty() && !self.has_waiting_input()
     }
 
-    /// Commits all steps so far and releases their outputs, before the node stops.
-    fn finish(&mut self) -> Result<(), Failure> {
+    /// Commits the replica's unsaved state and sends the messages that waited for it. Call this
+    /// when the node stops.
+    fn commit_before_stop(&mut self) -> Result<(), Failure> {
         let stop_timeout = STOP_TIMEOUT_MIN.max(self.driver.hang_timeout());
         let end = now() + stop_timeout;
         self.router.keepalive.begin_iteration(0);
@@ -359,23 +368,23 @@ impl<M: Hosted> EventLoop<M> {
     /// Logs a change of the leader, and peers that have fallen silent.
     fn log_changes(&mut self) {
         let now = now();
-        self.publish_vitals(now);
+        self.publish_health_samples(now);
         // A fenced node ignores all peers, so their silence says nothing about them or about the
         // leader.
         if self.current_admission.participation == Participation::Excluded {
-            self.leadership.pause(now);
-            self.contact.check(false, now);
+            self.leadership.record_fenced(now);
+            self.contact.log_silent_peers(false, now);
             return;
         }
         self.leadership.observe(self.driver.leadership(), &self.router.vitals, now);
-        self.contact.check(self.leadership.expects_all_peers(), now);
+        self.contact.log_silent_peers(self.leadership.expects_all_peers(), now);
     }
 
-    fn publish_vitals(&mut self, now: Instant) {
-        if now >= self.vitals_due {
-            self.vitals_due = now + CHECK_INTERVAL;
-            self.router.vitals.missed.send_replace(self.contact.missed());
-            self.router.vitals.disagreement.store(self.disagreement.follow(self.driver.state()));
+    fn publish_health_samples(&mut self, now: Instant) {
+        if now >= self.next_health_sample_at {
+            self.next_health_sample_at = now + CHECK_INTERVAL;
+            self.router.vitals.missed.send_replace(self.contact.silent_peers());
+            self.router.vitals.disagreement.store(self.disagreement.update(self.driver.state()));
             if self.driver.state().following.is_some() {
                 self.router.vitals.leader_known_at.store(Some(now));
             }
@@ -384,7 +393,7 @@ impl<M: Hosted> EventLoop<M> {
             let heard = self.contact.last_heard();
             let silent_time = self.contact.silent_time;
             let votes = durable.accepted.iter().map(|(slot, ballot)| (*slot, *ballot)).collect();
-            self.router.vitals.publish(
+            self.router.vitals.record_loop_sample(
                 LoopSample { heard, silent_time, resend: self.options.resend, decided: durable.decided, votes },
                 now,
             );
@@ -392,7 +401,7 @@ impl<M: Hosted> EventLoop<M> {
     }
 
     /// Publishes the cluster-wide settings, if they have changed.
-    fn publish_common(&mut self) {
+    fn publish_cluster_settings(&mut self) {
         let common = Common::from_state(self.driver.applied());
         if *self.publish.common.borrow() == common {
             return;
@@ -407,8 +416,8 @@ impl<M: Hosted> EventLoop<M> {
                     .into_iter()
                     .for_each(|text| self.router.vitals.note_event(EventKind::Other, text));
             }
-            self.differences.check(settings, M::IS_EMBEDDED);
-            self.contact.follow(settings.latest().members.keys().copied(), now());
+            self.differences.log_if_changed(settings, M::IS_EMBEDDED);
+            self.contact.set_peers(settings.latest().members.keys().copied(), now());
         }
         self.publish.common.send_replace(common);
     }
@@ -434,7 +443,7 @@ impl<M: Hosted> EventLoop<M> {
     }
 }
 
-/// Publishes that the node is no longer a leader once its loop ends, even after a panic.
+/// Publishes that the node is a follower without a leader once its loop ends, even after a panic.
 impl<M: Hosted> Drop for EventLoop<M> {
     fn drop(&mut self) {
         self.publish.status.send_modify(|status| (status.role, status.leader) = ("follower", None));

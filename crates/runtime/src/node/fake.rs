@@ -12,13 +12,15 @@ use paxos_model::replica::executor::Executor;
 use std::sync::Arc;
 use tokio::sync::watch;
 
+/// A transport that drops every message.
 pub(super) struct NoPeers;
 
 impl<M: crate::machine::Hosted> Peers<M> for NoPeers {
     fn send(&self, _: stateright::actor::Id, _: crate::MessageOf<M>) {}
 }
 
-/// A node handle without a node loop. The test reads the queues and answers in the loop's place.
+/// A node handle without a node loop. The test plays the loop: it reads the queued inputs, and
+/// answers the requests.
 pub struct FakeLoop {
     pub handle: NodeHandle,
     pub inbox: Receiver<PeerMessage>,

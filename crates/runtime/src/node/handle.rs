@@ -38,8 +38,9 @@ pub struct NodeHandle<M: Hosted = Kv> {
     peers: Sender<PeerMessage<M>>,
     pub(super) requests: Sender<NumberedRequest<M>>,
     pub(super) urgent: Sender<NumberedRequest<M>>,
-    /// Holds at most one handover request. A second one that arrives meanwhile is dropped.
-    hand_overs: Sender<Option<Id>>,
+    /// The queue of requests to hand over the leadership. It holds one request, and drops any
+    /// further one.
+    handover_requests: Sender<Option<Id>>,
     stop: Sender<()>,
     pub(super) shared: Arc<SharedLoop<M>>,
     states: StateChannel<M>,
@@ -50,7 +51,8 @@ pub struct NodeHandle<M: Hosted = Kv> {
     /// The memory gauge of the node's process.
     #[doc(hidden)]
     pub memory: Gauge,
-    /// The part of the replica's state that the identity checks need.
+    /// The part of the replica's state that the checks of disk identities need: see
+    /// [`paxos_model::identity`].
     pub(crate) view: watch::Receiver<View>,
     pub(super) admission: watch::Receiver<Admission>,
     pub(super) vitals: Arc<Vitals>,
@@ -68,7 +70,7 @@ impl<M: Hosted> NodeHandle<M> {
         let (peer_sender, peers) = bounded(capacity);
         let (request_sender, requests) = bounded(capacity);
         let (urgent_sender, urgent) = bounded(capacity);
-        let (hand_over_sender, hand_overs) = bounded(1);
+        let (handover_sender, handover_requests) = bounded(1);
         let (stop_sender, stop) = bounded(1);
         let shared = Arc::<SharedLoop<M>>::default();
         let (status, common, permissions, view) = Default::default();
@@ -78,7 +80,7 @@ impl<M: Hosted> NodeHandle<M> {
             peers: peer_sender,
             requests: request_sender,
             urgent: urgent_sender,
-            hand_overs: hand_over_sender,
+            handover_requests: handover_sender,
             stop: stop_sender,
             shared,
             states: publish.state.channel.clone(),
@@ -93,7 +95,7 @@ impl<M: Hosted> NodeHandle<M> {
             links: router.peers.links().unwrap_or_default(),
             delegator: Arc::new(Delegator::new(Arc::downgrade(&router.peers))),
         };
-        (handle, Inbox { peers, requests, urgent, hand_overs, stop, admission }, publish)
+        (handle, Inbox { peers, requests, urgent, handover_requests, stop, admission }, publish)
     }
 
     /// Queues a message from node `src`. Returns true if it was queued, and false if it was
@@ -102,8 +104,9 @@ impl<M: Hosted> NodeHandle<M> {
         self.deliver_envelope(src, (message, None), false)
     }
 
-    /// Like [`NodeHandle::deliver`], for a message that may carry its sender's free-space report.
-    /// With `may_step`, the calling thread may handle the message itself: see `shared_loop.rs`.
+    /// Like [`NodeHandle::deliver`], for a message that may carry its sender's report of free disk
+    /// space. If `may_step` is true and the loop is idle, the calling thread may run the loop for
+    /// this message itself: see `shared_loop.rs`.
     pub(crate) fn deliver_envelope(&self, src: Id, envelope: super::Envelope<M>, may_step: bool) -> bool {
         let bytes = sizes::of_message::<M>(&envelope.0);
         self.memory.note_arrival(bytes);
@@ -112,11 +115,11 @@ impl<M: Hosted> NodeHandle<M> {
             && is_quick_message::<M>(&envelope.0)
             && let Some(idle_loop) = self.shared.try_lock_idle()
         {
-            idle_loop.run(Input::Message((src, envelope, bytes)));
+            idle_loop.run(Input::Message(PeerMessage { src, envelope, bytes }));
             return true;
         }
         let fits = queued_bytes == 0 || queued_bytes + bytes <= self.memory.share(shares::INBOX, INBOX_BYTES_MAX);
-        let is_queued = fits && self.peers.try_send((src, envelope, bytes)).is_ok();
+        let is_queued = fits && self.peers.try_send(PeerMessage { src, envelope, bytes }).is_ok();
         if !is_queued {
             self.shared.signals.inbox_bytes.fetch_sub(bytes, Ordering::Relaxed);
         }
@@ -124,8 +127,8 @@ impl<M: Hosted> NodeHandle<M> {
         is_queued
     }
 
-    /// Queues a request and wakes the loop. The answer comes within `timeout_ms`, or a moment
-    /// later.
+    /// Queues a request and wakes the node loop. The answer arrives at most a moment after
+    /// `timeout_ms` has passed.
     pub fn request(
         &self,
         request: RequestOf<M>,
@@ -143,16 +146,17 @@ impl<M: Hosted> NodeHandle<M> {
         request: RequestOf<M>,
         timeout_ms: u32,
     ) -> Result<oneshot::Receiver<ClientAnswer<M>>, Overloaded> {
-        self.queue_for((Waiter::Detached, false), request, timeout_ms)
+        self.queue_for(Waiter::Detached, false, request, timeout_ms)
     }
 
-    /// Like [`NodeHandle::queue`], for any kind of `waiter`. `is_alone` says that the caller has no
-    /// further requests to queue. The calling thread then handles a quick request itself, or else
-    /// wakes the loop.
+    /// Like [`NodeHandle::queue`], but `waiter` says whether the request's deadline may move. Set
+    /// `is_alone` if the caller has no further requests to queue. This call then wakes the loop, or
+    /// runs the loop on the calling thread if the loop is idle and the request is small.
     #[doc(hidden)]
     pub fn queue_for(
         &self,
-        (waiter, is_alone): (Waiter, bool),
+        waiter: Waiter,
+        is_alone: bool,
         request: RequestOf<M>,
         timeout_ms: u32,
     ) -> Result<oneshot::Receiver<ClientAnswer<M>>, Overloaded> {
@@ -177,7 +181,7 @@ impl<M: Hosted> NodeHandle<M> {
 
     /// Wakes the loop for the requests that are queued.
     pub fn ring(&self) {
-        // If a signal is pending already, the loop will wake anyway.
+        // Ringing twice is harmless: one pending signal wakes the loop for all queued requests.
         self.shared.signals.actor.ring();
     }
 
@@ -193,7 +197,7 @@ impl<M: Hosted> NodeHandle<M> {
         self.states.subscribe()
     }
 
-    /// The number of inputs that wait for the loop, by their source.
+    /// Returns the name and the length of each input queue of the loop: `peers` and `clients`.
     pub fn queued(&self) -> [(&'static str, usize); 2] {
         [("peers", self.peers.len()), ("clients", self.requests.len() + self.urgent.len())]
     }
@@ -203,7 +207,7 @@ impl<M: Hosted> NodeHandle<M> {
         self.status.clone()
     }
 
-    /// Returns the node's health measurements.
+    /// Returns the node's health samples.
     #[doc(hidden)]
     pub fn vitals(&self) -> Arc<Vitals> {
         self.vitals.clone()
@@ -228,7 +232,8 @@ impl<M: Hosted> NodeHandle<M> {
         is_fenced || self.status.borrow().removed
     }
 
-    /// If this node is fenced, returns the reason and the remedy. See [`paxos_model::identity`].
+    /// If this node is fenced, so that it neither votes nor serves clients, returns the reason and
+    /// the remedy. See [`paxos_model::identity`].
     pub fn fenced(&self) -> Option<Arc<str>> {
         let fenced = self.admission.borrow().fenced.clone();
         fenced.or_else(|| self.stays_out().then(|| INSUFFICIENT_MEMORY.into()))
@@ -237,10 +242,10 @@ impl<M: Hosted> NodeHandle<M> {
     /// Whether this node is fenced for lack of memory.
     #[doc(hidden)]
     pub fn stays_out(&self) -> bool {
-        self.shared.signals.stays_out.load(Ordering::Relaxed) || self.admission.borrow().is_too_small
+        self.shared.signals.is_fenced_for_memory.load(Ordering::Relaxed) || self.admission.borrow().is_too_small
     }
 
-    /// Tells the clients whose requests have reached the replica that their outcome is unknown.
+    /// Answers every request that has already been passed to the replica with "outcome unknown".
     #[doc(hidden)]
     pub fn interrupt(&self) {
         self.clients.interrupt_admitted();
@@ -264,7 +269,7 @@ impl<M: Hosted> NodeHandle<M> {
     /// Asks the node, if it is the leader, to hand the leadership over to `to`, or to any other
     /// voter if `to` is `None`. The node's status shows when the leader has changed.
     pub fn hand_over(&self, to: Option<Id>) {
-        let _ = self.hand_overs.try_send(to);
+        let _ = self.handover_requests.try_send(to);
         self.ring();
     }
 
@@ -290,7 +295,7 @@ mod tests {
     fn the_loop_is_woken_once_for_many_requests() {
         let FakeLoop { handle, asked, .. } = FakeLoop::default();
         let read = || Request::Read(Query::Get("k".into()));
-        let queued = handle.queue(read(), 1000).expect("there is room");
+        let queued = handle.queue(read(), 1000).expect("the queue has space");
         assert!(!handle.shared.signals.actor.take());
         let others = [handle.request(read(), 1000), handle.request(read(), 1000)];
         assert_eq!(
@@ -310,7 +315,7 @@ mod tests {
             "a single message may be larger than the limit"
         );
         assert!(!handle.deliver(from, fetch(0)));
-        let (_, _, bytes) = inbox.recv().unwrap();
+        let bytes = inbox.recv().unwrap().bytes;
         assert!(bytes > 300 << 20);
         handle.shared.signals.inbox_bytes.fetch_sub(bytes, Ordering::Relaxed);
         assert!((0..10).all(|slot| handle.deliver(from, fetch(slot))));

@@ -1,9 +1,10 @@
-//! Limits the log of an embedded machine that skips snapshots because its state is large.
+//! Limits the size of the log for an application's own state machine, which may skip snapshots
+//! because its state is large.
 //!
-//! The replica counts slots, not bytes. So large commands could fill the memory before the next
-//! snapshot of a large state, and that snapshot would stall a slow disk for a long time. The node
-//! then requests an early snapshot. If the state cannot be stored at all, the node reports why, and
-//! refuses writes once the log has reached its limit.
+//! The replica measures its snapshot interval in slots, not bytes. So large commands could fill the
+//! memory before the next snapshot is due, and writing that snapshot would stall a slow disk for a
+//! long time. To prevent this, the node requests an early snapshot. If the state cannot be stored
+//! at all, the node reports why, and refuses writes once the log has reached its size limit.
 
 use crate::machine::Hosted;
 use crate::storage::GRADUAL_BYTES_MIN;
@@ -12,25 +13,28 @@ use paxos_model::replica::operation::entry_bytes;
 use paxos_model::replica::{Options, State};
 use std::time::{Duration, Instant};
 
-/// This many bytes of commands count as one slot toward the snapshot interval.
+/// When the node decides whether a snapshot is due, this many bytes of commands count as one slot.
 pub const SLOT_BYTES: u64 = 16 << 10;
-/// From this size on, the bytes of a log count `LONG_LOG_WEIGHT` times. Otherwise a log of inserts
-/// would never outweigh the state that it creates. A store writes a snapshot of this size in parts.
+/// Once the log has this size, each of its bytes counts `LONG_LOG_WEIGHT` times toward the next
+/// snapshot. Otherwise a log of inserts would never become large enough, relative to the state that
+/// it creates, to justify a snapshot. A store writes a snapshot of this size in several parts.
 const LONG_LOG_BYTES: u64 = GRADUAL_BYTES_MIN * 3 / 2;
 const LONG_LOG_WEIGHT: u64 = 8;
 /// The memory that an entry takes in addition to its commands, in bytes.
-const ENTRY_BYTES: u64 = 256;
-/// The pause before retrying a snapshot that could not be stored. The state must also have changed.
-const RETRY_PAUSE: Duration = Duration::from_secs(5);
+const ENTRY_OVERHEAD_BYTES: u64 = 256;
+/// The minimum pause before a snapshot that could not be stored is tried again. It is retried only
+/// if more slots have been applied since.
+const SNAPSHOT_RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// Why the node cannot take a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NoSnapshot {
+pub struct SnapshotFailure {
     pub why: String,
     /// Whether the log has reached its size limit.
     pub is_log_full: bool,
 }
 
+/// Measures the log since the latest snapshot, and decides when its size requires a new snapshot.
 #[derive(Default)]
 pub(super) struct LogLimiter {
     /// The slot of the latest snapshot.
@@ -39,11 +43,13 @@ pub(super) struct LogLimiter {
     counted_slot: Slot,
     /// The size of the log from `snapshot` to `counted_slot`.
     bytes: u64,
-    /// The longest interval, in slots, that was found too short to justify a snapshot of the state.
-    too_short_interval: u64,
+    /// The greatest log length, in slots, at which the state machine has declined a snapshot as too
+    /// costly. It is asked again when the log is twice as long.
+    declined_at_log_slots: u64,
     /// The slot and the time of the last snapshot attempt.
     last_attempt: Option<(Slot, Instant)>,
-    pub(super) fault: Option<NoSnapshot>,
+    /// Why the last attempt to take a snapshot failed, if it did.
+    pub(super) snapshot_failure: Option<SnapshotFailure>,
 }
 
 impl LogLimiter {
@@ -51,39 +57,41 @@ impl LogLimiter {
     pub(super) fn is_due<M: Hosted>(&mut self, state: &State<M>, options: &Options, now: Instant) -> bool {
         let snapshot = &state.durable.snapshot;
         let applied = &state.executor;
-        // The applied state moves back when the replica restarts from a full store.
+        // Count from the start again after a new snapshot, or if the applied slot has moved back.
+        // It moves back when the replica restarts from its saved state because the disk is full.
         if self.snapshot != snapshot.applied || self.counted_slot > applied.applied {
             *self = LogLimiter { snapshot: snapshot.applied, counted_slot: snapshot.applied, ..LogLimiter::default() };
         }
         let entries = state.durable.log.range(self.counted_slot..applied.applied);
-        self.bytes += entries.map(|(_, entry)| ENTRY_BYTES + entry_bytes::<M>(entry) as u64).sum::<u64>();
+        self.bytes += entries.map(|(_, entry)| ENTRY_OVERHEAD_BYTES + entry_bytes::<M>(entry) as u64).sum::<u64>();
         self.counted_slot = applied.applied;
 
         let is_log_full = self.bytes >= options.kept_bytes as u64;
-        self.fault.iter_mut().for_each(|fault| fault.is_log_full = is_log_full);
-        let interval = self.interval();
-        let is_long = interval >= applied.snapshot_every(options).max(2 * self.too_short_interval);
+        self.snapshot_failure.iter_mut().for_each(|failure| failure.is_log_full = is_log_full);
+        let weighted_log_slots = self.weighted_log_slots();
+        let is_long = weighted_log_slots >= applied.snapshot_every(options).max(2 * self.declined_at_log_slots);
         if !is_long && !is_log_full
-            || self.last_attempt.is_some_and(|(slot, at)| slot == self.counted_slot || now < at + RETRY_PAUSE)
+            || self.last_attempt.is_some_and(|(slot, at)| slot == self.counted_slot || now < at + SNAPSHOT_RETRY_PAUSE)
         {
             return false;
         }
-        if !is_log_full && self.fault.is_none() && !applied.machine.affords_snapshot(interval) {
-            self.too_short_interval = interval;
+        if !is_log_full && self.snapshot_failure.is_none() && !applied.machine.affords_snapshot(weighted_log_slots) {
+            self.declined_at_log_slots = weighted_log_slots;
             return false;
         }
         self.last_attempt = Some((self.counted_slot, now));
-        let fault = M::check_snapshot(applied, snapshot).err().map(|why| NoSnapshot { why, is_log_full });
-        if let (None, Some(NoSnapshot { why, .. })) = (&self.fault, &fault) {
+        let snapshot_failure =
+            M::check_snapshot(applied, snapshot).err().map(|why| SnapshotFailure { why, is_log_full });
+        if let (None, Some(SnapshotFailure { why, .. })) = (&self.snapshot_failure, &snapshot_failure) {
             tracing::error!(why, "no snapshot can be taken, so the log grows until writes are refused");
         }
-        self.fault = fault;
-        self.fault.is_none()
+        self.snapshot_failure = snapshot_failure;
+        self.snapshot_failure.is_none()
     }
 
     /// Returns the length of the log since the snapshot in slots, where large entries count as
     /// several.
-    fn interval(&self) -> u64 {
+    fn weighted_log_slots(&self) -> u64 {
         let weight = if self.bytes >= LONG_LOG_BYTES { LONG_LOG_WEIGHT } else { 1 };
         (self.counted_slot - self.snapshot).max(weight * self.bytes / SLOT_BYTES)
     }
@@ -95,10 +103,11 @@ mod tests {
 
     #[test]
     fn a_long_log_justifies_the_snapshot_of_a_state_eight_times_its_size() {
-        let interval = |mib: u64| {
-            LogLimiter { snapshot: 10, counted_slot: 20, bytes: mib << 20, ..LogLimiter::default() }.interval()
+        let weighted_log_slots = |mib: u64| {
+            LogLimiter { snapshot: 10, counted_slot: 20, bytes: mib << 20, ..LogLimiter::default() }
+                .weighted_log_slots()
         };
-        assert_eq!(interval(0), 10);
-        assert_eq!([23, 24].map(|mib| (interval(mib) * SLOT_BYTES) >> 20), [23, 192]);
+        assert_eq!(weighted_log_slots(0), 10);
+        assert_eq!([23, 24].map(|mib| (weighted_log_slots(mib) * SLOT_BYTES) >> 20), [23, 192]);
     }
 }

@@ -1,7 +1,8 @@
 //! Drops peer messages when the node has no memory for them.
 //!
-//! A node that has dropped an entry cannot apply later ones. So it ignores its peers until it has
-//! memory again. The peers then keep neither a log nor a snapshot for it.
+//! A node that has dropped a log entry cannot apply later entries. So it ignores all its peers
+//! until it has memory again. Because it is silent, the peers do not retain log entries or a
+//! snapshot for it to catch up from.
 
 use crate::MessageOf;
 use crate::machine::Hosted;
@@ -14,23 +15,24 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 /// If a memory shortage lasts this long, the node fences itself, so that clients use other nodes.
-const FENCE_AFTER: Duration = Duration::from_secs(2);
+const SHORTAGE_TIME_BEFORE_FENCING: Duration = Duration::from_secs(2);
 
+/// Decides which peer messages to drop for lack of memory.
 pub(super) struct MemoryGuard {
     memory: Gauge,
     /// Set while the node ignores its peers.
-    ignoring: Option<Shortage>,
+    ignoring: Option<MemoryShortage>,
 }
 
 /// A lack of memory, during which the node ignores its peers.
 #[derive(Clone, Copy)]
-struct Shortage {
+struct MemoryShortage {
     since: Instant,
     /// Whether the shortage began with a chunk of a snapshot.
     is_for_chunk: bool,
 }
 
-fn write_any_value<M: Hosted>(operations: &[Operation<M::Command>]) -> bool {
+fn writes_any_value<M: Hosted>(operations: &[Operation<M::Command>]) -> bool {
     operations.iter().any(|it| matches!(it, Operation::InSession { act: Act::Apply(it), .. } if M::brings_values(it)))
 }
 
@@ -39,8 +41,8 @@ impl MemoryGuard {
         MemoryGuard { memory, ignoring: None }
     }
 
-    /// Whether memory is exhausted. A chunk of a snapshot must also fit within the configured
-    /// quota, together with the old state.
+    /// Whether memory is too short for a message. If `is_for_chunk` is true, the message is a chunk
+    /// of a snapshot, which must also fit within the configured quota together with the old state.
     fn lacks_memory(&self, is_for_chunk: bool) -> bool {
         self.memory.headroom() == Headroom::Exhausted || is_for_chunk && self.memory.is_at_hard_limit()
     }
@@ -49,30 +51,32 @@ impl MemoryGuard {
     pub(super) fn admits<M: Hosted>(&mut self, message: &MessageOf<M>, bytes: usize, now: Instant) -> bool {
         match message.properties().payload {
             _ if self.ignoring.is_some() => {}
-            // Forwarded writes can be dropped: their origin sends them again, to this leader or the
-            // next.
-            Payload::Operations(operations) if self.lacks_memory(false) => return !write_any_value::<M>(operations),
-            // A node that has just managed to load its data must not drop out at the first put.
+            // Forwarded writes can be dropped safely: the node that forwarded them sends them
+            // again, to this leader or the next.
+            Payload::Operations(operations) if self.lacks_memory(false) => return !writes_any_value::<M>(operations),
+            // Accept entries for which an allocation still succeeds. Otherwise a node whose data
+            // barely fits in its memory would start to ignore its peers at the first put.
             Payload::Entries(entries)
                 if self.lacks_memory(false) && !self.memory.can_allocate(REQUEST_COPIES * bytes as u64, 1) =>
             {
-                let has_values = entries.iter().any(|entry| write_any_value::<M>(entry.operations()));
-                self.ignoring = has_values.then_some(Shortage { since: now, is_for_chunk: false });
+                let has_values = entries.iter().any(|entry| writes_any_value::<M>(entry.operations()));
+                self.ignoring = has_values.then_some(MemoryShortage { since: now, is_for_chunk: false });
             }
             Payload::Chunk(..) if self.lacks_memory(true) => {
-                self.ignoring = Some(Shortage { since: now, is_for_chunk: true })
+                self.ignoring = Some(MemoryShortage { since: now, is_for_chunk: true })
             }
             _ => {}
         }
         self.ignoring.is_none()
     }
 
-    /// Ends a shortage once memory is available again. Sets `published` while the peers have been
-    /// ignored for at least [`FENCE_AFTER`]. Call this regularly.
-    pub(super) fn update(&mut self, published: &AtomicBool, now: Instant) {
+    /// Stops ignoring the peers once memory is available again. Sets the flag `fenced_flag`, which
+    /// marks the node as fenced, while the peers have been ignored for at least
+    /// [`SHORTAGE_TIME_BEFORE_FENCING`]. Call this regularly.
+    pub(super) fn update(&mut self, fenced_flag: &AtomicBool, now: Instant) {
         self.ignoring = self.ignoring.filter(|shortage| self.lacks_memory(shortage.is_for_chunk));
-        let stays_out = self.ignoring.is_some_and(|shortage| now >= shortage.since + FENCE_AFTER);
-        if !published.swap(stays_out, Relaxed) && stays_out {
+        let is_fenced = self.ignoring.is_some_and(|shortage| now >= shortage.since + SHORTAGE_TIME_BEFORE_FENCING);
+        if !fenced_flag.swap(is_fenced, Relaxed) && is_fenced {
             log_throttle::warn("this node stays out of its cluster", "too_small", INSUFFICIENT_MEMORY);
         }
     }

@@ -19,15 +19,16 @@
 //! 6. `driver/output_router.rs` sends released messages to other nodes, back to this replica, or to
 //!    the waiting client.
 //!
-//! A read of many keys does not run in the loop. It passes a barrier (`requests/barrier.rs`), and
-//! then reads the state that the loop publishes (`requests/applied_state.rs`).
+//! A read of many keys does not run in the loop. It waits until the node has applied everything
+//! that the read must see (`requests/barrier.rs`), and then reads the state that the loop publishes
+//! (`requests/applied_state.rs`).
 //!
 //! # When may a PUT be answered?
 //!
-//! As soon as its entry is decided and applied here, and all that this node saved up to then is
-//! synced. An entry is decided once a majority has voted for it, and a vote is an output, too: it
-//! leaves its node only after it is synced there. So the write survives any crash.
-//! `driver/batch.rs` holds the answer back until then.
+//! A PUT is answered once this node has decided and applied its entry, and has synced everything
+//! that it saved up to then. An entry is decided once a majority has voted for it, and each voter
+//! syncs its vote before sending it. So an answered write survives any crash. `driver/batch.rs`
+//! holds the answer back until then.
 //!
 //! Neither the driver nor the code that runs its disk jobs depends on threads or a clock. So tests
 //! run the same loop with a simulated time, network and disk.
@@ -82,7 +83,7 @@ pub use requests::pending_requests::is_urgent;
 pub use requests::pending_requests::{ClientAnswer, Overloaded, PendingRequests};
 #[doc(hidden)]
 pub use requests::waiter::{QueuedWrite, SlidingDeadline, Waiter, WriteQueues};
-pub(crate) use run::{launch, thread_spawn_error};
+pub(crate) use run::{NodeIo, launch, thread_spawn_error};
 
 // Aliases for the names that these types had in the first release.
 pub use {

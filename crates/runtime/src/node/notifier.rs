@@ -1,8 +1,8 @@
 //! Wakes a thread that takes its inputs from several queues.
 //!
-//! A blocking channel wakes its receiver while holding a lock that the receiver needs next, and the
-//! receiver spins before it sleeps. On few cores, both cost more than the work for which the thread
-//! is woken.
+//! This replaces a blocking channel, which has two costs: it wakes its receiver while holding a
+//! lock that the receiver needs next, and its receiver spins before it sleeps. On a host with few
+//! cores, each costs more than the work for which the thread is woken.
 
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
@@ -17,13 +17,13 @@ pub(crate) struct Notifier(Arc<NotifierState>);
 #[derive(Debug, Default)]
 struct NotifierState {
     is_rung: AtomicBool,
-    sleeper: OnceLock<Thread>,
+    waiting_thread: OnceLock<Thread>,
 }
 
 impl Notifier {
     pub(super) fn ring(&self) {
         if !self.0.is_rung.swap(true, SeqCst) {
-            self.0.sleeper.get().into_iter().for_each(Thread::unpark);
+            self.0.waiting_thread.get().into_iter().for_each(Thread::unpark);
         }
     }
 
@@ -35,7 +35,7 @@ impl Notifier {
     /// Sleeps until the signal is set, for at most `timeout`, and clears the signal. This may
     /// return early, so check all queues afterwards.
     pub(super) fn wait(&self, timeout: Duration) {
-        self.0.sleeper.get_or_init(thread::current);
+        self.0.waiting_thread.get_or_init(thread::current);
         if !self.take() {
             thread::park_timeout(timeout);
             self.take();

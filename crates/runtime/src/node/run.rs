@@ -27,20 +27,29 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// After this time without a job, the store is idle.
-const IDLE_AFTER: Duration = Duration::from_millis(500);
+/// After this time without a job, the disk thread lets the store do its background work.
+const STORE_IDLE_DELAY: Duration = Duration::from_millis(500);
 
 type LaunchedNode<M, E> = (NodeHandle<M>, JoinHandle<Result<(), E>>);
 
-/// Starts a node on a `store` that holds `stored`. `admission` says whether the node may take part
-/// in the cluster.
+/// A node's connections to the outside: its store, its transport and its trace.
+pub(crate) struct NodeIo<M: Hosted> {
+    pub(crate) store: Box<dyn Store<M>>,
+    /// The durable state that `store` holds, if any.
+    pub(crate) stored: Option<StoredOf<M>>,
+    pub(crate) peers: Arc<dyn Peers<M>>,
+    pub(crate) trace: Option<Trace<M>>,
+}
+
+/// Starts the threads of a node. Returns the node's handle, and the actor thread. `admission` says
+/// whether the node may take part in the cluster.
 ///
-/// If `configured` is given, the replica runs with these options, reduced to fit the memory quota.
+/// If `configured` is given, the replica runs with those options, with their byte limits reduced to
+/// fit the memory quota.
 pub(crate) fn launch<M: Hosted, E: From<Failure> + Send + 'static>(
     settings: Settings,
     configured: Option<replica::Options>,
-    (mut store, stored): (Box<dyn Store<M>>, Option<StoredOf<M>>),
-    (peers, trace): (Arc<dyn Peers<M>>, Option<Trace<M>>),
+    NodeIo { mut store, stored, peers, trace }: NodeIo<M>,
     admission: watch::Receiver<Admission>,
     &Options { memory, pipeline, .. }: &Options,
 ) -> Result<LaunchedNode<M, E>, String> {
@@ -70,7 +79,7 @@ pub(crate) fn launch<M: Hosted, E: From<Failure> + Send + 'static>(
         let closing = (CloseOnDrop { shared: &shared, router: router.clone() }, keepalive_guard);
         let mut driver = ReplicaDriver::new(&settings, stored, usage, router.clone(), rand::random(), now());
         pipeline.into_iter().for_each(|_| driver.use_fixed_pipeline());
-        let lock = || shared.event_loop.lock().expect("no step has panicked");
+        let lock = || shared.event_loop.lock().expect("no thread has panicked while running the node loop");
         let channels = LoopChannels { inbox, publish, signals: shared.signals.clone(), jobs, completions };
         *lock() = Some(EventLoop::new(driver, router, &settings, configured, channels));
         let ended = loop {
@@ -80,7 +89,8 @@ pub(crate) fn launch<M: Hosted, E: From<Failure> + Send + 'static>(
         };
         let may_disk_hang = ended.is_err() && lock().as_ref().is_some_and(EventLoop::awaits_disk);
         drop(closing);
-        // Wait for the keepalive thread, because its router keeps the sockets open.
+        // Wait for the keepalive thread, because its reference to the router keeps the node's
+        // sockets open.
         let _ = keepalive.join();
         if !may_disk_hang {
             let _ = disk.join();
@@ -90,7 +100,7 @@ pub(crate) fn launch<M: Hosted, E: From<Failure> + Send + 'static>(
     Ok((handle, actor))
 }
 
-/// Runs the disk thread, until the loop is gone.
+/// Runs the disk thread: carries out each job on `store`, until the node loop has ended.
 fn run_disk<M: Hosted>(
     store: &mut dyn Store<M>,
     router: &OutputRouter<M>,
@@ -99,7 +109,7 @@ fn run_disk<M: Hosted>(
     completions: &Sender<Completion<M>>,
 ) {
     let mut last_saved = Weak::new();
-    let mut idle_at = now() + IDLE_AFTER;
+    let mut idle_at = now() + STORE_IDLE_DELAY;
     loop {
         let job = match jobs.try_recv() {
             Ok(job) => job,
@@ -107,21 +117,21 @@ fn run_disk<M: Hosted>(
             Err(TryRecvError::Empty) => {
                 if now() >= idle_at {
                     store.while_idle();
-                    idle_at = now() + IDLE_AFTER;
+                    idle_at = now() + STORE_IDLE_DELAY;
                 }
                 shared.signals.disk.wait(idle_at.saturating_duration_since(now()));
                 continue;
             }
         };
-        // A store does not sync the same value twice in a row, so such a commit is not timed as a
-        // sync.
+        // A store skips the sync if it is given the same state twice in a row. Do not record the
+        // duration of such a commit as a sync time.
         let syncs = job.saves().is_some_and(|value| {
             let previous = std::mem::replace(&mut last_saved, Arc::downgrade(value));
             !previous.ptr_eq(&last_saved)
         });
         let run = || job.run(store, router, &now);
         let mut completion = if syncs { router.vitals.time_commit(run) } else { run() };
-        idle_at = now() + IDLE_AFTER;
+        idle_at = now() + STORE_IDLE_DELAY;
         if let Outcome::Full { stored, .. } = &mut completion.outcome {
             stored.get_or_insert_with(|| store.identity().first_value_of());
         }

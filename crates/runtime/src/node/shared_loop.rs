@@ -1,8 +1,9 @@
 //! Lets the thread that receives an input run the node loop itself.
 //!
-//! Waking the actor thread costs more than a small step. So while the loop is idle, a client's
-//! thread, the peer thread or the disk thread runs a [quick](super::driver::quick) step itself. It
-//! never waits for the loop: if another thread is running the loop, the input is queued.
+//! Waking the actor thread, which normally runs the loop, costs more than handling a small input.
+//! So while the loop is idle, a client's thread, the peer thread or the disk thread handles a
+//! [small input](super::driver::quick) itself. Such a thread never waits for the loop: if another
+//! thread is running the loop, it queues the input.
 
 use super::channels::{Input, Signals};
 use super::driver::timers::now;
@@ -11,6 +12,8 @@ use crate::machine::Hosted;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
 
+/// The node loop behind a lock, so that any thread can run it, and the signals that wake its
+/// threads.
 #[derive(Default)]
 pub(super) struct SharedLoop<M: Hosted> {
     /// `None` before the loop starts and after it ends. A panic in any thread that holds the lock
@@ -19,7 +22,7 @@ pub(super) struct SharedLoop<M: Hosted> {
     pub(super) signals: Arc<Signals>,
 }
 
-/// Exclusive access to the idle loop, for handling one quick input.
+/// Exclusive access to the idle node loop, for handling one small input on the calling thread.
 pub(super) struct IdleLoopGuard<'a, M: Hosted> {
     guard: MutexGuard<'a, Option<EventLoop<M>>>,
     signals: &'a Signals,
@@ -39,7 +42,7 @@ impl<M: Hosted> IdleLoopGuard<'_, M> {
     /// Handles `input`, and wakes the actor thread if work remains.
     pub(super) fn run(self, input: Input<M>) {
         let IdleLoopGuard { mut guard, signals, now } = self;
-        if guard.as_mut().is_some_and(|event_loop| event_loop.run_one(input, now)) {
+        if guard.as_mut().is_some_and(|event_loop| event_loop.handle_quick_input(input, now)) {
             drop(guard);
             signals.actor.ring();
         }

@@ -1,8 +1,8 @@
 //! Detects when the snapshot and the log hold much memory that the applied state no longer needs.
 //!
-//! A compaction frees nothing while the snapshot or the log still refers to the old values. A busy
-//! node soon takes its next snapshot. An idle node would never reach that slot, so it takes one
-//! early.
+//! Compacting the history frees no memory while the snapshot or the log still refers to the old
+//! values. A busy node soon takes its next regular snapshot, which frees them. An idle node would
+//! never reach the slot of that snapshot, so it takes a snapshot early.
 
 use crate::machine::Hosted;
 use paxos_model::replica::State;
@@ -12,11 +12,12 @@ use std::time::{Duration, Instant};
 
 /// The minimum age of a snapshot before it is replaced early. A busy node replaces it sooner
 /// anyway.
-const AGE_MIN: Duration = Duration::from_secs(2);
+const SNAPSHOT_AGE_MIN: Duration = Duration::from_secs(2);
 /// An early snapshot must free at least this many bytes, and at least a 16th of the state's size.
 const FREED_BYTES_MIN: u64 = 2 << 20;
 
-pub(super) struct StaleSnapshot {
+/// Decides when a new snapshot would free enough memory to be worth taking early.
+pub(super) struct StaleSnapshotDetector {
     /// The slot of the snapshot.
     snapshot_slot: Slot,
     /// When that snapshot was first seen.
@@ -27,25 +28,26 @@ pub(super) struct StaleSnapshot {
     log_bytes: u64,
 }
 
-impl StaleSnapshot {
-    pub(super) fn new(now: Instant) -> StaleSnapshot {
-        StaleSnapshot { snapshot_slot: 0, seen_at: now, counted_slot: 0, log_bytes: 0 }
+impl StaleSnapshotDetector {
+    pub(super) fn new(now: Instant) -> StaleSnapshotDetector {
+        StaleSnapshotDetector { snapshot_slot: 0, seen_at: now, counted_slot: 0, log_bytes: 0 }
     }
 
     /// Whether the replica should take a snapshot now.
     pub(super) fn is_due<M: Hosted>(&mut self, state: &State<M>, now: Instant) -> bool {
         let snapshot = &state.durable.snapshot;
         let applied = &state.executor;
-        // The applied state moves back when the replica restarts from a full store.
+        // Count from the start again after a new snapshot, or if the applied slot has moved back.
+        // It moves back when the replica restarts from its saved state because the disk is full.
         if self.snapshot_slot != snapshot.applied || self.counted_slot > applied.applied {
-            *self = StaleSnapshot {
+            *self = StaleSnapshotDetector {
                 snapshot_slot: snapshot.applied,
                 seen_at: now,
                 counted_slot: snapshot.applied,
                 log_bytes: 0,
             };
         }
-        let is_old_enough = now >= self.seen_at + AGE_MIN;
+        let is_old_enough = now >= self.seen_at + SNAPSHOT_AGE_MIN;
         let Some(needed_bytes) = applied.machine.state_bytes().filter(|_| is_old_enough) else { return false };
         let entries = state.durable.log.range(self.counted_slot..applied.applied);
         self.log_bytes += entries.map(|(_, entry)| entry_bytes::<M>(entry) as u64).sum::<u64>();

@@ -24,7 +24,7 @@ fn is_ipv6(host: &str) -> bool {
     inner.split('%').next().is_some_and(|address| address.parse::<Ipv6Addr>().is_ok())
 }
 
-/// Refuses a URL, and characters that no address has.
+/// Fails if `text` is a URL, or contains a character that is not valid in an address.
 pub(super) fn check_text(text: &str) -> Result<(), String> {
     if let Some((_, rest)) = text.split_once("://") {
         let address = rest.split(['/', '?', '#']).next().unwrap_or_default();
@@ -49,10 +49,11 @@ pub fn check(address: &str) -> Result<u16, String> {
     Ok(port)
 }
 
-/// Like [`check`], for an address that others are to dial.
+/// Like [`check`], but also refuses port 0. Use this for an address to which other nodes or clients
+/// will connect.
 pub fn check_advertised(address: &str) -> Result<u16, String> {
     match check(address)? {
-        0 => Err(format!("others must know the port of {address:?}, so it cannot be 0")),
+        0 => Err(format!("the port of {address:?} cannot be 0, because others must know which port to connect to")),
         port => Ok(port),
     }
 }

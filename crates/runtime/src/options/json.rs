@@ -1,14 +1,15 @@
-//! Parses JSON. Errors say where the file is wrong, in words that help somebody who wrote it by
-//! hand.
+//! Parses the JSON of a configuration file. Errors name the faulty value, and give hints about
+//! mistakes that are common in hand-written files.
 
 use super::ConfigError;
 use crate::typed::{MILLISECONDS, duration_in_json};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
 
-/// Parses JSON. An error begins with the path of the value that is wrong, after `root`.
+/// Parses JSON. An error message begins with the path of the invalid value, such as `nodes[0].rpc`.
+/// `root` is prepended to that path.
 pub(super) fn parse<T: DeserializeOwned>(root: &str, text: &str) -> Result<T, ConfigError> {
-    let describe = |why: serde_json::Error| match hint(text, &why) {
+    let describe = |why: serde_json::Error| match syntax_hint(text, &why) {
         Some(hint) => format!("{why}: {hint}"),
         None => why.to_string(),
     };
@@ -34,7 +35,7 @@ pub(super) fn range_of_milliseconds<'de, D: Deserializer<'de>>(json: D) -> Resul
 }
 
 /// Returns a hint for common mistakes, based on the character at which a syntax error occurred.
-fn hint(text: &str, why: &serde_json::Error) -> Option<String> {
+fn syntax_hint(text: &str, why: &serde_json::Error) -> Option<String> {
     if !why.is_syntax() {
         return None;
     }

@@ -1,8 +1,10 @@
-//! The options of a node. Each is defined once, with its documentation, default and validation:
-//! those of one entry of `nodes` in `node.rs`, and all others in `options!`.
+//! The options of a node. Each option is defined once, with its documentation, default and
+//! validation. `node.rs` defines the options inside an entry of `nodes`, and the call of `options!`
+//! in this file defines all others.
 //!
-//! The file is either an object with the options, or only the array of `nodes`, as in the Go
-//! program that this one reimplements. Every error begins with the name of the invalid option.
+//! The configuration file is either an object with the options, or only the array of `nodes`, as in
+//! the Go program that this one reimplements. Every error begins with the name of the invalid
+//! option.
 //!
 //! [`Options::default`] holds the defaults. Serialized as JSON, it lists every option; tests use
 //! that list to check the documentation.
@@ -26,6 +28,7 @@ use crate::TIMEOUT_MS_MAX;
 use crate::machine::Hosted;
 use crate::memory::Gauge;
 use crate::storage::STORE_MIB_MAX;
+use crate::storage::disk::DiskStoreOptions;
 use crate::storage::process_limits::{SmallerStore, mappable, store_mib_max};
 use crate::util::strict_json::{Object, present};
 use node::{NodeInFile, NodeOptions};
@@ -53,14 +56,15 @@ pub(crate) const REQUEST_TIMEOUT_MS: u32 = 5000;
 #[doc(hidden)]
 pub const CLUSTER_NAME_MAX: usize = paxos_model::identity::lineage::CLUSTER_NAME_MAX;
 
-/// The limits that the leader's maintenance enforces.
+/// The limits that the leader enforces in its periodic maintenance task.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     /// A client's session ends after this time without a write. `None` means never.
     pub session_timeout: Option<Duration>,
     /// The number of deleted keys that are remembered with their versions.
     pub tombstones_max: usize,
-    /// The number of slots from one snapshot to the next, until the log sets it.
+    /// The number of slots from one snapshot to the next. This applies until the replicated
+    /// settings provide a value.
     pub snapshot_every: Slot,
 }
 
@@ -99,25 +103,25 @@ macro_rules! options {
 options! {
     /// The cluster's name. Nodes of different clusters refuse each other's messages.
     cluster: String = "paxos".into(),
-        check |config| must(
+        check |config| require(
             (1..=CLUSTER_NAME_MAX).contains(&config.cluster.len()),
             &format!("be 1 to {CLUSTER_NAME_MAX} bytes long"),
         );
 
     /// The nodes. A node's number is its index here.
-    #[serde(deserialize_with = "node::objects")]
+    #[serde(deserialize_with = "node::deserialize_nodes")]
     nodes: Vec<NodeConfig> = Vec::new(),
         check |config| match config.nodes.len() {
             1 | 2 | 3 | 5 | 7 => Ok(()),
             4 | 6 | 8 | 9 if config.serving.is_like_etcd => Ok(()),
-            count => Err(format!("there are {count}; a cluster has 1, 2, 3, 5 or 7")),
+            count => Err(format!("there are {count}; a cluster has 1, 2, 3, 5 or 7 nodes")),
         };
 
     /// The feature level at which a new cluster starts: by default the newest. A node reads it only
     /// when it creates its store, and caps it at the highest level of its state machine.
     #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     initial_feature_level: Option<u32> = None,
-        check |config| between(0..=NEWEST_LEVEL, config.initial_level());
+        check |config| require_between(0..=NEWEST_LEVEL, config.initial_level());
 
     /// How nodes send messages to each other.
     transport: Kind = Kind::default();
@@ -125,64 +129,66 @@ options! {
     /// The shortest and the longest time that a node waits for a leader before it starts an
     /// election. Each wait is drawn at random from this range.
     #[serde(deserialize_with = "json::range_of_milliseconds")]
-    election_timeout_ms: [u64; 2] = [ms(replica().election.start), ms(replica().election.end)],
+    election_timeout_ms: [u64; 2] =
+        [to_millis(replica_defaults().election.start), to_millis(replica_defaults().election.end)],
         check |config| {
             let [shortest, longest] = config.election_timeout_ms;
-            must(shortest < longest, "have a first number that is less than the second")?;
-            must(shortest / 2 >= config.resend_ms, "have a first number that is at least twice resend_ms")
+            require(shortest < longest, "have a first number that is less than the second")?;
+            require(shortest / 2 >= config.resend_ms, "have a first number that is at least twice resend_ms")
         };
 
     /// The time between two heartbeats of a leader. Messages without an answer are sent again at
     /// the same interval.
     #[serde(deserialize_with = "json::milliseconds")]
-    resend_ms: u64 = ms(replica().resend),
-        check |config| at_least(1, config.resend_ms);
+    resend_ms: u64 = to_millis(replica_defaults().resend),
+        check |config| require_at_least(1, config.resend_ms);
 
     /// How many slots may be proposed and undecided at a time. It must be the same at every node.
     /// From feature level 1 on, the value is replicated through the log instead of taken from here.
-    window: u64 = replica().window,
-        check |config| between(1..=WINDOW_MAX, config.window);
+    window: u64 = replica_defaults().window,
+        check |config| require_between(1..=WINDOW_MAX, config.window);
 
-    /// A batch that is not full is proposed only while fewer than this many slots are undecided. If
-    /// this is not set, the node adapts the number to the round trip time.
+    /// The leader proposes a partly filled batch of operations only while fewer than this many
+    /// slots are undecided. If this is not set, the node adapts the number to the round trip time.
     #[serde(deserialize_with = "present")]
     pipeline: Option<u64> = None,
-        check |config| at_least(1, config.pipeline.unwrap_or(1));
+        check |config| require_at_least(1, config.pipeline.unwrap_or(1));
 
     /// The most operations in one slot.
-    batch_max: usize = replica().batch_max,
-        check |config| at_least(1, config.batch_max);
+    batch_max: usize = replica_defaults().batch_max,
+        check |config| require_at_least(1, config.batch_max);
 
     /// The number of slots from one snapshot to the next. It must be the same at every node. From
     /// feature level 1 on, the value is replicated through the log instead of taken from here.
-    snapshot_every: u64 = replica().snapshot_every,
+    snapshot_every: u64 = replica_defaults().snapshot_every,
         check |config| {
-            between(1..=1 << 20, config.snapshot_every)?;
+            require_between(1..=1 << 20, config.snapshot_every)?;
             let most = config.snapshot_every_max();
             let what = format!("be at most {most} with a store_max_mib of {}", config.store_max_mib);
-            must(config.snapshot_every <= most, &what)
+            require(config.snapshot_every <= most, &what)
         };
 
-    /// The number of slots before the snapshot whose entries stay in the log. A node that is only
-    /// that far behind gets entries instead of the whole snapshot.
-    tail: u64 = replica().tail,
-        check |config| between(0..=1 << 20, config.tail);
+    /// How many of the log entries that a snapshot covers are still kept. A peer that lags by no
+    /// more than this many slots gets entries instead of the whole snapshot.
+    tail: u64 = replica_defaults().tail,
+        check |config| require_between(0..=1 << 20, config.tail);
 
     /// How many requests may wait at one node. Further ones are refused.
     requests_max: usize = 32 * 1024,
-        check |config| at_least(1, config.requests_max);
+        check |config| require_at_least(1, config.requests_max);
 
-    /// The time that a request may take if it has no `timeout_ms` of its own. The default grows on
-    /// slow links and disks; any other value is fixed.
+    /// The timeout of a request that has no `timeout_ms` of its own. If this option has its default
+    /// value, the node extends the timeout when links or disks are slow. Any other value is used as
+    /// it is.
     #[serde(deserialize_with = "json::milliseconds")]
     request_timeout_ms: u32 = REQUEST_TIMEOUT_MS,
-        check |config| between(1..=TIMEOUT_MS_MAX, config.request_timeout_ms);
+        check |config| require_between(1..=TIMEOUT_MS_MAX, config.request_timeout_ms);
 
-    /// The most client connections that a node keeps open. At this limit, a new connection evicts
-    /// an unused connection, or is refused if there is none. The binary lowers it to what its file
-    /// descriptors and its memory allow.
+    /// The maximum number of client connections that a node keeps open. At this limit, a new
+    /// connection evicts an unused connection, or is refused if all are in use. The server lowers
+    /// the limit if it has too few file descriptors or too little memory.
     connections_max: usize = 1 << 20,
-        check |config| between(1..=1 << 20, config.connections_max);
+        check |config| require_between(1..=1 << 20, config.connections_max);
 
     /// A client's session ends after this time without a write; 0 means never.
     #[serde(deserialize_with = "json::milliseconds")]
@@ -194,7 +200,7 @@ options! {
     raise_level_after_ms: u64 = 0;
 
     /// The options for TLS. Without them, no connection is encrypted.
-    #[serde(deserialize_with = "tls::object")]
+    #[serde(deserialize_with = "tls::deserialize_options")]
     tls: Option<TlsOptions> = None,
         check tls::check;
 
@@ -206,12 +212,14 @@ options! {
     /// How much a node's store may hold, in MiB. Once nine tenths are in use, the node refuses to
     /// write values but still accepts deletes.
     store_max_mib: usize = 64 << 10,
-        check |config| between(1..=STORE_MIB_MAX, config.store_max_mib);
+        check |config| require_between(1..=STORE_MIB_MAX, config.store_max_mib);
 
-    /// Further options of the nodes, in the same order. The file has them in `nodes`.
+    /// For each entry of `nodes`, the options for which [`NodeConfig`] has no field, such as
+    /// `listen`. In the configuration file, they are part of that entry.
     #[serde(skip)] details: Vec<NodeOptions> = Vec::new();
 
-    /// The hosts that the certificates of peers may name, until a joining node has the log.
+    /// For each peer, the host that its certificate may name. A joining node uses these hosts until
+    /// it has received the peers' addresses through the log.
     #[serde(skip)] peer_hosts: BTreeMap<u64, String> = BTreeMap::new();
 
     /// The interval of progress notifications for idle etcd watches that ask for them.
@@ -223,38 +231,43 @@ options! {
     /// The options that only command-line flags, such as etcd's, can set.
     #[serde(skip)] serving: Serving = Serving::default();
 
-    /// For fault injection: the journal wraps around and takes checkpoints within a few commits.
+    /// Whether the journal (the write-ahead log) is so small that it wraps around and takes
+    /// checkpoints every few commits. Fault injection tests set this.
     #[serde(skip)] has_small_journal: bool = false;
 
-    /// The memory of the process, with its quota.
+    /// Tracks the memory usage of the process against its memory quota.
     #[serde(skip)] memory: Gauge = Gauge::default();
 
-    /// Whether the data did not fit into memory, so that the node only reports its status.
+    /// Whether the node stays out of the cluster because its data did not fit into memory. The node
+    /// then only reports its status.
     #[serde(skip)] stays_out: bool = false;
 
-    /// The full name of an embedded cluster, if a ticket provides it. A recovery changes the name.
+    /// The exact name that [`Options::cluster_of`] returns, if an embedded node got one from the
+    /// ticket with which it joined. The name cannot be derived from `cluster`, because recovering a
+    /// cluster changes its name.
     #[serde(skip)] full_cluster_name: Option<String> = None;
 }
 
 /// Returns the default options of the replica.
-fn replica() -> replica::Options {
+fn replica_defaults() -> replica::Options {
     replica::Options::default()
 }
 
-fn ms(time: Duration) -> u64 {
+fn to_millis(time: Duration) -> u64 {
     time.as_millis() as u64
 }
 
-fn must(is_valid: bool, what: &str) -> Result<(), String> {
+/// Fails with the message "must `what`" unless `is_valid` is true.
+fn require(is_valid: bool, what: &str) -> Result<(), String> {
     if is_valid { Ok(()) } else { Err(format!("must {what}")) }
 }
 
-fn between<T: PartialOrd + Display>(range: RangeInclusive<T>, value: T) -> Result<(), String> {
-    must(range.contains(&value), &format!("be between {} and {}", range.start(), range.end()))
+fn require_between<T: PartialOrd + Display>(range: RangeInclusive<T>, value: T) -> Result<(), String> {
+    require(range.contains(&value), &format!("be between {} and {}", range.start(), range.end()))
 }
 
-fn at_least<T: PartialOrd + Display>(least: T, value: T) -> Result<(), String> {
-    must(value >= least, &format!("be at least {least}"))
+fn require_at_least<T: PartialOrd + Display>(least: T, value: T) -> Result<(), String> {
+    require(value >= least, &format!("be at least {least}"))
 }
 
 /// What is wrong with a configuration.
@@ -266,8 +279,9 @@ fn error<T>(why: impl Into<String>) -> Result<T, ConfigError> {
     Err(ConfigError(why.into()))
 }
 
-/// How long a node keeps a snapshot for a receiver that makes no progress. The receiver may be busy
-/// with a large commit, or starting.
+/// How long a node that is sending a snapshot waits for the receiver to make progress before it
+/// discards the snapshot. The wait is long because the receiver may be busy with a large commit, or
+/// may be starting.
 const TRANSFER_TIMEOUT_MS: u64 = 20_000;
 /// How long a node that is receiving a snapshot waits for the next chunk before it accepts a
 /// snapshot from another node instead. Too short a wait would abandon a sender that is only busy
@@ -281,7 +295,8 @@ impl Options {
         Options::read_with(file, Options::parse)
     }
 
-    /// Reads the options for [`Options::of_joining`] from `file`, which need not list any nodes.
+    /// Reads the configuration `file` of a node that joins an existing cluster. The file need not
+    /// list any nodes. Pass the result to [`Options::of_joining`].
     pub fn read_options(file: &Path) -> Result<Options, ConfigError> {
         Options::read_with(file, |text| {
             let options = Options::parse_unchecked(text)?;
@@ -314,7 +329,8 @@ impl Options {
             #[serde(default)]
             nodes: Vec<NodeInFile>,
         }
-        // The nodes are read twice, since `NodeConfig` has only a part of their options.
+        // Parse the list of nodes twice: once into `NodeConfig`, and once into `NodeInFile` for the
+        // options that `NodeConfig` has no field for.
         let (options, nodes) = if text.trim_start().starts_with('[') {
             let nodes: Vec<Object<NodeConfig>> = json::parse("nodes", text)?;
             (Options::of_nodes(nodes.into_iter().map(|Object(node)| node).collect()), json::parse("nodes", text)?)
@@ -324,7 +340,8 @@ impl Options {
         Ok(Options { details: nodes.into_iter().map(NodeOptions::from).collect(), ..options })
     }
 
-    /// See [`Options::initial_feature_level`].
+    /// Returns the feature level at which a new cluster starts: the configured level, or else the
+    /// newest.
     pub(crate) fn initial_level(&self) -> u32 {
         self.initial_feature_level.unwrap_or(NEWEST_LEVEL)
     }
@@ -346,7 +363,8 @@ impl Options {
         self.store_max_mib = mib;
         let too_little = |why| {
             format!(
-                "{limit} of this process is limited: allow it more. With the largest store that fits this limit, {why}"
+                "{limit} of this process is limited: raise that limit. The largest store that fits the current \
+                 limit makes the configuration invalid: {why}"
             )
         };
         self.check_options().map_err(too_little)?;
@@ -354,7 +372,7 @@ impl Options {
         Ok(())
     }
 
-    /// Whether the first release knows all options that this configuration uses.
+    /// Whether this configuration uses only options that already existed in the first release.
     pub fn is_of_first_release(&self) -> bool {
         let Options { tls, raise_level_after_ms, details, initial_feature_level, .. } = self;
         tls.is_none()
@@ -368,20 +386,22 @@ impl Options {
         Options { nodes, ..Options::default() }
     }
 
-    /// Derives the configuration of a joining node. It keeps the options and lists only that node,
-    /// since the other members come from the log. The hosts of the listed nodes are kept, because
-    /// their certificates may name them.
+    /// Derives the configuration of a `node` that joins an existing cluster. The result has the
+    /// same options as `self`, but lists only `node`, because the log provides the other members.
+    /// The hosts of the nodes that `self` lists move to `peer_hosts`, because these nodes'
+    /// certificates may name them.
     pub fn of_joining(self, cluster: String, node: NodeConfig, listen: Listen) -> Result<Options, ConfigError> {
         let hosts = (0..).zip(&self.nodes).filter_map(|(number, node)| Some((number, split(&node.rpc)?.0.to_owned())));
         let peer_hosts = hosts.collect();
         let nodes = vec![node];
-        let details = vec![NodeOptions::listening(listen)];
+        let details = vec![NodeOptions::with_listen_addresses(listen)];
         let config = Options { cluster, nodes, details, peer_hosts, initial_feature_level: None, ..self };
         config.validate()?;
         Ok(config)
     }
 
-    /// Overrides the addresses that the log has for these peers.
+    /// Sets the addresses at which this node dials the given `peers`. They override the addresses
+    /// that are recorded in the log.
     pub fn with_peers(mut self, peers: impl IntoIterator<Item = (u64, String)>) -> Result<Options, ConfigError> {
         for (node, address) in peers {
             address::check(&address).or_else(|why| error(format!("the address of node {node}: {why}")))?;
@@ -390,7 +410,8 @@ impl Options {
         Ok(self)
     }
 
-    /// Accepts certificates for these hosts from these peers, until the node has the log.
+    /// Sets, for each given peer, the host that its certificate may name. A joining node uses these
+    /// `hosts` until it has received the peers' addresses through the log.
     pub fn with_peer_hosts(mut self, hosts: impl IntoIterator<Item = (u64, String)>) -> Result<Options, ConfigError> {
         for (node, host) in hosts {
             if address::check_text(&host).is_err() || !address::is_host(&host) {
@@ -414,7 +435,7 @@ impl Options {
     pub fn validate(&self) -> Result<(), ConfigError> {
         self.check_options()?;
         node::check_nodes(self)?;
-        // The replica validates the options that are derived for it.
+        // Also check the replica's options, which are derived from these options.
         self.of_replica().validate().or_else(error)
     }
 
@@ -433,10 +454,10 @@ impl Options {
             snapshot_every: self.snapshot_every,
             tail: self.tail,
             // Cap the log that is kept for lagging peers, because in a small store the default
-            // limits would leave no room for the keys. `tail_bytes`, for entries before the
-            // snapshot, is at most an eighth of the store. `kept_bytes`, for entries that a peer
-            // needs after a snapshot transfer, is at most a quarter. The replica raises the latter
-            // limit by the snapshot bytes that the peer has received.
+            // limits would leave no space for the keys. `tail_bytes` limits the entries that the
+            // snapshot already covers, to an eighth of the store. `kept_bytes` limits the entries
+            // that a peer will need after receiving a snapshot, to a quarter. The replica adds to
+            // `kept_bytes` the number of snapshot bytes that the peer has received.
             tail_bytes: defaults.tail_bytes.min(self.store_max_mib << 20 >> 3),
             kept_bytes: defaults.kept_bytes.min(self.store_max_mib << 20 >> 2),
             requests_max: self.requests_max,
@@ -446,10 +467,11 @@ impl Options {
         }
     }
 
-    /// Returns the thresholds of the journal, and the memory gauge for loading the store.
-    pub(crate) fn storage_options(&self) -> (storage::Limits, Gauge) {
+    /// Returns the size limits of the journal (the write-ahead log), and the gauge that tracks
+    /// memory usage while the store is loaded.
+    pub(crate) fn storage_options(&self) -> DiskStoreOptions {
         let limits = if self.has_small_journal { storage::Limits::SMALL } else { storage::Limits::PRODUCTION };
-        (limits, self.memory)
+        DiskStoreOptions { limits, memory: self.memory }
     }
 
     /// Returns the largest snapshot interval, in slots, for which the store has space.

@@ -12,16 +12,18 @@ use std::fmt;
 use std::net::Ipv6Addr;
 use std::path::{Path, PathBuf};
 
-/// The options of one node that the first release had.
+/// The basic options of one node: its data directory, its addresses and its transport. Options that
+/// were added after the first release are in a separate type.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "NodeInFile")]
 pub struct NodeConfig {
     /// The node's data directory. No two nodes of a host share one. The file may also call this
     /// option `badger`, its name in the Go program that this one reimplements.
     pub data: PathBuf,
-    /// The address at which other nodes reach it: `host:port`.
+    /// The address at which other nodes reach this node: `host:port`.
     pub rpc: String,
-    /// The address at which clients reach it: `host:port`. It may also be written `http`.
+    /// The address at which clients reach this node: `host:port`. The file may also call this
+    /// option `http`.
     pub store: String,
     /// How this node sends messages to the others. Overrides the cluster-wide option `transport`.
     pub transport: Option<Kind>,
@@ -39,13 +41,14 @@ pub struct NodeOptions {
 }
 
 impl NodeOptions {
-    /// Whether the first release knows all option names that the file uses for this node.
+    /// Whether the file uses, for this node, only option names that already existed in the first
+    /// release.
     pub(super) fn are_of_first_release(&self) -> bool {
         self.listen == Listen::default() && !self.spelling.http
     }
 
     /// Returns default options with the given listen addresses.
-    pub(super) fn listening(listen: Listen) -> NodeOptions {
+    pub(super) fn with_listen_addresses(listen: Listen) -> NodeOptions {
         NodeOptions { listen, spelling: Spelling { badger: false, http: true }, ..NodeOptions::default() }
     }
 }
@@ -54,13 +57,14 @@ impl NodeOptions {
 /// `host:port`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Listen {
-    /// For other nodes.
+    /// The address on which the node listens for other nodes.
     pub rpc: Option<String>,
-    /// For clients.
+    /// The address on which the node listens for clients.
     pub http: Option<String>,
 }
 
-/// Which of its two names the file uses for an option.
+/// Records which name the configuration file uses for the options that have two names: `badger` or
+/// `data`, and `http` or `store`. Error messages use the same name.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Spelling {
     badger: bool,
@@ -76,7 +80,8 @@ impl PartialEq for Spelling {
 
 impl Eq for Spelling {}
 
-/// The options of one node under all names that the file may use.
+/// One entry of `nodes` as it is written in the configuration file. An option that has two names
+/// has a field for each name.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct NodeInFile {
@@ -100,8 +105,8 @@ impl TryFrom<NodeInFile> for NodeConfig {
 
     fn try_from(options: NodeInFile) -> Result<Self, String> {
         let NodeInFile { data, badger, rpc, store, http, transport, listen: _ } = options;
-        let data = either(("data", data), ("badger", badger))?;
-        let store = either(("http", http), ("store", store))?;
+        let data = value_of_aliased_option("data", data, "badger", badger)?;
+        let store = value_of_aliased_option("http", http, "store", store)?;
         Ok(NodeConfig { data, rpc, store, transport })
     }
 }
@@ -114,7 +119,7 @@ impl From<NodeInFile> for NodeOptions {
 }
 
 /// Returns the value of an option that has two names. Exactly one of them must be given.
-fn either<T>((name, value): (&str, Option<T>), (old_name, old_value): (&str, Option<T>)) -> Result<T, String> {
+fn value_of_aliased_option<T>(name: &str, value: Option<T>, old_name: &str, old_value: Option<T>) -> Result<T, String> {
     match (value, old_value) {
         (Some(value), None) | (None, Some(value)) => Ok(value),
         (None, None) => Err(format!("missing field `{name}`, which may also be written `{old_name}`")),
@@ -166,6 +171,14 @@ impl<'de> Deserialize<'de> for Listen {
     }
 }
 
+/// One listen address that is set in the configuration file.
+pub(crate) struct ListenOption {
+    /// The option's path in the file, such as `nodes[0].listen.rpc`.
+    pub(crate) path: String,
+    /// The option's value, as `host:port`.
+    pub(crate) address: String,
+}
+
 impl Options {
     /// Returns the options of node `index` that [`NodeConfig`] has no field for.
     pub fn details(&self, index: usize) -> NodeOptions {
@@ -185,10 +198,9 @@ impl Options {
     }
 
     /// Looks up the `listen` option of node `index`. `name` is `rpc` for the peer address, or
-    /// `store` for the client address. Returns the option's path in the file and its value as
-    /// `host:port`. Returns `None` if the option is not set: the node then listens on its
-    /// advertised address.
-    pub(crate) fn listen(&self, index: usize, name: &str) -> Option<(String, String)> {
+    /// `store` for the client address. Returns `None` if the option is not set: the node then
+    /// listens on its advertised address.
+    pub(crate) fn listen(&self, index: usize, name: &str) -> Option<ListenOption> {
         let Listen { rpc, http } = self.details(index).listen;
         let node = self.nodes.get(index)?;
         let (name, listen, advertised) =
@@ -200,7 +212,7 @@ impl Options {
         } else {
             listen
         };
-        Some((format!("nodes[{index}].listen.{name}"), address))
+        Some(ListenOption { path: format!("nodes[{index}].listen.{name}"), address })
     }
 }
 
@@ -246,8 +258,8 @@ pub(super) fn check_nodes(config: &Options) -> Result<(), ConfigError> {
         if node.data.as_os_str().is_empty() {
             return error(format!("{path}: is empty"));
         }
-        // Different hosts may use the same path. If two names mean the same host, the lock of the
-        // data directory detects the conflict.
+        // Nodes on different hosts may use the same path. If one host appears under two names, this
+        // check misses the conflict, but the lock on the data directory detects it at startup.
         let host = split(&node.rpc).map_or("", |(host, _)| host);
         if let Some(other) = directories.insert((host, &node.data), path.clone()) {
             return error(format!("{path}: {} is also {other}, on the same host", node.data.display()));
@@ -257,6 +269,6 @@ pub(super) fn check_nodes(config: &Options) -> Result<(), ConfigError> {
 }
 
 /// Reads the nodes, each of which must be an object with named options.
-pub(super) fn objects<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<NodeConfig>, D::Error> {
+pub(super) fn deserialize_nodes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<NodeConfig>, D::Error> {
     Vec::deserialize(deserializer).map(|nodes| nodes.into_iter().map(|Object(node)| node).collect())
 }

@@ -9,60 +9,68 @@ use std::path::PathBuf;
 /// The options of a node that come from flags, not from its configuration file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Serving {
-    /// Whether the node is operated like etcd. Its peer address then comes only from the log, a
-    /// member's address may be changed before the member answers there, and metrics need no login.
+    /// Whether the node is operated like an etcd member. If so, the node takes its own peer address
+    /// only from the log, an operator may change a member's address before that member is reachable
+    /// at the new one, and metrics need no login.
     pub is_like_etcd: bool,
     /// Whether anybody may create etcd's users and roles while permissions are not enforced.
     pub is_auth_open: bool,
-    /// How long the token of a login stays valid.
+    /// How long the token that a user gets by logging in stays valid.
     pub logins: LoginLifetime,
     /// Whether users log in with passwords at this node.
     pub password_login: PasswordLogin,
-    /// The password that `root` gets if the node finds authentication disabled at its start.
+    /// The password to give the user `root` if authentication is disabled when the node starts.
     pub root_password: Option<PasswordHash>,
     /// bcrypt's cost for new passwords, if not the default.
     pub bcrypt_cost: Option<u32>,
     /// Whether the `Snapshot` RPC streams etcd's format instead of a backup.
     pub has_etcd_snapshots: bool,
-    /// How a restore at this node raises the revision.
+    /// By how much the revision is raised when a backup is restored through this node.
     pub revision_jump: RevisionJump,
     /// The snapshot from which the cluster was bootstrapped.
     pub seed: Option<Seed>,
     /// The ports on which the node listens. If empty, the addresses in its [`Options`] are used.
     pub ports: Vec<Port>,
-    /// The address of this host from which it connects to peers, if not the routing table's choice.
+    /// The local IP address from which the node connects to peers. `None` lets the operating system
+    /// choose.
     pub peer_source: Option<IpAddr>,
     /// The hosts that an HTTP request without TLS may name in its `Host` header. Empty allows all.
     pub allowed_http_hosts: Vec<String>,
-    /// The rules for the certificates of [`Options::tls`].
+    /// Additional requirements for the connections that use the certificates of [`Options::tls`].
     pub tls: TlsRules,
     /// The certificates for peers, if they are not those of [`Options::tls`].
     pub peer_tls: Option<(TlsOptions, TlsRules)>,
     /// The names and URLs of this node and of the other initial members.
     pub labels: Vec<Label>,
-    /// A digest of the list of initial members, which must be the same at all of them. 0 matches
-    /// any.
-    pub founders: u64,
-    /// The name of each member, with the address that the current flags give it.
+    /// A digest of the list of initial members. All initial members must have the same digest. The
+    /// value 0 matches any digest.
+    pub initial_members_digest: u64,
+    /// The name and the peer address of each member, according to the flags of the current start.
     pub named_peers: Vec<(String, String)>,
-    /// The initial members whose configured addresses date from before this node moved.
+    /// The numbers of the initial members whose configured addresses must not be dialed. This node
+    /// has moved to a new address, and its flags no longer list these members, so they may belong
+    /// to the cluster from which this node's data was copied.
     pub outdated_peers: Vec<u64>,
-    /// How much history is kept. `None` leaves that to the store's default policy.
+    /// How many old revisions are kept before they are compacted. `None` uses the store's default
+    /// policy.
     pub kept: Option<HistoryRetention>,
-    /// The store size from which the node refuses new values, if the operator has set one.
+    /// The database size, in bytes, at which the node begins to refuse new values, if the operator
+    /// has set one.
     pub quota_bytes: Option<u64>,
-    /// How many nodes share the memory for connections. `None` if `connections_max` applies
-    /// regardless of the memory quota.
+    /// The number of nodes in this process, which divide the memory for client connections among
+    /// them. `None` if `connections_max` applies regardless of the memory quota.
     pub nodes_sharing_connections: Option<usize>,
 }
 
 impl Serving {
-    /// Whether other nodes can connect to this one. They don't use Unix sockets.
+    /// Whether other nodes can connect to this one. Unix sockets do not count, because nodes never
+    /// connect to them.
     pub fn listens_for_peers(&self) -> bool {
         self.ports.is_empty() || self.ports.iter().any(|port| port.audience == Audience::Peers && !port.is_unix)
     }
 
-    /// Whether `--client-cert-auth` lets certificates log in at the gateway, which etcd refuses.
+    /// Whether clients can log in with a certificate at the HTTP gateway, as a result of
+    /// `--client-cert-auth`. etcd refuses such logins.
     pub fn has_gateway_certificate_login(&self) -> bool {
         self.tls.requires_client_certificate
             && self.tls.login == CertificateLogin::On
@@ -70,15 +78,16 @@ impl Serving {
     }
 }
 
-/// Whether a node accepts passwords, and the tokens that are issued for them.
+/// Whether a node lets users log in with a password, and whether it accepts the tokens that such
+/// logins return.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum PasswordLogin {
-    /// It issues tokens, and accepts them.
+    /// The node checks passwords and issues tokens. It also accepts tokens.
     #[default]
     On,
-    /// It only accepts the tokens that other nodes have issued.
+    /// The node checks no passwords, but accepts the tokens that other nodes have issued.
     Elsewhere,
-    /// It does neither.
+    /// The node accepts neither passwords nor the tokens of password logins.
     Off,
 }
 
@@ -88,9 +97,10 @@ pub enum CertificateLogin {
     /// The certificate logs the client in.
     #[default]
     On,
-    /// The certificate logs the client in for compatibility with 0.3.0, although etcd would not.
+    /// The certificate logs the client in although `--client-cert-auth` is absent. etcd would not
+    /// do so, but release 0.3.0 did.
     Implicit,
-    /// The certificate only opens the connection.
+    /// The certificate permits the connection, but does not log the client in.
     Off,
 }
 
@@ -99,7 +109,7 @@ pub enum CertificateLogin {
 pub struct Seed {
     /// The snapshot file.
     pub file: PathBuf,
-    /// The files and folders that are removed afterwards.
+    /// The files and folders to remove once the snapshot has been restored.
     pub leftovers: Vec<PathBuf>,
 }
 
@@ -108,11 +118,11 @@ pub struct Seed {
 pub struct Port {
     /// `host:port`, or the path of a Unix socket.
     pub address: String,
-    /// Whether it is a Unix socket.
+    /// Whether `address` is the path of a Unix socket.
     pub is_unix: bool,
     /// The kind of traffic that the port serves.
     pub audience: Audience,
-    /// Whether clients connect without TLS there, whatever [`Options::tls`] says.
+    /// Whether clients connect to this port without TLS, regardless of [`Options::tls`].
     pub is_plain: bool,
     /// What a TLS port serves to a client that does not use TLS. `None` refuses such clients.
     pub plain_audience: Option<Audience>,
@@ -123,23 +133,24 @@ pub struct Port {
 /// The kind of traffic that a port serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Audience {
-    /// Other nodes.
+    /// The port serves other nodes.
     Peers,
-    /// Clients.
+    /// The port serves clients, with the APIs that the fields enable.
     Clients {
-        /// Whether gRPC is served, and with it the operator's read-only routes.
+        /// Whether gRPC is served. If so, the read-only HTTP routes for operators are served too.
         grpc: bool,
-        /// Whether keys are served over HTTP, by the gateway and by our own routes.
+        /// Whether keys are served over HTTP, both by etcd's JSON gateway and by this server's own
+        /// HTTP API.
         gateway: bool,
         /// Whether `/metrics` is served.
         metrics: bool,
     },
-    /// Only health probes and metrics scrapes.
+    /// The port serves only health probes and metrics scrapes.
     Probes,
 }
 
 impl Audience {
-    /// Clients, with every API.
+    /// The audience of a port that serves every client API.
     pub const ALL: Audience = Audience::Clients { grpc: true, gateway: true, metrics: true };
 
     /// Whether the port serves gRPC.
@@ -168,11 +179,11 @@ pub struct TlsRules {
     pub requires_client_certificate: bool,
     /// Whether a client's certificate logs the client in as a user.
     pub login: CertificateLogin,
-    /// Whether etcd's rules apply: the last of several common names counts, and incoming
-    /// connections must also pass etcd's checks.
+    /// Whether etcd's rules apply. If so, a certificate with several common names is identified by
+    /// the last one, and incoming connections must also pass the checks in `tls/like_etcd.rs`.
     pub is_like_etcd: bool,
-    /// Whether the node may start with a certificate that peers would refuse, since it may have no
-    /// peers.
+    /// Whether the node may start even if peers would refuse its certificate. This is useful
+    /// because the node may have no peers.
     pub starts_untrusted: bool,
     /// If not empty, the certificate of an incoming connection must have one of these common names.
     pub allowed_names: Vec<String>,
@@ -190,7 +201,8 @@ pub struct TlsRules {
     pub queries_peers_without_tls: bool,
     /// The certificate that the node presents when it connects to others, if it has a separate one.
     pub outgoing: Option<CertificateFiles>,
-    /// Whether the trusted CAs are the system's. The node does not warn when one of those expires.
+    /// Whether the trusted CAs come from the operating system's trust store. If so, the node does
+    /// not warn when one of them expires.
     pub has_system_cas: bool,
     /// Whether a peer that connects may present a certificate that is only valid for servers.
     pub accepts_server_certificates: bool,
@@ -199,8 +211,9 @@ pub struct TlsRules {
 }
 
 impl TlsRules {
-    /// Whether an incoming connection must also pass etcd's checks. etcd makes no checks where it
-    /// requests no certificate.
+    /// Whether an incoming connection must also pass the checks in `tls/like_etcd.rs`. They are
+    /// skipped if no CA for peers is configured (`accepts_server_certificates`), because etcd then
+    /// neither requests nor checks a certificate.
     pub(crate) fn checks_callers_like_etcd(&self) -> bool {
         self.is_like_etcd && !self.accepts_server_certificates
     }
@@ -211,7 +224,7 @@ impl TlsRules {
 pub struct CertificateFiles {
     /// The certificate, followed by its intermediate CAs.
     pub certificate: PathBuf,
-    /// Its private key.
+    /// The certificate's private key.
     pub key: PathBuf,
 }
 
@@ -239,7 +252,7 @@ impl Options {
     /// Returns the limit on client connections.
     pub fn connection_limit(&self) -> ConnectionLimit {
         match self.serving.nodes_sharing_connections {
-            Some(nodes) => ConnectionLimit::within(self.connections_max, self.memory, nodes),
+            Some(nodes) => ConnectionLimit::bounded_by_memory(self.connections_max, self.memory, nodes),
             None => ConnectionLimit::fixed(self.connections_max),
         }
     }

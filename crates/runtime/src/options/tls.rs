@@ -78,8 +78,8 @@ impl TlsOptions {
     }
 }
 
-/// Reads the options, which must be an object.
-pub(super) fn object<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<TlsOptions>, D::Error> {
+/// Deserializes the option `tls`, whose value must be a JSON object.
+pub(super) fn deserialize_options<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<TlsOptions>, D::Error> {
     Ok(Option::deserialize(deserializer)?.map(|Object(options)| options))
 }
 
@@ -97,7 +97,7 @@ pub(super) fn check(config: &Options) -> Result<(), String> {
     }
     let has_datagrams = config.transport == Kind::Udp || config.nodes.iter().any(|n| n.transport == Some(Kind::Udp));
     if has_datagrams {
-        return Err("TLS does not cover datagrams: write \"transport\": \"tcp\", or \"peers\": \"off\" here".into());
+        return Err("TLS does not cover datagrams (UDP): set `transport` to \"tcp\", or `tls.peers` to \"off\"".into());
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The option `transport`.
+//! The configuration option `transport`, which chooses between TCP and UDP for messages to peers.
 
 use serde::{Deserialize, Serialize};
 

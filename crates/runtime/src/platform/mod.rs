@@ -1,4 +1,5 @@
-//! Everything that differs between Linux and macOS. All other code uses only what both have.
+//! Contains all code that differs between Linux and macOS. The rest of the project uses only
+//! features that both systems have.
 //!
 //! Both implementations provide the items that are re-exported here. The Linux versions document
 //! the contract, and the macOS versions document only what differs.
@@ -6,7 +7,7 @@
 //! `File::sync_all` and `File::sync_data` need no wrapper: on macOS the standard library issues
 //! `F_FULLFSYNC` for them, which flushes the drive's cache. A plain `fsync` would not.
 
-#![allow(clippy::disallowed_types, reason = "this is where files are")]
+#![allow(clippy::disallowed_types, reason = "this module wraps the file system calls")]
 #![allow(unsafe_code, reason = "some system calls have no safe wrapper")]
 
 #[cfg(target_os = "linux")]
@@ -34,9 +35,9 @@ pub use system::sockets::{limit_unsent_bytes, unanswered_time, unix_address};
 pub(crate) struct ProcessMemory {
     /// The resident pages that no file backs.
     pub(crate) anonymous: u64,
-    /// What `ulimit -d` counts.
+    /// The size of the data segment, which `ulimit -d` limits.
     pub(crate) data: u64,
-    /// What `ulimit -v` counts.
+    /// The size of the virtual address space, which `ulimit -v` limits.
     pub(crate) address_space: u64,
 }
 
@@ -49,7 +50,8 @@ pub(crate) struct ProcessStatistics {
     pub(crate) open_files: usize,
 }
 
-/// Runs an `extern "C" fn()` before `main`; on Linux also before the constructors of C libraries.
+/// Runs an `extern "C" fn()` before `main`. On Linux, the function also runs before the
+/// constructors of C libraries.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! before_main {

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 /// The name of the lock file.
 pub(super) const LOCK: &str = "lock";
-/// The file in which `node token` saves the hash of a new token.
+/// The name of the file in which the command `node token` saves the hash of a new access token.
 pub const NEW_TOKEN_FILE: &str = "new-token.json";
 /// The file in which `paxos-etcd` records a node's identity before the node has a store.
 #[doc(hidden)]
@@ -35,14 +35,15 @@ pub const ETCD_SUBDIRECTORY: &str = "member/paxos";
 /// uses.
 #[doc(hidden)]
 pub fn data_directory(path: &Path) -> PathBuf {
-    // `path` may also be etcd's `member` directory, which operators move aside.
+    // `path` may also be the `member` subdirectory of etcd's `--data-dir`, because operators move
+    // that subdirectory aside. The store is then in `paxos` below it.
     let nested = Some(path.join(ETCD_SUBDIRECTORY)).filter(|directory| directory.is_dir());
     let nested =
         nested.or_else(|| Some(path.join("paxos")).filter(|directory| directory.join(BOOTSTRAP_FILE).exists()));
     nested.filter(|_| !path.join(file_names::FILE).exists()).unwrap_or_else(|| path.into())
 }
 
-/// The files in a data directory. The last two hold the identities of this node and its peers.
+/// The names of all files that a node keeps in its data directory.
 const FILES: [&str; 11] = [
     LOCK,
     file_names::FILE,
@@ -57,7 +58,8 @@ const FILES: [&str; 11] = [
     "identity.json",
 ];
 
-/// Restricts the node's files in the directory `path` to the owner of that directory.
+/// Makes the node's files in the directory `path` accessible only to the user who owns that
+/// directory.
 pub(super) fn make_private(path: &Path) -> io::Result<()> {
     private_files::adopt(path, |name| FILES.contains(&name) || private_files::is_unfinished(name.as_ref()))
 }
@@ -89,7 +91,8 @@ pub(super) fn sync(path: &Path) -> io::Result<()> {
     fs::File::open(path)?.sync_all()
 }
 
-/// Whether a process holds the lock of the directory `path`, and so may write there.
+/// Whether any process holds the exclusive lock of the data directory `path`, and so may be writing
+/// to it.
 ///
 /// To find out, this function briefly takes a shared lock. A concurrent call of [`lock`] waits for
 /// the shared lock to be released, and does not mistake it for a writer.
@@ -128,20 +131,21 @@ pub fn can_create_store(path: &Path) -> bool {
 
 /// Locks the directory `path` for this process.
 pub(crate) fn lock(path: &Path) -> Result<Lock, OpenError> {
-    const TRIES: usize = 1000;
-    const PAUSE: Duration = Duration::from_millis(1);
+    const ATTEMPTS_MAX: usize = 1000;
+    const RETRY_DELAY: Duration = Duration::from_millis(1);
     let unusable = |error| OpenError::from_io(path, &error);
     let mut options = fs::File::options();
     options.create(true).write(true).truncate(false);
     let file = private_files::open(&mut options, &path.join(LOCK)).map_err(unusable)?;
-    for _ in 0..TRIES {
+    for _ in 0..ATTEMPTS_MAX {
         match file.try_lock() {
             Ok(()) => return Ok(Lock(file)),
             Err(fs::TryLockError::Error(error)) => return Err(unusable(error)),
-            // The lock is only held shared, as `is_in_use` does for a moment. Wait and retry.
+            // Another process holds only a shared lock, as `is_in_use` does for a moment. That
+            // process is not a writer, so wait and retry.
             Err(fs::TryLockError::WouldBlock) if file.try_lock_shared().is_ok() => {
                 file.unlock().map_err(unusable)?;
-                pause(PAUSE);
+                pause(RETRY_DELAY);
             }
             Err(fs::TryLockError::WouldBlock) => break,
         }

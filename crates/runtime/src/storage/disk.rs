@@ -1,8 +1,8 @@
 //! The store of a node: a journal in front of LMDB.
 //!
-//! Most commits append a record to the journal, which costs one write and one sync. Only one in
-//! several hundred waits for LMDB. To load the replica's durable state, the store reads LMDB's last
-//! transaction and applies the records of the journal.
+//! Most commits append a record to the journal (the write-ahead log), which costs one write and one
+//! sync. Only one commit in several hundred waits for LMDB. To load the replica's durable state,
+//! the store reads LMDB's last transaction and applies the records of the journal.
 //!
 //! The model-checked crate `paxos-storage` decides what to write and when. `journal/files.rs`
 //! performs the I/O.
@@ -28,23 +28,32 @@ use paxos_model::storage::{Event, Limits, Storage};
 use std::path::Path;
 use std::sync::Arc;
 
+/// The settings of a [`DiskStore`], apart from its size limit.
+pub(crate) struct DiskStoreOptions {
+    /// The sizes and thresholds of the journal.
+    pub(crate) limits: Limits,
+    /// Reports how much memory is available, so that loading the store does not exhaust it.
+    pub(crate) memory: Gauge,
+}
+
 /// A store on disk, in its own data directory.
 pub struct DiskStore<M: Hosted = Kv> {
     storage: Storage<M>,
     files: StoreFiles<M>,
-    /// The argument of the last call of `commit`, if that call succeeded.
+    /// The durable state that the last call of `commit` saved. `None` if that call failed.
     last_committed: Option<StoredOf<M>>,
 }
 
 impl<M: Hosted> DiskStore<M> {
     /// Opens the store in `path`. Creates it if there is none, and upgrades an earlier format.
-    pub(crate) fn with_memory(
+    pub(crate) fn open_with_options(
         path: &Path,
         cluster: &str,
         node: u64,
         bytes_max: usize,
-        (limits, memory): (Limits, Gauge),
+        options: DiskStoreOptions,
     ) -> Result<Self, OpenError> {
+        let DiskStoreOptions { limits, memory } = options;
         let mut files = StoreFiles::open(path, LmdbStore::open(path, cluster, node, bytes_max, memory)?)?;
         let store = files.lmdb.identity().store.0;
         let open = || Storage::open(&mut files, store, limits).map_err(|fault| OpenError::of_fault(path, fault));
@@ -54,14 +63,16 @@ impl<M: Hosted> DiskStore<M> {
         Ok(DiskStore { storage, files, last_committed: None })
     }
 
-    /// For simulations: returns the storage events since the last call. After the first call,
-    /// checkpoints use no thread, and run only when they are awaited.
+    /// For simulations: returns the storage events since the last call. The first call also makes
+    /// checkpoints deterministic: they no longer run on a background thread, but only when the
+    /// store waits for their result.
     #[doc(hidden)]
     pub fn simulated_events(&mut self) -> Vec<Event> {
         self.files.events.replace(Vec::new()).unwrap_or_default()
     }
 
-    /// For tests: waits for the checkpoint, and returns whether there was one.
+    /// For tests: waits until the running checkpoint (a background write to LMDB) has finished.
+    /// Returns false if no checkpoint was running.
     #[doc(hidden)]
     pub fn await_checkpoint(&mut self) -> bool {
         self.storage.end_checkpoint(&mut self.files).expect("the checkpoint causes no fatal error")
@@ -78,9 +89,9 @@ impl<M: Hosted> DiskStore<M> {
         self.files.lmdb.names_members()
     }
 
-    /// Loads only as much of the durable state as a starting node needs for its checks, because a
-    /// large store should not be read twice. If LMDB has any decided slots, the result holds only
-    /// their number. Otherwise it is the whole state.
+    /// Loads only as much of the durable state as a starting node needs for its checks, so that a
+    /// large store is not read twice. If LMDB has any decided slots, only the field `decided` of
+    /// the result is set. Otherwise the result is the whole durable state.
     pub(crate) fn load_outline(&mut self) -> Result<StoredOf<M>, OpenError> {
         match self.files.lmdb.decided()? {
             0 => Ok(self.load()?.unwrap_or_default()),
@@ -103,9 +114,10 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
     }
 
     fn commit_with_cause(&mut self, value: &StoredOf<M>) -> Result<(), SaveError> {
-        // Skip a save that changes nothing: a learner saves on each resend tick, even if it has
-        // learned nothing. A node that is short of space also repeats its save, but that commit
-        // must run, because it compacts a part of the log.
+        // Skip the commit if `value` is already stored. This is common: a learner saves its state
+        // on each resend timer tick, even if it has learned nothing. The exception is a store that
+        // is short of space. There the repeated commit must run, because each commit compacts a
+        // part of the log.
         if self.last_committed.as_ref().is_some_and(|last| Arc::ptr_eq(last, value))
             && !self.storage.can_free_space(&self.files)
         {
@@ -122,25 +134,26 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
     }
 
     fn has_room(&mut self) -> bool {
-        self.files.lmdb.has_room()
+        self.files.lmdb.can_retry_commit()
     }
 
     fn has_room_for(&mut self, value: &StoredOf<M>) -> bool {
-        // If the store is unusable, skip the dry run. Only a real commit recovers from a failed
-        // sync, or reports a fault.
+        // The check below tries the commit in an LMDB transaction that is then aborted. Skip that
+        // dry run if LMDB is unusable, because only a real commit can recover from a failed sync or
+        // report the error.
         let is_usable = self.storage.end_checkpoint(&mut self.files).is_ok() && !self.files.lmdb.is_unusable();
         let has_room = self.has_room();
         if !is_usable {
             return has_room;
         }
         let (class, compacted) = self.storage.smallest_commit(&self.files, value);
-        // A peer's snapshot that is partly received needs further space for its remaining keys,
-        // which the dry run would not show.
+        // Answer no while a snapshot from a peer is only partly received. Its remaining keys need
+        // further space, which the dry run would not measure.
         value.arriving.is_none() && self.files.lmdb.has_room_for(class, &compacted)
     }
 
-    fn room(&self) -> Option<Room> {
-        Some(self.files.room(self.storage.held()))
+    fn space_status(&self) -> Option<Room> {
+        Some(self.files.space_status(self.storage.held()))
     }
 
     fn compacts(&self) -> bool {
@@ -221,10 +234,12 @@ pub fn peek_locked<M: Hosted>(
     })
 }
 
-/// Distinguishes an incompatible store from a damaged one. If all checksums match, another state
-/// machine or version wrote the data that `M` cannot decode. Returns the error for that case.
+/// Checks whether a store that failed to load is merely incompatible, not damaged. If all of its
+/// checksums match, the data that `M` cannot decode was written by another state machine or
+/// version, and this function returns an error that says so. Otherwise it returns `None`.
 fn incompatible_store_error<M: Hosted>(path: &Path, why: &str) -> Option<OpenError> {
-    // Only an embedded cluster has the name of its state machine after a slash in its own name.
+    // Only embedded clusters can have a custom state machine. They are recognised by the slash in
+    // their name, which has the form `<cluster>/<state machine>`.
     let cluster = super::identity_in(path).ok().filter(|identity| identity.cluster.contains('/'))?.cluster;
     let scrub = Scrub { path: path.into(), writer: Arc::new(Mutex::new(Some(0))), memory: Gauge::default() };
     scrub.pass(&|_| true).ok()?;
@@ -265,13 +280,13 @@ impl<M: Hosted> DiskStore<M> {
         self.files.gradual_bytes_min = if is_gradual { 0 } else { u64::MAX };
     }
 
-    /// The durable state that the store holds. After compaction it differs from what the replica
-    /// saved.
+    /// Returns the durable state that the store holds. If the store has compacted its log, this
+    /// differs from the state that the replica passed to `commit`.
     pub(super) fn committed(&self) -> &StoredOf<M> {
         self.storage.committed().expect("something was committed")
     }
 
-    /// Makes the next commit go to LMDB.
+    /// Makes the next commit bypass the journal and go to LMDB, as if the journal were full.
     pub(super) fn fill_journal(&mut self) {
         self.files.skips_journal = true;
     }

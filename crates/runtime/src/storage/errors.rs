@@ -13,20 +13,21 @@ use paxos_model::storage::Fault;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The cause and the remedy when LMDB's memory map cannot be created.
-const MAP_TOO_LARGE: &str =
-    "LMDB's map does not fit into the address space: allow this process more (`ulimit -v`), or lower store_max_mib";
+/// The error text for when LMDB's memory map cannot be created. It names the cause and the remedy.
+const MAP_TOO_LARGE: &str = "LMDB's memory map does not fit into this process's address space: raise the limit (`ulimit -v`), or lower store_max_mib";
 
 /// Why a store cannot be opened or read. The store was not changed.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
     /// The directory does not exist, cannot be created, or cannot be written.
     #[error(
-        "cannot use the data directory {0}: {1}. Make it a directory that this node can write, or name another one"
+        "cannot use the data directory {0}: {1}. Make sure that it is a directory which this node can write to, or choose another one"
     )]
     Directory(PathBuf, String),
     /// Another process has the store open.
-    #[error("the data directory {0} is in use by another process: stop that first, or name another directory")]
+    #[error(
+        "the data directory {0} is in use by another process: stop that process first, or choose another directory"
+    )]
     InUse(PathBuf),
     /// A later version of this binary wrote the store.
     #[error("{path} is in {}", newer_format(*found))]
@@ -37,11 +38,12 @@ pub enum OpenError {
         found: u32,
     },
     /// The store belongs to another node or cluster.
-    #[error("{path} is another node's store: {why}. Start the node that it belongs to, or name another directory")]
+    #[error("{path} is another node's store: {why}. Start the node that it belongs to, or choose another directory")]
     Foreign {
         /// The directory of the store.
         path: PathBuf,
-        /// The owner of the store, and the node that tried to open it.
+        /// Describes the mismatch, for example which node owns the store and which node tried to
+        /// open it.
         why: String,
     },
     /// The disk has too little free space for the writes that opening a store requires.
@@ -53,6 +55,7 @@ pub enum OpenError {
 }
 
 impl OpenError {
+    /// Converts an error of the storage model (`paxos-storage`) for the store in `path`.
     pub(super) fn of_fault(path: &Path, fault: Fault) -> OpenError {
         match fault {
             Fault::Full(why) | Fault::Unsettled(why) => OpenError::NoRoom(path.into(), why),
@@ -64,8 +67,8 @@ impl OpenError {
     pub(super) fn into_fault(self) -> Fault {
         match self {
             OpenError::NoRoom(_, why) => Fault::Full(why),
-            // Report this as `Full`, so that it is retried: the other process will close the store
-            // in time.
+            // Report this as `Fault::Full`, because the node retries after that fault. The other
+            // process will eventually close the store.
             OpenError::InUse(_) => Fault::Full(self.to_string()),
             OpenError::Damaged(_, why) => Fault::Damaged(why),
             OpenError::Directory(_, why) => Fault::Failed(why),
@@ -87,8 +90,8 @@ impl OpenError {
             && let Some(file) = file_of_another_owner(path)
         {
             let why = format!(
-                "{error}: its file {file} belongs to another user than the directory, as after a start by root. The user of this node \
-                 must own both (`chown`)"
+                "{error}: its file {file} belongs to another user than the directory, which can happen after \
+                 the node was started as root. The user who runs this node must own both (`chown`)"
             );
             OpenError::Directory(path.into(), why)
         } else {
@@ -113,13 +116,14 @@ impl OpenError {
     }
 }
 
+/// Describes the unsupported disk format `found` for an error message, and says what to do.
 fn newer_format(found: u32) -> String {
     let draft = found % identity::DRAFT_FACTOR;
     let release_format = found / identity::DRAFT_FACTOR;
     let newest_supported = identity::FORMAT;
     if identity::is_known(found) {
         format!(
-            "format {found}, of a feature level that this program's state machine lacks: run the program that wrote it"
+            "format {found}, for a feature level that this program's state machine does not support: run the program that wrote it"
         )
     } else if found > identity::DRAFT_FACTOR {
         format!(
@@ -170,7 +174,7 @@ impl SaveError {
 pub(super) fn fault_of_commit(path: &Path, error: heed::Error, bytes: u64) -> Fault {
     use MdbError::{Corrupted, CursorFull, MapFull, PageFull, PageNotFound};
     match &error {
-        heed::Error::Mdb(MapFull) => Fault::Full("LMDB's map has no space for the changed pages".into()),
+        heed::Error::Mdb(MapFull) => Fault::Full("LMDB's memory map has no space for the changed pages".into()),
         heed::Error::Io(io) if is_disk_full(path, io, bytes) => Fault::Full("the disk is full".into()),
         heed::Error::Mdb(Corrupted | PageNotFound | CursorFull | PageFull) => {
             Fault::Damaged(format!("{FILE}: {error}"))

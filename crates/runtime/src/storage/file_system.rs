@@ -5,19 +5,20 @@ use super::lmdb::file_names::FILE;
 use crate::platform;
 use std::path::Path;
 
-/// Refuses a data directory on a network file system, unless the operator `allows` it.
+/// Fails if the data directory `path` is on a network file system, unless `allows` is true. The
+/// operator sets `allows` with `--allow-network-disk`.
 ///
 /// If the directory already has a store, this only logs a warning, because a cluster that ran on
 /// such a disk must be able to start after an upgrade.
 pub fn refuse_network(path: &Path, allows: bool) -> Result<(), String> {
     let existing = path.ancestors().find(|part| part.exists()).unwrap_or(Path::new("."));
-    check(path, platform::network_file_system(existing), allows)
+    check_file_system_type(path, platform::network_file_system(existing), allows)
 }
 
-fn check(path: &Path, network_type: Option<String>, allows: bool) -> Result<(), String> {
+fn check_file_system_type(path: &Path, network_type: Option<String>, allows: bool) -> Result<(), String> {
     let Some(kind) = network_type else { return Ok(()) };
     let why = format!(
-        "{} is on a network file system ({kind}). LMDB does not work there: an interruption can end the node or damage its store, \
+        "{} is on a network file system ({kind}). LMDB does not work there: a network interruption can crash the node or damage its store, \
          and two nodes can open the same store",
         path.display()
     );
@@ -36,12 +37,16 @@ mod tests {
     fn a_network_file_system_is_refused_unless_a_store_exists_or_the_operator_allows_it() {
         let directory = tempfile::tempdir().unwrap();
         let nfs = || Some("NFS".to_owned());
-        assert_eq!(check(directory.path(), None, false), Ok(()));
-        let why = check(directory.path(), nfs(), false).unwrap_err();
+        assert_eq!(check_file_system_type(directory.path(), None, false), Ok(()));
+        let why = check_file_system_type(directory.path(), nfs(), false).unwrap_err();
         assert!(why.contains("(NFS)") && why.contains("--allow-network-disk"), "{why}");
-        assert_eq!(check(directory.path(), nfs(), true), Ok(()));
+        assert_eq!(check_file_system_type(directory.path(), nfs(), true), Ok(()));
         std::fs::write(directory.path().join(FILE), "").unwrap();
-        assert_eq!(check(directory.path(), nfs(), false), Ok(()), "a cluster that ran there starts again");
+        assert_eq!(
+            check_file_system_type(directory.path(), nfs(), false),
+            Ok(()),
+            "a cluster that ran there starts again"
+        );
         assert_eq!(refuse_network(&directory.path().join("not/there"), false), Ok(()));
     }
 }

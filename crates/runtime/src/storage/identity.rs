@@ -10,19 +10,26 @@ use paxos_model::replica::durable::Durable;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The latest released disk format. This binary also reads all earlier ones except format 5, which
-/// was never released. Format 2 added snapshots, format 3 the journal, and format 4 the splitting
-/// of long records. Formats up to 4 do not store the cluster's settings. Format 7 has the tables of
-/// format 6, with entries and items of feature level 2, and its journal is a ring buffer. Format 8
-/// has entries and items of feature level 3, and a checksum in every sector of its journal. Format
-/// 9 has the same layout, and feature level 4.
+/// The version number of the latest released disk format. This binary also reads all earlier
+/// formats, except format 5.
+///
+/// - Format 2 added snapshots.
+/// - Format 3 added the journal (the write-ahead log).
+/// - Format 4 splits long records in two, to save pages.
+/// - Format 5 was never released.
+/// - Format 6 stores the cluster's settings.
+/// - Format 7 can hold data of feature level 2, and its journal is a ring buffer.
+/// - Format 8 can hold data of feature level 3, and has a checksum in every journal sector.
+/// - Format 9 can hold data of feature level 4. Its layout is that of format 8.
 pub const FORMAT: u32 = 9;
 /// An unreleased draft of a format is numbered `format * DRAFT_FACTOR + draft`. For example, 8007
 /// was draft 7 of format 8.
 pub(super) const DRAFT_FACTOR: u32 = 1000;
-/// A format that only unreleased versions wrote. It encodes the settings differently.
+/// Disk format 5, which only unreleased versions wrote. It encodes the cluster's settings
+/// differently from the released formats, so it is refused.
 pub(super) const FORMAT_UNRELEASED: u32 = 5;
-/// The format of a store until the feature level is raised. The first release can read it.
+/// The disk format of a new store, until the cluster's feature level is raised above 0. Even the
+/// first release can read this format.
 pub const FORMAT_AT_LEVEL_0: u32 = 4;
 
 /// The disk format that is needed to store data of feature level `level`.
@@ -100,7 +107,8 @@ impl Identity {
         Identity { format: FORMAT_AT_LEVEL_0, cluster: cluster.to_owned(), node, store: StoreId::random() }
     }
 
-    /// The initial durable state of a replica that has never saved anything in this store.
+    /// Returns the durable state with which a replica starts if it has never saved anything in this
+    /// store.
     pub fn first_value(&self) -> Stored {
         self.first_value_of()
     }

@@ -1,9 +1,9 @@
 //! Keeps the durable state of a replica: its votes, its log and its snapshot.
 //!
-//! The replica saves its whole durable state as one *value*. A [`Store`] finds what changed since
-//! the last commit, and writes only that. Once [`Store::commit`] has returned `Ok`, the value
-//! survives a crash of the process and of the machine. A crash during a commit leaves either the
-//! old value or the new one, never a mix.
+//! The replica saves its whole durable state at once. This module calls that state the *value*. A
+//! [`Store`] finds what changed since the last commit, and writes only that. Once [`Store::commit`]
+//! has returned `Ok`, the state survives a crash of the process and of the machine. A crash during
+//! a commit leaves either the old state or the new one, never a mix.
 //!
 //! A commit that runs out of space fails with [`CommitError::Full`]. The store then usually holds
 //! the old state, but after some failed syncs it holds the new one. [`Store::load`] tells which.
@@ -89,7 +89,8 @@ pub trait Store<M: Hosted = Kv>: Send + 'static {
     /// How full the store is.
     fn usage(&self) -> Usage;
 
-    /// Whether a commit like the last one that ran out of space may succeed now.
+    /// Whether it is worth retrying after a commit has run out of space: returns true if a similar
+    /// commit may succeed now.
     fn has_room(&mut self) -> bool;
 
     /// Whether a commit of `value` is likely to succeed now. Even a full store may accept a commit
@@ -99,21 +100,22 @@ pub trait Store<M: Hosted = Kv>: Send + 'static {
         self.has_room()
     }
 
-    /// The store's free and reserved space. If this is `None`, the store reserves no space, and
-    /// accepts client data until it is nearly full.
+    /// Returns how much disk space the store has free, and how much it has reserved for log
+    /// entries. `None` means that the store reserves no space, and accepts client data until it is
+    /// nearly full.
     #[doc(hidden)]
-    fn room(&self) -> Option<Room> {
+    fn space_status(&self) -> Option<Room> {
         None
     }
 
     /// Whether the store compacts its log with each commit, so that deletes free space at once.
     #[doc(hidden)]
     fn compacts(&self) -> bool {
-        self.room().is_some_and(|room| room.is_tight)
+        self.space_status().is_some_and(|space| space.is_tight)
     }
 
-    /// Tells the store which `credit` the node has granted to the leader. Later commits may use the
-    /// reserved space for entries within that credit.
+    /// Tells the store how many bytes of log entries the node has promised the leader to accept
+    /// (its *credit*). Later commits may use the store's reserved disk space for those entries.
     #[doc(hidden)]
     fn set_granted_credit(&mut self, _credit: Credit) {}
 
@@ -124,22 +126,25 @@ pub trait Store<M: Hosted = Kv>: Send + 'static {
     /// Allows the store to compact its log by itself, by applying decided entries to the stored
     /// snapshot.
     ///
-    /// The snapshot and log that [`Store::load`] returns may then differ from the committed ones. A
-    /// replica reaches the same state from the returned snapshot and log as from the committed
-    /// ones, once it has applied the decided entries.
+    /// After such a compaction, [`Store::load`] may return a newer snapshot and a shorter log than
+    /// were committed. This is harmless: a replica that applies the remaining decided entries
+    /// reaches the same state.
     fn allow_compaction(&mut self, _configurations: Configurations) {}
 
-    /// Registers a callback that runs before a commit waits for a large write of earlier data. The
-    /// node uses it to keep its peers from treating it as failed.
+    /// Registers a callback that the store calls before a commit that will be slow, because it must
+    /// wait for a large write of earlier data. The node uses the callback to keep its peers from
+    /// treating it as failed.
     fn on_long_commit(&mut self, _announce: Box<dyn Fn() + Send + Sync>) {}
 
-    /// Whether the store asks for [`Store::offer_applied`] before its next commit.
+    /// Whether the node should call [`Store::offer_applied`] before the next commit, to give the
+    /// store a newer snapshot.
     fn wants_applied(&self) -> bool {
         false
     }
 
-    /// Offers the replica's applied state to the store. A store that may compact can adopt it as
-    /// its snapshot, once all of the applied slots are committed as decided.
+    /// Offers the replica's current state machine, with its sessions, to the store. If compaction
+    /// is allowed, the store can save this state as its snapshot, which shortens the log. It does
+    /// so only after a commit has marked all of the applied slots as decided.
     fn offer_applied(&mut self, _applied: Executor<M>) {}
 
     /// Lets the store continue its background work between commits. If that work fails, the next

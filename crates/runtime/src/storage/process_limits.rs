@@ -10,7 +10,8 @@ use std::os::fd::AsRawFd;
 pub struct SmallerStore {
     /// The largest possible size, in MiB.
     pub mib: usize,
-    /// Names the limited resource, and the command that changes the limit.
+    /// The name of the limited resource and the command that changes its limit, for use in
+    /// messages.
     pub limit: &'static str,
 }
 
@@ -23,17 +24,17 @@ const OTHER_ADDRESS_SPACE_BYTES: u64 = 512 << 20;
 ///
 /// Each store needs a memory map of `MAP_SIZE_FACTOR` times its size. The data file can grow as
 /// large as the map, so the map must be within the file size limit. The unused address space is
-/// divided equally among the stores. A map may take at most half of its store's share, and must
-/// leave at least `OTHER_ADDRESS_SPACE_BYTES` of that share free.
+/// divided equally among the stores. A store's map may take at most half of that store's share, and
+/// must leave at least `OTHER_ADDRESS_SPACE_BYTES` of the share free.
 pub fn store_mib_max(stores: usize) -> Option<SmallerStore> {
     let limit_of = |resource: Resource| resource.get().map_or(rlimit::INFINITY, |(soft, _)| soft);
     let in_use = platform::process_memory().map_or(0, |memory| memory.address_space);
     largest_store(limit_of(Resource::AS), in_use, limit_of(Resource::FSIZE), stores as u64)
 }
 
-/// Tests whether the system can map `stores` stores of `mib` MiB each. If not, returns a smaller
-/// size that it can map. Some Arm kernels have only 39-bit addresses, and emulators have their own
-/// limits.
+/// Tests whether the system can memory-map `stores` stores of `mib` MiB each. If it cannot, returns
+/// a smaller size that works. This is needed because some Arm kernels have only 39-bit addresses,
+/// and emulators have their own limits.
 #[allow(unsafe_code, clippy::disallowed_types, reason = "no safe function maps a file")]
 pub(crate) fn mappable(mib: usize, stores: usize) -> Option<SmallerStore> {
     let file = std::fs::File::open(std::env::current_exe().ok()?).ok()?;
@@ -49,6 +50,8 @@ pub(crate) fn mappable(mib: usize, stores: usize) -> Option<SmallerStore> {
     Some(SmallerStore { mib, limit: "the size of memory maps" })
 }
 
+/// Computes the result of [`store_mib_max`] from the address space limit, the address space already
+/// `in_use`, and the `file` size limit, all in bytes.
 fn largest_store(address_space: u64, in_use: u64, file: u64, stores: u64) -> Option<SmallerStore> {
     let mib = |bytes: u64| ((bytes / MAP_SIZE_FACTOR as u64) >> 20) as usize;
     let stores = stores.max(1);

@@ -1,10 +1,11 @@
-//! The scrubber checks the files of a running store for damage, so that it is found before a
-//! restart needs them. It changes no file.
+//! The scrubber reads the files of a running store in the background, to find damage before a
+//! restart depends on those files. It changes no file.
 //!
 //! The scrubber bypasses the page cache, and limits its read rate. It reads LMDB's file in short
-//! read transactions: each starts from the newest commit, and checks the pages and checksums of the
-//! next few records. These transactions do not stop the writer from reusing a page meanwhile. So an
-//! error counts as damage only if a second read, during which nothing was committed, finds it too.
+//! batches: each starts from the newest commit, and checks the pages and checksums of the next few
+//! records. LMDB does not know about these reads, so a concurrent commit may overwrite a page that
+//! is being read. An error therefore counts as damage only if it occurs again in a second read,
+//! during which nothing is committed.
 
 use super::lmdb::codec::checked_value;
 use super::lmdb::direct_file::DirectFile;
@@ -24,6 +25,7 @@ use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 use std::time::Duration;
 
+/// The scrubber's maximum read rate.
 const BYTES_PER_SECOND: f64 = (8 << 20) as f64;
 /// After each checkpoint, the scrubber slows down by this factor for [`BUSY_TIME`]. A node that
 /// writes checkpoints all the time needs the disk's bandwidth.
@@ -31,13 +33,13 @@ const BUSY_FACTOR: u32 = 4;
 const BUSY_TIME: Duration = Duration::from_secs(1);
 /// Smaller reads count as this many bytes, which limits the scrubber to 512 reads per second.
 const READ_BYTES_MIN: usize = 16 << 10;
-/// A read transaction ends after this many bytes.
+/// The scrubber checks this many bytes of LMDB's file in one batch, and then pauses.
 const TRANSACTION_BYTES: usize = 512 << 10;
 /// The size of one read of the journal. It is small, because a direct read blocks appends to the
 /// file.
 const JOURNAL_READ_BYTES: usize = 64 << 10;
-/// The delay before a damaged sector is read again. A sector that is being written may look
-/// damaged, but not for this long.
+/// The delay before a journal sector that looks damaged is read again. A sector may look damaged
+/// while it is being written, but a write takes less time than this.
 const CONFIRM_TIME: Duration = Duration::from_millis(100);
 
 /// A callback that sleeps for the given time. It returns false if the scrub must stop.
@@ -85,7 +87,8 @@ impl Source for ThrottledFile<'_> {
     }
 }
 
-/// A rate-limited view of LMDB's file. Reads fail soon after anything is committed to the file.
+/// A rate-limited reader of LMDB's file that is valid for only one commit. Once another transaction
+/// is committed to the file, its reads soon fail with `Interrupted`.
 struct UntilNextCommit<'a> {
     file: &'a ThrottledFile<'a>,
     is_idle: &'a dyn Fn() -> bool,
@@ -131,9 +134,10 @@ impl Scrub {
             let bytes = self.read_journal(start.sectors, pause, &is_valid_sector)?;
             Ok(Scan::of(&bytes, sectors, start, format).and_then(|scan| scan.check_remaining_sectors()).err())
         };
-        // A read may miss a record that is being appended, yet see the next one. A second read
-        // would find both, so require the same error twice. An LMDB commit moves the start of the
-        // journal, so also require that there was none.
+        // Guard against two false alarms. First, a read during appends may miss one record, yet see
+        // the next. A second read would find both records, so the same error must occur twice.
+        // Second, an LMDB commit moves the start of the journal, so no LMDB commit may have
+        // happened meanwhile.
         let is_same_commit = || commit.is_some() && *self.writer.lock() == commit;
         if self.memory.can_allocate((2 * start.sectors * journal::SECTOR_BYTES) as u64, 2)
             && let Some(why) = check_record_sequence()?.filter(|_| is_same_commit())
@@ -153,14 +157,15 @@ impl Scrub {
         self.verify_whole_commit(&file)
     }
 
-    /// Evicts the data file from the page cache, so that the next start reads the damaged data from
-    /// the disk. The store must be closed. The journal needs no eviction, because a start rewrites
-    /// it.
+    /// Evicts LMDB's data file from the page cache. The next start of the node then sees the damage
+    /// on the disk, instead of an intact cached copy. The store must be closed. The journal needs
+    /// no eviction, because it is rewritten at each start.
     pub(crate) fn evict(&self) -> io::Result<()> {
         DirectFile::open(&self.path.join(file_names::FILE))?.evict()
     }
 
-    /// Whether the damaged files that a repair has set aside still exist.
+    /// Whether the data directory still has the subdirectory `damaged`, into which a repair moves
+    /// the files of a damaged store.
     pub(crate) fn has_files_aside(&self) -> bool {
         self.path.join(super::set_aside::DIRECTORY).exists()
     }
@@ -182,8 +187,8 @@ impl Scrub {
         }
     }
 
-    /// Runs a short read transaction. If it fails, repeats it while holding the writer's lock, and
-    /// reports a second failure as damage.
+    /// Runs `read`. A failure may be caused by a concurrent commit, so `read` is then repeated with
+    /// commits locked out. Only a second failure is reported as damage.
     fn read_confirmed<T>(&self, read: impl Fn() -> Checked<T>) -> Result<T, ScrubError> {
         read().or_else(|_| match *self.writer.lock() {
             Some(_) => read().map_err(ScrubError::Damaged),
@@ -191,8 +196,9 @@ impl Scrub {
         })
     }
 
-    /// Verifies one whole commit, which is the only way to check the counts of a large table and
-    /// that no page is used twice. Gives up without an error if another commit happens meanwhile.
+    /// Verifies all pages of the newest commit in a single traversal. Checks in batches cannot
+    /// detect a page that is used twice, or wrong page and record counts in a large table. Gives up
+    /// without an error if another commit happens meanwhile.
     fn verify_whole_commit(&self, file: &ThrottledFile<'_>) -> Result<(), ScrubError> {
         let before = *self.writer.lock();
         let is_idle = || before.is_some() && *self.writer.lock() == before;
@@ -237,8 +243,9 @@ impl Scrub {
     }
 }
 
-/// Checks the next batch of records of `table`, from the key `from` on. `rests` is the table with
-/// the rests of its long records. Returns the key at which to continue, or `None` at the end.
+/// Verifies the checksums of the next batch of records of `table`, starting at the key `from`. Long
+/// records are split in two, and `rests` names the table that holds their last bytes. Returns the
+/// key at which to continue, or `None` at the end of the table.
 fn check_next_records(
     file: &ThrottledFile<'_>,
     table: &str,

@@ -14,7 +14,8 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-/// The subdirectory for the damaged files. It is a complete data directory itself.
+/// The name of the subdirectory into which a repair moves the damaged files. That subdirectory is
+/// itself a complete data directory.
 pub(crate) const DIRECTORY: &str = "damaged";
 /// The temporary name of [`DIRECTORY`], until all files have been moved into it.
 const TEMPORARY_DIRECTORY: &str = "damaged.new";
@@ -27,8 +28,8 @@ pub(crate) fn second_store_fits(path: &Path) -> bool {
     free_bytes(path) >= bytes + reserve::BYTES as u64
 }
 
-/// Creates the subdirectory, and copies the small files named in `copied` into it. Does not change
-/// the store.
+/// Performs the first step of moving a damaged store aside: creates the temporary subdirectory, and
+/// copies the small files named in `copied` into it. Does not change the store.
 pub(crate) fn prepare(path: &Path, copied: &[&str]) -> io::Result<()> {
     let aside = path.join(TEMPORARY_DIRECTORY);
     private_files::create_directory(&aside)?;
@@ -45,7 +46,8 @@ pub(crate) fn prepare(path: &Path, copied: &[&str]) -> io::Result<()> {
     sync(&aside).and_then(|()| sync(path))
 }
 
-/// Moves the store into the prepared subdirectory, and creates an empty one with `identity`.
+/// Moves the store's files into the subdirectory that [`prepare`] created. Then creates an empty
+/// store with `identity` in `path`.
 pub(crate) fn finish(path: &Path, identity: &Identity, bytes_max: usize) -> Result<(), OpenError> {
     let aside = path.join(TEMPORARY_DIRECTORY);
     let move_files = || {

@@ -1,6 +1,7 @@
 //! Distinguishes the metrics and log lines of embedded nodes that share a process.
 //!
-//! Like a `tracing` span, the group is a property of the current thread. A node is started
+//! A group is the name of an embedded node's cluster, and appears as the `group` label of its
+//! metrics. Like a `tracing` span, the group is a property of the current thread. A node is started
 //! [`within`] its group, and its threads inherit the group. The standalone server has no group, so
 //! its metrics have no `group` label.
 
@@ -18,7 +19,8 @@ pub(crate) fn current() -> Option<Arc<str>> {
     GROUP.with_borrow(Clone::clone)
 }
 
-/// Runs `work` with `group` as the current group, so that its metrics get that label.
+/// Runs `work` with `group` as this thread's group name. Metrics that `work` creates get the name
+/// as their `group` label.
 pub fn within<T>(group: Option<Arc<str>>, work: impl FnOnce() -> T) -> T {
     let before = GROUP.replace(group);
     let result = work();
@@ -26,7 +28,8 @@ pub fn within<T>(group: Option<Arc<str>>, work: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Starts a thread in the current group and span.
+/// Starts a thread that inherits the calling thread's `group` label for metrics, and its `tracing`
+/// span.
 pub(crate) fn spawn<T: Send + 'static>(
     name: &str,
     work: impl FnOnce() -> T + Send + 'static,
@@ -36,8 +39,9 @@ pub(crate) fn spawn<T: Send + 'static>(
     Builder::new().name(name.into()).spawn(move || span.in_scope(|| within(group, work)))
 }
 
-/// Returns the labels of a metric: the current group, if any, followed by `own`.
-pub(crate) fn labels(own: &[(&'static str, &dyn ToString)]) -> Vec<Label> {
-    let own = own.iter().map(|(name, value)| Label::new(*name, value.to_string()));
-    current().map(|group| Label::new("group", group)).into_iter().chain(own).collect()
+/// Returns the labels for a metric: this thread's `group` label, if it has one, followed by
+/// `specific`.
+pub(crate) fn labels(specific: &[(&'static str, &dyn ToString)]) -> Vec<Label> {
+    let specific = specific.iter().map(|(name, value)| Label::new(*name, value.to_string()));
+    current().map(|group| Label::new("group", group)).into_iter().chain(specific).collect()
 }

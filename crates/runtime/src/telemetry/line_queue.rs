@@ -30,8 +30,8 @@ struct SharedQueue {
     state: Mutex<QueueState>,
     /// Notified when a line is queued, and when the writer thread has finished a batch of lines.
     changed: Condvar,
-    /// Whether the log formatter uses colour. If so, the queue lets the escape sequences in log
-    /// lines through. That is safe because the formatter has already escaped those that come from
+    /// Whether the log formatter uses colour. If so, the queue does not escape the ESC character in
+    /// log lines. This is safe because the formatter has already escaped any ESC that comes from
     /// user input.
     coloured: bool,
 }
@@ -44,6 +44,14 @@ struct QueueState {
     dropped: u64,
     /// Whether the writer thread is currently writing a batch.
     writing: bool,
+}
+
+/// The lines that the writer thread takes from the queue at one time.
+struct LineBatch {
+    /// Whole lines, each with its line feed.
+    lines: Vec<u8>,
+    /// The number of later lines that were dropped because the queue was full.
+    dropped: u64,
 }
 
 impl LineQueue {
@@ -100,7 +108,8 @@ impl SharedQueue {
     }
 
     fn push(&self, line: &str, unescaped: Option<char>, bytes_max: usize) {
-        // The writer thread only queues the report of dropped lines, which must never be dropped.
+        // The only line that the writer thread itself queues is the report of dropped lines. That
+        // report must never be dropped, so no size limit applies to it.
         let bytes_max = if IS_WRITER_THREAD.get() { usize::MAX } else { bytes_max };
         let mut state = self.lock();
         // After one drop, keep dropping until the thread drains the queue, so that the lost lines
@@ -121,7 +130,7 @@ impl SharedQueue {
 
     /// Waits for lines, and removes them all from the queue. Also returns how many lines were
     /// dropped after them.
-    fn take(&self) -> (Vec<u8>, u64) {
+    fn wait_for_batch(&self) -> LineBatch {
         let mut state = self.lock();
         state.writing = false;
         self.changed.notify_all();
@@ -129,16 +138,17 @@ impl SharedQueue {
             state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
         }
         state.writing = true;
-        (std::mem::take(&mut state.lines), std::mem::take(&mut state.dropped))
+        LineBatch { lines: std::mem::take(&mut state.lines), dropped: std::mem::take(&mut state.dropped) }
     }
 
     /// Runs the writer thread: writes queued lines to `output` until the process exits.
     fn write_to(&self, mut output: impl Write, report_dropped: &dyn Fn(u64)) {
         IS_WRITER_THREAD.set(true);
-        // Lines lost since the last successful write. A closed output may get a new reader later.
+        // The number of lines lost since the last successful write. Keep trying after a failure,
+        // because a closed output may get a new reader later.
         let mut failed_writes = 0;
         loop {
-            let (lines, dropped) = self.take();
+            let LineBatch { lines, dropped } = self.wait_for_batch();
             if dropped > 0 {
                 // The queue is empty now, so the report appears exactly where the dropped lines
                 // would have been.
@@ -198,7 +208,7 @@ mod tests {
 
     /// Returns a queue that writes to a pipe. Like the real log, it reports dropped lines through
     /// the queue itself.
-    fn piped() -> (LineQueue, io::PipeReader) {
+    fn queue_into_pipe() -> (LineQueue, io::PipeReader) {
         let (reader, writer) = io::pipe().expect("a pipe");
         let queue_cell: Arc<OnceLock<LineQueue>> = Arc::default();
         let reporter_cell = queue_cell.clone();
@@ -210,7 +220,7 @@ mod tests {
 
     #[test]
     fn an_unread_pipe_does_not_block_and_dropped_lines_are_reported() {
-        let (queue, reader) = piped();
+        let (queue, reader) = queue_into_pipe();
         let line = "x".repeat(1023);
         let pushed = 4 * QUEUED_BYTES_MAX / 1024;
         (0..pushed).for_each(|_| queue.push(&line));
@@ -232,7 +242,7 @@ mod tests {
 
     #[test]
     fn the_last_line_is_queued_even_if_the_queue_is_full() {
-        let (queue, reader) = piped();
+        let (queue, reader) = queue_into_pipe();
         let line = "x".repeat(QUEUED_BYTES_MAX / 2 - 1);
         (0..6).for_each(|_| queue.push(&line));
         queue.push_last("why");

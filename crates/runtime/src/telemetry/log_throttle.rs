@@ -1,8 +1,9 @@
 //! Rate-limits warnings, so that garbage sent to a node cannot fill its disk with log lines. Each
 //! kind of warning is logged at most once in ten seconds, with the number of suppressed repeats.
 //!
-//! A state that changes back and forth needs a different limit, because the log must show how it
-//! ended up. `ChangeLimit` suppresses frequent changes, but the final state is always logged.
+//! A state that keeps flapping, such as a peer's reachability, needs a different limit, because the
+//! log must show the final state. `ChangeLimit` suppresses frequent changes, but the final state is
+//! always logged.
 
 use crate::telemetry::group;
 use crate::util::mutex::Mutex;
@@ -13,7 +14,7 @@ use std::time::{Duration, Instant};
 /// The minimum time between two log lines with the same reason.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The throttling state of each reason.
+/// Remembers, for each reason of a warning, when the warning was last logged.
 #[derive(Debug, Default)]
 struct Throttle(BTreeMap<&'static str, LastWarning>);
 
@@ -47,11 +48,11 @@ impl Throttle {
 }
 
 /// The maximum number of changes of one state that are logged per [`MINUTE`].
-const CHANGES_MAX: u64 = 10;
+const LOGGED_CHANGES_PER_MINUTE_MAX: u64 = 10;
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// Limits the log lines about a state that keeps changing to `CHANGES_MAX` a minute. If changes
-/// were suppressed, the caller logs the current state once more at the end of the minute.
+/// Limits the log lines about a state that keeps changing to [`LOGGED_CHANGES_PER_MINUTE_MAX`]. If
+/// changes were suppressed, the caller logs the current state once more at the end of the minute.
 #[derive(Debug, Default)]
 pub(crate) struct ChangeLimit {
     /// The current one-minute window. `None` until a change starts one.
@@ -70,19 +71,19 @@ impl ChangeLimit {
     pub(crate) fn admits(&mut self, now: Instant) -> bool {
         let window = self.window.get_or_insert(ChangeWindow { began: now, changes: 0 });
         window.changes += 1;
-        window.changes <= CHANGES_MAX
+        window.changes <= LOGGED_CHANGES_PER_MINUTE_MAX
     }
 
     /// Closes the window if its minute has passed. Returns the number of changes that were
     /// suppressed in that window, or `None` if there were none or the window is still open.
-    pub(crate) fn left_out(&mut self, now: Instant) -> Option<u64> {
+    pub(crate) fn take_suppressed_count(&mut self, now: Instant) -> Option<u64> {
         let window = self.window.take_if(|window| now >= window.began + MINUTE)?;
-        window.changes.checked_sub(CHANGES_MAX).filter(|suppressed| *suppressed > 0)
+        window.changes.checked_sub(LOGGED_CHANGES_PER_MINUTE_MAX).filter(|suppressed| *suppressed > 0)
     }
 }
 
 /// The maximum number of distinct reasons that are logged while a peer is disconnected.
-const REASONS_MAX: usize = 16;
+const LOGGED_REASONS_MAX: usize = 16;
 
 /// Remembers which reasons for failing to reach a peer were logged, so that each is logged once.
 /// Attempts to reach a powered-off host can alternate between timeouts and "no route" for hours.
@@ -93,19 +94,20 @@ pub(crate) struct DisconnectReasons {
 }
 
 impl DisconnectReasons {
-    /// Returns whether to log `why`.
+    /// Records that an attempt to reach the peer failed for the reason `why`. Returns whether to
+    /// log this reason.
     pub(crate) fn admits(&mut self, why: &str) -> bool {
         if why == self.last {
             return false;
         }
         self.last = why.to_owned();
-        self.logged.len() < REASONS_MAX && self.logged.insert(why.to_owned())
+        self.logged.len() < LOGGED_REASONS_MAX && self.logged.insert(why.to_owned())
     }
 
     /// Records that the peer is connected, so that earlier reasons for losing it may be logged
     /// again. The most recent reason stays suppressed: a peer that keeps accepting and closing
     /// connections would otherwise cause a log line each time.
-    pub(crate) fn connected(&mut self) {
+    pub(crate) fn mark_connected(&mut self) {
         self.logged.clear();
     }
 
@@ -125,7 +127,7 @@ pub const DROP_REASONS: &[(&str, &str)] = &[
     ("too_large", "a message exceeds the size that a peer accepts"),
     ("unknown_peer", "a message was for a node that is not, or no longer, a member"),
     ("inputs_full", "the node gets more messages than it can handle"),
-    ("store_full", "the store has no space for what the message would save"),
+    ("store_full", "handling the message needs a write to disk, but the store is full"),
     ("receive", "the system could not accept a connection or receive a datagram"),
     ("introduction", "a connection to the port for peers did not begin with a node's handshake"),
     ("strangers", "too many connections without a handshake were open"),
@@ -133,14 +135,14 @@ pub const DROP_REASONS: &[(&str, &str)] = &[
     ("undecodable", "a message cannot be decoded by this version"),
     ("replaced", "a peer connected again while it was connected"),
     ("protocol", "a node speaks another version of the protocol"),
-    ("certificate", "a connection did not use TLS as it must, or a certificate was refused"),
+    ("certificate", "a connection did not use TLS although TLS is required, or a certificate was refused"),
     ("cluster", "a node belongs to another cluster"),
     ("members", "a node's configuration lists a different number of nodes"),
     (
         "recipient",
-        "a node mistook this node for another: the addresses in its configuration are wrong. Or one of the two is fenced",
+        "a peer with wrong addresses in its configuration mistook this node for another, or either node is fenced",
     ),
-    ("sender", "a node has a number that the configuration does not have"),
+    ("sender", "the sender's node number is not in this node's configuration"),
     ("level", "a peer runs a version that does not support the feature level of the cluster"),
     ("removed", "a node that was removed from the cluster still sent messages, or connected again"),
     ("store", "a peer has a different data directory than before, or a copy of it: see docs/operate/lost-disk.md"),
@@ -174,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    #[allow(clippy::disallowed_methods, reason = "any moment will do, and there is no other way to have one")]
+    #[allow(clippy::disallowed_methods, reason = "the test needs some `Instant`, and only the clock can create one")]
     fn each_reason_is_logged_once_in_an_interval() {
         let now = Instant::now();
         let mut throttle = Throttle::default();
@@ -186,15 +188,18 @@ mod tests {
     }
 
     #[test]
-    #[allow(clippy::disallowed_methods, reason = "any moment will do, and there is no other way to have one")]
+    #[allow(clippy::disallowed_methods, reason = "the test needs some `Instant`, and only the clock can create one")]
     fn changes_beyond_the_limit_are_reported_at_the_end_of_the_minute() {
         let now = Instant::now();
         let mut limit = ChangeLimit::default();
         assert_eq!((0..12).filter(|_| limit.admits(now)).count(), 10);
-        assert_eq!(limit.left_out(now + MINUTE / 2), None);
-        assert_eq!((limit.left_out(now + MINUTE), limit.left_out(now + MINUTE)), (Some(2), None));
+        assert_eq!(limit.take_suppressed_count(now + MINUTE / 2), None);
+        assert_eq!(
+            (limit.take_suppressed_count(now + MINUTE), limit.take_suppressed_count(now + MINUTE)),
+            (Some(2), None)
+        );
         assert!(limit.admits(now + MINUTE));
-        assert_eq!(limit.left_out(now + 3 * MINUTE), None);
+        assert_eq!(limit.take_suppressed_count(now + 3 * MINUTE), None);
     }
 
     #[test]
@@ -203,13 +208,17 @@ mod tests {
         let admitted =
             |reasons: &mut DisconnectReasons, all: &[&str]| all.iter().filter(|why| reasons.admits(why)).count();
         assert_eq!(admitted(&mut reasons, &["silent", "no route", "silent", "no route", "refused", "silent"]), 3);
-        reasons.connected();
-        assert_eq!(admitted(&mut reasons, &["silent", "refused", "silent"]), 2, "the same reason ended both");
-        reasons.connected();
+        reasons.mark_connected();
+        assert_eq!(
+            admitted(&mut reasons, &["silent", "refused", "silent"]),
+            2,
+            "the most recent reason stays suppressed after a reconnect"
+        );
+        reasons.mark_connected();
         reasons.mark_connection_stable();
         assert_eq!(admitted(&mut reasons, &["silent", "silent"]), 1);
         let many: Vec<String> = (0..100).map(|n| n.to_string()).collect();
-        assert_eq!(many.iter().filter(|why| reasons.admits(why)).count(), REASONS_MAX - 1);
+        assert_eq!(many.iter().filter(|why| reasons.admits(why)).count(), LOGGED_REASONS_MAX - 1);
     }
 
     /// Checks the reasons that are string literals at call sites. The reasons for rejected

@@ -24,13 +24,15 @@ pub(crate) fn peer_queue_bytes(node: u64, peer: u64) -> metrics::Gauge {
     gauge!("paxos_peer_queue_bytes", group::labels(&[("node", &node), ("peer", &peer)]))
 }
 
-/// Sets the gauge that shows whether `node` refuses the data directory of `peer`.
+/// Sets the gauge that shows whether `node` rejects `peer` because the peer does not have the
+/// expected disk ID, for example after losing its disk.
 pub fn tell_refused(node: u64, peer: u64, is_refused: bool) {
     let gauge = gauge!("paxos_peer_store_refused", group::labels(&[("node", &node), ("peer", &peer)]));
     gauge.set(f64::from(u8::from(is_refused)));
 }
 
-/// Sets the gauge that shows whether `node` is fenced.
+/// Sets the gauge that shows whether `node` is fenced, which means that it runs but neither votes
+/// nor serves clients.
 pub fn tell_fenced(node: u64, is_fenced: bool) {
     gauge!("paxos_fenced", group::labels(&[("node", &node)])).set(f64::from(u8::from(is_fenced)));
 }

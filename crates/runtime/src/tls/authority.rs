@@ -39,7 +39,7 @@ const CERTIFICATE_END: &str = "-----END CERTIFICATE-----";
 /// The archive of replaced certificates, which are kept so that they can still be revoked.
 const REPLACED_FILE: &str = "replaced.pem";
 
-/// The subject of a certificate to issue: a node or a user.
+/// The node or user for which a certificate is to be issued.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Wanted {
     /// A node: its number, and the hosts in its addresses.
@@ -91,7 +91,7 @@ pub struct Authority {
 }
 
 impl Authority {
-    /// Opens the CA in `directory`, or creates one if there is none.
+    /// Opens the CA in `directory`, or creates a CA there if the directory has none.
     pub fn open(directory: &Path, cluster: &str) -> Result<Authority, String> {
         let file = directory.join(CA_FILE);
         let key_file = directory.join(CA_KEY_FILE);
@@ -154,18 +154,18 @@ impl Authority {
         let old: Vec<String> = old.map(|issued| issued.file.display().to_string()).collect();
         if !old.is_empty() {
             return Err(format!(
-                "signed by an earlier CA: {}. Reissue these with --renew, and copy them to their \
-                 hosts. Delete those that nobody needs",
+                "these certificates were signed by an earlier CA: {}. Reissue them with --renew, and copy them to \
+                 their hosts. Delete any that are no longer needed",
                 old.join(", ")
             ));
         }
-        self.trusted_pem = self.issuer.text();
+        self.trusted_pem = self.issuer.certificate_pem();
         write_file(&self.directory, CA_FILE, &self.trusted_pem)
     }
 
     /// Returns the node and user certificates in the directory, except the revoked ones.
     fn issued_certificates(&self) -> Result<Vec<IssuedCertificate>, String> {
-        let lists = self.lists()?;
+        let lists = self.read_revocation_lists()?;
         let unreadable = |error: io::Error| format!("{}: {error}", self.directory.display());
         let mut issued = Vec::new();
         for entry in fs::read_dir(&self.directory).map_err(unreadable)? {
@@ -205,8 +205,9 @@ impl Authority {
         Ok(self.issued_certificates()?.into_iter().map(|issued| issued.wanted).collect())
     }
 
-    /// Issues a key and a certificate valid for `days` days. An existing certificate is kept unless
-    /// `may_replace` is set, or it lacks a wanted host. Returns the path if one was written.
+    /// Issues a key and a certificate that is valid for `days` days, and returns the certificate's
+    /// path. Returns `None` and changes nothing if a valid certificate already names all wanted
+    /// hosts, unless `may_replace` is set.
     pub fn certify(&self, wanted: &Wanted, days: u32, may_replace: bool) -> Result<Option<PathBuf>, String> {
         let name = wanted.file_stem();
         if name.contains('/') {
@@ -269,7 +270,7 @@ impl Authority {
     /// Verifies a certificate in the same way as a node that trusts `ca.pem`.
     fn verify(&self, text: &str) -> Result<(), String> {
         let verifier = credentials::client_verifier(&pem::certificates(&self.trusted_pem)?, &Default::default(), true)?;
-        credentials::check(verifier.as_ref(), &pem::certificates(text)?)
+        credentials::verify_client_chain(verifier.as_ref(), &pem::certificates(text)?)
     }
 
     /// Archives a replaced certificate, without its key, so that it can still be revoked. Expired
@@ -304,13 +305,13 @@ impl Authority {
         params.use_authority_key_identifier_extension = true;
         let failed = |why: String| format!("cannot create a certificate for {name}: {why}");
         let key = new_key().map_err(|error| failed(error.to_string()))?;
-        Ok((self.issuer.certificate(&params, &key).map_err(failed)?, key))
+        Ok((self.issuer.sign_certificate(&params, &key).map_err(failed)?, key))
     }
 
     /// Issues and saves a certificate without validating `params`, so that tests can create invalid
     /// ones.
     #[cfg(test)]
-    pub(super) fn sign(&self, name: &str, params: CertificateParams) -> Result<PathBuf, String> {
+    pub(super) fn issue_unchecked(&self, name: &str, params: CertificateParams) -> Result<PathBuf, String> {
         self.issue(name, params).and_then(|(certificate, key)| self.save(name, &certificate, &key))
     }
 
@@ -331,14 +332,15 @@ impl Authority {
         let issuer = self.issuer.name().clone();
         if certificate.subject() == certificate.issuer() {
             return Err(file_error(
-                "it is a CA, which cannot be revoked. Create a new CA with \
-                                   --new-authority, then stop trusting this one"
+                "it is a CA certificate, which cannot be revoked. Create a new CA with --new-authority, then stop \
+                 trusting the old CA"
                     .into(),
             ));
         }
         if *certificate.issuer() != issuer {
-            let why = "it was signed by an unrelated or an earlier CA. If nodes trust that CA, make new certificates \
-                       with --renew, and then trust the newest CA alone";
+            let why = "this certificate was signed by an unrelated or an earlier CA, so the current CA cannot revoke \
+                       it. If nodes trust that other CA, issue new certificates with --renew, and then make the \
+                       nodes trust only the newest CA";
             return Err(file_error(why.into()));
         }
         let mut serials = vec![certificate.serial_number().as_bytes().to_vec()];
@@ -350,7 +352,7 @@ impl Authority {
                 serials.push(replaced.serial_number().as_bytes().to_vec());
             }
         }
-        for list in self.lists()? {
+        for list in self.read_revocation_lists()? {
             if list.issuer == issuer { serials.extend(list.serials) } else { other_lists += &list.text }
         }
         serials.sort();
@@ -360,7 +362,7 @@ impl Authority {
     }
 
     /// Reads the revocation lists of all CAs from `revoked.pem`.
-    fn lists(&self) -> Result<Vec<RevocationList>, String> {
+    fn read_revocation_lists(&self) -> Result<Vec<RevocationList>, String> {
         let file = self.directory.join(REVOKED_FILE);
         RevocationList::parse_all(&pem::read_pem(&file)?).map_err(|why| format!("{}: {why}", file.display()))
     }
@@ -378,18 +380,22 @@ impl Authority {
         let params = CertificateRevocationListParams {
             this_update: now.into(),
             next_update: days_from_now(AUTHORITY_DAYS).into(),
-            // The list number must increase with each list, so the current time serves as one.
+            // RFC 5280 requires each new revocation list to have a higher number than the previous
+            // list. The current time serves as that number.
             crl_number: SerialNumber::from(now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs()),
             issuing_distribution_point: None,
             revoked_certs: serials.iter().map(revoked).collect(),
             key_identifier_method: self.issuer.key_id(),
         };
-        let own_list = self.issuer.list(&params).map_err(|error| format!("cannot sign {REVOKED_FILE}: {error}"))?;
+        let own_list = self
+            .issuer
+            .sign_revocation_list(&params)
+            .map_err(|error| format!("cannot sign {REVOKED_FILE}: {error}"))?;
         write_file(&self.directory, REVOKED_FILE, &(own_list + other_lists))
     }
 }
 
-/// A certificate in the directory.
+/// A node's or user's certificate that was found in the CA's directory.
 struct IssuedCertificate {
     file: PathBuf,
     /// The name of the CA that signed the certificate.
@@ -408,7 +414,8 @@ fn has_expired(certificate: &x509_cert::Certificate) -> bool {
     certificate.tbs_certificate().validity().not_after.to_system_time() < days_from_now(0)
 }
 
-/// Returns the names by which clients may reach `host`. A loopback host has three.
+/// Returns the names by which clients may reach `host`. For a loopback host, these are `localhost`,
+/// `127.0.0.1` and `::1`.
 fn host_aliases(host: &str) -> Vec<String> {
     let host = host.trim_matches(['[', ']']);
     if matches!(host, "localhost" | "127.0.0.1" | "::1") {

@@ -14,17 +14,17 @@ pub struct ClientCertificate {
 }
 
 impl ClientCertificate {
-    /// Returns the certificate that the client of `stream` presented. Returns `None` if there is
-    /// none, or if login by certificate is off.
+    /// Returns the certificate that the client of `stream` presented. Returns `None` if the client
+    /// presented no certificate, or if login by certificate is off.
     pub fn of<S: AsyncRead + AsyncWrite + Unpin>(tls: &Arc<Tls>, stream: &Secured<S>) -> Option<ClientCertificate> {
         let presented_chain = PresentedChain::of((tls.rules().login != CertificateLogin::Off).then_some(tls), stream)?;
         let holder = tls.holder(presented_chain.chain())?;
         Some(ClientCertificate { presented_chain: Arc::new(presented_chain), holder })
     }
 
-    /// Resolves with the reason once the certificate on `stream` has expired or is revoked, so that
-    /// the node must close the connection. Never resolves unless the node requires client
-    /// certificates.
+    /// Returns a future that completes when the client's certificate on `stream` expires or is
+    /// revoked. Its output is the reason, and the caller must then close the connection. The future
+    /// never completes if the node does not require client certificates.
     pub fn until_invalid<S: AsyncRead + AsyncWrite + Unpin>(
         tls: Option<&Arc<Tls>>,
         stream: &Secured<S>,

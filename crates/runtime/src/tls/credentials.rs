@@ -46,7 +46,8 @@ impl LocalNode {
     }
 }
 
-/// Returns the names that identify node `number`: its generated DNS name and, if known, its host.
+/// Returns the names that identify node `number` in a certificate: the DNS name from
+/// [`names::of_node`], and the node's `host` if that is known.
 pub(super) fn node_names(cluster: &str, number: u64, host: Option<&str>) -> Vec<ServerName<'static>> {
     let host = host.map(|host| host.trim_matches(['[', ']']).to_owned());
     let names = [Some(names::of_node(cluster, number)), host];
@@ -88,9 +89,9 @@ struct PeerDialConfig {
     verifier: Arc<WebPkiServerVerifier>,
 }
 
-/// A certificate in one of the node's files.
+/// A certificate in one of the node's files. The node warns before the certificate expires.
 pub(super) struct MonitoredCertificate {
-    /// The option that names the file.
+    /// The name of the TLS option that gives the file's path, such as `ca`.
     pub(super) option: &'static str,
     pub(super) path: PathBuf,
     pub(super) content: CertificateInfo,
@@ -116,9 +117,9 @@ impl Credentials {
     /// Builds and validates the credentials of `node` from the contents of its files. An error
     /// begins with the name of the option at fault.
     pub(super) fn new(options: &TlsOptions, texts: &TlsFiles, node: &LocalNode) -> Result<Credentials, String> {
-        let incoming = texts.pair(INCOMING)?;
+        let incoming = texts.chain_and_key(INCOMING)?;
         let outgoing_options = if node.rules.outgoing.is_some() { OUTGOING } else { INCOMING };
-        let outgoing = texts.pair(outgoing_options)?;
+        let outgoing = texts.chain_and_key(outgoing_options)?;
         let outgoing_chain = node.rules.outgoing.is_some().then(|| outgoing.chain.clone());
         let roots = texts.certificates("ca")?;
         let client_roots = texts.certificates("client_ca")?;
@@ -263,12 +264,12 @@ impl Credentials {
 
     /// Checks the certificate of a node that has connected to this one.
     pub(crate) fn check_peer(&self, chain: &Chain) -> Result<(), String> {
-        check(self.peers_verifier.as_ref(), chain)
+        verify_client_chain(self.peers_verifier.as_ref(), chain)
     }
 
     /// Checks the certificate of a user.
     pub(crate) fn check_user(&self, chain: &Chain) -> Result<(), String> {
-        check(self.users_verifier.as_ref(), chain)
+        verify_client_chain(self.users_verifier.as_ref(), chain)
     }
 
     #[cfg(test)]
@@ -288,8 +289,8 @@ impl Credentials {
 }
 
 /// Verifies `chain` as a client certificate at the current time.
-pub(super) fn check(verifier: Option<&Arc<dyn ClientCertVerifier>>, chain: &Chain) -> Result<(), String> {
-    let verifier = verifier.ok_or("no CA is configured to verify it")?;
+pub(super) fn verify_client_chain(verifier: Option<&Arc<dyn ClientCertVerifier>>, chain: &Chain) -> Result<(), String> {
+    let verifier = verifier.ok_or("no CA is configured to verify the certificate")?;
     let (first, rest) = chain.split_first().ok_or("no certificate was presented")?;
     describe_error(verifier.verify_client_cert(first, rest, UnixTime::now()))
 }
@@ -332,8 +333,8 @@ impl AnyNameVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let Some(names) = &self.names else { return Ok(ServerCertVerified::assertion()) };
-        // Report the error for the last name. That name is the host, which any CA can certify, so
-        // its error suggests the most practical remedy.
+        // If no name matches, report the error for the last name, which is the peer's host. Any CA
+        // can issue a certificate for a host, so that error suggests the most practical remedy.
         let mut last_error = None;
         for name in names {
             match self.verifier.verify_server_cert(certificate, intermediates, name, ocsp, now) {

@@ -12,16 +12,17 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 /// The maximum size of a revocation list in DER format, in bytes.
 const CRL_BYTES_MAX: u64 = 4 << 20;
 
-/// The options that name a certificate and its private key.
+/// The names of the two TLS options that give the paths of a certificate and of its private key.
 #[derive(Clone, Copy)]
 pub(super) struct PairOptions {
     pub(super) certificate: &'static str,
     pub(super) key: &'static str,
 }
 
-/// The certificate that the node presents when others connect to it.
+/// The options for the certificate that the node presents when others connect to it.
 pub(super) const INCOMING: PairOptions = PairOptions { certificate: "certificate", key: "key" };
-/// The certificate that the node presents when it connects to others: see [`TlsRules::outgoing`].
+/// The options for the certificate that the node presents when it connects to others: see
+/// [`TlsRules::outgoing`].
 pub(super) const OUTGOING: PairOptions = PairOptions { certificate: "client_certificate", key: "client_key" };
 
 /// A certificate chain, and the private key of its first certificate.
@@ -48,8 +49,8 @@ fn read_der_revocation_list(path: &Path) -> Option<String> {
     RevocationList::parse_all(&text).is_ok().then_some(text)
 }
 
-/// Reads the revocation lists that are currently in a regular file. Returns none if the file is
-/// unusable; the periodic reload reports that error.
+/// Reads the revocation lists from the file at `path`. Returns an empty vector if the file is not a
+/// regular file or cannot be parsed. The periodic reload of the TLS files reports such errors.
 pub(super) fn read_revocation_lists(path: &Path) -> Vec<RevocationList> {
     let text = path.is_file().then(|| read_pem(path).ok().or_else(|| read_der_revocation_list(path))).flatten();
     text.and_then(|text| RevocationList::parse_all(&text).ok()).unwrap_or_default()
@@ -93,9 +94,9 @@ impl TlsFiles {
         format!("{option}: {}: {}", self.path(option).display(), why.as_ref())
     }
 
-    /// Returns the text of the file that `option` names. If `revoked` shares its file with other
-    /// options, `revoked` gets only the revocation lists, and the others get the remaining PEM
-    /// blocks.
+    /// Returns the text of the file that `option` names. One file may hold both certificates and
+    /// revocation lists. In that case, the option `revoked` gets only the revocation lists, and the
+    /// other options get the remaining PEM blocks.
     fn text(&self, option: &'static str) -> Result<Option<String>, String> {
         let Some(file) = self.0.get(option) else { return Ok(None) };
         let options_with_path = self.0.values().filter(|other| other.path == file.path).count();
@@ -112,16 +113,17 @@ impl TlsFiles {
         ))
     }
 
-    /// Returns the certificates in the file that `option` names, or none if the option is not set.
+    /// Returns the certificates in the file that `option` names, or an empty vector if the option
+    /// is not set.
     pub(super) fn certificates(&self, option: &'static str) -> Result<Vec<CertificateDer<'static>>, String> {
         self.text(option)?
             .map_or(Ok(Vec::new()), |text| certificates(&text))
             .map_err(|why| self.option_error(option, why))
     }
 
-    /// Returns the certificate chain and the key that `options` name. Does not check that they
-    /// match.
-    pub(super) fn pair(&self, options: PairOptions) -> Result<ChainAndKey, String> {
+    /// Returns the certificate chain and the key that `options` name. Does not check that the key
+    /// belongs to the certificate.
+    pub(super) fn chain_and_key(&self, options: PairOptions) -> Result<ChainAndKey, String> {
         let chain = self.certificates(options.certificate)?;
         let key = key(self.key_text(options)).map_err(|why| self.option_error(options.key, why))?;
         Ok(ChainAndKey { chain, key })

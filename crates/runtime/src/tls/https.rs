@@ -1,8 +1,8 @@
 //! HTTPS clients for requests to other nodes.
 //!
-//! The built-in TLS support of `ureq` ignores revocation lists, so it would send the nodes' token
-//! to a revoked node. A node that has a revocation list therefore uses the connector in this
-//! module.
+//! The built-in TLS support of `ureq` ignores revocation lists. It would therefore send the secret
+//! token, with which nodes authenticate to each other, to a node whose certificate is revoked. A
+//! node that has a revocation list uses the connector in this module instead.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "a blocking socket with a time limit")]
 
@@ -132,8 +132,8 @@ impl Transport for PeerConnection {
         Ok(count > 0)
     }
 
-    /// Returns `false` so that the connection is never reused: its deadline covers only one
-    /// request.
+    /// Returns `false` so that `ureq` never reuses the connection, because the socket's deadline
+    /// covers only one request.
     fn is_open(&mut self) -> bool {
         false
     }

@@ -90,7 +90,8 @@ fn damaged_error(_: der::Error) -> String {
 impl Issuer {
     pub(super) fn new(certificate: CertificateDer<'static>, key: CaKey) -> Result<Issuer, String> {
         let content = Certificate::from_der(&certificate).map_err(damaged_error)?.tbs_certificate().clone();
-        // OpenSSL finds the CA of a certificate by this identifier.
+        // OpenSSL uses the key identifier to find the CA that signed a certificate, so keep the
+        // identifier that the CA's own certificate states.
         let key_id = match content.get_extension::<SubjectKeyIdentifier>().map_err(damaged_error)? {
             Some((_, id)) => KeyIdMethod::PreSpecified(id.0.as_bytes().to_vec()),
             None => KeyIdMethod::Sha256,
@@ -101,8 +102,8 @@ impl Issuer {
         issuer.check_purpose().map(|()| issuer)
     }
 
-    /// Checks the extensions that OpenSSL requires of a CA. rustls is no help here, because it
-    /// accepts any certificate as a trust anchor.
+    /// Checks that the CA's certificate has the extensions that OpenSSL requires of a CA. rustls
+    /// does not check them, because it accepts any certificate as a trust anchor.
     fn check_purpose(&self) -> Result<(), String> {
         let content = &self.content;
         let constraints = content.get_extension::<BasicConstraints>().map_err(damaged_error)?;
@@ -112,15 +113,13 @@ impl Issuer {
         }
         if content.get_extension::<KeyUsage>().map_err(damaged_error)?.is_some_and(|(_, usage)| !usage.key_cert_sign())
         {
-            return Err(
-                "it is not permitted to sign certificates: create it with `keyUsage=keyCertSign,cRLSign`".into()
-            );
+            return Err("this CA may not sign certificates: create it with `keyUsage=keyCertSign,cRLSign`".into());
         }
         let purposes = content.get_extension::<ExtendedKeyUsage>().map_err(damaged_error)?;
         if purposes.is_some_and(|(_, all)| !all.0.contains(&ID_KP_SERVER_AUTH) || !all.0.contains(&ID_KP_CLIENT_AUTH)) {
-            return Err(
-                "it does not permit both server and client authentication: create it without `extendedKeyUsage`".into(),
-            );
+            return Err("this CA does not permit both server and client authentication: create it without \
+                 `extendedKeyUsage`"
+                .into());
         }
         Ok(())
     }
@@ -129,7 +128,7 @@ impl Issuer {
     pub(super) fn check_time(&self, now: SystemTime) -> Result<(), String> {
         let validity = self.content.validity();
         if now < validity.not_before.to_system_time() {
-            return Err(format!("the CA is not valid before {}: is the clock right?", validity.not_before));
+            return Err(format!("the CA is not valid before {}: check this host's clock", validity.not_before));
         }
         if now > validity.not_after.to_system_time() {
             return Err(format!(
@@ -146,7 +145,7 @@ impl Issuer {
     }
 
     /// Returns the CA's certificate in PEM format.
-    pub(super) fn text(&self) -> String {
+    pub(super) fn certificate_pem(&self) -> String {
         encode_pem("CERTIFICATE", self.certificate.to_vec())
     }
 
@@ -156,7 +155,7 @@ impl Issuer {
     }
 
     /// Signs a certificate for `key`, and returns it in PEM format.
-    pub(super) fn certificate(&self, params: &CertificateParams, key: &KeyPair) -> Result<String, String> {
+    pub(super) fn sign_certificate(&self, params: &CertificateParams, key: &KeyPair) -> Result<String, String> {
         self.resign_with_ca_name(
             "CERTIFICATE",
             params.signed_by(key, &self.unnamed_issuer).map_err(|error| error.to_string())?.der(),
@@ -164,7 +163,7 @@ impl Issuer {
     }
 
     /// Signs a revocation list, and returns it in PEM format.
-    pub(super) fn list(&self, params: &CertificateRevocationListParams) -> Result<String, String> {
+    pub(super) fn sign_revocation_list(&self, params: &CertificateRevocationListParams) -> Result<String, String> {
         self.resign_with_ca_name(
             "X509 CRL",
             params.signed_by(&self.unnamed_issuer).map_err(|error| error.to_string())?.der(),

@@ -1,5 +1,5 @@
-//! Checks of a client certificate that etcd makes and rustls does not. They run after the
-//! handshake, on nodes that were started with etcd's flags.
+//! Makes the checks of a client certificate that etcd makes but rustls does not. The checks run
+//! after the handshake, and only on nodes that were started with etcd's flags.
 
 use super::credentials::{self, Chain};
 use super::files::read_revocation_lists;
@@ -40,8 +40,8 @@ fn is_named_issuer(certificate: &[u8], ca: &[u8]) -> bool {
     issuer.is_ok_and(|issuer| SignedDer::read(ca).and_then(|ca| ca.subject()).is_ok_and(|subject| subject == issuer))
 }
 
-/// Checks the validity periods and the constraints of the trusted CAs themselves, which rustls
-/// ignores.
+/// Fails unless `chain` leads to a CA in `roots` that is currently valid and may sign it. rustls
+/// ignores the validity periods and the constraints of trusted CAs.
 pub(super) fn check_cas(roots: &Chain, chain: &Chain) -> Result<(), String> {
     // A certificate that is itself a trust anchor needs no CA. cert-manager's self-signed issuer
     // creates such certificates.
@@ -67,17 +67,17 @@ pub(super) fn check_cas(roots: &Chain, chain: &Chain) -> Result<(), String> {
             path.push(unused.remove(index).clone());
         }
         let verifier = credentials::client_verifier(slice::from_ref(root), &Default::default(), true)?;
-        if credentials::check(verifier.as_ref(), &path).is_ok() {
+        if credentials::verify_client_chain(verifier.as_ref(), &path).is_ok() {
             return Ok(());
         }
     }
-    Err("its CA has expired, is not valid yet, or may not sign this certificate: check the CA's dates, \
-         basicConstraints and key usages"
+    Err("the CA of the presented certificate has expired, is not valid yet, or may not sign that certificate: check \
+         the CA's dates, basicConstraints and key usages"
         .into())
 }
 
 /// Fails if a revocation list in `file` has the serial number of a certificate in `chain`,
-/// regardless of the issuer. Reads the file on every call, so it blocks.
+/// regardless of the issuer. Every call reads the file, and so blocks the thread.
 pub(super) fn check_revoked(file: &Path, chain: &Chain) -> Result<(), String> {
     let lists = read_revocation_lists(file);
     let mut serials = chain.iter().filter_map(|certificate| SignedDer::read(certificate).ok()?.serial().ok());
@@ -87,10 +87,10 @@ pub(super) fn check_revoked(file: &Path, chain: &Chain) -> Result<(), String> {
     Ok(())
 }
 
-/// Rejects a peer if its certificate lists IP addresses, but not the address `from` that it
-/// connects from. A certificate that also has a DNS name is accepted (`localhost` only from a
-/// loopback address). DNS names are not resolved, so that an outage of the name server cannot
-/// partition a cluster.
+/// Rejects a peer if its certificate lists IP addresses, but not the address `from` that the peer
+/// connects from. The peer is still accepted if the certificate also has a DNS name; the name
+/// `localhost` counts only if `from` is a loopback address. DNS names are not resolved, so that an
+/// outage of the name server cannot partition a cluster.
 pub(super) fn check_source(chain: &Chain, from: IpAddr) -> Result<(), String> {
     let Some(certificate) = chain.first() else { return Ok(()) };
     let CertificateInfo { names, addresses, .. } = CertificateInfo::parse(certificate)?;

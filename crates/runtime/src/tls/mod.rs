@@ -100,7 +100,8 @@ pub fn read_again() -> bool {
     RELOAD_REQUESTS.send(()).is_ok()
 }
 
-/// The result of accepting a connection.
+/// The result of accepting a connection: whether the connection satisfies the configured
+/// [`TlsMode`].
 #[doc(hidden)]
 pub enum Incoming<S> {
     /// The connection may be used. It is encrypted, or the mode allows plain connections.
@@ -112,7 +113,8 @@ pub enum Incoming<S> {
 /// A node's TLS state: its certificates, the CAs that it trusts, and the result of the last reload.
 #[doc(hidden)]
 pub struct Tls {
-    /// The metrics group of the node. It is stored here because any thread may reload the files.
+    /// The metrics group, which labels this node's metrics in a process that runs several nodes.
+    /// The group is stored here because any thread may reload the files.
     group: Option<Arc<str>>,
     /// The memory quota, which limits the buffer size of each connection.
     memory: Option<Gauge>,
@@ -135,8 +137,8 @@ impl fmt::Debug for Tls {
 }
 
 impl Tls {
-    /// Returns the limit on a connection's send buffer. A client that stops reading holds this much
-    /// memory.
+    /// Returns the size limit of a connection's send buffer, in bytes. If a client stops reading,
+    /// its connection occupies this much memory.
     fn buffer_bytes(&self) -> usize {
         let bytes_max = 64 << 10;
         self.memory.map_or(bytes_max, |memory| memory.share(shares::TLS_BUFFER, bytes_max).max(17 << 10))
@@ -149,7 +151,8 @@ impl Tls {
         let texts = TlsFiles::read(&options, &node.rules, None).map_err(with_prefix)?;
         let credentials = Credentials::new(&options, &texts, &node).map_err(with_prefix)?;
         if let Some(Err(why)) = node.rules.starts_untrusted.then(|| credentials.check_own_certificates(&node)) {
-            log_throttle::warn("peers will refuse this member, so it can only serve alone", "own certificate", why);
+            let message = "peers will refuse this member's certificate, so the member can only run as a cluster of one";
+            log_throttle::warn(message, "own certificate", why);
         }
         Ok(Tls {
             group: group::current(),
@@ -202,19 +205,21 @@ impl Tls {
         rules::is_valid_for_any_host(self.rules(), chain) || rules::has_host(chain, host)
     }
 
-    /// Returns whether `chain` names `caller`, the IP address that a peer connects from. etcd checks
-    /// only this. Here it is the fallback for a certificate that does not name the peer's `host`, as
-    /// separate client certificates often do not.
+    /// Returns whether `chain` names `source`, the IP address that a peer connects from. This is
+    /// the only check of a peer's identity that etcd makes. This node falls back on it if the
+    /// certificate does not name the peer's `host`, as is common when peers have separate
+    /// certificates for their outgoing connections.
     ///
-    /// Unless this node has a separate client certificate too, `host` must also resolve to
-    /// `caller`. Otherwise any machine with a certificate of the CA could pose as a member.
-    pub(crate) async fn certifies_caller(&self, chain: &Chain, caller: IpAddr, host: Option<&str>) -> bool {
-        if !self.rules().is_like_etcd || !like_etcd::names_address(chain, caller).await {
+    /// If this node has no separate certificate for outgoing connections, `host` must also resolve
+    /// to `source`. Without that rule, any machine with a certificate of the CA could pose as a
+    /// member.
+    pub(crate) async fn certifies_caller(&self, chain: &Chain, source: IpAddr, host: Option<&str>) -> bool {
+        if !self.rules().is_like_etcd || !like_etcd::names_address(chain, source).await {
             return false;
         }
         match host {
             _ if self.rules().outgoing.is_some() => true,
-            Some(host) => like_etcd::resolves_to(host, caller).await,
+            Some(host) => like_etcd::resolves_to(host, source).await,
             None => false,
         }
     }
@@ -232,11 +237,12 @@ impl Tls {
             like_etcd::check_cas(&credentials.roots, &chain)?;
             revoked.map_or(Ok(()), |file| like_etcd::check_revoked(&file, &chain))
         });
-        checked.await.map_err(|_| "the check of its certificate was interrupted")?
+        checked.await.map_err(|_| "the check of the presented certificate was interrupted")?
     }
 
-    /// Returns whether this node's certificate has the node's generated DNS name, so that peers can
-    /// verify it without knowing its host.
+    /// Returns whether this node's certificate has a DNS name of the form
+    /// `node-NUMBER.CLUSTER.paxos.internal`. Peers can verify such a certificate without knowing
+    /// the node's host.
     #[doc(hidden)]
     pub fn has_node_name(&self) -> bool {
         let credentials = self.credentials();
@@ -301,7 +307,10 @@ impl Tls {
     ) -> io::Result<Secured<TcpStream>> {
         let config =
             self.credentials().config_for_dialing(names).ok_or(io::Error::other("no CA for nodes is configured"))?;
-        let name = names.first().ok_or(io::Error::other("the peer has no name to verify"))?.clone();
+        let name = names
+            .first()
+            .ok_or(io::Error::other("the peer has no host name against which to verify its certificate"))?
+            .clone();
         let stream = TlsConnector::from(Arc::new(config)).connect(name, secured::PeekedStream::new(stream)).await;
         let stream = Secured::Encrypted(Box::new(stream?.into()));
         rules::check_names(self.rules(), &stream.certificates().unwrap_or_default())
@@ -316,8 +325,8 @@ impl Tls {
         https::agent(&self.credentials(), uses_own_connector, address, config)
     }
 
-    /// Reloads the certificate files if they have changed: all of them, or none if one is unusable.
-    /// If `always_logs` is set, logs the result even if nothing changed.
+    /// Reloads the certificate files if they have changed. If any file is unusable, all the old
+    /// certificates stay in use. If `always_logs` is set, logs the result even if nothing changed.
     fn reload(&self, always_logs: bool) {
         let mut last_read = self.last_read.lock();
         let texts = match TlsFiles::read(&self.options, self.rules(), Some(&last_read)) {
@@ -363,8 +372,8 @@ impl Tls {
         });
         match loaded {
             Ok(loaded) => {
-                // Clear the expiry gauges of the old certificates, or they would raise false
-                // alarms.
+                // Clear the metrics that show when the old certificates expire. Otherwise they
+                // would trigger alerts for certificates that are no longer in use.
                 for old in &self.credentials().certificates {
                     group::within(self.group.clone(), || {
                         metrics::set_certificate_days(self.node.number, old.option, &old.content.subject, None)
@@ -389,19 +398,19 @@ impl Tls {
         self.validation_error.lock().is_some()
     }
 
-    /// Returns why the current files could not be loaded, if so. The node still runs with its
-    /// earlier certificates, but its next start will read these files.
+    /// Returns the error of the last reload, or `None` if the reload succeeded. After an error the
+    /// node keeps running with its earlier certificates, but a restart would read the faulty files.
     pub fn file_error(&self) -> Option<String> {
         [&self.read_error, &self.validation_error].iter().find_map(|why| why.lock().clone())
     }
 
-    /// See [`TlsOptions::is_required`].
+    /// Returns whether both peers and clients must use TLS.
     pub fn is_required(&self) -> bool {
         self.options.is_required()
     }
 
-    /// Returns the number of whole days until the first certificate expires, and the option that
-    /// names its file.
+    /// Finds the certificate that expires first. Returns the number of whole days until it expires,
+    /// and the name of the option that gives its file.
     pub fn first_expiry(&self) -> Option<(u64, &'static str)> {
         #[allow(clippy::disallowed_methods, reason = "certificates end by the clock")]
         let now = SystemTime::now();
@@ -440,7 +449,8 @@ impl Tls {
 #[doc(hidden)]
 pub fn open(
     config: &Options,
-    (options, rules): (&TlsOptions, TlsRules),
+    options: &TlsOptions,
+    rules: TlsRules,
     number: u64,
     address: &str,
 ) -> Result<Tls, String> {
@@ -449,16 +459,17 @@ pub fn open(
     Ok(Tls { group: group::current(), memory: Some(config.memory), ..tls })
 }
 
-/// Fails if node `number` at `address` could not start with the certificates of `config`.
+/// Checks the TLS files that `config` names. Fails if they would prevent node `number`, at
+/// `address`, from starting.
 #[doc(hidden)]
 pub fn check_files(config: &Options, number: u64, address: &str) -> Result<(), String> {
     let serving = config.serving.clone();
     let mut tls_setups = config.tls.clone().map(|options| (options, serving.tls)).into_iter().chain(serving.peer_tls);
-    tls_setups.try_for_each(|(options, rules)| open(config, (&options, rules), number, address).map(drop))
+    tls_setups.try_for_each(|(options, rules)| open(config, &options, rules, number, address).map(drop))
 }
 
-/// Accepts a plain or TLS connection according to `mode`. The handshake has a timeout; the caller
-/// must bound the wait for the first bytes.
+/// Accepts a plain or TLS connection according to `mode`. Only the TLS handshake has a timeout
+/// here, so the caller must limit how long it waits for the connection's first bytes.
 async fn accept<S>(
     stream: S,
     mode: TlsMode,

@@ -99,8 +99,8 @@ impl CertificateInfo {
         })
     }
 
-    /// Sets `subject` to the common name that `rules` select: the last one in etcd mode, otherwise
-    /// the first.
+    /// Chooses which common name is the `subject`, if the certificate has several: the last one if
+    /// `rules` follow etcd, and otherwise the first.
     pub(super) fn with_subject_for(mut self, rules: &TlsRules) -> CertificateInfo {
         if rules.is_like_etcd {
             self.subject.clone_from(&self.last_common_name);
@@ -115,7 +115,8 @@ impl CertificateInfo {
         node.map_or_else(|| Holder::User(self.subject.clone()), |name| Holder::Node(name.clone()))
     }
 
-    /// Returns the host names and IP addresses in the certificate, except generated node names.
+    /// Returns the host names and IP addresses in the certificate, except the names that
+    /// [`of_node`] generates.
     #[cfg(feature = "server")]
     pub(super) fn hosts(&self) -> Vec<String> {
         let names = self.names.iter().filter(|name| !name.ends_with(DOMAIN)).cloned();

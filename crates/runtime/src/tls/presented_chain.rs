@@ -12,8 +12,9 @@ use tokio_rustls::rustls::pki_types::CertificateDer;
 /// How often an idle connection checks whether a certificate has expired.
 const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The certificates presented on a connection. They are verified again when one expires, and after
-/// a reload, which may remove a CA or revoke a certificate.
+/// The certificates that the other side of a connection presented. They are verified again when one
+/// of them expires. They are also verified again after the node reloads its TLS files, because a
+/// reload may remove a CA or revoke a certificate.
 pub(crate) struct PresentedChain {
     tls: Arc<Tls>,
     chain: Vec<CertificateDer<'static>>,
@@ -59,7 +60,8 @@ impl PresentedChain {
         Ok(())
     }
 
-    /// Waits until `check` fails, and returns the error. A reload triggers a check immediately.
+    /// Waits until `check` rejects the chain, and returns the error. A reload of the node's TLS
+    /// files triggers a new check immediately.
     pub(crate) async fn until_refused(&self, check: impl Fn(&Credentials, &Chain) -> Result<(), String>) -> String {
         let mut reloads = self.tls.credentials.subscribe();
         loop {

@@ -28,8 +28,8 @@ pub(super) struct RevocationList {
 }
 
 impl RevocationList {
-    /// Parses the revocation lists in a PEM text. Fails if there are none, or if the text has other
-    /// PEM blocks.
+    /// Parses the revocation lists in a PEM text. Fails if the text has no revocation list, or also
+    /// has other kinds of PEM blocks.
     pub(super) fn parse_all(text: &str) -> Result<Vec<RevocationList>, String> {
         let blocks = pem::blocks(text.as_bytes())?;
         if !blocks.iter().any(pem::PemBlock::is_revocation_list) {
@@ -37,15 +37,17 @@ impl RevocationList {
         }
         blocks
             .iter()
-            .map(
-                |block| {
-                    if block.is_revocation_list() { RevocationList::read(block) } else { Err(block.misplaced_error()) }
-                },
-            )
+            .map(|block| {
+                if block.is_revocation_list() {
+                    RevocationList::from_pem_block(block)
+                } else {
+                    Err(block.misplaced_error())
+                }
+            })
             .collect()
     }
 
-    fn read(block: &pem::PemBlock) -> Result<RevocationList, String> {
+    fn from_pem_block(block: &pem::PemBlock) -> Result<RevocationList, String> {
         let damaged = |_: der::Error| "a revocation list is damaged: copy the file again".to_owned();
         let signed = SignedDer::read(&block.der()?).map_err(damaged)?;
         let issuer = signed.issuer().map_err(damaged)?;
@@ -71,12 +73,12 @@ pub(super) struct Revocations {
     /// may happen for an intermediate CA.
     lists: Vec<(RevocationList, Option<SignedDer>)>,
     /// The CAs in the node's files that are themselves revoked.
-    cas: Vec<SignedDer>,
+    revoked_cas: Vec<SignedDer>,
 }
 
 impl Revocations {
-    /// Combines `lists`. Fails if a list names one of `cas` as its issuer, but was not signed by
-    /// that CA.
+    /// Collects the revocation `lists`, and finds the CA among `cas` that signed each list. Fails
+    /// if a list names one of `cas` as its issuer, but was not signed by that CA.
     pub(super) fn new<'a>(
         lists: Vec<RevocationList>,
         cas: impl Iterator<Item = &'a CertificateDer<'static>>,
@@ -90,13 +92,13 @@ impl Revocations {
             if signer.is_none() && !cas_with_name.is_empty() {
                 return Err(format!(
                     "the revocation list of {} was not signed by the trusted CA of that name, or \
-                     uses an algorithm that is not supported, such as SHA-1: remove it, or make it again",
+                     uses an algorithm that is not supported, such as SHA-1: remove or regenerate the list",
                     list.issuer
                 ));
             }
             revoked.lists.push((list, signer));
         }
-        revoked.cas = cas.into_iter().filter(|ca| revoked.is_revoked(ca).unwrap_or(false)).collect();
+        revoked.revoked_cas = cas.into_iter().filter(|ca| revoked.is_revoked(ca).unwrap_or(false)).collect();
         Ok(revoked)
     }
 
@@ -108,7 +110,7 @@ impl Revocations {
             self.lists.iter().filter(|(list, _)| list.issuer == issuer && list.serials.contains(&serial));
         // Check the signature too, because two CAs may have the same name and reuse serial numbers.
         Ok(matching_lists.any(|(_, signer)| signer.as_ref().is_none_or(|ca| certificate.is_signed_by(ca)))
-            || self.cas.iter().any(|ca| certificate.is_signed_by(ca)))
+            || self.revoked_cas.iter().any(|ca| certificate.is_signed_by(ca)))
     }
 
     /// Fails if any certificate of a chain is revoked.

@@ -1,4 +1,5 @@
-//! Applies the [`TlsRules`] that go beyond the signature of a CA.
+//! Applies the [`TlsRules`]: the restrictions on cipher suites, on TLS versions, and on the names
+//! in certificates. Signatures are verified in `credentials.rs`.
 
 use super::credentials::{Chain, has_name};
 use super::names::CertificateInfo;
@@ -43,12 +44,12 @@ pub(super) fn has_host(chain: &Chain, host: &str) -> bool {
     chain.first().zip(name.ok()).is_some_and(|(certificate, name)| has_name(certificate, &[name]))
 }
 
-/// Returns whether a peer that connects with `chain` is exempt from the check of its host. The
-/// chain must already be verified.
+/// Returns whether a peer that connects with `chain` is accepted even if its certificate does not
+/// name the peer's host. The chain must already be verified.
 pub(super) fn is_valid_for_any_host(rules: &TlsRules, chain: &Chain) -> bool {
-    // Separate client certificates often name no particular host, and etcd accepts them. In a cluster that
-    // does not use separate client certificates, a certificate without a host probably belongs to a
-    // user.
+    // A cluster may give each node a separate certificate for outgoing connections. Such
+    // certificates often name no host, and etcd accepts them. In any other cluster, a certificate
+    // without a host probably belongs to a user, and must not pass as a peer's.
     let names_no_host = || {
         let content = chain.first().and_then(|certificate| CertificateInfo::parse(certificate).ok());
         let is_wildcard = |name: &String| name.starts_with('*');

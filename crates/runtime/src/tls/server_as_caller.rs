@@ -1,7 +1,7 @@
 //! Accepts a peer's server certificate in place of a client certificate when that peer connects.
 //!
-//! Public CAs do not issue client certificates. A peer without one can still be identified by the
-//! certificate that it presents on incoming connections.
+//! Public CAs do not issue client certificates. A peer that has no client certificate can still
+//! identify itself with its server certificate.
 
 use paxos_certificates::provider;
 use std::sync::Arc;

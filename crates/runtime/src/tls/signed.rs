@@ -11,11 +11,11 @@ use x509_cert::name::Name;
 /// The index of the issuer among the fields of type `SEQUENCE`, in both certificates and revocation
 /// lists.
 const ISSUER_INDEX: usize = 1;
-/// The index of a revocation list's entries, counted in the same way.
+/// The index of the revoked entries among a revocation list's fields of type `SEQUENCE`.
 const ENTRIES_INDEX: usize = 2;
-/// The index of a certificate's subject.
+/// The index of the subject among a certificate's fields of type `SEQUENCE`.
 const SUBJECT_INDEX: usize = 3;
-/// The index of a certificate's public key.
+/// The index of the public key among a certificate's fields of type `SEQUENCE`.
 const PUBLIC_KEY_INDEX: usize = 4;
 
 /// A certificate or a revocation list.
@@ -35,7 +35,7 @@ fn missing_field() -> x509_cert::der::Error {
     Tag::Sequence.value_error().into()
 }
 
-fn serial(fields: &[Any]) -> Result<Vec<u8>> {
+fn find_serial(fields: &[Any]) -> Result<Vec<u8>> {
     fields
         .iter()
         .find(|field| field.tag() == Tag::Integer)
@@ -65,7 +65,7 @@ impl SignedDer {
 
     /// Returns the serial number of a certificate.
     pub(super) fn serial(&self) -> Result<Vec<u8>> {
-        serial(&self.fields)
+        find_serial(&self.fields)
     }
 
     /// Returns the serial numbers in a revocation list, each with the extensions of its entry.
@@ -73,7 +73,7 @@ impl SignedDer {
         let entries = self.sequence(ENTRIES_INDEX).map_or(Ok(Vec::new()), elements)?;
         entries
             .iter()
-            .map(|entry| elements(entry).and_then(|fields| Ok((serial(&fields)?, fields.get(2).cloned()))))
+            .map(|entry| elements(entry).and_then(|fields| Ok((find_serial(&fields)?, fields.get(2).cloned()))))
             .collect()
     }
 

@@ -77,7 +77,7 @@ impl Link {
     }
 }
 
-/// Returns the encrypted bytes that `end` is waiting to send.
+/// Takes and returns the encrypted bytes that `end`, one end of a connection, is waiting to send.
 fn drain_output(end: &mut Connection) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
     while end.wants_write() {

@@ -56,7 +56,7 @@ async fn try_connect(server: &Tls, client: &Tls, number: u64) -> Outcomes {
         }
     };
     let connect = async {
-        let stream = TcpStream::connect(address).await.expect("somebody listens");
+        let stream = TcpStream::connect(address).await.expect("the server accepts the connection");
         let mut stream = client
             .connect(stream, &client.accepted_names(number, None))
             .await
@@ -98,15 +98,16 @@ async fn a_node_accepts_valid_certificates_and_explains_why_it_rejects_others() 
         };
         let mut params = CertificateParams::new(vec![names::of_node(CLUSTER, 1)]).expect("names");
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        (params.not_before, params.not_after) = (day(not_before).into(), day(not_after).into());
+        params.not_before = day(not_before).into();
+        params.not_after = day(not_after).into();
         params
     };
-    authority.sign("expired", params(-9, -1)).unwrap();
-    authority.sign("early", params(1, 9)).unwrap();
+    authority.issue_unchecked("expired", params(-9, -1)).unwrap();
+    authority.issue_unchecked("early", params(1, 9)).unwrap();
     let mut purpose = params(-1, 9);
     purpose.extended_key_usages = vec![ExtendedKeyUsagePurpose::CodeSigning];
-    authority.sign("purpose", purpose).unwrap();
-    Authority::open(elsewhere.path(), CLUSTER).unwrap().sign("foreign", params(-1, 9)).unwrap();
+    authority.issue_unchecked("purpose", purpose).unwrap();
+    Authority::open(elsewhere.path(), CLUSTER).unwrap().issue_unchecked("foreign", params(-1, 9)).unwrap();
     for extension in ["pem", "key"] {
         std::fs::copy(
             elsewhere.path().join(format!("foreign.{extension}")),
@@ -128,7 +129,8 @@ async fn a_node_accepts_valid_certificates_and_explains_why_it_rejects_others() 
         let own = options(directory, name, "ca.pem");
         let refused = open(&own, 1).expect_err("no peer would accept the certificate");
         assert!(refused.contains(expected) && refused.starts_with("tls.certificate: "), "{name}: {refused}");
-        // A remote node may skip the check of its own certificate, so its peers must reject it too.
+        // The faulty certificate must also be rejected by peers, because its owner may not check
+        // it. To test that, load the certificate with peer TLS off, which skips the owner's check.
         let bad = open(&TlsOptions { peers: TlsMode::Off, ..own }, 1)
             .expect("without peer TLS, a node does not check its own certificate");
         let Outcomes { server, client } = try_connect(&good, &bad, 0).await;
@@ -171,7 +173,7 @@ async fn a_reload_is_atomic_and_applies_revocations() {
     let chain = peer.credentials().chain_for_tests();
     let before = good.credentials();
     good.reload(true);
-    assert!(Arc::ptr_eq(&before, &good.credentials()), "nothing has changed");
+    assert!(Arc::ptr_eq(&before, &good.credentials()), "unchanged files must not be reloaded");
 
     // A key that does not match the certificate is rejected, and the old credentials stay in use.
     let key = std::fs::read(directory.join("node0.key")).unwrap();
@@ -203,7 +205,7 @@ async fn a_reload_is_atomic_and_applies_revocations() {
 
     // Rotate the CA: first both CAs are trusted, then only the new one.
     let mut authority = authority.renew().unwrap();
-    let refused = authority.revoke(&directory.join("node0.pem")).expect_err("another authority has signed it");
+    let refused = authority.revoke(&directory.join("node0.pem")).expect_err("the old CA signed this certificate");
     assert!(refused.contains("earlier CA"), "{refused}");
     authority.certify(&Wanted::User("later".into()), 90, false).unwrap();
     authority.revoke(&directory.join("user-later.pem")).unwrap();
@@ -211,12 +213,16 @@ async fn a_reload_is_atomic_and_applies_revocations() {
     assert_eq!(
         good.credentials().check_peer(&chain),
         Err("it was revoked: its holder needs a new one".into()),
-        "the earlier list still counts"
+        "the old CA's revocation list still applies"
     );
-    assert_eq!(try_connect(&good, &good, 0).await, CONNECTED, "the old certificate still counts");
-    let refused = authority.forget_others().expect_err("a node would be cut off");
+    assert_eq!(try_connect(&good, &good, 0).await, CONNECTED, "a certificate of the old CA is still accepted");
+    let refused = authority.forget_others().expect_err("node 0 still has a certificate of the old CA");
     assert!(refused.contains("node0.pem") && !refused.contains("node1.pem"), "{refused}");
-    assert_eq!(authority.holders(), Ok(vec![Wanted::Node(0, vec!["10.0.0.1".into()])]), "the others were revoked");
+    assert_eq!(
+        authority.holders(),
+        Ok(vec![Wanted::Node(0, vec!["10.0.0.1".into()])]),
+        "all other certificates were revoked"
+    );
     authority.certify(&Wanted::Node(0, Vec::new()), 90, true).unwrap();
     good.reload(true);
     assert_eq!(try_connect(&good, &good, 0).await, CONNECTED);
@@ -234,16 +240,18 @@ async fn an_open_connection_notices_that_its_certificate_expired() {
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     #[allow(clippy::disallowed_methods, reason = "certificates are valid by the clock")]
     let now = SystemTime::now();
-    (params.not_before, params.not_after) =
-        ((now - Duration::from_secs(60)).into(), (now + Duration::from_secs(3)).into());
-    authority.sign("node1", params).unwrap();
+    params.not_before = (now - Duration::from_secs(60)).into();
+    params.not_after = (now + Duration::from_secs(3)).into();
+    authority.issue_unchecked("node1", params).unwrap();
     let good = Arc::new(open(&options(temp_dir.path(), "node0", "ca.pem"), 0).expect("a valid configuration"));
-    let peer = open(&options(temp_dir.path(), "node1", "ca.pem"), 1).expect("it is still valid");
+    let peer = open(&options(temp_dir.path(), "node1", "ca.pem"), 1).expect("the certificate is still valid");
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address");
     let serve = async { good.accept_peer(listener.accept().await.expect("a connection").0).await.expect("a peer") };
     let names = peer.accepted_names(0, None);
-    let connect = async { peer.connect(TcpStream::connect(address).await.expect("it listens"), &names).await };
+    let connect = async {
+        peer.connect(TcpStream::connect(address).await.expect("the server accepts the connection"), &names).await
+    };
     let (stream, _connected) = tokio::join!(serve, connect);
     let shown = PresentedChain::of(Some(&good), &stream).expect("a certificate");
     assert_eq!(shown.check(Credentials::check_peer), Ok(()));
@@ -265,7 +273,7 @@ fn common_file_encodings_are_accepted_and_invalid_files_get_clear_errors() {
         |text: &str| "\u{feff}".encode_utf16().chain(text.encode_utf16()).flat_map(u16::to_le_bytes).collect();
     for saved in [text.replace('\n', "\r\n").into_bytes(), format!("\u{feff}{text}").into_bytes(), in_utf16(&text)] {
         std::fs::write(&certificate, saved).unwrap();
-        open(&options(directory, "node0", "ca.pem"), 0).expect("it is the same text");
+        open(&options(directory, "node0", "ca.pem"), 0).expect("the text encoding must not matter");
     }
     let der = pem::certificates(&text).unwrap();
     let encrypted = "-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----\n";

@@ -29,8 +29,8 @@ impl NodeFiles {
         NodeFiles(tempfile::tempdir().unwrap())
     }
 
-    /// Creates the files of a node that presents the samples `presented`, has the key of `own`, and
-    /// trusts `ca`.
+    /// Creates a node's files from the samples in `test_data`. The node presents the certificates
+    /// `presented`, uses the private key of the sample `own`, and trusts the certificates `ca`.
     fn from_samples(presented: &[&str], own: &str, ca: &[&str]) -> NodeFiles {
         let files = NodeFiles::new();
         files.write("node0.pem", chain(presented));
@@ -83,7 +83,7 @@ fn open(options: &TlsOptions) -> Result<Tls, String> {
 }
 
 #[test]
-fn a_bundle_is_used_whole_or_refused() {
+fn a_file_with_several_cas_is_either_read_completely_or_refused() {
     let files = NodeFiles::new();
     let first = chain(&["company"]);
     let second = chain(&["p384"]);
@@ -178,7 +178,7 @@ fn a_refusal_names_the_file_the_cause_and_the_remedy() {
 }
 
 #[test]
-fn a_ca_of_another_tool_signs_and_revokes_or_is_refused() {
+fn a_ca_created_by_openssl_can_sign_and_revoke_unless_it_is_unsuitable() {
     let files_with_ca = |cas: &[&str], key: &str| {
         let files = NodeFiles::new();
         files.write("ca.pem", chain(cas));
@@ -248,7 +248,7 @@ fn a_certificate_is_loaded_as_soon_as_it_becomes_valid() {
     let mut params = CertificateParams::new(["10.0.0.1".into()]).unwrap();
     let not_before = SystemTime::now() + Duration::from_secs(2);
     params.not_before = not_before.into();
-    authority.sign("node0", params).unwrap();
+    authority.issue_unchecked("node0", params).unwrap();
     let mut is_loaded = [false; 2];
     while is_loaded != [true; 2] {
         for (index, node) in nodes.iter().enumerate() {

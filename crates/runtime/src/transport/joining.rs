@@ -1,7 +1,7 @@
 //! The join protocol: a new node asks members, at their peer ports, for its cluster and its number.
 //!
-//! The request is sent instead of a handshake. The answer contains a
-//! [`paxos_model::identity::JoinAnswer`].
+//! A join request is sent as the first frame of a connection, in place of a handshake. The answer
+//! contains a [`paxos_model::identity::JoinAnswer`].
 
 use crate::addresses::{Listeners, connect_by_name};
 use crate::identity::address_book::AddressBook;
@@ -21,54 +21,72 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
-/// The first field of a join request, where a handshake has its protocol version. No version has
-/// this number.
+/// The first field of a join request. A handshake has its protocol version in the same position,
+/// and no protocol version has this value, so the receiver can tell the two apart.
 const JOIN_REQUEST_TAG: u16 = u16::MAX;
 /// The initial timeout for one member's answer. It doubles while no member answers in time.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
-/// The pause between two rounds of requests.
+/// The pause between two rounds of join requests.
 const PAUSE: Duration = Duration::from_millis(250);
-/// How long a node keeps asking if its number is taken, since the members that answer may lag.
+/// How long a joining node keeps asking after it is told that its member has already started on
+/// another disk. The members that answer may lag, and not yet know that it was added again.
 const NUMBER_TAKEN_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a node tries to join before it gives up.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
-/// The minimum time for which a node that restores alone looks for the other initial members.
+/// The minimum time for which a node that restores a snapshot by itself checks whether other
+/// initial members are running.
 const INITIAL_MEMBERS_TIMEOUT: Duration = Duration::from_secs(2);
-/// How many requests a node answers concurrently before it has started.
+/// How many join requests a node answers concurrently before it has started.
 const CONCURRENT_REQUESTS_MAX: usize = 16;
 
 /// A member's answer to a join request.
 #[derive(Serialize, Deserialize)]
 struct JoinResponse {
-    vacancy: JoinAnswer,
+    join_answer: JoinAnswer,
     cluster: String,
     /// The hosts of members, which their certificates must name.
     hosts: BTreeMap<u64, String>,
 }
 
-/// A join request. The order of the fields is that on the wire.
+/// Identifies the sender of a join request as one of the initial members of a cluster.
+#[derive(Clone, Copy, Debug)]
+pub struct InitialMemberId {
+    /// The digest of the sender's list of initial members, or 0 if it is not one of them.
+    members_digest: u64,
+    /// The sender's node number in its list of initial members.
+    number: u64,
+}
+
+impl InitialMemberId {
+    /// Creates the ID of node `number` in the list of initial members that has `members_digest`.
+    pub fn new(members_digest: u64, number: u64) -> InitialMemberId {
+        InitialMemberId { members_digest, number }
+    }
+}
+
+/// A join request. The fields are serialized in this order, which must not change.
 #[derive(Serialize, Deserialize)]
 pub(super) struct JoinRequest {
-    /// The peer address whose member the sender asks for.
+    /// The peer address to look up: the sender asks which member has this address.
     pub(super) address: String,
     /// The digest of the sender's list of initial members, or 0 if it is not one of them.
     members_digest: u64,
-    /// The sender's node number in that list.
+    /// The sender's node number in its list of initial members.
     number: u64,
 }
 
 impl JoinRequest {
-    fn new(address: &str, (members_digest, number): (u64, u64)) -> JoinRequest {
-        JoinRequest { address: address.to_owned(), members_digest, number }
+    fn new(address: &str, sender: InitialMemberId) -> JoinRequest {
+        JoinRequest { address: address.to_owned(), members_digest: sender.members_digest, number: sender.number }
     }
 
     /// Returns a request whose sender does not claim to be an initial member.
-    fn about(address: &str) -> JoinRequest {
-        JoinRequest::new(address, (0, 0))
+    fn anonymous(address: &str) -> JoinRequest {
+        JoinRequest::new(address, InitialMemberId::new(0, 0))
     }
 }
 
-/// What a node needs to join.
+/// What a new node must know to join a running cluster.
 #[derive(Debug)]
 pub struct JoinInfo {
     /// The name of the cluster.
@@ -77,7 +95,8 @@ pub struct JoinInfo {
     pub cluster_id: u64,
     /// The number of the node.
     pub node: u64,
-    /// The hosts of members.
+    /// The hosts of the members, by node number. Their certificates are checked against these
+    /// hosts.
     pub hosts: BTreeMap<u64, String>,
 }
 
@@ -88,33 +107,39 @@ pub(super) fn decode_request(frame: &[u8]) -> Option<JoinRequest> {
 }
 
 /// Returns this node's encoded answer to a join request.
-pub(super) fn answer(request: &JoinRequest, book: &AddressBook, pins: &Pins) -> Vec<u8> {
+pub(super) fn encode_answer(request: &JoinRequest, book: &AddressBook, pins: &Pins) -> Vec<u8> {
     let JoinRequest { address, members_digest, number } = request;
-    let is_initial_member = *members_digest == pins.roster.founders() && *members_digest != 0;
+    let is_initial_member = *members_digest == pins.roster.initial_members_digest() && *members_digest != 0;
     let initial_member = is_initial_member.then(|| (*number as usize).into());
-    let vacancy = pins.apply(|identity, view| identity.vacancy(address, initial_member, view));
+    let join_answer = pins.apply(|identity, view| identity.vacancy(address, initial_member, view));
     let own_host =
         pins.roster.host(book.me.from, book).or_else(|| Some(split(&pins.roster.own_address())?.0.to_owned()));
     let encode_with = |mut hosts: BTreeMap<u64, String>| {
         hosts.extend(own_host.clone().map(|host| (book.me.from, host)));
-        let answer = JoinResponse { vacancy: vacancy.clone(), cluster: book.me.cluster.clone(), hosts };
+        let answer = JoinResponse { join_answer: join_answer.clone(), cluster: book.me.cluster.clone(), hosts };
         postcard::to_stdvec(&answer).expect("an answer can be serialized")
     };
     let whole = pins.tls.as_ref().map(|_| encode_with(pins.roster.hosts(book)));
-    // If the other hosts do not fit, omit them. The new node learns them when this node dials it.
+    // If the answer is too long with the hosts of the other members, omit them. The new node learns
+    // them when this node dials it.
     whole.filter(|bytes| bytes.len() <= HELLO_MAX).unwrap_or_else(|| encode_with(BTreeMap::new()))
 }
 
 fn peer_tls(config: &Options, own: &str) -> Result<Option<Tls>, String> {
-    config.serving.peer_tls.clone().map(|(options, rules)| tls::open(config, (&options, rules), 0, own)).transpose()
+    config.serving.peer_tls.clone().map(|(options, rules)| tls::open(config, &options, rules, 0, own)).transpose()
 }
 
-async fn ask(member: &str, request: JoinRequest, tls: Option<&Tls>, config: &Options) -> Result<JoinResponse, String> {
+async fn send_join_request(
+    member: &str,
+    request: JoinRequest,
+    tls: Option<&Tls>,
+    config: &Options,
+) -> Result<JoinResponse, String> {
     let stream = connect_by_name(member, config.serving.peer_source).await.map_err(|error| error.to_string())?;
-    ask_on(stream, member, request, tls).await
+    send_join_request_on(stream, member, request, tls).await
 }
 
-async fn ask_on(
+async fn send_join_request_on(
     stream: TcpStream,
     member: &str,
     request: JoinRequest,
@@ -130,18 +155,18 @@ async fn ask_on(
     let request = postcard::to_stdvec(&(JOIN_REQUEST_TAG, request)).expect("a join request can be serialized");
     write(&mut stream, &request).await.map_err(|error| describe_io_error(&error))?;
     let answer = read(&mut stream, Seal::NONE, HELLO_MAX).await.ok();
-    let not_a_node = "it does not answer as a node of this store does. It may be etcd, with which this store forms no \
-                   cluster, or differ in its use of TLS, or refuse the certificate for peers";
+    let not_a_node = "it does not answer the join request. It may be an etcd server, which cannot be in one cluster \
+        with this node. Or its TLS settings differ from this node's, or it refuses this node's peer certificate";
     answer.and_then(|answer| postcard::from_bytes(&answer).ok()).ok_or_else(|| not_a_node.into())
 }
 
-/// Asks `members` for the cluster and the number of the node that has one of the peer addresses
-/// `own`. Uses the peer certificates of `config`. For an initial member, `initial_member` holds the
-/// digest of the list of initial members and the node's number in that list.
+/// Asks the nodes at the addresses `members` for their cluster's name and ID, and for this node's
+/// number. They look the number up by `own`, this node's peer addresses. Uses the peer certificates
+/// of `config`.
 pub async fn find_join_info(
     members: &[String],
     own: &[String],
-    initial_member: (u64, u64),
+    initial_member: InitialMemberId,
     config: &Options,
 ) -> Result<JoinInfo, String> {
     let first = own.first().ok_or("the node has no address for peers")?;
@@ -153,14 +178,18 @@ pub async fn find_join_info(
     loop {
         let asked_at = Instant::now();
         let asked = questions.iter().map(async |(member, own)| {
-            timeout(answer_timeout, ask(member, JoinRequest::new(own, initial_member), tls.as_ref(), config)).await
+            timeout(
+                answer_timeout,
+                send_join_request(member, JoinRequest::new(own, initial_member), tls.as_ref(), config),
+            )
+            .await
         });
         let mut reasons = Vec::new();
         let mut answers = Vec::new();
         for ((member, own), answer) in questions.iter().zip(join_all(asked).await) {
             let answer = answer.unwrap_or_else(|_| Err("no answer in time".into()));
             reasons.push(match &answer {
-                Ok(JoinResponse { vacancy: JoinAnswer::Unmet { others, .. }, .. }) => format!(
+                Ok(JoinResponse { join_answer: JoinAnswer::Unmet { others, .. }, .. }) => format!(
                     "{member} has never seen this initial member, but all {} other members must confirm that. If one \
                      is down, start it. If members were added since, remove this member and add it again",
                     others.len()
@@ -176,9 +205,10 @@ pub async fn find_join_info(
         if answers.is_empty() && asked_at.elapsed() >= answer_timeout {
             answer_timeout = (2 * answer_timeout).min(JOIN_TIMEOUT / 4);
         }
-        let taken = match JoinAnswer::combine(&Vec::from_iter(answers.iter().map(|answer| answer.vacancy.clone()))) {
+        let taken = match JoinAnswer::combine(&Vec::from_iter(answers.iter().map(|answer| answer.join_answer.clone())))
+        {
             JoinAnswer::Open(node, cluster_id) => {
-                let is_from_that_cluster = |answer: &JoinResponse| match answer.vacancy {
+                let is_from_that_cluster = |answer: &JoinResponse| match answer.join_answer {
                     JoinAnswer::Open(_, id) | JoinAnswer::Unmet { place: (_, id), .. } => id == cluster_id,
                     JoinAnswer::Taken(_) | JoinAnswer::Unknown => false,
                 };
@@ -210,11 +240,13 @@ pub async fn find_join_info(
 /// Returns an address among `others` at which a node of the cluster of `config` answers, if one
 /// answers soon.
 ///
-/// Meanwhile this node, which has the address `own` and has not started, answers join requests on
-/// its `listeners`. So nodes that ask at the same time find each other.
+/// While it asks, this node also answers join requests on its `listeners`, although it has not
+/// started. So two nodes that ask at the same time find each other. `own` is this node's peer
+/// address.
 pub async fn find_initial_member(
     others: &[String],
-    (own, listeners): (&str, &Listeners),
+    own: &str,
+    listeners: &Listeners,
     config: &Options,
 ) -> Result<Option<String>, String> {
     if others.is_empty() {
@@ -222,7 +254,7 @@ pub async fn find_initial_member(
     }
     let tls = peer_tls(config, own)?;
     let until_found = async |other: &String| {
-        while !ask(other, JoinRequest::about(own), tls.as_ref(), config)
+        while !send_join_request(other, JoinRequest::anonymous(own), tls.as_ref(), config)
             .await
             .is_ok_and(|it| it.cluster == config.cluster)
         {
@@ -234,15 +266,17 @@ pub async fn find_initial_member(
     let ask_once = async |other: &String| {
         let stream =
             timeout(INITIAL_MEMBERS_TIMEOUT, connect_by_name(other, config.serving.peer_source)).await.ok()?.ok()?;
-        let answer = timeout(2 * ANSWER_TIMEOUT, ask_on(stream, other, JoinRequest::about(own), tls.as_ref())).await;
+        let answer =
+            timeout(2 * ANSWER_TIMEOUT, send_join_request_on(stream, other, JoinRequest::anonymous(own), tls.as_ref()))
+                .await;
         (answer.ok()?.ok()?.cluster == config.cluster).then(|| other.clone())
     };
     let asked_once = async { tokio::join!(join_all(others.iter().map(ask_once)), sleep(INITIAL_MEMBERS_TIMEOUT)).0 };
     tokio::select! {
-            (found, ..) = select_all(others.iter().map(|other| Box::pin(until_found(other)))) => Ok(Some(found)),
-    why = answer_before_start(own, listeners, config, tls.as_ref()) => Err(why),
-            found = asked_once => Ok(found.into_iter().flatten().next()),
-        }
+        (found, ..) = select_all(others.iter().map(|other| Box::pin(until_found(other)))) => Ok(Some(found)),
+        why = answer_before_start(own, listeners, config, tls.as_ref()) => Err(why),
+        found = asked_once => Ok(found.into_iter().flatten().next()),
+    }
 }
 
 /// Answers join requests with `Unknown`, for a node that has not started. Returns only when it can
@@ -255,11 +289,12 @@ async fn answer_before_start(own: &str, listeners: &Listeners, config: &Options,
         };
         decode_request(&read(&mut stream, Seal::NONE, HELLO_MAX).await.ok()?)?;
         let answer =
-            JoinResponse { vacancy: JoinAnswer::Unknown, cluster: config.cluster.clone(), hosts: BTreeMap::new() };
+            JoinResponse { join_answer: JoinAnswer::Unknown, cluster: config.cluster.clone(), hosts: BTreeMap::new() };
         write(&mut stream, &postcard::to_stdvec(&answer).ok()?).await.ok()
     };
     let callers = stream::unfold((), async |()| Some((listeners.accept().await.ok()?.0, ())));
-    // The timeout keeps a silent connection from occupying one of the places for ever.
+    // The timeout keeps a silent connection from counting against the limit on concurrent requests
+    // for ever.
     callers
         .for_each_concurrent(CONCURRENT_REQUESTS_MAX, async |stream| {
             _ = timeout(JOIN_TIMEOUT / 4, answer(stream)).await
@@ -268,23 +303,27 @@ async fn answer_before_start(own: &str, listeners: &Listeners, config: &Options,
     format!("cannot accept connections at {own}")
 }
 
-/// Waits until each of the other initial `members` has answered, and returns whether the cluster
-/// is new to all of them. It returns false as soon as one shows that it is not.
+/// Asks each of the other initial `members` whether this node may take part in a bootstrap, and
+/// waits until all have answered. Returns true if each of them either has no cluster yet, or has
+/// bootstrapped and is still waiting for this node. Returns false as soon as one answers otherwise.
 ///
-/// This node has the address `own`. `initial_member` is as for [`find_join_info`]. Meanwhile the
-/// node answers the others on its `listeners`. The result can only prevent a bootstrap that the
-/// operator has allowed: the rules of [`paxos_model::identity`] still apply to one that goes ahead.
+/// `own` is this node's peer address. While it asks, the node answers the other members on its
+/// `listeners`. A result of false prevents the bootstrap, but true does not bypass any check: the
+/// rules of [`paxos_model::identity`] still apply.
 pub async fn is_new_to_all(
     members: &[String],
-    (own, listeners): (&str, &Listeners),
-    initial_member: (u64, u64),
+    own: &str,
+    listeners: &Listeners,
+    initial_member: InitialMemberId,
     config: &Options,
 ) -> Result<bool, String> {
     let tls = peer_tls(config, own)?;
     let is_new_to = async |member: &String| {
         // Ask the member about its own address: only a node that belongs to a cluster knows it.
-        let of_itself = ask(member, JoinRequest::about(member), tls.as_ref(), config).await?.vacancy;
-        Ok(match ask(member, JoinRequest::new(own, initial_member), tls.as_ref(), config).await?.vacancy {
+        let of_itself =
+            send_join_request(member, JoinRequest::anonymous(member), tls.as_ref(), config).await?.join_answer;
+        let response = send_join_request(member, JoinRequest::new(own, initial_member), tls.as_ref(), config).await?;
+        Ok(match response.join_answer {
             // The others have already bootstrapped, and are waiting for this node.
             JoinAnswer::Unmet { .. } => true,
             JoinAnswer::Unknown => of_itself == JoinAnswer::Unknown,
@@ -309,7 +348,7 @@ pub async fn is_new_to_all(
     };
     let answers = FuturesUnordered::from_iter(members.iter().map(until_answered));
     tokio::select! {
-            is_new = answers.all(std::future::ready) => Ok(is_new),
-    why = answer_before_start(own, listeners, config, tls.as_ref()) => Err(why),
-        }
+        is_new = answers.all(std::future::ready) => Ok(is_new),
+        why = answer_before_start(own, listeners, config, tls.as_ref()) => Err(why),
+    }
 }

@@ -44,5 +44,5 @@ pub use {
     crate::identity::roster::Roster, crate::transport::probe::answers, crate::transport::probe::has_quorum,
 };
 
-// The names that these types have in the first release.
+// Aliases for compatibility: the first release exported these types under these names.
 pub use {AddressBook as Book, PeerQueues as Lanes};

@@ -87,9 +87,9 @@ impl<M: Hosted> Network<M> {
                 dropped("too_large", format_args!("a message to a peer has more than {MESSAGE_MAX} bytes"));
                 continue;
             };
-            // A promise never goes by UDP. A datagram identifies its receiver only by node number,
-            // so a late promise could reach a disk that has replaced the candidate's, and let it
-            // lead in the same ballot.
+            // A promise is never sent by UDP. A datagram identifies its receiver only by node
+            // number. If the candidate's disk were replaced, a delayed promise could reach the node
+            // on its new disk, and let it lead a second time in the same ballot.
             let is_promise = matches!(message, Message::Promise { .. });
             let length = encoded.len();
             let report = report.filter(|_| Report::goes_with::<M>(&message));

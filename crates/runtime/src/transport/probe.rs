@@ -13,8 +13,8 @@ use stateright::actor::Id;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// How long a peer may take to accept a connection, and again to answer. It allows for one lost
-/// SYN.
+/// The timeout for connecting to a peer, and separately for its answer to the handshake. It is long
+/// enough for TCP to resend one lost SYN.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
 
 async fn probe(node: u64, address: String, book: &AddressBook, pins: &Pins) -> Result<Handshake, String> {
@@ -54,8 +54,9 @@ pub async fn has_quorum(members: &[(Id, Role)], book: &AddressBook, pins: &Pins)
     true
 }
 
-/// Whether the previous run of the dialing `peer` still answers, which proves that one of the two
-/// is a copy.
+/// Checks whether the previous process of `peer`, which has just dialed this node after a restart,
+/// still answers. If so, two processes have the same disk ID, so one of them runs on a copy of the
+/// data directory.
 pub(crate) async fn rival_answers(peer: &Handshake, book: &AddressBook, pins: &Pins) -> bool {
     let node = peer.hello.from;
     let greeting = peer.greeting();

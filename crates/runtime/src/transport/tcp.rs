@@ -51,19 +51,22 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// lost reply leads to a quick retry. It doubles after each attempt that times out, up to
 /// [`HANDSHAKE_TIMEOUT`], so that a slow peer is still reached. Any other outcome resets it.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
-/// This many round trips, as measured on the last connection, are added to that timeout.
+/// The number of round trips, as measured on the last connection, that are added to
+/// [`ANSWER_TIMEOUT`].
 const HANDSHAKE_ROUND_TRIPS: u32 = 3;
 /// The first pause between two attempts to connect. It doubles up to [`BACKOFF_MAX`].
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
-/// After this time without a message, an empty frame shows the peer that the connection is alive.
+/// If nothing was sent for this long, the node sends an empty frame to show the peer that the
+/// connection is alive.
 const IDLE: Duration = Duration::from_secs(10);
 /// The most incoming connections that may be open before their handshake is complete. When another
 /// one arrives, the oldest of them is closed.
 pub const STRANGERS_MAX: usize = 32;
-/// About this many bytes are gathered for one write.
+/// The approximate number of bytes of queued messages that are combined into one write.
 const WRITE_BYTES: usize = 256 << 10;
-/// The first bytes of a gRPC request and of a request to etcd's JSON gateway.
+/// The first bytes of a gRPC request and of a request to etcd's JSON gateway. They identify a
+/// client that has connected to the peer port by mistake.
 const CLIENT_REQUESTS: [&[u8; 8]; 2] = [b"PRI * HT", b"POST /v3"];
 
 /// Starts a queue and a sending task for each peer.
@@ -97,11 +100,11 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
         let (why, moved_to) = match dial(call, &mut name, reached_at, time, &book, &pins).await {
             Ok(PeerConnection { stream, peer, at, failed }) => {
                 answer_timeout = ANSWER_TIMEOUT;
-                reasons.connected();
+                reasons.mark_connected();
                 reached_at = Some(at);
                 queue.connected_address.store(reached_at);
                 if !failed.is_empty() {
-                    tracing::info!(node, %address, why = %failed.join("; "), "not every address of this node works");
+                    tracing::info!(node, %address, why = %failed.join("; "), "some addresses of this peer do not work");
                 }
                 tracing::info!(node, %address, %at, "connected");
                 let begun = Instant::now();
@@ -146,8 +149,9 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
             }
             Err(DialFailure { why, timed_out }) => {
                 failures.increment(1);
-                // A distant peer that has paused because of this node must also receive the next
-                // handshake, so allow twice the time that this attempt took.
+                // Allow the next attempt twice the time that this one took. A distant peer may have
+                // paused itself because of this node's handshakes, and stays paused only while they
+                // keep arriving.
                 answer_timeout = (2 * if timed_out { answer_timeout } else { dialed_at.elapsed() })
                     .clamp(ANSWER_TIMEOUT, HANDSHAKE_TIMEOUT);
                 (why, pins.roster.address_after(node, &address, &book))
@@ -341,7 +345,10 @@ pub async fn listen<M: Hosted>(
             let _ = evicted.await;
             dropped(
                 "strangers",
-                format_args!("one of {STRANGERS_MAX} connections without a handshake was closed for a new one"),
+                format_args!(
+                    "{STRANGERS_MAX} connections have not completed their handshake, so the oldest was \
+                    closed for a new one"
+                ),
             );
         }
     }
@@ -392,8 +399,9 @@ async fn receive<M: Hosted>(
     Some((refused.rejection(&peer.hello).name(), book.explain(&refused, &peer.hello, &pins)))
 }
 
-/// Hands the messages of an admitted peer to the node loop, until a frame is faulty, the peer is
-/// refused, or the connection ends.
+/// Passes the messages of an admitted peer to the node loop. Returns `Some(Ok(_))` with the reason
+/// if a frame or the peer's certificate is invalid, `Some(Err(_))` if the peer is no longer
+/// admitted, and `None` if the connection ends.
 async fn receive_frames<M: Hosted>(
     stream: Secured<TcpStream>,
     handshake: &Handshake,
@@ -408,14 +416,15 @@ async fn receive_frames<M: Hosted>(
     let received_bytes = metrics::counter!("paxos_peer_received_bytes_total", group::labels(&[]));
     let mut stream = BufReader::with_capacity(WRITE_BYTES, stream);
     loop {
-        let observe = |sizes, waited, now| links.arrived(id(peer), sizes, waited, now);
+        let observe = |bytes, length, waited, now| links.arrived(id(peer), bytes, length, waited, now);
         body = match read_observed(&mut stream, seal, MESSAGE_MAX, body, observe).await {
             Ok(body) => body,
             Err(error) if error.kind() == io::ErrorKind::InvalidData => return Some(Ok(("frame", error.to_string()))),
             Err(_) => return None,
         };
-        // If the settings have changed, check the peer again before delivering its message. The
-        // message may answer the step that applied the new settings.
+        // If the cluster settings have changed, check that the peer is still admitted before
+        // delivering its message. The message may be a reply to something that this node sent when
+        // it applied the new settings, so it must be checked against them.
         if log.has_changed().unwrap_or(false) {
             log.mark_unchanged();
             if let Err(refused) = book.would_admit(&handshake.greeting(), &pins) {
@@ -436,7 +445,8 @@ async fn receive_frames<M: Hosted>(
             }
             continue;
         }
-        // A side frame that is damaged or has an unknown tag is not a valid message either.
+        // A link probe or delegation frame that is damaged or has an unknown tag also ends up here,
+        // and fails to decode as a message.
         let Some(envelope) = codec::decode_envelope::<M>(&body) else {
             return Some(Ok(("undecodable", format!("a frame of {} bytes is not a valid message", body.len()))));
         };
@@ -477,14 +487,16 @@ async fn accept_handshake(
         _ => true,
     };
     let chain = stream.certificates();
-    // Called after the other checks, so that only a peer that needs it depends on a name server.
+    // Checks the certificate against the caller's IP address. This may need a DNS lookup, so it is
+    // called only after the other certificate checks have failed.
     let certifies_caller = async |host: Option<&str>| match (&pins.tls, &chain) {
         (Some(tls), Some(chain)) => tls.certifies_caller(chain, caller, host).await,
         _ => false,
     };
     if let Some(question) = joining::decode_request(&hello) {
         let address = &question.address;
-        // A node that asks whether this one has a cluster names this node's address.
+        // An initial member that checks whether this node already has a cluster asks about this
+        // node's address instead of its own, so its certificate need not name that address.
         let asks_about_this_node = *address == pins.roster.own_address();
         let host = split(address).map(|(host, _)| host);
         if !asks_about_this_node && !certifies_host(&stream, address) && !certifies_caller(host).await {
@@ -493,7 +505,7 @@ async fn accept_handshake(
                 format!("it asks to join at {address:?}, which its certificate does not name"),
             ));
         }
-        return write(&mut stream, &joining::answer(&question, book, pins)).await.map(|()| None).map_err(fault);
+        return write(&mut stream, &joining::encode_answer(&question, book, pins)).await.map(|()| None).map_err(fault);
     }
     let peer =
         Handshake::read(&hello).ok_or_else(|| ("introduction", "its first frame is not a handshake".to_owned()))?;
@@ -507,7 +519,8 @@ async fn accept_handshake(
         _ => true,
     };
     let mut name_check = book.check_names(hello, peer.advertised.cluster_id != 0, pins);
-    // The log forgets the host of a removed node, which must still learn of its removal.
+    // The log no longer has the host of a removed node, so that node's certificate fails the check
+    // above. It must still be told that it was removed.
     let is_removed = !is_certified
         && name_check.is_ok()
         && certifies_host(&stream, &peer.advertised.address)
@@ -519,8 +532,8 @@ async fn accept_handshake(
         name_check = Err(Rejection::Certificate(hello.from));
     }
     let has_same_cluster_name = (hello.protocol, &hello.cluster) == (book.me.protocol, &book.me.cluster);
-    let peer_digest = peer.founders;
-    let own_digest = pins.roster.founders();
+    let peer_digest = peer.initial_members_digest;
+    let own_digest = pins.roster.initial_members_digest();
     let has_other_initial_members = peer_digest != 0 && own_digest != 0 && peer_digest != own_digest;
     let is_other_restore = are_different_restores(&hello.cluster, &book.me.cluster);
     if is_other_restore || (has_same_cluster_name && has_other_initial_members) {
@@ -531,8 +544,9 @@ async fn accept_handshake(
         log_throttle::warn("a node of another cluster tries to connect", "founders", why);
         name_check = Err(Rejection::Namesake(hello.cluster.clone()));
     }
-    // Only initial members that `paxos-etcd` started have a digest. Their cluster is named after a
-    // token, which stays in their flags after a restore or a recovery has renamed the cluster.
+    // Only initial members that were started by `paxos-etcd` have a digest of the initial members.
+    // Their cluster name comes from the cluster token in their flags. A restore or a recovery
+    // renames the cluster, but their flags keep the old token.
     let is_renamed = own_digest != 0 && descends_from(&hello.cluster, !peer.predecessors.is_empty(), &book.me.cluster);
     if (has_same_cluster_name || is_renamed) && name_check.is_err() && !peer.is_probe() {
         let is_proven = certifies_host(&stream, &peer.advertised.address);
@@ -553,7 +567,8 @@ async fn accept_handshake(
         }
     };
     let verdict = checked.as_ref().map(drop).map_err(|refused| match refused.rejection(hello) {
-        // Nodes of the first release do not know the later reasons.
+        // Nodes of the first release cannot decode these rejections, so they are told that the
+        // protocol version differs.
         Rejection::Versions(..) | Rejection::Level(..) | Rejection::Removed(_) | Rejection::Namesake(_)
             if peer.versions == Versions::RELEASED =>
         {

@@ -1,7 +1,7 @@
 //! The thread that talks to peers.
 //!
-//! It is separate from the threads that serve clients. Encoding a large answer can occupy one of
-//! those for longer than an election timeout, and heartbeats would stay unread.
+//! It is separate from the threads that serve clients. Encoding a large answer can occupy a client
+//! thread for longer than an election timeout, and heartbeats would stay unread meanwhile.
 
 use crate::node::thread_spawn_error;
 use crate::telemetry::group;

@@ -30,7 +30,7 @@ const RECEIVED_MAX: usize = 65_507;
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a look-up may hold up the messages for the peer.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
-/// The pause after a receive error.
+/// The pause after receiving a datagram has failed.
 const PAUSE: Duration = Duration::from_millis(20);
 /// The largest `Hello` in a datagram, in bytes. The cluster's name takes up to 64 bytes, and the
 /// numeric fields take up to 56.
@@ -127,7 +127,7 @@ pub async fn listen<M: Hosted>(socket: Arc<UdpSocket>, book: Arc<AddressBook>, p
 /// Why a datagram was dropped: a label for metrics, and a sentence for the log.
 type DropReason = (&'static str, String);
 
-fn fault(reason: &'static str, why: &str) -> impl FnOnce() -> DropReason {
+fn drop_reason(reason: &'static str, why: &str) -> impl FnOnce() -> DropReason {
     move || (reason, why.to_owned())
 }
 
@@ -139,24 +139,25 @@ fn deliver_datagram<M: Hosted>(
     node: &NodeHandle<M>,
     received: &metrics::Counter,
 ) -> Result<(), DropReason> {
-    let (header, body) = datagram.split_first_chunk::<HEADER>().ok_or_else(fault("frame", "it is too short"))?;
-    let altered = fault("frame", "the checksum of its length does not match");
+    let (header, body) = datagram.split_first_chunk::<HEADER>().ok_or_else(drop_reason("frame", "it is too short"))?;
+    let altered = drop_reason("frame", "the checksum of its length does not match");
     let (length, checksum) = codec::header(Seal::NONE, *header).ok_or_else(altered)?;
     if length != body.len() || Seal::NONE.checksum(body) != checksum {
-        return Err(fault("frame", "its checksum does not match")());
+        return Err(drop_reason("frame", "its checksum does not match")());
     }
     let introduction = postcard::take_from_bytes::<Hello>(body);
-    let (hello, message) = introduction.map_err(|_| fault("introduction", "it does not begin with a handshake")())?;
+    let (hello, message) =
+        introduction.map_err(|_| drop_reason("introduction", "it does not begin with a handshake")())?;
     let src = book.check(&hello, pins).and_then(|src| pins.versions.admit_datagram(hello.from).map(|()| src));
     let src = src.map_err(|rejection| (rejection.name(), book.explain(&Refused::Outright(rejection), &hello, pins)))?;
     received.increment(message.len() as u64);
     let envelope =
-        codec::decode_envelope::<M>(message).ok_or_else(fault("undecodable", "its message cannot be decoded"))?;
-    node.links.arrived(src, (message.len(), message.len()), Duration::ZERO, Instant::now().into_std());
+        codec::decode_envelope::<M>(message).ok_or_else(drop_reason("undecodable", "its message cannot be decoded"))?;
+    node.links.arrived(src, message.len(), message.len(), Duration::ZERO, Instant::now().into_std());
     let is_ignored = has_incomparable_digests::<M>(&envelope.0, || pins.versions.of(hello.from).digests);
     if is_ignored || node.deliver_envelope(src, envelope, true) {
         Ok(())
     } else {
-        Err(fault("inputs_full", "the node's queue of incoming messages is full")())
+        Err(drop_reason("inputs_full", "the node's queue of incoming messages is full")())
     }
 }

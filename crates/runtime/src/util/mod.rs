@@ -4,10 +4,14 @@ pub(crate) mod mutex;
 pub mod private_files;
 pub mod strict_json;
 
-/// Returns this crate's `src` directory. It must be searched for, because the unit tests are also
-/// compiled as a part of the package `paxos-tests`.
+/// Returns this crate's `src` directory. Searches upwards from `CARGO_MANIFEST_DIR`, because the
+/// unit tests are also compiled as a part of the package `paxos-tests`, which has another
+/// directory.
 #[cfg(test)]
 pub(crate) fn source_directory() -> std::path::PathBuf {
     let above = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).ancestors();
-    above.map(|it| it.join("crates/runtime/src")).find(|it| it.is_dir()).expect("the sources are there")
+    above
+        .map(|it| it.join("crates/runtime/src"))
+        .find(|it| it.is_dir())
+        .expect("the workspace contains crates/runtime/src")
 }

@@ -2,8 +2,8 @@
 
 use std::sync::{MutexGuard, PoisonError};
 
-/// Wraps the standard mutex. Unlike that of `parking_lot`, it is `RefUnwindSafe`, which the
-/// released types that contain it must remain.
+/// Wraps the standard mutex, and ignores poisoning. The mutex of `parking_lot` is no alternative:
+/// it is not `RefUnwindSafe`, and the public types that contain this mutex must keep that trait.
 #[derive(Debug, Default)]
 pub(crate) struct Mutex<T>(std::sync::Mutex<T>);
 

@@ -9,7 +9,7 @@
 //! only once it is complete. A pipe, a FIFO, a device or `-` (the standard output) is written to
 //! directly, and never replaced by a file.
 
-#![allow(clippy::disallowed_types, reason = "this is where files are")]
+#![allow(clippy::disallowed_types, reason = "this module wraps the file system calls")]
 
 use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, DirEntry, File, Metadata, OpenOptions, Permissions};
@@ -21,16 +21,16 @@ use tempfile::NamedTempFile;
 const FILE_MODE: u32 = 0o600;
 const DIRECTORY_MODE: u32 = 0o700;
 /// The permission bits of the group and of others.
-const OTHERS: u32 = 0o077;
-/// The permission bit of directories that everybody uses, such as `/tmp`.
-const STICKY: u32 = 0o1000;
+const GROUP_AND_OTHERS_BITS: u32 = 0o077;
+/// The sticky bit, which marks a directory that all users share, such as `/tmp`.
+const STICKY_BIT: u32 = 0o1000;
 
 /// The prefix of the temporary name of a [`NewFile`].
 const TEMPORARY_PREFIX: &str = ".new-";
 const TEMPORARY_SUFFIX: &str = ".part";
 
-/// Whether `name` is that of a [`NewFile`] before its rename. A killed process leaves such a file
-/// behind, and nothing depends on it.
+/// Returns whether `name` is the temporary name that a [`NewFile`] has until it is complete. A
+/// killed process leaves such a file behind, and nothing depends on the file.
 #[doc(hidden)]
 pub fn is_unfinished(name: &OsStr) -> bool {
     name.to_str().is_some_and(|name| name.starts_with(TEMPORARY_PREFIX) && name.ends_with(TEMPORARY_SUFFIX))
@@ -53,8 +53,8 @@ pub fn create_directory(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Opens the file `path` of a data directory with `options`, which may create it. The file is
-/// private afterwards, even if it existed.
+/// Opens or creates the file `path` in a data directory, according to `options`. Afterwards only
+/// the file's owner may access it, even if it existed with wider permissions.
 pub fn open(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
     let file = options.mode(FILE_MODE).open(path)?;
     make_private(&file, path)?;
@@ -62,8 +62,8 @@ pub fn open(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
 }
 
 /// Makes existing files in the directory `path` private: only the owner of the directory may use
-/// them. `ours` selects the files by name. If the directory contains nothing else, it is made
-/// private too, unless it is a shared one such as `/tmp`.
+/// them. Only files for whose names `ours` returns true are changed. If the directory contains no
+/// other files, it is made private too, unless all users share it, like `/tmp`.
 ///
 /// This repairs files that an earlier release or another user created. Files that this process may
 /// not change stay as they are.
@@ -77,7 +77,8 @@ pub fn adopt(path: &Path, ours: impl Fn(&str) -> bool) -> io::Result<()> {
             && let Ok(file) = File::open(entry.path())
         {
             match make_private(&file, &entry.path()) {
-                // Several nodes may write their traces here, and each deletes its oldest files.
+                // The file may have been deleted meanwhile: several nodes may write their traces to
+                // this directory, and each deletes its oldest files.
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
                 made => made?,
             }
@@ -85,8 +86,8 @@ pub fn adopt(path: &Path, ours: impl Fn(&str) -> bool) -> io::Result<()> {
     }
     let directory = File::open(path)?;
     let mode = directory.metadata()?.mode();
-    if has_only_our_files && mode & OTHERS != 0 && mode & STICKY == 0 {
-        // Only the owner may do this.
+    if has_only_our_files && mode & GROUP_AND_OTHERS_BITS != 0 && mode & STICKY_BIT == 0 {
+        // Ignore a failure: only the directory's owner may change its mode.
         let _ = directory.set_permissions(Permissions::from_mode(DIRECTORY_MODE));
     }
     Ok(())
@@ -111,8 +112,9 @@ fn make_private(file: &File, path: &Path) -> io::Result<()> {
     if !is_here || !opened.is_file() || opened.nlink() > 1 {
         return Ok(());
     }
-    if opened.mode() & OTHERS != 0 {
-        // Only the owner may do this, and not on every file system.
+    if opened.mode() & GROUP_AND_OTHERS_BITS != 0 {
+        // Ignore a failure: only the file's owner may change its mode, and some file systems do not
+        // support modes.
         let _ = file.set_permissions(Permissions::from_mode(FILE_MODE));
     }
     copy_owner(file, &fs::metadata(directory_of(path))?);
@@ -143,25 +145,25 @@ pub struct NewFile {
 impl NewFile {
     /// Creates a temporary file that will become `path` in a data directory.
     pub fn in_data_directory(path: &Path) -> io::Result<NewFile> {
-        let file = NewFile::beside(path)?;
+        let file = NewFile::create_temporary_for(path)?;
         copy_owner(file.as_file(), &fs::metadata(directory_of(path))?);
         Ok(file)
     }
 
-    /// Creates a temporary file that will become `path`, which a user has named. If it replaces a
-    /// file, it gets the owner of that file.
+    /// Creates a temporary file that will be renamed to `path`, a path given by the user. If a file
+    /// already exists there, the new file gets the same owner.
     #[doc(hidden)]
     pub fn at_user_path(path: &Path) -> io::Result<NewFile> {
         // Keep a symbolic link, and replace the file that it points to.
         let path = fs::canonicalize(path).unwrap_or_else(|_| path.into());
-        let file = NewFile::beside(&path)?;
+        let file = NewFile::create_temporary_for(&path)?;
         if let Ok(replaced) = path.symlink_metadata() {
             copy_owner(file.as_file(), &replaced);
         }
         Ok(file)
     }
 
-    fn beside(path: &Path) -> io::Result<NewFile> {
+    fn create_temporary_for(path: &Path) -> io::Result<NewFile> {
         let temporary = tempfile::Builder::new()
             .prefix(TEMPORARY_PREFIX)
             .suffix(TEMPORARY_SUFFIX)
@@ -254,13 +256,13 @@ mod tests {
         fs::write(directory.join("of-the-operator"), "x").unwrap();
         let ours = |name: &str| name == "file";
         adopt(&directory, ours).unwrap();
-        assert_eq!((mode(&file), mode(&directory)), (0o600, 0o755), "somebody else uses the directory, too");
+        assert_eq!((mode(&file), mode(&directory)), (0o600, 0o755), "a directory with other files keeps its mode");
         fs::remove_file(directory.join("of-the-operator")).unwrap();
         adopt(&directory, ours).unwrap();
         assert_eq!(mode(&directory), 0o700);
         fs::set_permissions(&directory, Permissions::from_mode(0o1777)).unwrap();
         adopt(&directory, ours).unwrap();
-        assert_eq!(mode(&directory), 0o777, "everybody uses it, though nobody else has a file there");
+        assert_eq!(mode(&directory), 0o777, "a sticky directory keeps its mode, even if it holds only our files");
         open(OpenOptions::new().create(true).write(true), &directory.join("another")).unwrap();
         assert_eq!(mode(&directory.join("another")), 0o600);
     }
@@ -273,7 +275,8 @@ mod tests {
             return;
         }
         let owner = |path: &Path| fs::symlink_metadata(path).unwrap().uid();
-        let [directory, elsewhere] = ["data", "elsewhere"].map(|name| root.path().join(name));
+        let directory = root.path().join("data");
+        let elsewhere = root.path().join("elsewhere");
         create_directory(&directory).unwrap();
         fs::write(&elsewhere, "of root").unwrap();
         symlink(&elsewhere, directory.join("link")).unwrap();

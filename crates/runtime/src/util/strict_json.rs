@@ -1,5 +1,6 @@
-//! Refuses JSON that serde would accept by guessing. serde also fills a struct from an array, in
-//! the order of the fields: it would read `["x", 9]` as `{"val": "x", "ver": 9}`.
+//! Deserializers that refuse ambiguous JSON which serde accepts by default. For example, serde
+//! fills a struct from an array, in the order of the fields: it would read `["x", 9]` as `{"val":
+//! "x", "ver": 9}`.
 
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{Error, MapAccess, Visitor};

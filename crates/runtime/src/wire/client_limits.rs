@@ -3,8 +3,8 @@
 //! Keys and values forwarded by a peer are untrusted. If an entry with an unstorable key entered
 //! the log, every node would stop when applying it, and again after each restart.
 //!
-//! A [`Payload`] for which there is no check here is refused. Commands are checked by the state
-//! machine: see [`Hosted::is_allowed`].
+//! A message is refused if this module has no check for its kind of [`Payload`]. Commands are
+//! checked by the state machine: see [`Hosted::is_allowed`].
 
 use crate::machine::Hosted;
 use paxos_model::replica::message::{Act, MessageOf, Operation, Payload, Properties};
@@ -76,7 +76,8 @@ fn is_snapshot_item_allowed<M: Hosted>(place: &SnapshotKeyOf<M>, item: &Snapshot
     match item {
         SnapshotItem::Item(item) => matches!(place, SnapshotKey::Item(place) if M::is_allowed_at(place, Some(item))),
         SnapshotItem::Settings(settings) => members_fit(settings),
-        // A remembered reply is stored under its operation's number, whatever keys it names.
+        // These items need no check. A cached reply is stored on disk under the ID of its
+        // operation, so the keys inside the reply never become disk keys.
         SnapshotItem::Session { .. } | SnapshotItem::Done(_) => true,
     }
 }

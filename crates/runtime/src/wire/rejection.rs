@@ -17,7 +17,8 @@ pub enum Rejection {
     Recipient(u64),
     /// The sender claims this node number, which is not a peer of the receiver.
     Sender(u64),
-    /// The sender, which has this number, has a different disk ID than at first contact.
+    /// The sender's disk ID (the ID of its data directory) differs from the one that the receiver
+    /// recorded when the two first connected. Holds the sender's node number.
     Store(u64),
     /// The two nodes share no protocol version. The flag is true if the sender of the `Hello`
     /// speaks the older versions. The string is the program version of the receiver, which rejects
@@ -26,7 +27,7 @@ pub enum Rejection {
     /// The sender of the `Hello` does not support the cluster's feature level. The number is that
     /// level. The string is the program version of the receiver, which rejects the `Hello`.
     Level(u32, String),
-    /// The sender, which has this number, was removed from the cluster.
+    /// The sender was removed from the cluster. Holds the sender's node number.
     Removed(u64),
     /// The sender belongs to another cluster that has the same name.
     Namesake(String),
@@ -107,10 +108,10 @@ impl fmt::Display for Rejection {
             ),
             Rejection::Store(node) => write!(
                 f,
-                "node {node} has another store than before: its disk was wiped, swapped or not mounted. If it was \
-                replaced, `kv member replace {node} HOST:PORT` gives it a new number. Or stop the node that refuses \
-                it, run `node replace` there, and start that node again. That node then accepts the new store as soon \
-                as no data can be lost"
+                "node {node} has another store than before: its disk was wiped, swapped or not mounted. If the \
+                disk was replaced, `kv member replace {node} HOST:PORT` gives the node a new number. Alternatively, \
+                stop the peer that refuses node {node}, run `node replace` on that peer, and start the peer again. \
+                The peer then accepts the new store as soon as no data can be lost"
             ),
         }
     }

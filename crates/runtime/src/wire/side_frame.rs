@@ -1,8 +1,8 @@
 //! Side frames: the messages between peers that are not variants of the replica's `Message`.
 //!
-//! `Message` is a released enum and cannot grow, so every new kind of message is a variant of
-//! [`SideFrame`]. This file lists the tags, and is the only one that encodes and decodes them.
-//! `docs/internals/recipes.md` has the steps for adding a variant.
+//! `Message` is part of the stable public API and cannot gain variants, so every new kind of
+//! message is a variant of [`SideFrame`]. This file lists the tags, and is the only one that
+//! encodes and decodes them. `docs/internals/recipes.md` has the steps for adding a variant.
 //!
 //! A side frame travels over TCP only. Its body is one tag byte, followed by the payload in
 //! postcard's encoding. The receiver ignores any bytes after the payload, so a later release may
@@ -26,23 +26,26 @@ use serde::{Deserialize, Serialize};
 const PROBE_TAG: u8 = 0x7f;
 const DELEGATION_TAG: u8 = 0x7e;
 
-/// The size limit of a delegation frame, including its tag. The largest batch of renewals takes
-/// less than half of it.
+/// The size limit of a [`SideFrame::Delegation`], in bytes, including its tag. The largest batch of
+/// lease renewals takes less than half of this limit.
 pub(crate) const DELEGATION_BYTES_MAX: usize = 64 << 10;
 
 /// A message between peers that the runtime handles itself, without passing it to the replica.
 ///
-/// Only delegations depend on the state machine `M`. The default serves for the other variants.
+/// Only the variant `Delegation` depends on the state machine `M`. Code that uses other variants
+/// can leave `M` at its default.
 #[derive(Debug, PartialEq)]
 pub(crate) enum SideFrame<M: Hosted = Kv> {
-    /// Measures the link. Sent only to peers whose handshake has `reads_probes`.
+    /// Measures the round trip time and the bandwidth of the link. Sent only to peers whose
+    /// handshake has `reads_probes`.
     Probe(Probe),
     /// Renews leases through the leader. Sent only to peers whose handshake has
     /// `reads_delegations`.
     Delegation(Delegation<M::Command, M::Reply>),
 }
 
-/// The request or the outcome of a delegated lease renewal. The layout is append-only.
+/// A follower's request that the leader renew leases on its behalf, or the leader's answer. Other
+/// releases read this type, so variants and fields may only be added at the end.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Delegation<C, R> {
     /// Asks the leader to submit `command` as a request of its own.
@@ -72,8 +75,9 @@ impl<M: Hosted> SideFrame<M> {
         }
     }
 
-    /// Decodes the body of a frame. Returns `None` if the first byte is not a known tag, as for any
-    /// `Message`, or if the payload is damaged or not allowed.
+    /// Decodes the body of a frame. Returns `None` if the first byte is not a known tag, which is
+    /// the case for every encoded `Message`. Also returns `None` if the payload is damaged or not
+    /// allowed.
     pub(crate) fn decode(body: &[u8]) -> Option<Self> {
         let (&tag, payload) = body.split_first()?;
         match tag {
@@ -135,31 +139,43 @@ mod tests {
         })
     }
 
-    /// The first ticket of run 5.
+    /// Returns the ticket that identifies a node's first delegated request in its incarnation 5.
     fn ticket() -> Ticket {
         Delegations::new(5).begin(())
     }
 
-    fn delegated(request: Request) -> SideFrame<Mvcc> {
+    fn delegated_request(request: Request) -> SideFrame<Mvcc> {
         let operation = OperationId { session: SessionId { slot: 6, position: 7 }, sequence: 8 };
         let command = Call::new(Caller::Anonymous, request).into();
         SideFrame::Delegation(Delegation::Request { ticket: ticket(), session: Some((operation, 9)), command })
     }
 
-    /// One frame of each kind, with its bytes on the wire. Other releases read these bytes, so they
-    /// must never change.
-    fn samples() -> [(SideFrame<Mvcc>, Vec<u8>); 3] {
+    /// A frame with its bytes on the wire.
+    struct Sample {
+        frame: SideFrame<Mvcc>,
+        bytes: Vec<u8>,
+    }
+
+    /// Returns one frame of each kind. Other releases read their bytes, so the bytes must never
+    /// change.
+    fn samples() -> [Sample; 3] {
         let outcome = Delegation::Outcome { ticket: ticket(), reply: Some(Reply::Collected(6)), applied: 300 };
         [
-            (probe(), vec![0x7f, 0xac, 0x02, 2, 3, 4, 5, 6, 7, 1, 2, 8, 9, 10, 11, 12, 0, 13, 14, 15, 16, 17, 18]),
-            (delegated(Request::Renew(vec![10])), vec![0x7e, 0, 5, 1, 1, 6, 7, 8, 9, 3, 0, 0, 0, 4, 1, 20]),
-            (SideFrame::Delegation(outcome), vec![0x7e, 1, 5, 1, 1, 1, 6, 0xac, 0x02]),
+            Sample {
+                frame: probe(),
+                bytes: vec![0x7f, 0xac, 0x02, 2, 3, 4, 5, 6, 7, 1, 2, 8, 9, 10, 11, 12, 0, 13, 14, 15, 16, 17, 18],
+            },
+            Sample {
+                frame: delegated_request(Request::Renew(vec![10])),
+                bytes: vec![0x7e, 0, 5, 1, 1, 6, 7, 8, 9, 3, 0, 0, 0, 4, 1, 20],
+            },
+            Sample { frame: SideFrame::Delegation(outcome), bytes: vec![0x7e, 1, 5, 1, 1, 1, 6, 0xac, 0x02] },
         ]
     }
 
     #[test]
     fn the_bytes_of_side_frames_never_change() {
-        for (frame, bytes) in samples() {
+        for Sample { frame, bytes } in samples() {
             assert_eq!(frame.encode(), bytes);
             assert_eq!(SideFrame::<Mvcc>::decode(&bytes), Some(frame));
         }
@@ -167,7 +183,7 @@ mod tests {
 
     #[test]
     fn appended_bytes_are_ignored_and_a_truncated_frame_is_rejected() {
-        for (frame, mut bytes) in samples() {
+        for Sample { frame, mut bytes } in samples() {
             for length in 0..bytes.len() {
                 assert_eq!(SideFrame::<Mvcc>::decode(&bytes[..length]), None, "{length} bytes of {frame:?}");
             }
@@ -178,9 +194,10 @@ mod tests {
 
     #[test]
     fn messages_and_unknown_tags_are_not_side_frames() {
-        let message = codec::encode_for::<Mvcc>(&Message::Prepare { ballot: Ballot::default() }).expect("it is small");
+        let message =
+            codec::encode_for::<Mvcc>(&Message::Prepare { ballot: Ballot::default() }).expect("the message fits");
         assert_eq!(SideFrame::<Mvcc>::decode(&message), None);
-        for (_, mut bytes) in samples() {
+        for Sample { mut bytes, .. } in samples() {
             assert_eq!(codec::decode_for::<Mvcc>(&bytes), None);
             bytes[0] = 0x40;
             assert_eq!(SideFrame::<Mvcc>::decode(&bytes), None);
@@ -189,9 +206,9 @@ mod tests {
 
     #[test]
     fn a_delegation_must_be_a_renewal_within_the_size_limit() {
-        assert_eq!(SideFrame::<Mvcc>::decode(&delegated(Request::Revoke(10)).encode()), None);
+        assert_eq!(SideFrame::<Mvcc>::decode(&delegated_request(Request::Revoke(10)).encode()), None);
 
-        let mut bytes = delegated(Request::Renew(vec![10])).encode();
+        let mut bytes = delegated_request(Request::Renew(vec![10])).encode();
         bytes.resize(DELEGATION_BYTES_MAX, 0);
         assert!(SideFrame::<Mvcc>::decode(&bytes).is_some());
         bytes.push(0);

@@ -13,11 +13,12 @@ use tokio::time::{Instant, timeout, timeout_at};
 pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum size of a handshake message, in bytes.
 pub(crate) const HELLO_MAX: usize = 4096;
-/// The most memory that is reserved for a body on the strength of its header alone, in bytes. This
-/// is enough for a full batch.
+/// The maximum buffer size, in bytes, that is allocated for a frame's body before any of the body
+/// has arrived. The length in the header is not trusted beyond this size, which is enough for a
+/// full batch of operations.
 const PREALLOCATED_BYTES_MAX: usize = 2 << 20;
-/// Beyond that, the buffer grows by this multiple of the bytes that have arrived. The factor is
-/// large because each growth may copy them.
+/// When the buffer for a frame's body is full, it grows by this multiple of its current length. The
+/// factor is large because each growth may copy the whole buffer.
 const BUFFER_GROWTH_FACTOR: usize = 7;
 
 /// Writes a handshake frame.
@@ -30,18 +31,18 @@ pub(crate) async fn write<W: AsyncWrite + Unpin>(stream: &mut W, body: &[u8]) ->
 
 /// Reads a frame, and returns its body of at most `length_max` bytes.
 pub(crate) async fn read<R: AsyncRead + Unpin>(stream: &mut R, seal: Seal, length_max: usize) -> io::Result<Vec<u8>> {
-    read_observed(stream, seal, length_max, Vec::new(), |_, _, _| {}).await
+    read_observed(stream, seal, length_max, Vec::new(), |_, _, _, _| {}).await
 }
 
-/// Like [`read`], but reuses the buffer `body`, and calls `observe` for each piece of the body. Its
-/// arguments are the sizes of the piece and of the whole body, how long the piece was awaited, and
-/// when it arrived.
+/// Like [`read`], but reuses the buffer `body`, and calls `observe` whenever a piece of the body
+/// arrives. `observe` gets the sizes of the piece and of the whole body in bytes, the time spent
+/// waiting for the piece, and the time at which the piece arrived.
 pub(crate) async fn read_observed<R: AsyncRead + Unpin>(
     stream: &mut R,
     seal: Seal,
     length_max: usize,
     mut body: Vec<u8>,
-    observe: impl Fn((usize, usize), Duration, std::time::Instant),
+    observe: impl Fn(usize, usize, Duration, std::time::Instant),
 ) -> io::Result<Vec<u8>> {
     // Keep only a small buffer between frames.
     body.clear();
@@ -49,7 +50,7 @@ pub(crate) async fn read_observed<R: AsyncRead + Unpin>(
     let mut header = [0; HEADER];
     timeout(IDLE_TIMEOUT, stream.read_exact(&mut header)).await??;
     let mut arrived = Instant::now();
-    let bad_header = || io::Error::new(io::ErrorKind::InvalidData, "a header with a wrong checksum");
+    let bad_header = || io::Error::new(io::ErrorKind::InvalidData, "a frame header has a wrong checksum");
     let (length, checksum) = codec::header(seal, header).ok_or_else(bad_header)?;
     if length > length_max {
         return Err(io::Error::new(
@@ -67,10 +68,10 @@ pub(crate) async fn read_observed<R: AsyncRead + Unpin>(
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         let before = std::mem::replace(&mut arrived, Instant::now());
-        observe((count, length), arrived - before, arrived.into_std());
+        observe(count, length, arrived - before, arrived.into_std());
     }
     if seal.checksum(&body) != checksum {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "a frame with a wrong checksum"));
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "a frame has a wrong checksum"));
     }
     Ok(body)
 }

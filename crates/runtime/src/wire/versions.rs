@@ -34,18 +34,18 @@ pub const NEWEST: u16 = 4;
 /// The protocol version that added the messages for feature levels, leadership transfer and state
 /// comparison. It stays fixed when [`NEWEST`] is raised.
 const WITH_FEATURE_LEVELS: u16 = 4;
-/// For each feature level of the replica, the first protocol version that has its messages. Higher
-/// levels belong to the state machine, and add no kind of message.
+/// Indexed by feature level: the first protocol version that has all messages of that level. Levels
+/// beyond the end of this array change only the state machine, and add no kind of message.
 const PROTOCOL_BY_LEVEL: [u16; LEVEL as usize + 1] = [PROTOCOL, WITH_FEATURE_LEVELS];
 
 /// The versions that a node advertises in its handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Versions {
-    /// The oldest version of the protocol that it speaks.
+    /// The oldest protocol version that the node speaks.
     pub oldest: u16,
-    /// The newest version of the protocol that it speaks.
+    /// The newest protocol version that the node speaks.
     pub newest: u16,
-    /// The highest feature level that it supports.
+    /// The highest feature level that the node supports.
     pub level: u32,
 }
 
@@ -67,7 +67,8 @@ impl Versions {
 #[derive(Debug, Default)]
 pub struct PeerVersions {
     level: AtomicU32,
-    /// The highest feature level of this node's state machine, and its draft.
+    /// The highest feature level of this node's state machine, and the draft number of that level.
+    /// Each revision of an unreleased level has its own draft number; a released level has 0.
     supported: OnceLock<(u32, u32)>,
     peers: Mutex<BTreeMap<u64, PeerCapabilities>>,
 }
@@ -76,10 +77,11 @@ pub struct PeerVersions {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct PeerCapabilities {
     versions: Option<Versions>,
-    /// The draft number of the peer's highest feature level.
+    /// Which revision (draft) of its highest feature level the peer implements, or 0 if that level
+    /// is released.
     pub(crate) draft: u32,
-    /// Whether the peer accepts a free-space report after a message. Older releases close the
-    /// connection instead.
+    /// Whether the peer accepts messages to which the sender has appended a report of its free disk
+    /// space. Older releases close the connection when they receive such a report.
     pub(crate) reads_reports: bool,
     pub(crate) digests: DigestKind,
     /// How many connections the peer has to this node.
@@ -119,22 +121,26 @@ impl PeerVersions {
         change(self.peers.lock().entry(peer).or_default());
     }
 
-    /// Records the highest feature level of this node's state machine, and its draft. Call this
-    /// before the node starts.
+    /// Records the highest feature `level` of this node's state machine. `draft` numbers the
+    /// revision of that level while it is unreleased, and is 0 otherwise. Call this before the node
+    /// starts.
     pub(crate) fn set_supported(&self, level: u32, draft: u32) {
         self.supported.get_or_init(|| (level, draft));
     }
 
-    /// Returns the draft of this node's highest feature level, or 0 if that level is released.
+    /// Returns which revision (draft) of its highest feature level this node implements, or 0 if
+    /// that level is released.
     pub(crate) fn own_draft(&self) -> u32 {
         self.supported.get().map_or(0, |(_, draft)| *draft)
     }
 
-    /// Refuses a peer that has a different draft of a feature level that both nodes support.
+    /// Refuses a peer that implements a different revision (draft) of an unreleased feature level
+    /// that both nodes support. `level` is the peer's highest feature level.
     fn check_draft(&self, peer: u64, level: u32) -> Result<(), Rejection> {
         let own = (self.own().level, self.own_draft());
         let theirs = (level, self.of(peer).draft);
-        // Draft 0 is the released level, which must sort after all its drafts.
+        // Draft number 0 means that the level is released, which is newer than all its drafts. The
+        // wrapping subtraction makes 0 sort last.
         let order = |(level, draft): (u32, u32)| (level, draft.wrapping_sub(1));
         let is_older = order(theirs) < order(own);
         let (level, draft) = if is_older { theirs } else { own };
@@ -151,7 +157,8 @@ impl PeerVersions {
         Versions { level: self.supported.get().map_or(LEVEL, |(level, _)| *level), ..Versions::OWN }
     }
 
-    /// Notes the feature level that this node has applied. Returns whether it has changed.
+    /// Records the cluster's feature level according to this node's applied state. Returns whether
+    /// the level has changed.
     pub(crate) fn set_level(&self, level: u32) -> bool {
         self.level.swap(level, Ordering::Relaxed) != level
     }
@@ -242,17 +249,17 @@ mod tests {
         let versions = PeerVersions::default();
         let peer = |oldest, newest, level| Versions { oldest, newest, level };
         assert_eq!(versions.admit(1, Versions::RELEASED), Ok(()));
-        assert_eq!(versions.admit(2, peer(4, 9, 7)), Ok(()), "a later version may speak ours");
+        assert_eq!(versions.admit(2, peer(4, 9, 7)), Ok(()), "a newer peer is admitted if it also speaks our version");
         assert_eq!(versions.admit(3, peer(5, 9, 7)), Err(Rejection::Versions(false, env!("CARGO_PKG_VERSION").into())));
         versions.set_level(1);
         assert!(matches!(versions.admit(1, Versions::RELEASED), Err(Rejection::Level(1, _))));
         assert!(matches!(versions.admit_datagram(1), Err(Rejection::Level(1, _))));
-        assert!(versions.admit_datagram(4).is_err(), "nothing is known of it yet");
+        assert!(versions.admit_datagram(4).is_err(), "the peer has not advertised its versions yet");
         assert_eq!((versions.admit(1, Versions::OWN), versions.admit_datagram(1)), (Ok(()), Ok(())));
     }
 
     #[test]
-    fn a_peer_with_another_draft_of_a_common_level_is_refused_by_name() {
+    fn a_peer_with_another_draft_of_a_common_level_is_refused_and_the_error_names_the_draft() {
         let versions = PeerVersions::default();
         versions.set_supported(3, 2);
         let refusal = |level, draft| {
@@ -269,25 +276,25 @@ mod tests {
     }
 
     #[test]
-    fn only_peers_that_know_a_message_are_sent_it() {
+    fn a_message_is_sent_only_to_peers_that_can_read_it() {
         let versions = PeerVersions::default();
         let ballot = Ballot::default();
         let old: crate::Msg = Message::Prepare { ballot };
         let new: crate::Msg = Message::TakeOver { ballot, decided: 0 };
         let reads = |peer: usize| [&old, &new].map(|message| versions.can_read(peer.into(), message));
-        assert_eq!(reads(1), [true, false], "nothing is known of it yet");
-        versions.admit(1, Versions::RELEASED).expect("it speaks protocol 3");
-        versions.admit(2, Versions::OWN).expect("it is like this one");
+        assert_eq!(reads(1), [true, false], "the peer has not advertised its versions yet");
+        versions.admit(1, Versions::RELEASED).expect("the first release speaks protocol 3");
+        versions.admit(2, Versions::OWN).expect("the peer has the same versions as this node");
         assert_eq!((reads(1), reads(2)), ([true, false], [true, true]));
     }
 
     #[test]
-    fn the_smallest_store_of_a_member_limits_the_snapshots() {
+    fn the_smallest_store_of_a_member_limits_the_snapshot_interval() {
         let versions = PeerVersions::default();
-        assert_eq!(versions.snapshot_every_max(0..3), u64::MAX, "nobody has told anything");
+        assert_eq!(versions.snapshot_every_max(0..3), u64::MAX, "no node has reported a limit");
         for (node, slots) in [(0, 9000), (1, 1024), (7, 1)] {
             versions.note(node, |it| it.snapshot_every_max = Some(slots));
         }
-        assert_eq!(versions.snapshot_every_max(0..3), 1024, "node 7 is no member");
+        assert_eq!(versions.snapshot_every_max(0..3), 1024, "node 7 is not a member, so its limit is ignored");
     }
 }

@@ -1,11 +1,13 @@
 //! The coverage points of the rules that were added after 0.3.0.
 
 crate::coverage_points! {
-    /// Further coverage points. [`super::CoveragePoint`] is a released enum, so no variant can be
-    /// added to it.
+    /// The coverage points that were added after release 0.3.0. They have their own enum because
+    /// [`super::CoveragePoint`] is public API, so adding a variant to it would be a breaking
+    /// change.
     pub enum LaterPoint;
 
-    /// A leader sends its own vote to a follower.
+    /// A leader sends its own vote to a follower, so that the follower can decide the slot without
+    /// waiting for a heartbeat.
     VoteShared,
     /// A follower receives its leader's vote, and has itself voted only in an earlier ballot of
     /// that leader.
@@ -15,25 +17,30 @@ crate::coverage_points! {
     /// A follower has its own vote and its leader's in a slot, but has not decided the previous
     /// slot.
     SharedVoteOutOfOrder,
-    /// A follower sends its leader's vote to itself, to wait until its own vote is synced.
+    /// A follower resends its leader's vote to itself. That delays the decision until the
+    /// follower's own vote is synced, because no message leaves before earlier saves are durable.
     SharedVoteAwaitsSync,
-    /// A follower decides on its own vote and that of its leader.
+    /// A follower decides a slot, because its own vote and its leader's vote form a quorum.
     DecidedByShortcut,
-    /// A leader answers a read without a round, because the follower vouches for it.
+    /// A leader answers a follower's read without a round of heartbeats, because the request itself
+    /// confirms that the follower has promised no higher ballot.
     ReadVouchedFor,
-    /// A follower vouches for its leader, but the two nodes do not form a quorum.
+    /// A follower's read request confirms the leadership, but the follower and the leader do not
+    /// form a quorum.
     VouchedWithoutQuorum,
-    /// A follower vouches for a leader that is no longer a voter.
+    /// A follower's read request confirms the leadership of a node that is no longer a voter.
     VouchedForDemotedLeader,
-    /// A leader takes no shortcut, because a change of the members is incomplete.
+    /// A leader does not let a follower answer in one round trip, because a membership change is
+    /// incomplete.
     ShortcutAwaitsMembers,
-    /// A round of reads waits for the delay that flow control sets.
+    /// A leader delays the heartbeats that confirm a batch of reads, as flow control demands.
     RoundWaitsForTime,
-    /// A round of reads begins while two others are in flight.
+    /// A leader sends heartbeats to confirm a batch of reads while two earlier batches are still
+    /// unconfirmed.
     ThirdRoundOverlaps,
-    /// A leader has as many rounds of reads in flight as its window allows.
+    /// A leader has the maximum number of unconfirmed batches of reads in flight.
     RoundsFull,
-    /// A batch waits for the delay that flow control sets.
+    /// A leader delays the proposal of a batch of writes, as flow control demands.
     BatchWaitsForTime,
     /// A batch that is not full is proposed while earlier proposals are in flight.
     BatchOverlaps,
@@ -41,48 +48,53 @@ crate::coverage_points! {
     BatchFullByFlow,
     /// A write is not proposed, because a quorum lacks disk space or the leader lacks memory.
     ValueLacksCredit,
-    /// A leader resends a proposal that flow control has selected.
+    /// A leader resends a proposal, because flow control reports that its retry is due.
     ProposalDue,
     /// Requests wait, because flow control knows no route to the leader.
     RequestsLackRoute,
     /// A node sends its requests to a peer that relays them to the leader, and fetches entries from
     /// that peer.
     RequestsTakeDetour,
-    /// A resend tick skips a request, because its retry is not due yet.
+    /// The resend timer fires, and a request is not resent, because its retry is not due yet.
     RequestNotDue,
-    /// A resend tick repeats a request to raise the feature level or to change the members,
-    /// although its retry is not due.
+    /// The resend timer fires, and a request to raise the feature level or to change the members is
+    /// resent, although its retry is not due.
     PollRepeated,
-    /// A fetch is not answered, because the catch-up window is full.
+    /// A request for decided entries is not answered, because flow control allows no more catch-up
+    /// data in flight.
     WindowClosed,
     /// An answer to a fetch skips the entries that are already in flight.
     EntriesUnderWay,
     /// An answer to a fetch skips the items of a snapshot that are already in flight.
     ItemsUnderWay,
-    /// A step sends a third chunk of a snapshot.
+    /// A replica sends three or more chunks of a snapshot in one step.
     ThirdChunk,
-    /// Log truncation uses the tail length that the node has measured.
+    /// Log truncation keeps as many entries for lagging peers as the node has computed at run time,
+    /// instead of the configured number.
     TailMeasured,
-    /// Log truncation keeps a tail that is no larger than the state.
+    /// Log truncation limits the bytes of the entries that it keeps for lagging peers to the
+    /// measured size of the state.
     TailBytesMeasured,
-    /// A resend tick does not count towards a transfer's timeout, because a chunk is in flight.
+    /// A firing of the resend timer does not count towards the timeout of a snapshot transfer,
+    /// because a chunk is in flight.
     ChunkAwaited,
     /// A node with a full disk keeps a snapshot chunk in memory only.
     ChunkUnsaved,
-    /// A decision is saved, because it changes permissions.
+    /// A replica saves a decided entry at once, because the entry changes permissions.
     PermissionsSaved,
     /// The election timeout doubles, because the replica has given up a ballot.
     TimeoutDoubled,
     /// The election timeout falls again under a stable leader.
     TimeoutShortened,
-    /// A restored disk that has not voted waits, because a peer knows another disk under its node
-    /// number.
+    /// A node that was restored from a snapshot and has not voted pauses, because a peer knows
+    /// another disk under its node number.
     RestoredDiskWaits,
     /// A single-node cluster pauses, because another cluster dials its address as that of a member.
     WipedMemberPauses,
     /// A single-node cluster does not pause, because the cluster that dials it lacks a quorum.
     WitnessLacksQuorum,
-    /// A pause ends, because no peer has dialed the node for a whole listening period.
+    /// A paused node resumes, because the cluster that caused the pause has not dialed it for a
+    /// whole period.
     PauseEnds,
     /// A single-node cluster that has changed its address is not taken for a wiped member.
     MovedOnPurpose,
@@ -92,12 +104,15 @@ crate::coverage_points! {
     MovedNodeCalled,
     /// A `--force-new-cluster` that is left over from the previous start creates no new cluster.
     ForceFlagForgotten,
-    /// A restored disk waits, because another initial member has restored the snapshot alone.
+    /// A node that was restored from a snapshot pauses, because another initial member has restored
+    /// that snapshot without the other members.
     FounderRestoredAlone,
-    /// A resend tick saves decisions that do not follow from the stored votes.
+    /// The resend timer fires, and the replica saves decided entries that differ from its stored
+    /// votes, or for which it has stored none.
     LearnedSaved,
     /// A starting node finishes a recovery that was interrupted after its commit point.
     OperationFinished,
-    /// A recovered data directory is refused, because its source has changed since the recovery.
+    /// A node refuses to start from a recovered data directory, because the directory from which it
+    /// was recovered has changed since.
     AttemptOutdated,
 }

@@ -5,8 +5,9 @@
 //! message. Likewise, each level of a recursive type takes only a few bytes of the frame, but uses
 //! the stack.
 //!
-//! [`Counted`] wraps each deserializer, visitor and accessor of serde, and passes every call on. So
-//! it sees all sequences and maps, however deep they are nested, and counts their elements.
+//! [`Counted`] wraps each of serde's deserializers, visitors and accessors, and forwards every call
+//! to the wrapped object. So it sees all sequences and maps, however deeply they are nested, and
+//! counts their elements.
 
 use serde::de::{
     Deserialize, DeserializeSeed, Deserializer, EnumAccess, Error, MapAccess, SeqAccess, VariantAccess, Visitor,
@@ -19,7 +20,8 @@ use std::fmt;
 pub struct Bounds {
     /// The maximum total number of elements in all sequences and maps.
     pub elements: usize,
-    /// A large element counts as several: as one for each `element_bytes` bytes of its inline size.
+    /// The size in bytes that counts as one element. An element whose `size_of` is larger counts as
+    /// several towards the limit `elements`.
     pub element_bytes: usize,
     /// The maximum nesting depth.
     pub nesting: usize,
@@ -62,7 +64,8 @@ impl<'a, T> Counted<'a, T> {
         Ok(())
     }
 
-    /// Wraps the deserializer of a part: a field, an element, or the content of a variant.
+    /// Wraps the deserializer of a field, an element, or the content of a variant, which is one
+    /// nesting level deeper. Fails if that exceeds the maximum depth.
     fn nested<'de, D: Deserializer<'de>>(&self, from: D) -> Result<Counted<'a, D>, D::Error> {
         let Some(nesting_left) = self.nesting_left.checked_sub(1) else {
             self.left.set(Bounds { nesting: 0, ..self.left.get() });
@@ -72,7 +75,8 @@ impl<'a, T> Counted<'a, T> {
     }
 }
 
-/// Methods that pass a call on to the inner deserializer, with the visitor wrapped.
+/// Defines `Deserializer` methods that wrap the visitor, and forward the call to the inner
+/// deserializer.
 macro_rules! forward_deserialize {
     ($($name:ident($($argument:ident: $type:ty),*);)*) => {$(
         fn $name<V: Visitor<'de>>(self, $($argument: $type,)* visitor: V) -> Result<V::Value, Self::Error> {
@@ -128,7 +132,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Counted<'_, D> {
     }
 }
 
-/// Methods that pass a decoded value on to the inner visitor.
+/// Defines `Visitor` methods that forward a decoded primitive value to the inner visitor.
 macro_rules! forward_visit {
     ($($name:ident($type:ty);)*) => {$(
         fn $name<E: Error>(self, value: $type) -> Result<Self::Value, E> {

@@ -1,9 +1,10 @@
 //! Hashes any serializable value so that the hash stays the same under ordinary changes to the
 //! value's type.
 //!
-//! Fields and variants count by their position, not by their name. A field that is zero, empty or
-//! `None` does not count at all, so one can be appended with such a default. Numbers count by their
-//! value, whatever their width. Nothing depends on the compiler or the CPU.
+//! Fields and variants are identified by their position, not by their name. A field that is zero,
+//! empty or `None` does not affect the hash, so a new field with such a default can be appended.
+//! Numbers are hashed by value, so a `u32` can become a `u64`. Nothing depends on the compiler or
+//! the CPU.
 
 use serde::ser::{self, Serialize, Serializer};
 use std::fmt::Error;
@@ -43,7 +44,8 @@ impl Digest {
     }
 }
 
-/// Defines each method by its arguments and its result.
+/// Defines `Serializer` methods from lines of the form `name(arguments) => digest;`. Each method
+/// returns `Ok(digest)`.
 macro_rules! methods {
     ($self:ident; $($name:ident$(<$T:ident>)?($($argument:tt: $type:ty),*) => $digest:expr;)*) => {$(
         fn $name$(<$T: Serialize + ?Sized>)?($self, $($argument: $type),*) -> Result<Digest, Error> {
@@ -100,8 +102,9 @@ impl Serializer for Digest {
     }
 }
 
-/// Implements serde's traits for compound values. Sequences and maps also hash their length, so
-/// that empty elements count.
+/// Implements serde's traits for compound values, such as `SerializeSeq`. A line that ends in
+/// `true` also hashes the number of elements. Sequences and maps need that, because an element that
+/// is zero or empty would otherwise not affect the hash.
 macro_rules! compounds {
     ($($name:ident: $($method:ident($($field:ty)?)),+ $(, ~$skip:ident)?; $counts:literal)*) => {$(
         impl ser::$name for Digest {

@@ -20,11 +20,11 @@ pub const COMMAND_MAX: usize = 1 << 20;
 /// The maximum size of a snapshot item with its key, and of a reply, in bytes. One network frame
 /// can carry this much.
 pub const ITEM_MAX: usize = 64 << 20;
-/// The deepest nesting that a message adds around a value. The worst case is a command inside a
-/// `Promise`.
+/// The maximum number of nesting levels that a message adds around a value of the state machine.
+/// The worst case is a command inside a `Promise`.
 pub const MESSAGE_NESTING: usize = 7;
-/// How many more elements than encoded bytes a value may have. Elements of size zero, as in a
-/// `Vec<()>`, take no bytes.
+/// By how much the number of collection elements in a value may exceed its encoded length in bytes.
+/// Only elements of size zero, as in a `Vec<()>`, can cause such an excess.
 const EMPTY_ELEMENTS_MAX: usize = 16;
 
 /// How the values of a state machine are encoded for digests and traces.
@@ -37,32 +37,35 @@ pub enum Form {
     Nameless,
 }
 
-/// Identifies how a node computes state digests. Two nodes compare their states only if their kinds
-/// are equal. The default applies to a node that reports no kind.
+/// Identifies how a node computes digests of its state. Two nodes compare their digests only if
+/// they have the same `DigestKind`. A node that reports none is assumed to have the default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DigestKind {
     pub form: Form,
-    /// The version of the user's machine.
+    /// The version number that the application has declared for its state machine.
     pub version: u32,
 }
 
 impl Bounds {
-    /// Bounds that allow `bytes + more` elements. Such bounds add up: if each value in a message
-    /// has passed [`check_round_trip`], the message is within the bounds for its own length. A
-    /// decoded message therefore takes at most its length times the size of the state machine's
+    /// Returns the bounds for decoding `bytes` encoded bytes: one collection element for each byte,
+    /// plus `extra_elements`. Such bounds add up: if each value in a message has passed
+    /// [`check_round_trip`], the message is within the bounds for its own length. So in memory, a
+    /// decoded message takes at most its encoded length times the size of the state machine's
     /// largest element.
-    pub fn by_length(bytes: usize, more: usize, nesting: usize) -> Bounds {
-        Bounds { elements: bytes + more, element_bytes: usize::MAX, nesting }
+    pub fn by_length(bytes: usize, extra_elements: usize, nesting: usize) -> Bounds {
+        Bounds { elements: bytes + extra_elements, element_bytes: usize::MAX, nesting }
     }
 }
 
-/// The length of `value` in a message or on disk; 0 if it cannot be encoded.
+/// Returns the encoded length of `value` in a message or on disk, in bytes; 0 if it cannot be
+/// encoded.
 pub fn encoded_bytes(value: &impl Serialize) -> usize {
     postcard::serialize_with_flavor(value, postcard::ser_flavors::Size::default()).unwrap_or(0)
 }
 
 /// Checks that `value` can be encoded and decoded again to an equal value, with no bytes left over.
-/// The error text continues a sentence whose subject is the value, and names the remedy.
+/// The error text has no subject, as in "cannot be encoded", so the caller puts a description of
+/// the value before it.
 pub fn check_round_trip<T: Serialize + DeserializeOwned + Eq>(
     value: &T,
     bytes_max: usize,
@@ -70,7 +73,10 @@ pub fn check_round_trip<T: Serialize + DeserializeOwned + Eq>(
 ) -> Result<(), String> {
     let bytes = postcard::to_stdvec(value).map_err(|_| encoding_error("cannot be encoded"))?;
     if bytes.len() > bytes_max {
-        return Err(format!("has {} bytes, and the limit is {bytes_max}: split it", bytes.len()));
+        return Err(format!(
+            "has {} bytes, but the limit is {bytes_max} bytes: split it into smaller values",
+            bytes.len()
+        ));
     }
     let left =
         Cell::new(Bounds::by_length(bytes.len(), EMPTY_ELEMENTS_MAX, nesting_max.saturating_sub(MESSAGE_NESTING)));
@@ -79,17 +85,18 @@ pub fn check_round_trip<T: Serialize + DeserializeOwned + Eq>(
     match decoded.ok().filter(|_| decoder.finalize().is_ok_and(<[u8]>::is_empty)) {
         Some(decoded) if decoded == *value => Ok(()),
         Some(_) => {
-            Err("is read back as another value: encode every field that `==` compares, without `serde(skip)`".into())
+            Err("decodes to a different value: encode every field that `==` compares, without `serde(skip)`".into())
         }
         None if left.get().nesting == 0 => Err("is nested more deeply than `Hosted::NESTING_MAX` allows".into()),
-        None => Err(encoding_error("cannot be read as it is written")),
+        None => Err(encoding_error("cannot be decoded after it was encoded")),
     }
 }
 
 fn encoding_error(problem: &str) -> String {
     format!(
-        "{problem}. The encoding has no names or types, which serde's `tag`, `untagged`, `flatten` and \
-         `skip_serializing_if` need, and takes no long list of empty values. Remove these, or wrap the type in \
-         `paxos_embed::Json`, which needs strings or numbers as the keys of maps, and less than 128 levels of nesting"
+        "{problem}. The encoding stores no field names or types, so it does not support serde's `tag`, `untagged`, \
+         `flatten` and `skip_serializing_if`. It also rejects long lists of empty values, such as a `Vec<()>`. Avoid \
+         these, or wrap the type in `paxos_embed::Json`. That wrapper requires map keys to be strings or numbers, and \
+         fewer than 128 levels of nesting"
     )
 }

@@ -14,7 +14,8 @@ use stateright::actor::Id;
 pub enum Holder {
     /// The disk was the first to connect under the peer's node number.
     Met(StoreNumber),
-    /// The log registers the disk, in the settings of this slot.
+    /// The disk's ID is registered in the log. The second field is the slot of the settings change
+    /// that registered it.
     Registered(StoreNumber, Slot),
     /// The disk was admitted in place of a lost one, and the log does not register it.
     Admitted(StoreNumber),
@@ -38,19 +39,21 @@ impl Holder {
         }
     }
 
-    /// The slot of the settings that register the disk; 0 if it is not registered.
+    /// The log slot of the settings change that registered the disk's ID; 0 if the ID is not
+    /// registered.
     pub(super) fn registered(self) -> Slot {
         if let Holder::Registered(_, slot) = self { slot } else { 0 }
     }
 }
 
-/// The disk ID that a node has recorded for one peer, with what else it knows about that disk.
+/// The disk ID that a node has recorded for one peer, and what else the node knows about that disk.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Pin {
     /// The recorded disk ID.
     pub holder: Holder,
-    /// If this disk replaced a lost one, the lost disk may have voted in slots below this slot.
+    /// If the peer's disk replaced a lost one, this is the first slot in which the lost disk's
+    /// votes cannot matter. Otherwise 0.
     pub floor: Slot,
     /// The disk that the operator has declared lost. Cleared when the log registers the replacement
     /// disk.
@@ -62,7 +65,7 @@ pub struct Pin {
 }
 
 impl Pin {
-    /// A record of `holder`, with floor 0 and no known runs.
+    /// Creates a record that holds only the disk ID `holder`. All other fields are zero or empty.
     pub fn new(holder: Holder) -> Pin {
         Pin { holder, floor: 0, lost: None, runs: Runs::default(), created: 0 }
     }
@@ -74,11 +77,11 @@ impl Pin {
 pub enum Refusal {
     /// The peer belongs to another cluster.
     OtherCluster,
-    /// The peer's node number is not that of any other member.
+    /// The peer's node number belongs to no member, or is this node's own number.
     Stranger,
     /// The peer was removed from the cluster.
     Removed,
-    /// The peer's node number belongs to another disk.
+    /// The peer's disk ID differs from the one that is recorded for its node number.
     OtherStore,
     /// The peer has a replacement disk, which is not safe to admit yet.
     NotAdmittedYet,
@@ -116,9 +119,9 @@ impl Identity {
         self.meet(peer, contact, view)
     }
 
-    /// If `peer` has the recorded disk ID but has restarted, returns the number of its previous
-    /// run. The runtime checks whether that run still answers, which would prove a copy, and sets
-    /// [`Contact::rival_answers`].
+    /// If `peer` has the recorded disk ID but has restarted, returns the random number of its
+    /// previous start (run). The runtime then checks whether the process of that start still
+    /// answers, and sets [`Contact::rival_answers`]. If it does answer, the disk was copied.
     pub fn rival_of(&self, peer: &Greeting) -> Option<u64> {
         let pin = self.record.pins.get(&peer.node).filter(|pin| pin.holder.store() == Some(peer.store))?;
         pin.runs
@@ -139,8 +142,8 @@ impl Identity {
             Standing::Removed => return Err(Refusal::Removed),
             Standing::Member | Standing::MayBeNew => {}
         }
-        // The peer asks for a repair. Its damaged disk must not be mistaken for the replacement
-        // that the operator has announced.
+        // A peer that names a successor disk is damaged, and only asks for a repair. Its damaged
+        // disk must not be mistaken for a replacement disk that the operator has announced.
         if peer.successor.is_some() {
             return Err(Refusal::PeerExcluded);
         }
@@ -152,8 +155,8 @@ impl Identity {
             pin.check(peer, contact, view)?;
         }
         self.check_exclusion_and_floor(peer)?;
-        // Record the disk IDs of members only: the log may yet assign an unknown number to another
-        // disk.
+        // Record the disk IDs of known members only. The log may later assign an unknown node
+        // number to a different disk.
         if standing == Standing::Member {
             self.record.pins.entry(peer.node).or_insert_with(|| Pin::new(Holder::Met(peer.store)));
         }
@@ -166,8 +169,8 @@ impl Identity {
     /// Whether to keep the connection with `peer`, which was admitted earlier.
     ///
     /// A joining node completes handshakes before it knows any member, so it cannot record the
-    /// peer's runs then. It records them here, once the log has supplied the peer's disk ID.
-    /// Otherwise it could mistake a copy of that disk for the original.
+    /// peer's recent starts (runs) then. It records them here, once the log has supplied the peer's
+    /// disk ID. Without them it could mistake a copy of that disk for the original.
     #[doc(hidden)]
     pub fn admit_again(&mut self, peer: &Greeting, view: &View) -> Result<(), Refusal> {
         self.clone().admit(peer, Contact::default(), view)?;
@@ -177,8 +180,8 @@ impl Identity {
         Ok(())
     }
 
-    /// Whether `peer` would replace a lost disk, but already has a log that may be another
-    /// cluster's.
+    /// Whether `peer` would be the replacement for a lost disk, but already holds a log that may
+    /// come from another cluster.
     fn has_other_log(&self, peer: &Greeting) -> bool {
         let is_awaited =
             |pin: &Pin| pin.holder.store().is_none() && pin.lost.and_then(Holder::store) != Some(peer.store);
@@ -189,8 +192,9 @@ impl Identity {
             && !self.is_of_same_cluster(peer)
     }
 
-    /// Whether a peer's `evidence` denies this disk its node number: the number belongs to another
-    /// disk, was declared lost, or was removed.
+    /// Whether the `evidence` in a peer's handshake says that this disk may not use its node
+    /// number: the peer has recorded another disk for the number, or the disk was declared lost, or
+    /// the node was removed.
     pub(super) fn is_refused_by(&self, evidence: &Testimony) -> bool {
         match evidence.of_receiver {
             Known::Nothing => false,
@@ -199,12 +203,13 @@ impl Identity {
         }
     }
 
-    /// Refuses the connection if either node is excluded from the cluster, or if the peer has not
-    /// stored all slots below this node's floor.
+    /// Refuses the connection if either node is fenced or otherwise excluded. If this disk replaced
+    /// a lost one, also refuses a peer that has not stored every slot in which the lost disk's
+    /// votes may matter (the slots below [`super::Record::floor`]).
     fn check_exclusion_and_floor(&self, peer: &Greeting) -> Result<(), Refusal> {
         let evidence = peer.testimony.as_ref();
-        // A peer that was admitted by force is below the floor, too. Accept it anyway, because no
-        // other node is left from which it could catch up.
+        // A peer that the operator has admitted without a quorum also lacks the slots below
+        // `floor`. Accept it anyway, because no other node is left from which it could catch up.
         let is_forced = self.record.pins.get(&peer.node).is_some_and(|pin| matches!(pin.holder, Holder::Forced(..)));
         if self.is_excluded() || evidence.is_some_and(|evidence| self.is_refused_by(evidence)) {
             Err(Refusal::Excluded)
@@ -225,8 +230,8 @@ impl Identity {
         }
     }
 
-    /// Updates the disk ID recorded for `node`, because the settings of `slot` register the disk
-    /// `store` for that node.
+    /// Handles a registration in the log: the settings change in `slot` registers the disk ID
+    /// `store` for the peer `node`. Records that ID, unless the ID recorded so far is newer.
     pub(super) fn follow_registration(&mut self, node: Id, store: StoreNumber, slot: Slot) {
         let registered = Holder::Registered(store, slot);
         let pin = self.record.pins.entry(node).or_insert_with(|| Pin::new(registered));
@@ -254,21 +259,22 @@ impl Identity {
 }
 
 impl Pin {
-    /// Records the runs and the creation time that an admitted peer has reported for its disk.
+    /// Records the recent starts (runs) and the creation time that an admitted peer has reported
+    /// for its disk.
     fn record_evidence(&mut self, evidence: &Testimony) {
         self.runs.clone_from(&evidence.runs);
         self.created = evidence.created;
     }
 
-    /// The evidence in the handshake of `peer`, if the peer has the disk whose runs are recorded
-    /// here.
+    /// Returns the evidence in the handshake of `peer`, but only if the peer has the disk that this
+    /// record describes: the recorded disk, or else the one that was declared lost.
     fn evidence_from_same_disk<'a>(&self, peer: &'a Greeting) -> Option<&'a Testimony> {
         let is_same_disk = self.holder.store().or(self.lost.and_then(Holder::store)) == Some(peer.store);
         peer.testimony.as_ref().filter(|_| is_same_disk)
     }
 
-    /// Whether `peer` has the recorded disk ID but lacks that disk's last known run, as a copy
-    /// would.
+    /// Whether `peer` runs on an old copy of its disk: it has the recorded disk ID, but does not
+    /// remember the last start (run) that this node has seen for that disk.
     pub(super) fn detects_copy(&self, peer: &Greeting) -> bool {
         self.evidence_from_same_disk(peer).is_some_and(|evidence| !evidence.runs.continue_from(&self.runs))
     }

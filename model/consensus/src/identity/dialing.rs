@@ -1,8 +1,9 @@
 //! Keeps a copied cluster from dialing the original.
 //!
-//! A copy's log has the original's addresses. If a node starts with a new address for itself *and*
-//! for each peer in its configuration, the whole cluster has moved or was copied. The node then
-//! *abandons* the old addresses: it dials one only if its configuration or the peer names it.
+//! The log of a copied cluster holds the addresses of the original cluster. If a node starts with a
+//! new address for itself *and* for each peer in its configuration file, the whole cluster has
+//! moved or was copied. The node then *abandons* the old addresses: it no longer dials them, unless
+//! its configuration file lists one again, or the peer itself advertises it.
 //!
 //! Two kinds of node cannot detect such a move by themselves: a new member, and a node that has
 //! moved and whose configuration names no peer. Both adopt the abandoned addresses of the peers
@@ -14,24 +15,25 @@ use crate::replica::settings::Settings;
 use stateright::actor::Id;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The address of each node number.
+/// The peer address of each node, by node number.
 pub type Addresses = BTreeMap<u64, String>;
 /// Old addresses that a node no longer dials: pairs of a node number and a digest of the address.
 pub type Abandoned = BTreeSet<(u64, u32)>;
 
-/// The most abandoned addresses that a handshake carries.
+/// The maximum number of abandoned addresses (old addresses that a node no longer dials) in one
+/// handshake.
 pub const ABANDONED_MAX: usize = 128;
 
 /// The dialing state of a node: decides which of the peer addresses in its log the node dials.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Calling {
     abandoned: Abandoned,
-    /// Whether the node also abandons the addresses that its peers have abandoned.
+    /// Whether the node also stops dialing the old addresses that its peers report as abandoned.
     follows_peers: bool,
     /// Whether the node waits for a peer to dial it before it dials any address from the log.
     awaits_call: bool,
-    /// Whether only an incoming connection ends that wait. Otherwise it also ends with the
-    /// listening period.
+    /// Whether only an incoming connection ends the wait of `awaits_call`. If false, the wait also
+    /// ends after a timeout: see [`Calling::listened`].
     needs_call: bool,
 }
 
@@ -39,8 +41,9 @@ impl Calling {
     /// Computes the dialing state when node `own` starts. `file` holds the addresses in the node's
     /// configuration file, and `log` the settings in its log.
     ///
-    /// Updates two values that the node must save: `last`, the addresses of its last start, and
-    /// `abandoned`. Also returns whether all nodes have moved.
+    /// Updates two values that the node must save: `last`, the addresses with which it last
+    /// started, and `abandoned`, the old addresses that it no longer dials. The returned `bool`
+    /// says whether this node and all its peers have new addresses.
     pub fn start(
         (own, file): (u64, Addresses),
         (last, abandoned): (&mut Addresses, &mut Abandoned),
@@ -64,7 +67,8 @@ impl Calling {
             abandoned.extend(in_log.iter().chain(&*last).map(|(node, address)| (*node, digest(address))));
         }
         abandoned.retain(|(node, old)| file.get(node).is_none_or(|address| digest(address) != *old));
-        // While the node waits, it keeps the old addresses, so that it still waits after a restart.
+        // While the node waits to be dialed, `last` keeps the old addresses. So after a restart the
+        // node detects its move again, and continues to wait.
         if !awaits_call {
             *last = file;
         }
@@ -72,9 +76,10 @@ impl Calling {
         (Calling { abandoned: abandoned.clone(), follows_peers, awaits_call, needs_call: false }, have_all_moved)
     }
 
-    /// Makes node `own` wait until a peer dials it, if it has moved. Call this at startup if only
-    /// the operator can change a member's address, as in etcd. Peers then know the new address and
-    /// dial it, so a moved node that nobody dials may be a copy.
+    /// If node `own` waits to be dialed because its address has changed, disables the timeout of
+    /// that wait, provided that another member has ever run. Call this at startup if only the
+    /// operator can change a member's address, as in etcd. Peers then know the new address and dial
+    /// it, so a moved node that nobody dials may be a copy.
     #[doc(hidden)]
     pub fn require_dial_after_move(&mut self, own: Id, log: &Settings) {
         let has_run = |node: &Id| log.registration(*node).is_some_and(|registration| !registration.store.is_empty());
@@ -87,8 +92,8 @@ impl Calling {
         self.awaits_call
     }
 
-    /// Call this when a peer was admitted. Returns whether that ends the wait to be dialed; the
-    /// node must then save its address.
+    /// Call this when a peer was admitted. Returns true if this node has moved, and was waiting for
+    /// just that before it dials its peers. The node must then save its new address.
     #[doc(hidden)]
     pub fn was_called(&mut self) -> bool {
         LaterPoint::MovedNodeCalled.hit_if(self.needs_call && self.awaits_call);
@@ -100,13 +105,15 @@ impl Calling {
         !self.awaits_call && !self.abandoned.contains(&(node, digest(address)))
     }
 
-    /// The abandoned addresses that the node advertises in its handshakes.
+    /// Returns the abandoned addresses (old addresses that the node no longer dials) to send in a
+    /// handshake, at most [`ABANDONED_MAX`].
     pub fn told(&self) -> Abandoned {
         self.abandoned.iter().take(ABANDONED_MAX).copied().collect()
     }
 
-    /// Adopts the addresses that an admitted peer has abandoned. Returns whether any is new; the
-    /// node must then save them.
+    /// Stops dialing the old addresses that an admitted peer has `advertised` as abandoned, if this
+    /// node cannot detect a move by itself. Returns whether any address was added; the node must
+    /// then save [`Calling::abandoned`].
     pub fn follow(&mut self, advertised: &Abandoned) -> bool {
         let before = self.abandoned.len();
         if self.follows_peers && before < ABANDONED_MAX {
@@ -115,27 +122,29 @@ impl Calling {
         self.abandoned.len() > before
     }
 
-    /// Call this when the admitted peer `node` advertises `address`. The peer may have moved back
-    /// to an old address. Returns whether the address was abandoned until now; the node must then
-    /// save the change.
+    /// Call this when the admitted peer `node` advertises `address` as its own. The peer may have
+    /// moved back to an old address, which may then be dialed again. Returns whether that is the
+    /// case; the node must then save [`Calling::abandoned`].
     pub fn met_at(&mut self, node: u64, address: &str) -> bool {
         self.abandoned.remove(&(node, digest(address)))
     }
 
-    /// The abandoned addresses. The node must save them after [`Calling::follow`] or
-    /// [`Calling::met_at`] has changed them.
+    /// The old addresses that the node no longer dials. The node must save them after
+    /// [`Calling::follow`] or [`Calling::met_at`] has changed them.
     pub fn abandoned(&self) -> &Abandoned {
         &self.abandoned
     }
 
-    /// Call this once the node has run for longer than peers take to dial it. Returns whether that
-    /// ends the wait to be dialed.
+    /// Call this once the node has been up for long enough that its peers would have dialed it.
+    /// Returns true if the node was waiting to be dialed, and may now dial the addresses in its
+    /// log.
     pub fn listened(&mut self) -> bool {
         !self.needs_call && std::mem::take(&mut self.awaits_call)
     }
 }
 
-/// FNV-1a. The result is sent in handshakes and saved, so the function must not change.
+/// Hashes `address` with FNV-1a. The result is sent in handshakes and saved, so the function must
+/// not change.
 fn digest(address: &str) -> u32 {
     address.bytes().fold(0x811c_9dc5, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193))
 }

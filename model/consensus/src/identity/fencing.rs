@@ -24,12 +24,13 @@ use stateright::actor::Id;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Fence {
-    /// The node's number belongs to another disk. The fence ends if a peer admits this disk as the
-    /// replacement.
+    /// Another disk ID is recorded for the node's number, so the node has probably lost its disk.
+    /// The fence ends if a peer admits this disk as the replacement.
     OtherStore {
-        /// The node that gave the evidence; this node itself if the evidence is in its own log.
+        /// The peer that reported the other disk ID; this node itself if it found that ID in its
+        /// own log.
         witness: Id,
-        /// The disk ID that the witness has recorded; `None` if the witness did not send it.
+        /// The disk ID that the node `witness` has recorded; `None` if that node did not send it.
         holder: Option<Holder>,
     },
     /// The node seems to have bootstrapped a second cluster in the place of an existing one. From
@@ -40,7 +41,8 @@ pub enum Fence {
     },
     /// The node runs on a copy of its disk.
     Copy {
-        /// The peer that has been connected to the original.
+        /// The peer that detected the copy, because it has been connected to the original disk's
+        /// node.
         witness: Id,
     },
     /// The node was removed from the cluster.
@@ -58,18 +60,20 @@ pub enum Fence {
     },
 }
 
-/// The kind of connection over which a witness has reached this node.
+/// The kind of connection over which a peer's handshake has reached this node.
 #[derive(Clone, Copy)]
 pub(super) enum Dial {
     /// A handshake whose cluster name and node numbers match this node's.
     Matching(Contact),
     /// A connection that was meant for another node at this address: see
-    /// [`Identity::handle_misdirected_dial`].
+    /// [`Identity::handle_misdirected_dial`]. `is_proven` is true if the dialer's certificate
+    /// covers the address that it claims, or if it needs no certificate.
     Misdirected { is_proven: bool },
 }
 
 impl Identity {
-    /// Whether this node is fenced, pauses, or awaits admission.
+    /// Whether this node must neither vote nor serve, because it is fenced, is paused, or awaits
+    /// admission.
     pub fn is_excluded(&self) -> bool {
         self.record.fence.is_some()
             || self.record.origin == Origin::Awaiting
@@ -94,8 +98,9 @@ impl Identity {
         self.record.cluster.is_some() && self.record.cluster == peer.cluster
     }
 
-    /// Whether another disk that was registered for this node's number in `slot` is newer than this
-    /// disk.
+    /// Whether this disk is obsolete, given that the log registered another disk ID for this node's
+    /// number in `slot`. It is not if its own registration is at least as late, or if it is an
+    /// admitted replacement that has yet to register.
     fn is_superseded_at(&self, slot: Slot) -> bool {
         let record = &self.record;
         let is_about_to_register = record.registered == 0 && (record.is_replacement || record.is_admitted_by_release);
@@ -103,8 +108,9 @@ impl Identity {
     }
 
     /// Handles the handshake of a peer that cannot prove its node number, because its certificate
-    /// names a host that this node does not know. An empty disk knows no member that joined later,
-    /// so it accepts the evidence of such a peer, and then does not bootstrap. The handshake has no
+    /// names a host that this node does not know. A node with an empty disk does not know the
+    /// members that joined after the bootstrap. So it believes such a peer if the peer reports that
+    /// this node's number is taken or removed, and then does not bootstrap. The handshake has no
     /// other effect.
     pub fn overhear(&mut self, peer: &Greeting, view: &View) {
         if self.may_be_lost_disk(view) && self.record.origin == Origin::Implicit {
@@ -130,41 +136,46 @@ impl Identity {
         }
     }
 
-    /// Whether `peer` is known to run on a copy of its disk. Its evidence must be ignored: copies
-    /// of a quorum can decide things that the real cluster never did, such as a removal.
+    /// Whether `peer` is known to run on a copy of its disk. What such a peer reports must be
+    /// ignored: copies of a quorum's disks can decide things that the real cluster never did, such
+    /// as a removal.
     fn is_known_copy(&self, peer: &Greeting) -> bool {
         self.record.pins.get(&peer.node).is_some_and(|pin| pin.detects_copy(peer))
     }
 
-    /// Whether a refusal by `peer` says nothing about this node: `peer` is a known copy, or is not
-    /// known to belong to this node's cluster.
+    /// Whether this node should ignore that `peer` has refused it: `peer` runs on a copied disk, or
+    /// is not known to belong to this node's cluster. A node that may have lost its disk ignores no
+    /// refusal.
     #[doc(hidden)]
     pub fn distrusts(&self, peer: &Greeting, view: &View) -> bool {
         let is_stranger = self.record.cluster.is_some() && !self.is_of_same_cluster(peer);
         (is_stranger || self.is_known_copy(peer)) && !self.may_be_lost_disk(view)
     }
 
-    /// Applies the evidence that `peer` reports about this node's number. The evidence may fence
-    /// this node, or admit it as a replacement.
+    /// Handles the part of the handshake in which `peer` reports which disk it has recorded for
+    /// this node's number. That report may fence this node, or admit it as the replacement of a
+    /// lost disk.
     pub(super) fn handle_evidence(&mut self, peer: &Greeting, contact: Contact, view: &View) {
         let Some(evidence) = peer.testimony.as_ref().filter(|evidence| !evidence.is_excluded) else { return };
         match evidence.of_receiver {
-            // An empty peer must not lift a fence: it may have lost its disk, too, and the two
-            // would bootstrap a second cluster.
+            // A peer with an empty disk must not lift this node's fence. The peer may have lost its
+            // disk, too, and the two nodes would then bootstrap a second cluster.
             _ if evidence.history == History::Blank && self.record.fence.is_some() => {}
-            // The floor that the peer has recorded applies even if the peer looks empty: it may
-            // have lost its applied state in a crash.
+            // The peer has recorded this very disk, with the slot (`floor`) below which a lost
+            // predecessor's votes may matter. That record counts even if the peer's disk looks
+            // empty, because the peer may have lost its applied state in a crash.
             Known::Pinned { holder, floor } if holder.store() == Some(self.record.store) => {
                 if !self.is_foreign(peer, view) {
-                    self.handle_own_admission((peer, evidence), holder, floor, view);
+                    self.handle_own_admission(peer, evidence, holder, floor, view);
                 }
             }
             _ => self.handle_witness(peer, Dial::Matching(contact), view),
         }
     }
 
-    /// Fences or pauses this node if `peer` is a witness that denies this disk its node number.
-    /// Implements the table in the module documentation.
+    /// Fences or pauses this node if `peer` reports that this node's number belongs to another
+    /// disk, or was removed. Only a *witness* is believed: a peer that has voted or decided, and is
+    /// not fenced. Implements the table in the module documentation.
     fn handle_witness(&mut self, peer: &Greeting, dial: Dial, view: &View) {
         let is_witness = |evidence: &&Testimony| !evidence.is_excluded && evidence.history != History::Blank;
         let Some(evidence) = peer.testimony.as_ref().filter(is_witness) else { return };
@@ -188,7 +199,7 @@ impl Identity {
             self.apply_legacy_rule(LegacyEvidence::Witness(peer, evidence, dial), view);
         } else {
             LaterPoint::OtherClusterOnlyRefused.hit();
-            self.pause_if_wiped((peer, evidence), dial, view);
+            self.pause_if_wiped(peer, evidence, dial, view);
         }
     }
 
@@ -200,14 +211,14 @@ impl Identity {
     }
 
     /// Handles the verdict (accept or refuse) of a peer that this node has dialed.
-    /// [`Identity::answered`] calls this. Call it directly for a node of an earlier release, which
-    /// refuses without a handshake message.
+    /// [`Identity::answered`] calls this method. Call it directly if the peer runs an earlier
+    /// release, which refuses a connection without sending a handshake message.
     pub fn heed_verdict(&mut self, peer: &Greeting, verdict: Result<(), Refusal>, view: &View) {
         if peer.testimony.is_none() {
             return self.apply_legacy_rule(LegacyEvidence::Verdict(peer.node, verdict), view);
         }
-        // In a copied cluster every node takes the originals for copies. So trust this verdict only
-        // from a peer that this node would admit.
+        // If a whole cluster was copied, its nodes regard the original nodes as copies. So believe
+        // the verdict `Copy` only if it comes from a peer that this node would admit.
         let is_credible =
             || matches!(self.clone().admit(peer, Contact::default(), view), Ok(()) | Err(Refusal::BelowFloor));
         if verdict == Err(Refusal::Copy) && is_credible() {
@@ -228,10 +239,12 @@ impl Identity {
         }
     }
 
-    /// Whether this node may register its disk and addresses, based on the settings of `view`.
+    /// Whether this node may register its disk ID and addresses in the log, judging by the settings
+    /// in `view`.
     pub fn may_register(&self, view: &View) -> bool {
-        // Either the log registers no other disk, or this disk is the forced replacement of that
-        // one.
+        // The node may register if the log has no other disk ID for its number. It may also
+        // overwrite another ID if this disk was admitted as the replacement and has not registered
+        // yet.
         let is_free = view.registered_store(self.node).is_none_or(|store| store == self.record.store);
         !self.is_excluded() && (is_free || !self.is_superseded_at(Slot::MAX))
     }

@@ -1,4 +1,5 @@
-//! The messages that two nodes exchange in a handshake. Their encodings are append-only.
+//! The messages that two nodes exchange in a handshake. Older releases must be able to decode them,
+//! so fields and variants may only be added at the end.
 
 use super::{History, Holder, Identity, Origin, Runs, Standing, StoreNumber, View};
 use crate::replica::ballot::Slot;
@@ -15,12 +16,13 @@ pub struct Greeting {
     pub store: StoreNumber,
     /// The ID of the sender's cluster, if it knows that.
     pub cluster: Option<u64>,
-    /// The sender's evidence about both disks; `None` from a node of an earlier release.
+    /// What the sender knows about its own disk and about the receiver's; `None` if the sender runs
+    /// an earlier release.
     pub testimony: Option<Testimony>,
     /// If the sender asks for a repair, the ID of the disk that is to replace its damaged one.
     pub successor: Option<StoreNumber>,
-    /// Whether the sender would lack a quorum even with the receiver. Earlier releases do not
-    /// report this.
+    /// Whether the sender, its connected peers and the receiver together would still not form a
+    /// quorum. Earlier releases do not report this.
     #[doc(hidden)]
     pub lacks_quorum: bool,
 }
@@ -36,7 +38,7 @@ impl Greeting {
 /// Fields without a comment are copied from [`super::Record`] and [`View`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
-#[allow(missing_docs, reason = "they are the fields of the sender's record and view")]
+#[allow(missing_docs, reason = "the fields are documented in `Record` and `View`")]
 pub struct Testimony {
     pub origin: Origin,
     pub created: u64,
@@ -59,7 +61,7 @@ pub struct Testimony {
     pub is_at_its_address: bool,
 }
 
-/// What a node knows about the disk that belongs to a node number.
+/// What a node has recorded about the disk of a given peer's node number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Known {
@@ -69,21 +71,22 @@ pub enum Known {
     Pinned {
         /// The disk, and how the node learned of it.
         holder: Holder,
-        /// See [`super::Pin::floor`].
+        /// If the disk replaced a lost one, the first slot in which the lost disk's votes cannot
+        /// matter. Otherwise 0.
         floor: Slot,
     },
-    /// The number was removed from the cluster.
+    /// The node with this number was removed from the cluster.
     Removed,
 }
 
-/// Facts about the peer of a handshake, which the runtime supplies.
+/// What the runtime has observed about a peer's connection, apart from the handshake message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Contact {
-    /// Whether the peer is at the address that this node has for its number.
+    /// Whether the peer is at the address that this node knows for the peer's node number.
     pub is_at_its_address: bool,
-    /// Whether the peer's previous run ([`Identity::rival_of`]) has answered since the peer dialed.
-    /// If so, two copies of the disk are running.
+    /// Whether the process of the peer's previous start ([`Identity::rival_of`]) has answered since
+    /// the peer dialed. If so, two copies of the disk are running.
     pub rival_answers: bool,
 }
 
@@ -95,7 +98,7 @@ impl Contact {
 }
 
 impl Identity {
-    /// This node's handshake message for `peer`.
+    /// Builds the handshake message that this node sends to `peer`.
     pub fn greet(&self, peer: Id, contact: Contact, view: &View) -> Greeting {
         let record = &self.record;
         let of_receiver = match record.pins.get(&peer) {

@@ -1,8 +1,8 @@
 //! Tells a new node its node number, if it knows only its own address and those of some members.
 //!
-//! The answer grants nothing. The new node starts as if the operator had given it that number, and
-//! never bootstraps. So a wrong answer from a lagging member can only cause a refused handshake
-//! later.
+//! The answer does not admit the new node. The node starts as if the operator had given it that
+//! number, and never bootstraps. So a wrong answer from a lagging member can only cause a refused
+//! handshake later.
 //!
 //! An initial member that starts late is different, because it is already a voter. It may also be a
 //! member that has lost its disk, and perhaps only one other member knows that. So all other
@@ -18,12 +18,14 @@ use std::collections::BTreeSet;
 pub enum JoinAnswer {
     /// The member knows no node at the address. It may lack the entry that added the node.
     Unknown,
-    /// This node number already had a disk, so the joining node has lost its disk.
+    /// The address belongs to this member, which already had a disk. So the joining node is a
+    /// member that has lost its disk.
     Taken(Id),
-    /// This node number has no disk yet, and may be claimed. The second field is the cluster ID.
+    /// The address belongs to this node number, for which no disk is known yet. The joining node
+    /// may use the number. The second field is the cluster ID.
     Open(Id, u64),
-    /// The node is a voter whose disk this member has never seen. All other members must confirm
-    /// that.
+    /// The address belongs to a voter whose disk the answering member has never seen. The joining
+    /// node may use the number only if all other members give the same answer.
     Unmet {
         /// The voter's number, and the ID of the cluster.
         place: (Id, u64),
@@ -36,17 +38,18 @@ pub enum JoinAnswer {
 
 impl Identity {
     /// Answers a joining node with an empty disk, which asks which member has the peer address
-    /// `address`. `founder` is the joining node's number among the initial members, if both nodes
-    /// have the same list of initial members.
-    pub fn vacancy(&self, address: &str, founder: Option<Id>, view: &View) -> JoinAnswer {
+    /// `address`. `initial_member` is the joining node's number among the initial members, if both
+    /// nodes have the same list of initial members.
+    pub fn vacancy(&self, address: &str, initial_member: Option<Id>, view: &View) -> JoinAnswer {
         let Some(settings) = view.settings.as_ref().filter(|_| !self.is_excluded()) else { return JoinAnswer::Unknown };
         let members = &settings.latest().members;
         let registered = settings.registered.iter().filter(|(node, _)| members.contains_key(node));
         let at_address = registered.filter(|(_, registration)| *registration.rpc == *address);
-        // A replacement may have the address of the member that it replaces. Its number is higher.
+        // A new member may have the address of the member that it replaces. The new member has the
+        // higher node number, so take the maximum.
         let at_address = at_address.map(|(node, _)| *node).max();
         let is_unregistered = |node: &Id| members.contains_key(node) && settings.registration(*node).is_none();
-        let Some(node) = at_address.or(founder.filter(is_unregistered)) else { return JoinAnswer::Unknown };
+        let Some(node) = at_address.or(initial_member.filter(is_unregistered)) else { return JoinAnswer::Unknown };
         let has_store = settings.registration(node).is_some_and(|registration| !registration.store.is_empty());
         if has_store || node == self.node || self.record.pins.contains_key(&node) {
             JoinAnswer::Taken(node)
@@ -61,7 +64,8 @@ impl Identity {
 
 impl JoinAnswer {
     /// Combines the `answers` of several members into one. The result is never
-    /// [`JoinAnswer::Unmet`].
+    /// [`JoinAnswer::Unmet`]: that answer becomes [`JoinAnswer::Open`] if all members have given
+    /// it, and is otherwise ignored.
     pub fn combine(answers: &[JoinAnswer]) -> JoinAnswer {
         let has_confirmed = |member: &Id, wanted: &(Id, u64)| {
             answers
@@ -74,8 +78,8 @@ impl JoinAnswer {
                 _ => true,
             })
         };
-        // Node numbers only rise, so a member that reports a lower number is behind. For equal
-        // numbers, `Taken` wins over `Open`.
+        // Each new member gets a higher node number, so an answer with a lower number is outdated,
+        // and the highest number wins. For equal numbers, `Taken` wins over `Open`.
         let known = answers.iter().filter_map(|answer| match answer {
             JoinAnswer::Taken(node) => Some((*node, true, 0)),
             JoinAnswer::Open(node, cluster) => Some((*node, false, *cluster)),

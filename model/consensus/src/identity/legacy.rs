@@ -2,16 +2,16 @@
 //! cluster needs none of them. [`Identity::apply_legacy_rule`] is the only entry point through
 //! which they change a [`Record`].
 //!
-//! At level 0 a cluster has no ID, so a node cannot tell its own cluster from another. A disk that
-//! bootstrapped implicitly is then fenced by a witness that knows an older disk at the same
-//! address. If two nodes have such evidence against each other, the one with the younger disk is
-//! fenced. Only these rules compare the times at which disks were created.
+//! At level 0 a cluster has no ID, so a node cannot tell its own cluster from another. A node that
+//! bootstrapped by itself from an empty disk is then fenced by a peer that has voted and knows an
+//! older disk at the same address. If two nodes report that about each other, the one with the
+//! younger disk is fenced. Only these rules compare the times at which disks were created.
 //!
-//! Level 0 has no members in its log, so each peer admits the replacement of a lost disk by itself,
-//! once it has applied a slot that was proposed after the new disk connected. A quorum without the
-//! lost disk has then promised the leader's ballot. With more than three nodes, every other node
-//! must have restarted since the loss, because a candidate may hold the lost disk's promise. The
-//! lost disk must never return.
+//! At level 0 the log does not list the members, so each peer admits the replacement of a lost disk
+//! by itself. It does so once it has applied a slot that was proposed after the new disk connected,
+//! because a quorum without the lost disk has then promised the leader's ballot. With more than
+//! three nodes, every other node must have restarted since the loss, because a candidate may hold
+//! the lost disk's promise. The lost disk must never return.
 
 use super::fencing::Dial;
 use super::{
@@ -21,10 +21,10 @@ use super::{
 use crate::replica::ballot::Slot;
 use stateright::actor::Id;
 
-/// Evidence that only the legacy rules use.
+/// An event that only matters at feature level 0, or with peers of the first two releases.
 pub(super) enum LegacyEvidence<'a> {
-    /// A witness reports that the node number of this disk, which is at level 0, belongs to another
-    /// disk or was removed.
+    /// This node is at feature level 0, and a peer that has voted reports that this node's number
+    /// belongs to another disk, or was removed.
     Witness(&'a Greeting, &'a Testimony, Dial),
     /// A node of an early release has accepted or refused the connection. It sends no other
     /// evidence.
@@ -32,8 +32,8 @@ pub(super) enum LegacyEvidence<'a> {
     /// The handshake of a peer at level 0, which may report that another node has admitted it in
     /// place of a lost disk.
     Successor(&'a Greeting, &'a Testimony),
-    /// A linearizable read that began after this peer's new disk had connected has returned this
-    /// slot.
+    /// A peer has connected with a new disk, and a linearizable read that began afterwards has
+    /// completed. The fields are the peer, its new disk ID, and the read index.
     Barrier(Id, StoreNumber, Slot),
 }
 
@@ -44,8 +44,10 @@ impl Record {
 }
 
 impl Pin {
-    /// Whether `peer` runs an earlier release and must wait until this node has applied the log up
-    /// to the floor. Such a peer does not know about floors, so the other nodes enforce its floor.
+    /// Whether `peer` runs an earlier release on a replacement disk, and must wait until this node
+    /// has applied every slot below [`Pin::floor`]. The lost disk's votes may matter in those
+    /// slots. A current release would refuse a lagging node by itself, but an earlier one does not
+    /// know that rule.
     pub(super) fn delays_legacy_peer(&self, peer: &Greeting, view: &View) -> bool {
         peer.testimony.is_none() && view.applied < self.floor
     }
@@ -54,9 +56,7 @@ impl Pin {
 impl Identity {
     pub(super) fn apply_legacy_rule(&mut self, legacy: LegacyEvidence<'_>, view: &View) {
         match legacy {
-            LegacyEvidence::Witness(peer, evidence, dial) => {
-                self.handle_witness_at_level_0((peer, evidence), dial, view)
-            }
+            LegacyEvidence::Witness(peer, evidence, dial) => self.handle_witness_at_level_0(peer, evidence, dial, view),
             LegacyEvidence::Verdict(peer, verdict) => self.handle_legacy_verdict(peer, verdict, view),
             LegacyEvidence::Successor(peer, evidence) => {
                 let Some(pin) = self.record.pins.get_mut(&peer.node) else { return };
@@ -76,16 +76,17 @@ impl Identity {
         }
     }
 
-    /// Whether this node, which has no cluster ID, believes the registration that a peer reports. A
-    /// peer that refuses this disk may belong to a second cluster. Its registration must not
-    /// replace the recorded disk ID, which is this node's evidence against that cluster.
+    /// Whether this node, which has no cluster ID, believes a peer's report that the log has
+    /// registered the peer's new disk. A peer that refuses this node's disk may belong to a second
+    /// cluster. Its report must not overwrite the disk ID that this node has recorded for it,
+    /// because only that ID reveals the second cluster.
     pub(super) fn trusts_without_id(&self, evidence: &Testimony) -> bool {
         evidence.is_replacement && !self.is_refused_by(evidence)
     }
 
-    /// Whether a peer without a cluster ID claims to have been admitted. A cluster that has an ID
-    /// gives it to each disk that it admits. At level 0, and with nodes of an early release, the
-    /// peer's claim is the only evidence.
+    /// Whether a peer without a cluster ID claims that its disk was admitted to this cluster. A
+    /// cluster that has an ID gives it to each disk that it admits. But at feature level 0, and
+    /// with nodes of an early release, this node has to rely on the peer's claim.
     pub(super) fn was_admitted_without_id(&self, evidence: &Testimony) -> bool {
         evidence.is_replacement && self.record.cluster.is_none() || evidence.is_admitted_by_release
     }
@@ -98,24 +99,26 @@ impl Identity {
         2 * (0..nodes).map(Id::from).filter(is_known).count() >= nodes
     }
 
-    fn handle_witness_at_level_0(&mut self, (peer, evidence): (&Greeting, &Testimony), dial: Dial, view: &View) {
-        // Addresses get reused, so only an older cluster can claim this node's address.
+    fn handle_witness_at_level_0(&mut self, peer: &Greeting, evidence: &Testimony, dial: Dial, view: &View) {
+        // Addresses get reused. So this node can only be a wiped member of the peer's cluster if
+        // the peer's disk is older than its own.
         let is_peer_older = evidence.created < self.record.created;
         let second_cluster = self.is_foreign(peer, view).then_some(Fence::SecondCluster { witness: peer.node });
         let fence = match (dial, evidence.of_receiver) {
             (Dial::Misdirected { is_proven }, _) => second_cluster.filter(|_| is_proven && is_peer_older),
             (Dial::Matching(contact), Known::Pinned { holder, .. }) => {
-                self.fence_for_other_disk((peer, evidence), holder, contact, view)
+                self.fence_for_other_disk(peer, evidence, holder, contact, view)
             }
             (Dial::Matching(contact), _) => {
-                // The witness may have forgotten the removed node's address. Then it is enough that
-                // this node has the witness's address.
+                // The peer reports that this node was removed, so it may no longer know this node's
+                // address. It is then enough that the peer is at the address that this node knows
+                // for it.
                 let is_in_its_place = evidence.is_at_its_address || contact.is_at_its_address;
-                // The witness may belong to an older cluster, or to this node's own cluster, which
-                // has removed this node while it lagged. The node must stop in both cases.
+                // The peer may belong to an older cluster. Or it belongs to this node's own
+                // cluster, which removed this node while it lagged. This node must stop either way.
                 second_cluster
                     .or(Some(Fence::Removed))
-                    .filter(|_| is_in_its_place && is_peer_older && self.yields_to((peer, evidence), contact))
+                    .filter(|_| is_in_its_place && is_peer_older && self.yields_to(peer, evidence, contact))
             }
         };
         self.record.fence = self.record.fence.or(fence);
@@ -129,8 +132,10 @@ impl Identity {
             || peer.cluster.is_some() && evidence.begins_at_level_1 && view.history == History::AtLevel0
     }
 
-    /// Whether the evidence of another cluster counts against this disk.
-    fn yields_to(&self, (peer, evidence): (&Greeting, &Testimony), contact: Contact) -> bool {
+    /// Whether this node gives way to `peer`, which may belong to another cluster and disputes this
+    /// node's number. Only a node that bootstrapped by itself gives way. It does not if it disputes
+    /// the peer's disk ID in turn, and has the older disk.
+    fn yields_to(&self, peer: &Greeting, evidence: &Testimony, contact: Contact) -> bool {
         let record = &self.record;
         let has_counter_evidence = contact.is_at_its_address
             && record.pins.get(&peer.node).is_some_and(|pin| pin.holder.store() != Some(peer.store));
@@ -138,11 +143,12 @@ impl Identity {
         record.origin == Origin::Implicit && !(has_counter_evidence && is_older)
     }
 
-    /// The fence, if any, that follows when a witness has recorded another disk ID for this node's
-    /// number.
+    /// Decides whether to fence this node at feature level 0, after `peer` has reported that it has
+    /// recorded another disk (`holder`) for this node's number.
     fn fence_for_other_disk(
         &self,
-        (peer, evidence): (&Greeting, &Testimony),
+        peer: &Greeting,
+        evidence: &Testimony,
         holder: Holder,
         contact: Contact,
         view: &View,
@@ -150,15 +156,15 @@ impl Identity {
         let record = &self.record;
         let witness = peer.node;
         let other_store = Fence::OtherStore { witness, holder: Some(holder) };
-        if !evidence.is_at_its_address || !self.yields_to((peer, evidence), contact) {
+        if !evidence.is_at_its_address || !self.yields_to(peer, evidence, contact) {
             return None;
         }
         if self.is_foreign(peer, view) {
             return Some(Fence::SecondCluster { witness });
         }
-        // The witness may belong to this cluster. Yield to a disk that its log registers, or that
-        // the operator has admitted, or to an older disk: at level 0 nothing else tells two
-        // clusters apart.
+        // The peer may belong to this node's own cluster. This node gives way if the disk that the
+        // peer has recorded is registered in the log, was admitted by the operator, or is older
+        // than this disk. At level 0, age is the only way to tell two clusters apart.
         let knows_a_disk = holder.store().is_some() || evidence.pinned_created > 0;
         let is_younger = knows_a_disk && evidence.pinned_created < record.created;
         let is_replaced = matches!(holder, Holder::Admitted(_) | Holder::Forced(..));
@@ -166,7 +172,8 @@ impl Identity {
             .then_some(other_store)
     }
 
-    /// Handles the verdict of a peer of an early release, which sends no evidence.
+    /// Handles the verdict (accept or refuse) of the peer `witness`, which runs an early release
+    /// and so reports nothing else about this node's disk.
     fn handle_legacy_verdict(&mut self, witness: Id, verdict: Result<(), Refusal>, view: &View) {
         let legacy_fence = Fence::OtherStore { witness, holder: None };
         match verdict {
@@ -176,8 +183,9 @@ impl Identity {
             Ok(()) if view.history == History::Blank && self.record.fence.is_none_or(|fence| fence == legacy_fence) => {
                 self.record.is_admitted_by_release = true;
                 self.record.begins_at_level_1 = false;
-                // Only a peer that first refused this disk has admitted it as a replacement.
-                // Another may never have seen the lost disk.
+                // If the peer refused this disk earlier and accepts it now, it has admitted the
+                // disk as a replacement. A peer that accepts at once may simply never have seen the
+                // lost disk.
                 if self.record.fence.take().is_some() {
                     self.record.origin = Origin::Existing;
                 }

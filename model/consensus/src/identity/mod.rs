@@ -1,9 +1,10 @@
 //! Decides which nodes may take part in a cluster: bootstrap, admission and fencing.
 //!
 //! Paxos is safe only if a voter remembers its promises and votes. A node that restarts with an
-//! empty data directory, or with an old copy of one, has forgotten some. It must not vote as if it
-//! were the same member. [`Identity`] stands in front of the replica and enforces that. Like the
-//! replica it is pure: the runtime supplies the facts, and carries out the results.
+//! empty data directory, or with an old copy of one, has forgotten some of them. It must not vote
+//! as if it were the same member. [`Identity`] enforces that by filtering the connections and
+//! inputs that reach the replica. Like the replica, it does no I/O: the runtime (the crate
+//! `paxos-runtime`) passes in handshakes and the replica's state, and carries out the decisions.
 //!
 //! # If you know etcd
 //!
@@ -12,8 +13,8 @@
 //! wiped and started with the same flags gets the same IDs again, and they don't reveal the loss.
 //!
 //! Here a member has two IDs: its node number, and a random *disk ID*. "Disk" means the data
-//! directory. A wiped node keeps its number but gets a new disk ID, so its peers notice. Released
-//! names call a disk a `store`.
+//! directory. A wiped node keeps its number but gets a new disk ID, so its peers notice. In the
+//! names of public items, a disk is called a `store`.
 //!
 //! | in etcd | here | in the code |
 //! |---|---|---|
@@ -37,8 +38,9 @@
 //! 4. The operator declares the old disk lost. The cluster admits the new one, with a *floor*: the
 //!    first slot in which the lost disk's votes cannot matter (`replacement.rs`).
 //!
-//! Once a disk has voted, no other cluster can fence it. Two special kinds of disk wait for a
-//! witness instead of being fenced (`pausing.rs`). Level 0 has further rules (`legacy.rs`).
+//! Once a disk has voted, no other cluster can fence it. A freshly restored disk and a single-node
+//! cluster only pause where an empty disk would be fenced (`pausing.rs`). Feature level 0 has
+//! further rules (`legacy.rs`).
 //!
 //! A damaged disk whose [`Record`] is intact is replaced without the operator (`repair.rs`). A
 //! cluster that `node recover` has replaced is fenced (`succession.rs`). A new member that was
@@ -60,8 +62,9 @@
 //!    [`Identity::admit`] again for each open connection.
 //! 4. It passes the replica only the inputs that [`Identity::participation`] allows.
 //! 5. It syncs a changed [`Record`] before it sends a handshake. It refuses a peer until that
-//!    peer's disk ID and floor, and its own floor, are synced. It waits at most 250 ms for the sync
-//!    of a peer's runs, so that a full or hanging disk does not isolate the node.
+//!    peer's disk ID, [`Pin::floor`] and [`Record::floor`] are synced. It waits at most 250 ms for
+//!    the sync of a peer's recent starts ([`Runs`]), so that a full or hanging disk does not
+//!    isolate the node.
 //!
 //! # What cannot be detected
 //!
@@ -111,70 +114,78 @@ use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
 use std::collections::BTreeMap;
 
-/// A disk ID: the random number that a data directory gets when it is created.
+/// A disk ID: the random number that identifies a data directory. It is generated when the
+/// directory is created.
 pub type StoreNumber = u128;
 
 /// How a disk came to be part of its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Origin {
-    /// The node found its directory empty, and took that for a first start.
+    /// The node found its data directory empty, and assumed that it starts for the first time.
     Implicit,
     /// The operator initialized the disk for a new cluster.
     Explicit,
-    /// The node found its directory empty, and was told not to bootstrap. It takes no part until
-    /// the operator initializes the disk, or a peer admits it in place of a lost disk.
+    /// The node found its data directory empty, and was told not to bootstrap. It neither votes nor
+    /// serves until the operator initializes the disk, or a peer admits it in place of a lost disk.
     Awaiting,
     /// The disk joined an existing cluster, or an earlier release created it.
     Existing,
 }
 
-/// The part of an [`Identity`] that survives a crash. It is lost and copied with the disk.
+/// The part of an [`Identity`] that is saved in the data directory. If the directory is lost or
+/// copied, so is this record.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Record {
-    /// The disk that this record belongs to.
+    /// The ID of the disk (data directory) that this record belongs to.
     pub store: StoreNumber,
     /// How the disk came to be part of its cluster.
     pub origin: Origin,
-    /// When the disk was created, by any clock; 0 if an earlier release created it. Only the rules
-    /// of level 0 read it.
+    /// When the disk was created, by the node's own clock; 0 if an earlier release created it. Only
+    /// the rules for feature level 0 (`legacy.rs`) read this field.
     pub created: u64,
     /// Whether the disk's cluster was bootstrapped at feature level 1, or will be if it is not
     /// bootstrapped yet.
     pub begins_at_level_1: bool,
     /// The ID of the disk's cluster, once that is known.
     pub cluster: Option<u64>,
-    /// The slot of the settings that registered this disk; 0 if the node knows of none.
+    /// The log slot of the settings change that registered this disk's ID; 0 if the node knows of
+    /// no such change.
     pub registered: Slot,
     /// Whether a peer has admitted the disk in place of a lost one.
     pub is_replacement: bool,
     /// Whether a node of an earlier release has admitted the disk while it was empty. Such a node
     /// does not report whether the disk is new or a replacement.
     pub is_admitted_by_release: bool,
-    /// If this disk replaced a lost one, the lost disk may have voted in slots below this slot.
-    /// Reset to 0 once this disk has voted in this slot or a later one.
+    /// If this disk replaced a lost one, this is the first slot in which the lost disk's votes
+    /// cannot matter. It is 0 for any other disk, and is reset to 0 once this disk has voted in
+    /// that slot or a later one.
     pub floor: Slot,
-    /// Why the node must not vote or serve.
+    /// Why the node must not vote or serve clients; `None` if it is not fenced.
     pub fence: Option<Fence>,
     /// The recent starts (runs) of the node on this disk.
     pub runs: Runs,
     /// The disk ID that the node has recorded for each peer.
     pub pins: BTreeMap<Id, Pin>,
-    /// Whether the log registers this disk, in a cluster that repairs damaged ones. Earlier
-    /// releases refuse the field, so it is saved only if it is set.
+    /// Whether this disk can be replaced automatically if it is damaged: its ID is registered in
+    /// the log, and the cluster supports repairs. Earlier releases fail to read a record with this
+    /// field, so it is saved only if it is true.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_repairable: bool,
-    /// The initial member that has restored this disk's snapshot without the other members. Like
-    /// `is_repairable`, it is saved only if it is set.
+    /// Another initial member that has restored the same snapshot as this disk, but with a
+    /// different member list, typically only itself. While this is set, this node neither votes nor
+    /// serves. Earlier releases fail to read a record with this field, so it is saved only if it is
+    /// set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[doc(hidden)]
     pub lone_founder: Option<Id>,
 }
 
 impl Record {
-    /// The record of a disk that has never run. `has_marker` says whether the disk has the bootstrap
-    /// marker: see [`crate::replica::founding`].
+    /// Creates the record of a new disk. `has_marker` says whether the disk holds the bootstrap
+    /// marker, the placeholder vote that lets a new cluster start above feature level 0: see
+    /// [`crate::replica::founding`].
     pub fn new(store: StoreNumber, origin: Origin, has_marker: bool, created: u64) -> Record {
         Record {
             store,
@@ -194,9 +205,9 @@ impl Record {
         }
     }
 
-    /// The operator declares that the disk belongs to a new cluster. Returns false, and changes
-    /// nothing, if a peer has said that its number belongs to another disk. `force` overrules
-    /// evidence from another cluster, but never evidence from the disk's own cluster.
+    /// Records the operator's declaration that this disk belongs to a new cluster (`node init`). If
+    /// the disk is fenced, returns false and changes nothing. With `force`, it lifts a fence that
+    /// another cluster may have caused, but never one that the disk's own cluster has caused.
     pub fn init(&mut self, force: bool) -> bool {
         let is_overruled = match self.fence {
             None => true,
@@ -213,7 +224,8 @@ impl Record {
         is_overruled
     }
 
-    /// Keeps a disk that has not voted yet from bootstrapping a cluster by itself.
+    /// Prevents a disk that has not voted yet from bootstrapping a cluster, until the operator
+    /// initializes the disk with [`Record::init`].
     pub fn require_init(&mut self, history: History) {
         if self.origin == Origin::Implicit && history == History::Blank {
             self.origin = Origin::Awaiting;
@@ -221,17 +233,20 @@ impl Record {
     }
 }
 
-/// A node's knowledge of its own disk, and of those of its peers.
+/// What a node knows about its own disk and those of its peers. Decides which peers the node
+/// accepts, and whether the node may vote.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Identity {
     node: Id,
     record: Record,
-    /// Whether this run has lasted longer than members take to dial a lost node's address.
+    /// Whether the node has been up for long enough that, if it is a member that lost its disk, the
+    /// other members would have dialed it by now.
     has_listened: bool,
-    /// The peer whose evidence makes this restored disk wait: see `pausing.rs`.
+    /// If this disk was restored from a snapshot and is paused: the peer that reported that this
+    /// node's number belongs to another disk, or was removed. See `pausing.rs`.
     waits_for: Option<Id>,
-    /// Whether a witness has dialed this node in the current listening period, which extends a
-    /// pause.
+    /// Whether a peer has given this node a reason to pause since the last call of
+    /// [`Identity::end_listening_period`]. If so, the pause lasts for another period.
     was_called: bool,
 }
 
@@ -256,8 +271,9 @@ impl Identity {
         if view.history == History::AtLevel0 {
             record.begins_at_level_1 = false;
         }
-        // The floor is no longer needed after a vote at or above it: with that vote, the node has
-        // promised the ballot of a leader that knows of the replacement.
+        // `floor` guards against the votes of the lost disk that this disk replaced. It is no
+        // longer needed once this disk has voted in that slot or a later one: with that vote, the
+        // node has promised the ballot of a leader that knows of the replacement.
         if view.stored >= record.floor && view.has_stored_vote {
             record.floor = 0;
         }

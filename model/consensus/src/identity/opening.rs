@@ -9,7 +9,8 @@ use crate::replica::durable::Durable;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Opened {
     history: History,
-    /// Whether the disk has only the bootstrap marker: see [`crate::replica::founding`].
+    /// Whether the disk holds nothing but the bootstrap marker, the placeholder vote with which the
+    /// disks of a new cluster are created: see [`crate::replica::founding`].
     is_marked: bool,
     joins: bool,
 }
@@ -22,16 +23,16 @@ impl Opened {
         Opened { history, is_marked: history == History::Blank && !stored.accepted.is_empty(), joins }
     }
 
-    /// What the disk has done in a cluster so far.
+    /// Whether the disk is empty, or has voted or decided.
     pub fn history(self) -> History {
         self.history
     }
 }
 
 impl Record {
-    /// Resets the record for the disk `store`, unless it already belongs to that disk. Keeps the
-    /// peers' disk IDs, which are all that earlier releases saved. `now` is the time by any clock,
-    /// and must not be 0.
+    /// Turns this record into a fresh record for the disk with the ID `store`, unless it already
+    /// belongs to that disk. The peers' disk IDs are kept, because earlier releases saved only
+    /// those. `now` is the current time by the node's clock, and must not be 0.
     pub fn adopt(&mut self, store: StoreNumber, opened: Opened, now: u64) {
         if self.store == store {
             return;
@@ -40,8 +41,8 @@ impl Record {
         let origin = if is_empty && !opened.joins { Origin::Implicit } else { Origin::Existing };
         *self = Record {
             pins: std::mem::take(&mut self.pins),
-            // The disk's log may still register the disk that it replaced or was recovered from.
-            // That registration must not fence this disk.
+            // The log on this disk may still register the ID of the disk that this one replaced, or
+            // was recovered from. This flag keeps that registration from fencing this disk.
             is_admitted_by_release: !is_empty,
             ..Record::new(store, origin, opened.is_marked, if is_empty { now } else { 0 })
         };

@@ -1,9 +1,9 @@
 //! Decides which inputs reach the replica.
 //!
-//! An empty disk cannot tell a first start from a loss. Members keep dialing a lost node's address,
-//! so a node that would bootstrap implicitly first waits for longer than their dialing interval.
-//! That wait is best effort. A node that was told not to bootstrap need not wait: see
-//! [`Origin::Awaiting`].
+//! A node with an empty disk cannot tell whether it starts for the first time or has lost its disk.
+//! Members keep dialing a lost node's address, so before a node bootstraps by itself, it waits for
+//! longer than their dialing interval. That wait is best effort. A node that was told not to
+//! bootstrap need not wait: see [`Origin::Awaiting`].
 
 use super::{History, Identity, Origin, View};
 use crate::machine::Value;
@@ -11,17 +11,19 @@ use crate::replica::Timer;
 use crate::replica::ballot::Slot;
 use crate::replica::message::Message;
 
-/// The extent to which a node takes part in its cluster.
+/// Whether a node may vote, lead and serve clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Participation {
     /// The node votes, serves clients and may lead.
     #[default]
     Full,
-    /// The node does not try to lead before it has applied every slot below this one. In the
-    /// configuration of an earlier slot, it might be a quorum by itself.
+    /// The node has replaced a lost disk. It votes and serves, but does not try to lead before it
+    /// has applied every slot below the given one. Under the membership of an earlier slot, it
+    /// might form a quorum by itself.
     From(Slot),
-    /// The node waits to be dialed before it bootstraps, and takes no part in elections.
+    /// The node has an empty disk, and waits for a while in case an existing cluster dials it.
+    /// Until then it takes no part in elections, and so does not bootstrap a cluster.
     Listening,
     /// The node neither votes nor serves clients.
     Excluded,
@@ -39,7 +41,7 @@ impl Participation {
         }
     }
 
-    /// Whether a message, or a client's request, reaches the replica.
+    /// Whether the runtime may pass `message`, which comes from a peer or a client, to the replica.
     pub fn takes_message<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value>(
         self,
         message: &Message<C, R, Q, A, P, I>,
@@ -53,12 +55,13 @@ impl Participation {
 }
 
 impl Identity {
-    /// Call this once the node has run for longer than members take to dial a lost node's address.
+    /// Ends [`Participation::Listening`]. Call this once the node has been up for long enough that,
+    /// if it is a member that lost its disk, the other members would have dialed it.
     pub fn listened(&mut self) {
         self.has_listened = true;
     }
 
-    /// The extent to which this node may take part in its cluster now.
+    /// Returns whether this node may now vote, lead and serve clients.
     pub fn participation(&self, view: &View) -> Participation {
         if self.is_excluded() {
             Participation::Excluded

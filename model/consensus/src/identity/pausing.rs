@@ -1,6 +1,7 @@
-//! Pauses a node whose disk looks like a lost one, but may be just what the operator wants. Such a
-//! node is not fenced permanently. It pauses for as long as a witness keeps dialing it. There are
-//! two cases:
+//! Pauses a node that looks like a member that lost its disk, but may be just what the operator
+//! wants. Such a node is not fenced permanently. It stops voting and serving for as long as a
+//! *witness* keeps dialing it: a peer that has voted, and knows another disk under this node's
+//! number. There are two cases:
 //!
 //! - **A restored disk that has not voted.** Two restores of one snapshot look alike. The second
 //!   waits until the cluster of the first is switched off.
@@ -8,9 +9,9 @@
 //!   upgrade` leaves each member with flags that name only that member, so a wiped member starts
 //!   such a cluster. This pause is saved, because a supervisor restarts a node that is not ready.
 //!
-//! A restored disk also waits if another initial member has restored the snapshot alone, as with a
-//! leftover `--force-new-cluster`. That wait is saved, and continues while the other member is
-//! silent, because both nodes may restart.
+//! A node with a restored disk also pauses if another initial member has restored the same snapshot
+//! as a single-node cluster, for example because of a leftover `--force-new-cluster`. That pause is
+//! saved, and continues while the other member is unreachable, because both nodes may restart.
 
 use super::fencing::Dial;
 use super::{Fence, Greeting, Identity, Known, Origin, Testimony, View};
@@ -19,44 +20,56 @@ use crate::replica::configuration::Configuration;
 use stateright::actor::Id;
 
 impl Identity {
+    /// Pauses this node, whose disk was restored from a snapshot, because the peer `witness` has
+    /// reported that this node's number belongs to another disk, or was removed.
     pub(super) fn wait_for(&mut self, witness: Id) {
         LaterPoint::RestoredDiskWaits.hit();
         self.waits_for = Some(witness);
         self.was_called = true;
     }
 
-    /// The peer whose evidence makes this restored disk wait, if there is one.
+    /// If this disk was restored from a snapshot and is paused, returns the peer that caused the
+    /// pause by reporting that this node's number belongs to another disk, or was removed.
     #[doc(hidden)]
     pub fn waits_for(&self) -> Option<Id> {
         self.waits_for
     }
 
-    /// Handles the answer of a node with this cluster's name at the address of the initial member
-    /// `dialed`. `digests` holds the digests of two lists of initial members: this node's, then the
-    /// peer's. A node that joined later has the digest 0.
+    /// Compares this node's list of initial members with that of a peer. The peer has this
+    /// cluster's name, and has answered at the address of the initial member `dialed`. `own_digest`
+    /// and `peer_digest` are the digests of the two lists. A node that joined later has the digest
+    /// 0.
     ///
-    /// A restored disk waits if the lists differ. The wait ends when the same peer reports this
-    /// node's list, or when any peer with that list `has_voted`: their cluster then exists, and
-    /// needs this node.
+    /// If the lists differ, a node with a freshly restored disk pauses. The pause ends when the
+    /// same peer reports this node's list. It also ends when any peer with that list has voted
+    /// (`has_voted`), because their cluster then exists and needs this node.
     #[doc(hidden)]
-    pub fn compare_initial_members(&mut self, (dialed, has_voted): (Id, bool), digests: [u64; 2], view: &View) {
-        let [own, other] = digests;
-        if own == other {
-            self.record.lone_founder.take_if(|founder| *founder == dialed || has_voted);
-        } else if other != 0 && view.is_restored && self.may_be_lost_disk(view) {
+    pub fn compare_initial_members(
+        &mut self,
+        dialed: Id,
+        has_voted: bool,
+        own_digest: u64,
+        peer_digest: u64,
+        view: &View,
+    ) {
+        if own_digest == peer_digest {
+            self.record.lone_founder.take_if(|member| *member == dialed || has_voted);
+        } else if peer_digest != 0 && view.is_restored && self.may_be_lost_disk(view) {
             LaterPoint::FounderRestoredAlone.hit();
             self.record.lone_founder = Some(dialed);
         }
     }
 
-    /// Whether this disk bootstrapped a single-node cluster implicitly from an empty directory, and
-    /// that cluster never had another member.
+    /// Whether this node may be a wiped member of another cluster: it bootstrapped a single-node
+    /// cluster by itself from an empty directory, and that cluster never had another member.
     fn may_be_wiped_member(&self, view: &View) -> bool {
         let members_ever = view.settings.as_ref().map_or(view.file, |settings| settings.next_number);
         self.record.origin == Origin::Implicit && !view.is_restored && members_ever == 1 && !self.record.is_at_level_0()
     }
 
-    pub(super) fn pause_if_wiped(&mut self, (peer, evidence): (&Greeting, &Testimony), dial: Dial, view: &View) {
+    /// Pauses this single-node cluster if `peer` dials its address as that of a member of another
+    /// cluster, and that cluster could form a quorum.
+    pub(super) fn pause_if_wiped(&mut self, peer: &Greeting, evidence: &Testimony, dial: Dial, view: &View) {
         LaterPoint::WitnessLacksQuorum.hit_if(peer.lacks_quorum && self.may_be_wiped_member(view));
         let is_proven = !matches!(dial, Dial::Misdirected { is_proven: false });
         let is_its_member = evidence.is_at_its_address && evidence.of_receiver != Known::Removed;
@@ -73,8 +86,9 @@ impl Identity {
         matches!(self.record.fence, Some(Fence::SecondCluster { .. })) && self.may_be_wiped_member(view)
     }
 
-    /// Call this at intervals that are longer than members take to dial a lost node's address. A
-    /// pause ends after an interval in which no witness has dialed this node.
+    /// Ends a pause unless a peer has renewed it, by dialing this node, since the previous call.
+    /// Call this periodically, at an interval that is longer than the one at which members redial a
+    /// lost node.
     #[doc(hidden)]
     pub fn end_listening_period(&mut self, view: &View) {
         if !std::mem::take(&mut self.was_called) {
@@ -97,8 +111,8 @@ impl Identity {
         }
     }
 
-    /// Whether this node would lack a quorum even with `peer` and the `connected` nodes. Sent as
-    /// [`Greeting::lacks_quorum`] when this node dials `peer`.
+    /// Whether this node, `peer` and the `connected` nodes together would still not form a quorum.
+    /// The result is sent as [`Greeting::lacks_quorum`] when this node dials `peer`.
     #[doc(hidden)]
     pub fn lacks_quorum(&self, peer: Id, connected: impl Iterator<Item = Id>, view: &View) -> bool {
         let configured = Configuration::of_voters(view.file);

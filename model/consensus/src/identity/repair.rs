@@ -8,12 +8,13 @@
 //! 3. The node learns of that registration, sets its files aside, and creates the successor, which
 //!    is admitted like any replacement. The leader promotes it when it has caught up.
 //!
-//! Each step is a conditional entry of the log, so it needs a quorum without the damaged node. If a
-//! majority of the nodes report damage, nothing changes. A node that reported damage by mistake can
-//! start from its files again until the successor is registered.
+//! Each step is a log entry that takes effect only if the settings are unchanged. So it needs a
+//! quorum without the damaged node, and if a majority of the nodes report damage, nothing changes.
+//! A node that reported damage by mistake can start from its files again until the successor is
+//! registered.
 //!
-//! The successor's ID lasts only as long as the process that chose it, so no two disks are created
-//! with the same ID. After a restart, the node asks with a new ID.
+//! The ID of the successor (the replacement disk) is not saved, so no two disks are ever created
+//! with the same ID. After a restart, the damaged node asks for a repair with a new ID.
 
 use super::replacement::replace_in_log;
 use super::{Contact, Fence, Greeting, Holder, Identity, Known, Origin, Record, Runs, Step, StoreNumber, View};
@@ -30,12 +31,14 @@ const REPAIR_LEVEL: u32 = 3;
 /// The minimum number of voters for a repair. With fewer, the other voters do not form a quorum.
 const VOTERS_MIN: usize = 3;
 
-/// Facts that the runtime supplies when it finds the data directory damaged.
+/// The conditions that decide whether a node with a damaged data directory may ask for a repair.
+/// The runtime determines them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Damage {
     /// Whether the operator allows repairs.
     pub may_repair: bool,
-    /// Whether the files of an earlier repair are still there. The disk may be failing.
+    /// Whether the damaged files that an earlier repair moved aside are still in the data
+    /// directory. Repeated damage suggests that the hardware is failing.
     pub has_files_aside: bool,
     /// Whether this version of the binary has never opened the data directory. The damage may then
     /// be a bug in the new version's checks.
@@ -46,7 +49,7 @@ pub struct Damage {
 
 /// Why a damaged node does not ask for a repair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs, reason = "`Identity::start_damaged` has each with its condition")]
+#[allow(missing_docs, reason = "`Identity::start_damaged` lists the condition for each variant")]
 pub enum NoRepair {
     TurnedOff,
     Fenced,
@@ -63,9 +66,11 @@ pub struct Request {
     pub peer: Greeting,
     /// Whether the dialed address is the one that the log has for the peer's node number.
     pub is_at_its_address: bool,
-    /// Whether an admitted node with the same node number is connected.
+    /// Whether another, admitted process with the peer's node number is connected to this node. The
+    /// damaged peer may then be only a copy.
     pub original_answers: bool,
-    /// The value of [`Settings::since`] before this node dialed the peer.
+    /// The slot of the latest settings change ([`Settings::since`]) just before this node dialed
+    /// the peer.
     pub dialed_at: Slot,
 }
 
@@ -75,8 +80,8 @@ impl Identity {
     pub fn start_damaged(node: Id, mut record: Record, damage: Damage, random: u64) -> Result<Identity, NoRepair> {
         let obstacles = [
             (!damage.may_repair, NoRepair::TurnedOff),
-            // No node records its own disk ID as a peer's, so such a record belongs to another
-            // node.
+            // `pins` holds the disk IDs of peers only. If it has an entry for this node's own
+            // number, the data directory belongs to another node.
             (record.fence.is_some() || record.pins.contains_key(&node), NoRepair::Fenced),
             (damage.has_files_aside, NoRepair::FilesAside),
             (!record.is_repairable, NoRepair::Unsupported),
@@ -96,8 +101,9 @@ impl Identity {
         Some(successor)
     }
 
-    /// Returns the record for the replacement disk, if `peer` has applied that disk's registration.
-    /// Only then may the damaged files be set aside. `now` is the time, by any clock.
+    /// Returns the record for this damaged node's replacement disk, if `peer` reports that the log
+    /// has registered that disk. Only then may the damaged files be moved aside. `now` is the
+    /// current time by the node's clock.
     pub fn successor(&self, peer: &Greeting, now: u64) -> Option<Record> {
         let Known::Pinned { holder: Holder::Registered(..), .. } = peer.testimony.as_ref()?.of_receiver else {
             return None;
@@ -118,8 +124,8 @@ impl Identity {
         let pin = self.record.pins.get(&peer.node)?;
         let registered = view.registered_store(peer.node)?;
         let is_member = registered == peer.store && runs.continue_from(&pin.runs);
-        // The log may register a replacement disk that was never created, because an earlier
-        // process of the peer ended first.
+        // The log may register a replacement disk that was never created, because the peer
+        // restarted in the middle of an earlier repair.
         let is_left_over = registered == successor_id(runs, registered as u64)
             && registered != successor
             && pin.runs.latest().is_none()
@@ -127,11 +133,12 @@ impl Identity {
         let pending_voters = pending_voters(settings);
         let agrees = (is_member || is_left_over)
             && self.is_of_same_cluster(peer)
-            // The operator may have declared the disk lost.
+            // This is false if the operator has declared the disk lost; no repair is done then.
             && pin.holder.store() == Some(registered)
             && request.is_at_its_address
             && !request.original_answers
-            // An old request must not replace the successor that a later process has created.
+            // An old request must not replace a disk that the peer has created since, in a later
+            // repair.
             && request.dialed_at == settings.since
             && allows_repair(settings)
             && (pending_voters.is_empty() || pending_voters.contains(&peer.node));
@@ -142,8 +149,8 @@ impl Identity {
     }
 }
 
-/// The disk ID for a replacement disk. Its upper half is the last run of the damaged disk, so that
-/// peers can tell which disk it replaces.
+/// Computes the ID of a replacement disk. Its upper 64 bits are the random number of the damaged
+/// disk's last start (run), so that peers can tell which disk it replaces.
 fn successor_id(runs: &Runs, random: u64) -> StoreNumber {
     StoreNumber::from(runs.latest().unwrap_or_default()) << 64 | StoreNumber::from(random)
 }
@@ -157,8 +164,8 @@ fn pending_voters(settings: &Settings) -> Vec<Id> {
     waiting.map(|(node, _)| *node).collect()
 }
 
-/// Whether a cluster with these settings repairs its nodes. A node that is being repaired still
-/// counts as a voter.
+/// Whether a cluster with these settings supports automatic repairs: it needs a high enough feature
+/// level and enough voters. A node that is being repaired still counts as a voter.
 pub(super) fn allows_repair(settings: &Settings) -> bool {
     settings.level >= REPAIR_LEVEL && settings.latest().voters().count() + pending_voters(settings).len() >= VOTERS_MIN
 }

@@ -25,7 +25,7 @@ use crate::replica::settings::Settings;
 use crate::replica::{Replica, State};
 use stateright::actor::Id;
 
-/// What a node does next for a new disk that waits to be admitted.
+/// The next step that a node takes to admit a peer's replacement disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Step<C: Value> {
@@ -39,11 +39,12 @@ pub enum Step<C: Value> {
     Done,
 }
 
-/// Whether `id` and `peer` are the only voters, so that no value was chosen without the vote of
-/// `id`. `state` is that of node `id`, loaded from its disk while it is stopped.
+/// Whether `id` and `peer` are the only voters, so that no value can have been chosen without the
+/// vote of `id`. `state` is the state of node `id`, loaded from its disk while the node is stopped.
 pub fn is_pair<S: StateMachine>(replica: &Replica<S>, state: &State<S>, id: Id, peer: Id) -> bool {
     let has_just_both = |configuration: &Configuration| configuration.voters().eq([id.min(peer), id.max(peer)]);
-    // A change that this node has only voted for may let others choose a value with the lost disk.
+    // Undecided membership changes count, too. If such a change was chosen, other nodes may have
+    // chosen a value together with the lost disk, and without this node.
     let changes_members = |operation: &Operation<S::Command>| {
         matches!(operation, Operation::InSession { act: Act::ChangeMembers { .. }, .. })
     };
@@ -54,8 +55,9 @@ pub fn is_pair<S: StateMachine>(replica: &Replica<S>, state: &State<S>, id: Id, 
 }
 
 impl Record {
-    /// Whether this disk holds everything that its node number ever stored. `stored` is its first
-    /// undecided slot. Only such a disk can restore a cluster of two by itself: see [`is_pair`].
+    /// Whether this disk holds everything that was ever stored under its node number: it is not
+    /// fenced, and if it replaced a lost disk, it has caught up. `stored` is its first undecided
+    /// slot. Only such a disk can restore a cluster of two by itself: see [`is_pair`].
     pub fn is_whole(&self, stored: Slot) -> bool {
         self.fence.is_none() && self.origin != Origin::Awaiting && self.floor <= stored
     }
@@ -71,8 +73,8 @@ impl Record {
             self.pins.insert(peer, Pin::new(holder));
             return false;
         };
-        // If the recorded disk is a replacement that never registered, keep the earlier lost disk:
-        // the log still names that one.
+        // If the recorded disk is itself a replacement that never registered in the log, `lost`
+        // stays unchanged, because the log still names the disk that was lost earlier.
         if matches!(pin.holder, Holder::Met(_) | Holder::Registered(..)) {
             pin.lost = Some(pin.holder);
         }
@@ -82,9 +84,11 @@ impl Record {
 }
 
 impl Pin {
-    /// Records `holder` as the replacement of the lost disk, with its `floor`.
+    /// Records `holder` as the replacement of the lost disk. `floor` is the first slot in which the
+    /// lost disk's votes cannot matter.
     pub(super) fn replace_disk(&mut self, holder: Holder, floor: Slot) {
-        // If the lost disk itself returns, keep its runs, so that its copies are still refused.
+        // If the disk that was declared lost has returned, keep the list of its recent starts
+        // (`runs`). That list is needed to detect copies of the disk.
         if self.lost.and_then(Holder::store) != holder.store() {
             (self.runs, self.created) = Default::default();
         }
@@ -97,8 +101,9 @@ impl Identity {
     /// Records the disk ID of `peer`, if that disk is known to replace the one recorded so far.
     pub(super) fn accept_replacement_disk(&mut self, peer: &Greeting, view: &View) {
         let evidence = peer.testimony.as_ref();
-        // The peer may have applied its registration before this node has. It enforces its floor
-        // itself.
+        // The peer may have applied the registration of its new disk before this node has. It is
+        // safe to believe the peer, because the peer itself refuses nodes that lack slots in which
+        // the lost disk's votes may matter.
         if let Some(evidence) = evidence.filter(|evidence| evidence.registered > 0 && !evidence.is_excluded)
             && (self.record.cluster.is_some() || self.trusts_without_id(evidence))
             && self.record.pins.get(&peer.node).is_some_and(|pin| pin.holder.store() != Some(peer.store))
@@ -114,11 +119,14 @@ impl Identity {
         }
     }
 
-    /// Handles a peer that has recorded this node's own disk, as `holder`. If that record admits
-    /// the disk as a replacement, lifts the fence and adopts `floor`.
+    /// Handles a peer that reports this node's current disk ID, in `holder`, as the one that it has
+    /// recorded. If the peer has admitted the disk as the replacement of a lost one, lifts this
+    /// node's fence and adopts `floor`, the first slot in which the lost disk's votes cannot
+    /// matter.
     pub(super) fn handle_own_admission(
         &mut self,
-        (peer, evidence): (&Greeting, &Testimony),
+        peer: &Greeting,
+        evidence: &Testimony,
         holder: Holder,
         floor: Slot,
         view: &View,
@@ -129,7 +137,8 @@ impl Identity {
         let is_admitted = match (record.fence, holder) {
             (_, Holder::Met(_) | Holder::Expected | Holder::Any) => false,
             (Some(Fence::OtherStore { .. }), _) if may_have_other_log => false,
-            // An empty disk has not registered itself, so somebody has admitted it.
+            // The peer has this disk as registered or admitted. An empty disk cannot have
+            // registered itself, so another node must have admitted it as a replacement.
             (None, _) => is_empty && !record.is_replacement,
             (Some(Fence::OtherStore { .. } | Fence::Copy { .. }), Holder::Forced(_, run))
                 if run == record.runs.latest() =>
@@ -137,8 +146,9 @@ impl Identity {
                 true
             }
             (Some(Fence::OtherStore { holder: other, .. }), Holder::Registered(_, slot)) => {
-                // A disk that has voted may have registered itself, in a second cluster that a
-                // witness at level 0 cannot tell from its own. That registration is no admission.
+                // A disk that has voted may have registered itself in a second cluster, which a
+                // peer at feature level 0 cannot tell from its own cluster. Such a registration
+                // does not show that the disk was admitted as a replacement.
                 let fenced_at = other.map_or(0, Holder::registered);
                 slot > fenced_at.max(record.registered) && (is_empty || fenced_at > 0)
             }
@@ -154,14 +164,15 @@ impl Identity {
         }
         let follows = is_empty && evidence.history != History::Blank;
         if is_admitted || follows && record.fence.is_none() && record.origin != Origin::Awaiting {
-            // This disk joins the witness's cluster, so it bootstraps none of its own.
+            // This disk joins the peer's cluster, so it does not bootstrap a cluster of its own.
             record.cluster = record.cluster.or(peer.cluster);
             record.begins_at_level_1 &= evidence.begins_at_level_1;
         }
     }
 
-    /// Returns the next step towards admitting the disk `store`, which has connected as node
-    /// `peer`. `barrier` is the slot of a linearizable read that began after that connection.
+    /// Returns the next step towards admitting the replacement disk with the ID `store`, which has
+    /// connected as node `peer`. `barrier` is the read index of a linearizable read that began
+    /// after that connection.
     pub fn replace<C: Value>(&mut self, peer: Id, store: StoreNumber, barrier: Slot, view: &View) -> Step<C> {
         let Some(pin) = self.record.pins.get_mut(&peer).filter(|pin| pin.holder == Holder::Expected) else {
             return Step::Done;
@@ -171,7 +182,8 @@ impl Identity {
             return if self.record.pins[&peer].holder == Holder::Expected { Step::Save } else { Step::Done };
         };
         if view.registered_store(peer) == Some(store) {
-            // The operator was wrong about the loss, or another node has done the work.
+            // The log already registers this disk. Either the operator was wrong about the loss, or
+            // another node has completed the replacement.
             pin.replace_disk(Holder::Registered(store, settings.since), 0);
             pin.lost = None;
             return Step::Done;
@@ -179,22 +191,26 @@ impl Identity {
         replace_in_log(settings, peer, store, view.is_complete())
     }
 
-    /// Whether this disk has caught up with its floor, and needs only one vote to clear it. An idle
-    /// cluster has nothing to vote on, so the node then proposes any write.
+    /// Whether this disk is a replacement that has caught up to [`Record::floor`], and needs one
+    /// more vote to complete the replacement. An idle cluster has nothing to vote on, so the node
+    /// should then propose any write.
     pub fn owes_vote(&self, view: &View) -> bool {
         let is_voter = view.settings.as_ref().is_none_or(|settings| settings.latest().is_voter(self.node));
         is_voter && !self.is_excluded() && (1..=view.applied).contains(&self.record.floor)
     }
 
-    /// Whether the replacement disk of `peer` waits for this node to save its decided slots.
+    /// Whether this node should save its decided slots for the sake of `peer`. The peer's
+    /// replacement disk refuses this node until this node has stored every slot below
+    /// [`Pin::floor`].
     pub fn owes_save(&self, peer: Id, view: &View) -> bool {
         let is_voter = view.settings.as_ref().is_none_or(|settings| settings.latest().is_voter(self.node));
         is_voter && self.record.pins.get(&peer).is_some_and(|pin| view.stored < pin.floor)
     }
 }
 
-/// Returns the next operation that replaces the disk of `node` with `store` through the log. Each
-/// operation is conditional on `settings`, so several nodes may take these steps concurrently.
+/// Returns the next log operation that is needed to replace the disk of `node` with the disk
+/// `store`. Each operation takes effect only if `settings` are still current, so several nodes may
+/// take these steps concurrently.
 pub(super) fn replace_in_log<C: Value>(
     settings: &Settings,
     node: Id,

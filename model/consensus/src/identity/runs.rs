@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// How many runs a disk remembers.
+/// How many of the node's most recent starts (runs) are remembered.
 const RECENT_RUNS_MAX: usize = 16;
 
 /// The recent starts of a node on one disk, each identified by a random number.
@@ -24,13 +24,14 @@ impl Runs {
         self.recent.drain(..self.recent.len().saturating_sub(RECENT_RUNS_MAX));
     }
 
-    /// The number of the latest run.
+    /// The random number that identifies the node's latest start; `None` if no start is recorded.
     pub fn latest(&self) -> Option<u64> {
         self.recent.last().copied()
     }
 
-    /// Whether these runs continue `earlier`: they include its latest run, or so many runs have
-    /// followed that it is no longer remembered.
+    /// Whether this list of starts can be a later state of the list `earlier`, as it is for the
+    /// original disk but not for an old copy. That is so if it includes the latest start in
+    /// `earlier`, or if so many starts have followed that this start is no longer remembered.
     pub(super) fn continue_from(&self, earlier: &Runs) -> bool {
         let is_forgotten = earlier.count.saturating_add(RECENT_RUNS_MAX as u64) <= self.count;
         is_forgotten || earlier.latest().is_none_or(|run| self.recent.contains(&run))

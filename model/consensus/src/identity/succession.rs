@@ -2,18 +2,19 @@
 //!
 //! The lost hosts may come back and form a quorum of the old cluster. Clients would then reach two
 //! clusters under one list of addresses. So each node of the new cluster knows its *predecessors*,
-//! and names them when it refuses a connection. An old node that gets this answer at the address of
-//! one of its members is fenced.
+//! the clusters from which it was recovered, and names them when it refuses a connection. A node of
+//! the old cluster is fenced if it dials one of its members and gets this answer.
 //!
-//! Nobody dials a recovered copy at another address, as in a disaster drill, so such a copy fences
-//! nobody. For the same reason, the survivor's old disk is retired only by a recovered node that
-//! takes over its address.
+//! A cluster may also be recovered at other addresses, as in a disaster drill. The old nodes never
+//! dial those addresses, so none of them is fenced. Likewise, the data directory from which the
+//! cluster was recovered is retired only if the recovered node takes over its address.
 
 use super::{Fence, Identity, Standing, StoreNumber, View};
 use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
 
-/// How many predecessors a cluster remembers. A handshake carries them all.
+/// How many of the clusters from which it was successively recovered a cluster remembers. A
+/// handshake carries them all.
 const PREDECESSORS_MAX: usize = 8;
 /// The first feature level at which a cluster assigns revisions.
 const LEVEL_OF_REVISIONS: u32 = 2;
@@ -25,7 +26,7 @@ pub struct Predecessor {
     pub cluster: Option<u64>,
     /// The node from whose data the new cluster was recovered.
     pub survivor: Id,
-    /// The disk ID of the survivor. It identifies a cluster that has no ID.
+    /// The disk ID of the node `survivor`. It identifies the old cluster if that had no cluster ID.
     pub store: StoreNumber,
 }
 
@@ -34,13 +35,15 @@ pub struct Predecessor {
 pub struct Predecessors(Vec<Predecessor>);
 
 impl Predecessors {
-    /// The predecessors of a cluster that is recovered from `latest`, where `self` lists the
-    /// predecessors of `latest`.
+    /// Returns this list with `latest` added at the front, without the oldest entry if the list is
+    /// full. `self` lists the predecessors of the cluster `latest`, so the result is the list for a
+    /// cluster that is recovered from `latest`.
     pub fn after(&self, latest: Predecessor) -> Predecessors {
         Predecessors([latest].into_iter().chain(self.0.iter().copied()).take(PREDECESSORS_MAX).collect())
     }
 
-    /// The disks from which the cluster has descended, the latest first.
+    /// Returns the ID of the disk from which each recovery took its data, the latest recovery
+    /// first.
     pub fn disks(&self) -> Vec<StoreNumber> {
         self.0.iter().map(|old| old.store).collect()
     }
@@ -82,15 +85,17 @@ impl Identity {
     }
 }
 
-/// Whether a recovered node that starts at `address` retires the disk from which it was recovered.
-/// `before` lists the addresses at which that disk last ran.
+/// Whether a recovered node that starts at `address` retires the old data directory from which it
+/// was recovered. It does if it takes over one of the addresses at which that directory last ran,
+/// which are listed in `before`.
 pub fn retires_survivor(address: &str, before: &[String]) -> bool {
     before.iter().any(|old| old == address)
 }
 
-/// Whether the operator may admit new disks without a quorum, in a cluster at feature `level`. A
-/// cluster with revisions may not: it would continue from the survivor's revision, and so assign
-/// later revisions a second time.
+/// Whether the operator may admit replacement disks without a quorum, which can lose acknowledged
+/// writes, in a cluster at feature `level`. A cluster that assigns revisions does not allow that:
+/// it would continue from the surviving node's revision, and so assign the revisions of lost writes
+/// a second time.
 pub fn may_accept_lost_writes(level: u32) -> bool {
     level < LEVEL_OF_REVISIONS
 }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
 use std::sync::Arc;
 
-/// What a disk has done in a cluster so far.
+/// How far a disk has taken part in a cluster: whether it has voted, and what it has applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum History {
@@ -26,26 +26,29 @@ pub enum History {
 }
 
 impl History {
-    /// The history of a disk, as far as it shows without applying its log.
+    /// Classifies a disk by its stored state alone, without applying its log. The result is
+    /// [`History::Blank`] or [`History::Voted`].
     pub fn of_stored<S: StateMachine>(durable: &Durable<S>) -> History {
         let has_voted = durable.decided > 0 || has_vote(durable);
         if has_voted { History::Voted } else { History::Blank }
     }
 }
 
-/// Whether `durable` holds a real vote. The bootstrap marker is stored like a vote, but with the
-/// default ballot, and does not count.
+/// Whether `durable` holds a real vote. The bootstrap marker (a placeholder in slot 0 of a new
+/// cluster's disks) is stored like a vote, but has the default ballot and does not count.
 fn has_vote<S: StateMachine>(durable: &Durable<S>) -> bool {
     durable.accepted.values().any(|ballot| *ballot != Ballot::default())
 }
 
-/// The membership of a node number, as far as this node knows.
+/// Whether a given node is a member of the cluster, as far as this node knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Standing {
-    /// The node is a member, or its removal is not complete and the others may still need it.
+    /// The node is a member. That includes a node whose removal has not taken effect yet, because
+    /// the other members may still need its votes.
     Member,
-    /// The node is unknown, but this node may lack the entry that added it.
+    /// The node is not a known member, but it may have been added by a log entry that the local
+    /// node has not applied yet.
     MayBeNew,
     /// The node's removal is complete.
     Removed,
@@ -53,30 +56,33 @@ pub enum Standing {
     Stranger,
 }
 
-/// The state of a replica, as far as it matters for identity.
+/// The part of a replica's state that [`super::Identity`] needs for its decisions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct View {
     /// The number of nodes in the configuration file; 0 for a node that joins.
     pub file: usize,
-    /// What the disk has done in a cluster so far.
+    /// How far the disk has taken part in a cluster: whether it has voted, and what it has applied.
     pub history: History,
-    /// The applied settings.
+    /// The cluster's replicated settings, as this replica has applied them; `None` at feature level
+    /// 0.
     pub settings: Option<Arc<Settings>>,
     /// Every slot below this one is applied. This number can fall after a crash.
     pub applied: Slot,
     /// Every slot below this one is stored as decided.
     pub stored: Slot,
-    /// Whether the disk holds a vote, which is in slot `stored` or above.
+    /// Whether the disk holds a vote for an undecided slot, that is, for slot `stored` or a later
+    /// one.
     pub has_stored_vote: bool,
-    /// Whether the disk was made to restore a snapshot. Its cluster is then named after that
-    /// snapshot. The runtime sets this.
+    /// Whether the disk was created in order to restore a snapshot. The name of its cluster is then
+    /// derived from that snapshot. The runtime sets this field; [`View::of`] leaves it false.
     #[doc(hidden)]
     pub is_restored: bool,
 }
 
 impl View {
-    /// The view of a replica in `state`, whose disk holds `stored`.
+    /// Builds the view of a replica. `state` is its state in memory, `stored` is the state on its
+    /// disk, and `file` is the number of nodes in its configuration file.
     pub fn of<S: StateMachine>(file: usize, state: &State<S>, stored: &Durable<S>) -> View {
         let settings = state.executor.settings.clone();
         let applied = state.executor.applied;
@@ -96,8 +102,9 @@ impl View {
         }
     }
 
-    /// The membership status of `node`. `knows_cluster` is true if `node` has a cluster ID. It may
-    /// then have joined after a raise of the feature level that this node has not applied yet.
+    /// Returns whether `node` is a member. `knows_cluster` says whether `node` has reported a
+    /// cluster ID. If it has, it may have joined after a raise of the feature level that the local
+    /// node has not applied yet, so it need not be in the configuration file.
     pub fn standing(&self, node: Id, knows_cluster: bool) -> Standing {
         match self.standing_in_log(node) {
             Some(standing) => standing,
@@ -119,7 +126,8 @@ impl View {
         })
     }
 
-    /// Whether the latest change of the members is complete.
+    /// Whether the latest membership change has taken effect, and this replica has applied the log
+    /// up to that point.
     pub(super) fn is_complete(&self) -> bool {
         self.settings.as_ref().is_none_or(|settings| settings.complete_at() <= self.applied)
     }

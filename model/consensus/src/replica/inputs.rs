@@ -1,10 +1,10 @@
-//! The inputs of a step other than the replica's state and the message or timer.
+//! The additional inputs that affect how a replica handles a message or timer (one *step*).
 //!
 //! - The [`Mode`] holds the protocol features that a release enables. Nodes and the model checker
 //!   both use [`Mode::CURRENT`].
 //! - The [`Measurements`] need clocks and gauges, which a replica does not have. So the node passes
-//!   them in with each step. Safety does not depend on their values: the check varies them from
-//!   step to step.
+//!   them in with each step. Safety does not depend on their values: the model checker varies them
+//!   from step to step.
 
 use super::ballot::Slot;
 use super::{Handler, Replica, Role, State};
@@ -16,27 +16,30 @@ use std::time::Duration;
 /// The protocol features that a release enables in every replica. Replicas of different modes work
 /// together, so a cluster can be upgraded node by node.
 ///
-/// The default is [`Mode::V0_3`]. The serialized form has only what a trace needs, so a mode may
-/// not read back equal.
+/// The default is [`Mode::V0_3`]. Only the fields that recorded traces need are serialized, so a
+/// deserialized mode may differ from the original.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Mode {
-    /// Whether a follower answers in one round trip: see `paxos/shortcuts.rs`.
+    /// Whether a follower may answer its clients after a single round trip to the leader, if the
+    /// two nodes form a quorum. See `paxos/shortcuts.rs`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[doc(hidden)]
     pub takes_shortcuts: bool,
-    /// Whether a decision that changes permissions is saved before anybody is answered.
+    /// Whether the replica saves a decided entry that changes users' permissions at once, before it
+    /// answers any client.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[doc(hidden)]
     pub saves_permissions: bool,
-    /// Whether every step has a [`Flow`] and a [`Window`]. Without them, each resend tick repeats
-    /// every unanswered message, to every member.
+    /// Whether flow control ([`Flow`] and [`Window`]) limits what the replica sends. Without flow
+    /// control, the replica repeats every unanswered message, to every member, each time the resend
+    /// timer fires.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[doc(hidden)]
     pub controls_flow: bool,
-    /// Whether a node soon saves the decided entries that it did not vote for: see
-    /// [`super::unsaved`]. A trace omits this field, because it records the effect in
-    /// [`Measurements::saves_decisions`].
+    /// Whether a node promptly saves decided entries that it learned from a peer without having
+    /// voted for them: see [`super::unsaved`]. Recorded traces omit this field, because they record
+    /// its effect in [`Measurements::saves_decisions`].
     #[serde(skip)]
     #[doc(hidden)]
     pub saves_learned: bool,
@@ -51,8 +54,8 @@ impl Mode {
     pub const V0_3: Mode =
         Mode { takes_shortcuts: false, saves_permissions: false, controls_flow: false, saves_learned: false };
 
-    /// The mode of a node whose transport is supplied by the application, and does not measure its
-    /// links.
+    /// The mode of a node whose transport is supplied by the application, and provides no
+    /// measurements of the network links.
     #[doc(hidden)]
     pub const WITHOUT_LINKS: Mode = Mode { takes_shortcuts: false, controls_flow: false, ..Mode::CURRENT };
 }
@@ -61,38 +64,45 @@ impl Mode {
 /// sets no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Measurements {
-    /// The bytes of entries for which a quorum has disk space: see
-    /// [`super::room::Reports::credit`].
+    /// How many more bytes of entries the leader may propose, given the disk space that a quorum
+    /// has reserved: see [`super::room::Reports::credit`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credit: Option<u64>,
-    /// Whether a resend tick saves the decided slots. A disk that is short of space needs this,
-    /// because it frees a deleted key only once the delete is saved as decided. So does a disk
-    /// whose stored votes do not imply the decisions: see [`super::unsaved`].
+    /// Whether the replica saves its decided slots when the resend timer fires, instead of waiting
+    /// for its next vote. The node sets this in two cases. First, when disk space is low: the space
+    /// of a deleted key is freed only once the delete is saved as decided. Second, when the node
+    /// has learned decided entries that are not among its saved votes: see [`super::unsaved`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub saves_decisions: bool,
     /// Whether a commit has failed for lack of disk space. The replica then saves neither decisions
     /// nor snapshots on its own initiative: see [`super::catching_up`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_full: bool,
-    /// Whether the replica takes a snapshot on a resend tick, to free memory. Its log and its last
-    /// snapshot keep the values that were replaced or deleted since.
+    /// Whether the replica takes an extra snapshot when the resend timer fires. This frees memory,
+    /// because the log and the previous snapshot still hold values that have since been overwritten
+    /// or deleted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub takes_snapshot: bool,
-    /// Whether the node is out of memory. As the leader it then proposes no writes that add data,
-    /// although other nodes keep forwarding them. It also abandons a snapshot transfer to a silent
-    /// member sooner, to free the old state: after [`crate::replica::Options::source_patience`],
-    /// when the member would stop waiting for that snapshot anyway.
+    /// Whether the node is out of memory. If so, a leader proposes no writes that add data,
+    /// although other nodes keep forwarding such writes.
+    ///
+    /// The node also gives up sooner on sending a snapshot to a member that does not respond, so
+    /// that it can free the snapshot. The timeout is then
+    /// [`crate::replica::Options::source_patience`], after which the member would stop waiting for
+    /// that snapshot anyway.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_memory: bool,
-    /// Overrides [`crate::replica::Options::tail`]. The same writes take more slots while several
-    /// batches are in flight.
+    /// Overrides [`crate::replica::Options::tail`], the number of entries kept for lagging replicas
+    /// when the log is truncated. More entries are needed while several batches are in flight,
+    /// because the same writes are then spread over more slots.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tail: Option<u64>,
-    /// Overrides [`crate::replica::Options::tail_bytes`]. A tail need not be larger than the
-    /// snapshot.
+    /// Overrides [`crate::replica::Options::tail_bytes`], the size of the entries kept for lagging
+    /// replicas. Keeping more bytes than the snapshot has is pointless, because sending the
+    /// snapshot is then cheaper.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tail_bytes: Option<usize>,
-    /// Flow control for a flush or a resend tick.
+    /// Limits which requests and proposals are sent when the flush timer or the resend timer fires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub flow: Option<Flow>,
     /// Flow control for the entries and snapshot chunks that a lagging member is sent.
@@ -100,16 +110,19 @@ pub struct Measurements {
     pub window: Option<Window>,
 }
 
-/// Flow control: decides which large messages a flush or a resend tick sends. Small messages, such
-/// as heartbeats and prepares, are repeated on every tick.
+/// Flow control: decides which large messages the replica sends when its flush timer or resend
+/// timer fires. Small messages, such as heartbeats and prepares, are always repeated when the
+/// resend timer fires.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Flow {
-    /// The one node to which requests are forwarded: the leader, or a peer that relays them. With
-    /// `None` they wait. A leader ignores this field and the next.
+    /// The one node to which requests are forwarded: the leader, or a peer that relays them. If
+    /// this is `None`, the requests are held back. A leader ignores this field and
+    /// `requests_below`.
     pub route: Option<Id>,
-    /// A resend tick repeats the unanswered requests whose local numbers are below this number.
+    /// When the resend timer fires, an unanswered request is forwarded again only if its number is
+    /// below this one. A node numbers its clients' requests in order of arrival.
     pub requests_below: u64,
-    /// The proposals that a leader sends again on a resend tick.
+    /// The proposals that a leader sends again when the resend timer fires.
     pub proposals: Option<Proposals>,
     /// A batch is full at this many bytes. A node passes a message on only when all of it has
     /// arrived, so smaller batches keep more slow links busy at once.
@@ -118,13 +131,14 @@ pub struct Flow {
     /// flight. With `None`, the batch waits as [`Options::pipeline`](super::Options::pipeline)
     /// says.
     pub next_batch: Option<Duration>,
-    /// The delay after which a round of reads may begin while another is in flight. With `None`, it
-    /// waits until the earlier rounds are confirmed.
+    /// How long a leader waits before it starts a new round of heartbeats to confirm waiting reads,
+    /// if an earlier round is still in flight. With `None`, the leader waits until all earlier
+    /// rounds are confirmed.
     pub next_round: Option<Duration>,
-    /// Whether a snapshot chunk is still in flight. The tick then does not count towards the
-    /// timeouts of snapshot transfers.
+    /// Whether a snapshot chunk is still in flight. If so, this firing of the resend timer does not
+    /// count towards the timeouts of snapshot transfers.
     pub awaits_chunk: bool,
-    /// The voter that a leader asks to take over on a resend tick.
+    /// The voter to which a leader hands over the leadership when the resend timer fires.
     #[serde(default, skip_serializing_if = "Successor::is_unmeasured")]
     pub successor: Successor,
 }
@@ -148,7 +162,8 @@ impl Successor {
     }
 }
 
-/// The proposals in the slots `from..below` for which `voter` has not voted.
+/// Selects the proposals that a leader resends to `voter`: those in the slots `from..below` for
+/// which `voter` has not voted yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Proposals {
     pub voter: Id,
@@ -156,15 +171,16 @@ pub struct Proposals {
     pub below: Slot,
 }
 
-/// The chunks of the log or of a snapshot that a step may send to a member that is behind. They
-/// follow the chunks that are already in flight.
+/// The send window for a member that is catching up. It says how many chunks of the log or of a
+/// snapshot the replica may send now, and which data is already in flight and must be skipped.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Window {
     /// The number of chunks to send.
     pub chunks: usize,
     /// The size limit of each chunk, in bytes. A single entry or item may exceed it.
     pub chunk_bytes: usize,
-    /// The entries below this slot are in flight.
+    /// The first slot whose entry has not been sent yet. The entries below it are already in
+    /// flight.
     pub next: Slot,
     /// The slot of the snapshot that is in flight.
     pub snapshot: Slot,
@@ -185,7 +201,7 @@ impl<S: StateMachine> Replica<S> {
         self.mode
     }
 
-    /// Sets the measurements of the following steps.
+    /// Sets the measurements that apply when the replica handles subsequent messages and timers.
     #[doc(hidden)]
     pub fn measure(&mut self, measured: Measurements) {
         self.measured = measured;
@@ -196,15 +212,16 @@ impl<S: StateMachine> Replica<S> {
         self.measured
     }
 
-    /// The flow control for the next step. If the node has measured none, every link is assumed to
-    /// work.
+    /// Returns the flow control limits for the next message or timer. If the node has supplied
+    /// none, all peers are assumed to be reachable. Returns `None` if the node has supplied none
+    /// and the mode disables flow control.
     #[doc(hidden)]
     pub fn flow(&self, id: Id, state: &State<S>) -> Option<Flow> {
         self.measured.flow.or_else(|| self.mode.controls_flow.then(|| self.flow_among(id, state, &|_| true)))
     }
 
-    /// The flow control for node `id` in which every retry is due. `reaches` tells which peers the
-    /// node can reach.
+    /// Returns flow control settings that let node `id` resend at once, without waiting for a retry
+    /// timeout. Only the peers for which `reaches` returns true are chosen as destinations.
     #[doc(hidden)]
     pub fn flow_among(&self, id: Id, state: &State<S>, reaches: &dyn Fn(Id) -> bool) -> Flow {
         let configurations = state.executor.configurations(&self.configurations);
@@ -223,8 +240,8 @@ impl<S: StateMachine> Replica<S> {
         flow
     }
 
-    /// The catch-up window for the next step. If the node has measured none, the window is one
-    /// chunk.
+    /// Returns the send window for a member that is catching up. If the node has supplied none, the
+    /// window is one chunk, or `None` if the mode disables flow control.
     #[doc(hidden)]
     pub fn window(&self) -> Option<Window> {
         self.measured.window.or_else(|| self.mode.controls_flow.then(|| self.one_chunk()))
@@ -240,7 +257,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.replica.flow(self.id, self.state)
     }
 
-    /// The chunks that this step may send to a member that is behind.
+    /// Returns the send window: how many chunks of the log or of a snapshot may now be sent to a
+    /// member that is catching up.
     pub(crate) fn window(&self) -> Window {
         self.replica.window().unwrap_or(self.replica.one_chunk())
     }

@@ -166,16 +166,18 @@ pub enum Message<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value> {
     ///
     /// Saved before: the incarnation of the asking node.
     ReadIndex {
-        /// The round of reads.
+        /// Identifies the batch of reads that the read index is for.
         read: ReadId,
-        /// Whether the sender follows the receiver, which then does not pass the message on. A node
-        /// that relays a request sets this. So does the origin, to vouch for its leader.
+        /// Whether the sender is a follower of the receiver. If so, the receiver does not pass the
+        /// message on. A node that relays the request to its leader sets this flag. The node that
+        /// took the reads from clients may set it too, to confirm that it has promised no ballot
+        /// above the leader's; see `paxos/shortcuts.rs`.
         relayed: bool,
     },
     /// The leader's answer to a `ReadIndex`, sent to the node from which the leader received the
     /// request. If that node only relayed the request, it also relays the answer.
     ReadSlot {
-        /// The round of reads.
+        /// Identifies the batch of reads that the read index is for.
         read: ReadId,
         /// The reads may be served once every slot below this one is applied.
         slot: Slot,
@@ -227,7 +229,9 @@ pub enum Message<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value> {
         entry: Entry<C>,
     },
     /// Phase 2b: an acceptor has voted for the leader's entry. A leader also sends its own vote to
-    /// followers, and one that has cast the same vote passes the message on to itself.
+    /// followers, so that they can decide without waiting for a heartbeat. A follower that has cast
+    /// the same vote first resends the message to itself, to wait until its own vote is synced; see
+    /// `paxos/shortcuts.rs`.
     ///
     /// Saved before: **the vote with its entry**, and the promise of the ballot.
     Accepted {
@@ -245,14 +249,16 @@ pub enum Message<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value> {
         /// All slots below this one are decided. For each of them in which the receiver voted in
         /// `ballot`, the entry voted for is the decided one.
         decided: Slot,
-        /// The leader's latest round of reads, which an acknowledgement confirms.
+        /// The number of the leader's latest batch of linearizable reads (a *round*). The receiver
+        /// echoes it in its `HeartbeatAck`, and a quorum of such acknowledgements confirms these
+        /// reads.
         round: u64,
     },
     /// A member acknowledges a heartbeat: it has promised no ballot above the leader's.
     HeartbeatAck {
         /// The ballot of the heartbeat.
         ballot: Ballot,
-        /// The round of reads of the heartbeat.
+        /// The `round` of the heartbeat that is acknowledged.
         round: u64,
     },
     /// A replica asks a peer for decided entries that it lacks. The peer answers with a `Decided`
@@ -275,7 +281,8 @@ pub enum Message<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value> {
         entries: Vec<Entry<C>>,
     },
     /// A snapshot chunk. A replica sends it instead of a `Decided` when it has truncated the
-    /// entries that the receiver lacks. The variant keeps its released name, `Part`.
+    /// entries that the receiver lacks. The variant is called `Part` because that name is in the
+    /// published API.
     Part {
         /// The slot at which the snapshot was taken.
         slot: Slot,
@@ -324,7 +331,8 @@ pub enum Message<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value> {
         slot: Slot,
         /// The key after which the compared items begin; `None` for the beginning.
         after: Option<SnapshotKey<P>>,
-        /// The digest that a quorum has given; `None` while the leader asks.
+        /// The digest on which a quorum has agreed. `None` if this message only asks for the
+        /// member's digest.
         agreed: Option<u64>,
     },
     /// A member answers a `Compare`.

@@ -9,9 +9,9 @@
 //! | `clients/` | requests, from their arrival to the leader's batches |
 //! | `inputs.rs` | the [`Mode`], and what the node has measured |
 //!
-//! A crash leaves [`State::durable`], as it was last saved. Everything else in [`State`] is lost
-//! and begins anew in `on_start`. A handler saves at most once, and the runtime lets none of its
-//! messages leave before that save is synced.
+//! Only [`State::durable`] survives a crash, as it was last saved. Everything else in [`State`] is
+//! lost and is rebuilt in `on_start`. A handler saves at most once, and the runtime lets none of
+//! its messages leave before that save is synced.
 //!
 //! # A write, from request to answer
 //!
@@ -40,8 +40,8 @@
 //! 4. The origin answers once it has applied every slot below that one (`serve_reads` in
 //!    [`client_requests`]).
 //!
-//! Among three voters, an origin that follows saves a round trip for both writes and reads: see
-//! `shortcuts.rs`.
+//! Among three voters, an origin that is a follower needs one round trip less for both writes and
+//! reads: see `shortcuts.rs`.
 
 mod clients;
 #[doc(hidden)]
@@ -53,7 +53,8 @@ pub mod options;
 mod pairs;
 mod paxos;
 
-// The public paths of the modules have no folder.
+// These re-exports hide the folders: the public path is `replica::acceptor`, for example, and not
+// `replica::paxos::acceptor`.
 pub use clients::{client_requests, forwarding};
 #[doc(hidden)]
 pub use log::{catching_up, retained, room, unsaved};
@@ -100,7 +101,8 @@ pub const NUMBER_MAX: u64 = 1 << 62;
 /// The delay of a timer that fires as soon as the inputs that have already arrived are handled.
 const IMMEDIATELY: Range<Duration> = Duration::ZERO..Duration::ZERO;
 
-/// The part of a replica that no step changes. The part that steps change is [`State`].
+/// A replica's configuration, which handling a message or timer never changes. The mutable data is
+/// in [`State`].
 #[derive(Clone, Debug)]
 pub struct Replica<S: StateMachine> {
     /// The members and the session limits that apply while the cluster is at feature level 0, the
@@ -117,8 +119,9 @@ pub struct Replica<S: StateMachine> {
 }
 
 impl<S: StateMachine> Replica<S> {
-    /// A replica of a cluster that begins with `configuration`, in [`Mode::V0_3`]. Nodes add
-    /// `.in_mode(Mode::CURRENT)`.
+    /// Creates a replica for a cluster whose initial members are in `configuration`. The replica
+    /// has only the protocol features of release 0.3 ([`Mode::V0_3`]). Call
+    /// `.in_mode(Mode::CURRENT)` on it to enable the newer features, as real nodes do.
     pub fn new(configuration: Configuration, options: Options) -> Self {
         let configurations = Configurations::new(configuration);
         Replica {
@@ -231,25 +234,28 @@ pub struct State<S: StateMachine> {
     /// The ballot of the leader that the replica follows. The replica has heard from that leader
     /// since its own election timer last fired. A leader follows its own ballot.
     pub following: Option<Ballot>,
-    /// The highest ballot that another replica has reported as its promise, if that is above this
-    /// replica's own promise. The next ballot that this replica begins is higher.
+    /// The highest ballot that another replica has reported having promised. A reported ballot is
+    /// recorded only if it is above this replica's own promise. The next ballot that this replica
+    /// begins is higher than this one.
     pub outbid: Ballot,
-    /// Whether the replica has sent a `Fetch` since the last resend tick. While it has, a heartbeat
-    /// does not make it send another one.
+    /// Whether the replica has sent a `Fetch` since the resend timer last fired. While this is
+    /// true, a heartbeat that shows missing entries does not trigger another `Fetch`.
     pub fetching: bool,
-    /// Resend ticks since the last chunk of the incoming snapshot; stops counting at
-    /// [`Options::source_patience`].
+    /// How often the resend timer has fired since the last chunk of the incoming snapshot arrived.
+    /// The count stops at the timeout, [`Options::source_patience`].
     pub stalled: u32,
     /// The node that sent the last chunk of the incoming snapshot; unknown after a restart.
     pub source: Option<Id>,
-    /// The members that this replica is sending a snapshot, or the log after it.
+    /// The snapshot transfers that this replica is sending, by receiving member. A transfer also
+    /// covers the log entries that follow the snapshot.
     pub serving: BTreeMap<Id, OutgoingTransfer<S>>,
     /// The applied state: the state machine and the sessions.
     pub executor: Executor<S>,
     /// The requests of this node's clients. The field is not renamed to match its type, because
     /// recorded traces contain the name `gateway`.
     pub gateway: ClientRequests<S>,
-    /// The comparison of states that this replica began last, as a leader.
+    /// The latest consistency check that this replica started as the leader. The check compares
+    /// digests of the members' snapshots.
     #[serde(default)]
     pub comparison: Option<Comparison<S>>,
     /// The slot of the snapshot in which this replica's state was found to differ from a quorum's.
@@ -274,17 +280,19 @@ pub enum Timer {
     Deadline(u64),
 }
 
-/// One call of a handler. It holds the replica, the state before and after the step, and the
-/// outputs so far. Each role adds its handlers in a file of its own.
+/// The context in which one message or timer is handled: the replica's configuration, its state,
+/// and the outputs produced so far. The handler methods are spread over several files, one for each
+/// part of the protocol.
 pub(crate) struct Handler<'a, 's, S: StateMachine> {
     replica: &'a Replica<S>,
     id: Id,
     state: &'a mut Cow<'s, State<S>>,
     out: &'a mut Out<Replica<S>>,
     save: bool,
-    /// Caches that no request waits to be forwarded. One entry completes hundreds of writes, and
-    /// each of them would otherwise search all the others again. The flag is never reset: a step
-    /// that adds a request schedules its own flush, in `register_request`.
+    /// True once this step has found that all client requests have been forwarded to the leader.
+    /// This caches the result of a scan: one entry can complete hundreds of writes, and each
+    /// completion would otherwise scan all pending requests again. The flag need not be reset when
+    /// a request is added, because `register_request` schedules a flush itself.
     is_all_forwarded: bool,
 }
 
@@ -331,7 +339,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.out.set_timer(Timer::Resend, resend..resend);
     }
 
-    /// Sends again what may have been lost, as far as the [`inputs::Flow`] allows.
+    /// Handles the resend timer. Resends the messages that may have been lost, within the limits of
+    /// flow control ([`inputs::Flow`]), and does the replica's other periodic work.
     fn on_resend(&mut self) {
         self.arm_resend();
         self.age_transfers();
@@ -356,8 +365,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     ///
     /// - This replica supports the feature level (protocol version) that the message needs.
     /// - The sender may be a member, as far as this replica can tell. For pre-votes and messages of
-    ///   phases 1 and 2, the sender must also be a possible voter. Any other node may only show
-    ///   that the cluster has left feature level 0.
+    ///   phases 1 and 2, the sender must also be a possible voter. From a non-member, only the
+    ///   entries and snapshot chunks that may raise this replica above feature level 0 are
+    ///   accepted.
     /// - The ballot in a leader's or candidate's message belongs to the sender.
     /// - The round of that ballot, and the slot of a snapshot, are below [`NUMBER_MAX`].
     ///

@@ -18,9 +18,9 @@ pub struct Options {
     pub resend: Duration,
     /// How many slots a leader may have proposed and undecided at a time; at least 1.
     pub window: u64,
-    /// A leader proposes a batch of operations that is not yet full only while fewer than this many
-    /// of its proposals are undecided. Must be at least 1. With the default value, a node exceeds
-    /// this limit if the network is slower than the disk.
+    /// A leader proposes a partly filled batch of operations only while fewer than this many of its
+    /// proposals are undecided. Must be at least 1. If this option has its default value, a node
+    /// keeps more proposals in flight when the network is slower than the disk.
     pub pipeline: u64,
     /// An acceptor votes only in the first `horizon` slots from its first undecided slot on. A
     /// replica that is further behind must catch up before it votes, so a promise never reports
@@ -30,8 +30,8 @@ pub struct Options {
     /// replica can vote on a full window of new slots before it hears that the `window` slots
     /// before them were decided.
     pub horizon: u64,
-    /// The most operations in one entry of the log; at least 1. The entry that bootstraps a cluster
-    /// has two or three.
+    /// The most operations in one entry of the log; at least 1. The first entry of a new cluster is
+    /// an exception: it has two or three operations regardless of this limit.
     pub batch_max: usize,
     /// A size limit in bytes; at least 1. It applies separately to:
     ///
@@ -57,7 +57,8 @@ pub struct Options {
     /// then truncates the log; 0 means never.
     ///
     /// It must be the same at every node. Different values are safe, but the nodes then take their
-    /// snapshots at different slots, so one cannot continue a transfer that another began.
+    /// snapshots at different slots, so a node cannot continue a snapshot transfer that another
+    /// node began.
     pub snapshot_every: u64,
     /// Truncation keeps up to this many of the last entries before the snapshot. A replica that is
     /// only a little behind can then fetch those entries instead of a whole snapshot.
@@ -128,10 +129,10 @@ impl Options {
             return Err(format!("{name} must be at least 1"));
         }
         if self.horizon < self.window {
-            return Err("horizon must be at least window".into());
+            return Err("horizon must be greater than or equal to window".into());
         }
         if self.election.is_empty() || self.election.start < 2 * self.resend {
-            return Err("election must be a range that begins at twice resend or later".into());
+            return Err("election must be a non-empty range whose minimum is at least twice the resend interval".into());
         }
         Ok(())
     }

@@ -8,15 +8,16 @@ use std::fmt;
 pub struct FileName {
     /// The number of the node that wrote the file.
     pub node: u64,
-    /// The number of the replica's incarnation (`life` in the file name), and the number of the
-    /// file within that incarnation.
+    /// The number of the replica's incarnation (the period from one start to the next, called
+    /// `life` in the file name), and the number of the file within that incarnation.
     pub number: (u64, u64),
     /// Whether the file is incomplete, because the node could not write it to its end.
     pub cut: bool,
 }
 
 impl FileName {
-    /// Reads a file name, which has no directory. `None` if it is not the name of a trace file.
+    /// Parses a file name without a directory part. Returns `None` if it is not the name of a trace
+    /// file.
     pub fn parse(name: &str) -> Option<FileName> {
         let rest = name.strip_prefix("node")?.strip_suffix(".ndjson")?;
         let (node, rest) = rest.split_once("-life")?;
@@ -38,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_name_can_be_read_back() {
+    fn a_formatted_file_name_parses_to_the_same_parts() {
         for (name, text) in [
             (FileName { node: 0, number: (3, 2), cut: false }, "node0-life000003-file0002.ndjson"),
             (FileName { node: 12, number: (1_234_567, 0), cut: true }, "node12-life1234567-file0000-cut.ndjson"),

@@ -23,12 +23,13 @@ use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
-/// The version of the trace format. It changes when a line, a message or the state of a replica
-/// changes its form.
+/// The version of the trace format. It changes whenever the encoding of a line, a message or a
+/// replica's state changes.
 pub const FORMAT: u32 = 1;
 
-/// The trace format for state machine `S`: [`FORMAT`], or the machine's highest feature level if
-/// that is higher. Drafts get their own numbers: draft 7 of level 4 has the format 4007.
+/// Returns the version of the trace format for state machine `S`: [`FORMAT`], or the machine's
+/// highest feature level if that is higher. A level that is still in development has a version for
+/// each of its drafts: draft 7 of level 4 has the version 4007.
 pub fn format_of<S: StateMachine>() -> u32 {
     let format = S::highest_level().max(FORMAT);
     match S::draft() {
@@ -69,7 +70,7 @@ impl TryFrom<String> for Digest {
     type Error = String;
 
     fn try_from(text: String) -> Result<Digest, String> {
-        u64::from_str_radix(&text, 16).map(Digest).map_err(|error| format!("no digest: {error}"))
+        u64::from_str_radix(&text, 16).map(Digest).map_err(|error| format!("not a valid hexadecimal digest: {error}"))
     }
 }
 
@@ -81,7 +82,7 @@ pub enum Line<S: StateMachine> {
     Begin(Box<Begin<S>>),
     /// The replica took a step.
     Step(Taken<S>),
-    /// A commit to the data directory has returned.
+    /// A commit to the data directory has completed.
     Committed {
         /// Everything that was saved up to and including this step is durable.
         step: u64,
@@ -98,13 +99,14 @@ pub enum Line<S: StateMachine> {
     },
 }
 
-/// The beginning of a file: everything that its first step depends on.
+/// The first line of a trace file. It holds everything that is needed to replay the file's first
+/// step.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(bound = "S: StateMachine")]
 pub struct Begin<S: StateMachine> {
     /// The version of the format: see [`format_of`].
     pub format: u32,
-    /// The digest of the protocol's sources from which the node was built.
+    /// A digest of the protocol's source code, as it was when the node's binary was built.
     pub protocol: String,
     /// The name of the node's cluster.
     pub cluster: String,
@@ -114,12 +116,12 @@ pub struct Begin<S: StateMachine> {
     /// incarnation lasts from one start of the replica to the next. A new one begins after a crash,
     /// and also when the node continues from its stored state because its disk was full.
     pub life: u64,
-    /// The number of the file in this incarnation, from 0.
+    /// The number of this trace file within the replica's incarnation, counted from 0.
     pub file: u64,
     /// The incarnation and the file number of the node's previous trace file; `None` for the first
     /// file of a trace.
     pub after: Option<(u64, u64)>,
-    /// The members, and the limits on sessions, at the first slot.
+    /// The members, and the limits on sessions, that apply at the first slot of the log.
     pub configuration: Configuration,
     /// The options of the replica.
     pub options: Options,
@@ -147,7 +149,7 @@ pub enum At<S: StateMachine> {
     },
 }
 
-/// A step of the replica.
+/// One recorded step of the replica: the input that it handled, and a summary of its outputs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(bound = "S: StateMachine")]
 pub struct Taken<S: StateMachine> {
@@ -155,22 +157,23 @@ pub struct Taken<S: StateMachine> {
     pub n: u64,
     /// The time of the step, in microseconds since the node began its trace.
     pub us: u64,
-    /// The input.
+    /// The event that the replica handled, such as a message or a timeout.
     #[serde(serialize_with = "in_trace::write::<S, _, _>", deserialize_with = "in_trace::read::<S, _, _>")]
     pub input: Input<MessageOf<S>, Timer>,
-    /// The outputs.
+    /// Digests of what the step sent and saved, and of the timers that it changed.
     pub out: Outputs,
 }
 
-/// A [`Line::Step`] with further fields, which a reader of `Line` ignores. `T` is a
-/// [`WithInputs`], or a part of one.
+/// A trace line for a step, like [`Line::Step`], but with further fields that are ignored when the
+/// line is read as a [`Line`]. `T` is [`WithInputs`], or a type that reads only some of its fields.
 #[doc(hidden)]
 #[derive(Serialize, Deserialize)]
 pub struct StepLine<T> {
     pub step: T,
 }
 
-/// A step, with the mode and the measurements in which it was taken.
+/// A recorded step, together with its other inputs: the protocol features that were enabled
+/// ([`Mode`]), and the values that the node had measured ([`Measurements`]).
 #[doc(hidden)]
 #[derive(Serialize, Deserialize)]
 pub struct WithInputs<T> {

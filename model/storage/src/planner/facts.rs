@@ -14,7 +14,8 @@ pub enum Request {
         /// Whether `--accept-lost-writes` was given.
         accepts_loss: bool,
     },
-    /// A start of the store that `node recover` has built, at the address of the surviving node.
+    /// Starting a node on the store that `node recover` has built. The node takes over the network
+    /// address of the surviving node whose data was recovered.
     StartRecovered,
     /// A start of `paxos-etcd`.
     Start {
@@ -23,28 +24,33 @@ pub enum Request {
     },
 }
 
-/// The state of the files on a host.
+/// What a node finds in its data directory and in the directory of the new store, before it plans
+/// an operation.
 #[derive(Clone, Debug, Default)]
 pub struct Facts {
     /// Whether the node's data directory has a store.
     pub has_store: bool,
-    /// Whether a running process uses that store.
+    /// Whether a running process uses the store in the data directory.
     pub is_in_use: bool,
-    /// Whether a recovered node has replaced that store.
+    /// Whether the store in the data directory is out of service, because a node that was recovered
+    /// from it has taken its place.
     pub is_retired: bool,
-    /// A summary of that store's contents. It is set only if [`Request::reads_store`] is true.
+    /// A summary of the store in the data directory. It is set only if [`Request::reads_store`] is
+    /// true.
     pub survivor: Option<Survivor>,
-    /// The contents of the new store's directory: `--into`, or `member/paxos.new`.
+    /// The contents of the directory in which a recovery builds the new store: the one given with
+    /// `--into`, or `member/paxos.new`.
     pub new: NewStore,
-    /// The stores that `--force-new-cluster` has moved aside. They matter only if the data
-    /// directory has no store.
+    /// The stores that `--force-new-cluster` has replaced and moved aside. They matter only if the
+    /// data directory has no store.
     pub set_aside: Vec<Source>,
     /// The state of etcd's `db` and WAL.
     pub etcd: EtcdFiles,
     /// Whether `member/restore` contains the *seed*: a copy of etcd's `db` whose data is imported
     /// through the log.
     pub has_seed: bool,
-    /// Whether the store was created to import a seed.
+    /// Whether the store in the data directory was created to import the copy of etcd's database
+    /// (the seed).
     pub uses_seed: bool,
     /// Whether the previous start had `--force-new-cluster`.
     pub had_force_flag: bool,
@@ -59,14 +65,16 @@ pub struct Survivor {
     pub ancestors: Vec<StoreNumber>,
     /// Whether the store has any votes, decided entries or imported data.
     pub has_data: bool,
-    /// Whether its cluster has another member, or needs one to complete a change of members.
+    /// Whether the store's cluster has another member, or needs another member to complete a
+    /// membership change.
     pub has_peers: bool,
-    /// Whether the store has imported all the data of its seed.
+    /// Whether the store has finished importing the copy of etcd's database (the seed).
     pub is_seeded: bool,
 }
 
-/// Identifies the exact state from which a new store is built. It changes with each write, but not
-/// when the node merely starts without a quorum.
+/// Identifies the exact state from which a new store is built. This value changes with each write
+/// to the old store, so a comparison shows whether the new store is outdated. It does not change
+/// when the old node merely starts without a quorum.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Source {
     /// The disk ID.
@@ -80,7 +88,7 @@ pub struct Source {
 }
 
 impl Source {
-    /// Describes the `disk` whose durable state is `stored`.
+    /// Builds the value for the store with the disk ID `disk` and the durable state `stored`.
     pub fn of<S: StateMachine>(disk: StoreNumber, stored: &Durable<S>, retired_for: Option<u32>) -> Source {
         let votes = stored.accepted.iter().map(|(slot, ballot)| (*slot, *ballot)).collect();
         Source { disk, decided: stored.decided, votes, retired_for }
@@ -93,20 +101,22 @@ pub enum NewStore {
     /// The directory has no files of a store.
     #[default]
     Absent,
-    /// The files of an attempt that was interrupted before it had data.
+    /// The files of a recovery that was interrupted before it wrote any data to the new store.
     Unfinished,
     /// A complete store that records what it was built from.
     Built {
-        /// The state from which it was built.
+        /// The state of the old store from which the new store was built.
         from: Source,
-        /// The digest of the command that starts it: see [`Source::retired_for`].
+        /// The digest of the command line that starts a node on the new store: see
+        /// [`Source::retired_for`].
         command: u32,
-        /// Whether this request's options would give the store the same revisions.
+        /// Whether the options of the current command would build a store with the same revision
+        /// numbers as this existing one.
         has_same_options: bool,
         /// Whether a node has already run on the store, for example in a recovery drill.
         has_run: bool,
     },
-    /// Any other store, or files that no recovery has made.
+    /// A store that is not the fresh result of a recovery, or files that no recovery has created.
     Used {
         /// The ID of the disk from which the store was recovered, if any.
         from: Option<StoreNumber>,
@@ -116,7 +126,7 @@ pub enum NewStore {
 /// The state of etcd's files in the data directory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum EtcdFiles {
-    /// There are no such files.
+    /// The data directory has no files of etcd.
     #[default]
     Absent,
     /// The data of a stopped etcd, or of `etcdutl snapshot restore`.

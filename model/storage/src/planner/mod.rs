@@ -1,9 +1,10 @@
-//! Plans the operations that replace a store: `node recover`, `--force-new-cluster`, the swap of
-//! etcd's binary, and the start on a restored snapshot.
+//! Plans the operations that replace a store: `node recover`, `--force-new-cluster`, the first
+//! start of `paxos-etcd` on the data directory of an etcd member (a *swap*), and the first start on
+//! a restored etcd snapshot.
 //!
 //! Operators may run these operations twice, interrupt them, or leave a flag set by mistake. A node
-//! therefore first gathers the [`Facts`]. [`plan`] turns them into a [`Refusal`] or a list of
-//! steps, which the node then carries out.
+//! therefore first inspects its files, and describes them as [`Facts`]. [`plan`] turns that
+//! description into a [`Refusal`] or a list of steps, which the node then carries out.
 //!
 //! Invariants:
 //!
@@ -66,8 +67,9 @@ fn recover(accepts_loss: bool, facts: &Facts) -> Result<Plan, Refusal> {
     Ok(Plan { result: Outcome::Recovered, steps })
 }
 
-/// Plans the start of a recovered store. Until it takes over the survivor's address, the old
-/// cluster may keep serving, so the new store may have become outdated.
+/// Plans the first start of a node on a store that `node recover` has built. Until this node takes
+/// over the surviving node's address, the old cluster may keep accepting writes. So the new store
+/// may have become outdated.
 fn start_recovered(facts: &Facts) -> Result<Plan, Refusal> {
     let disk = match &facts.new {
         NewStore::Absent | NewStore::Unfinished => return Err(Refusal::NewIsUnfinished),
@@ -80,7 +82,8 @@ fn start_recovered(facts: &Facts) -> Result<Plan, Refusal> {
         }
         NewStore::Used { from } => *from,
     };
-    // The survivor's directory may have been emptied, or reused for another node.
+    // Since the recovery, the surviving node's data directory may have been emptied, or reused for
+    // another node.
     let has_survivor = facts.survivor.as_ref().is_some_and(|survivor| Some(survivor.source.disk) == disk);
     let steps = vec![
         Check(Precondition::Start),
@@ -90,8 +93,9 @@ fn start_recovered(facts: &Facts) -> Result<Plan, Refusal> {
     Ok(Plan { result: Outcome::Resumed, steps })
 }
 
-/// Whether the new store may lack writes that were made after it was built `from` the survivor.
-/// `command` is the digest of the command that starts it.
+/// Whether the new store may lack writes that were made after it was built. `from` is the state of
+/// the surviving store at that time. `command` is the digest of the command line that starts the
+/// new store.
 fn may_lack_writes(facts: &Facts, from: &Source, command: u32) -> bool {
     let Some(survivor) = &facts.survivor else { return facts.set_aside.iter().any(|old| old.disk == from.disk) };
     let now = &survivor.source;
@@ -107,8 +111,8 @@ fn start(force_new_cluster: bool, facts: &Facts) -> Result<Plan, Refusal> {
         return Err(Refusal::Retired);
     }
     if facts.is_in_use {
-        // The other process may be about to exit, so an ordinary start proceeds and tries the
-        // store's lock.
+        // The process that uses the store may be about to exit. So a start whose
+        // `--force-new-cluster` flag is unchanged goes ahead, and tries to lock the store.
         let unchanged = Plan { result: Outcome::Unchanged, steps: Vec::new() };
         return if force_new_cluster == facts.had_force_flag { Ok(unchanged) } else { Err(Refusal::InUse) };
     }
@@ -125,19 +129,22 @@ fn start(force_new_cluster: bool, facts: &Facts) -> Result<Plan, Refusal> {
         changes.push(DiscardSeed);
     }
     let needs = [
-        // Check that the node can start before recording the flag, or a failed start would count as
-        // the previous start.
+        // Check that the node can start before recording whether `--force-new-cluster` was given.
+        // Otherwise a failed start would record the flag, and the next start would ignore the flag
+        // as left over.
         (Precondition::Start, !changes.is_empty() || force_new_cluster != facts.had_force_flag),
         (Precondition::Permission, result != Outcome::Unchanged),
         (Precondition::Space, changes.contains(&FillNew) || changes.contains(&LinkSeed)),
-        // A restore erases the record of the previous start's flag, so `--force-new-cluster` may be
-        // a leftover.
+        // Restoring a snapshot erases the record of whether the previous start had
+        // `--force-new-cluster`. So the flag may be left over, and other members may be starting
+        // from the same snapshot.
         (Precondition::NoOtherInitialMember, result == Outcome::Seeded { is_alone: true }),
     ];
     let checks = needs.into_iter().filter(|(_, is_needed)| *is_needed).map(|(need, _)| Check(need));
     Ok(Plan { result, steps: checks.chain(changes).chain([RecordMember, RecordFlag(force_new_cluster)]).collect() })
 }
 
+/// Plans a start of `paxos-etcd` on a data directory that has a store.
 fn with_store(facts: &Facts) -> Result<(Outcome, Vec<Step>), Refusal> {
     if facts.etcd == EtcdFiles::Data {
         return Err(Refusal::TwoStores);
@@ -154,6 +161,7 @@ fn with_store(facts: &Facts) -> Result<(Outcome, Vec<Step>), Refusal> {
     }
 }
 
+/// Plans a start of `paxos-etcd` on a data directory that has no store.
 fn without_store(force_new_cluster: bool, facts: &Facts) -> Result<(Outcome, Vec<Step>), Refusal> {
     let seeded = Outcome::Seeded { is_alone: force_new_cluster };
     let is_committed = match &facts.new {

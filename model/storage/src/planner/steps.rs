@@ -3,25 +3,28 @@
 /// The steps of an operation, and their result.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Plan {
-    /// The origin of the store that the node has afterwards.
+    /// Where the node's store comes from once the steps are carried out.
     pub result: Outcome,
-    /// The steps, in order. A failure ends the operation, unless [`Plan::may_fail`].
+    /// The steps, in order. A step that fails ends the operation, unless [`Plan::may_fail`] is true
+    /// for it.
     pub steps: Vec<Step>,
 }
 
 /// Where the node's store comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Outcome {
-    /// The store is unchanged. If there is none, the command-line flags determine which member this
-    /// is.
+    /// The node keeps its existing store. If it has none, the command-line flags determine which
+    /// member the node is.
     Unchanged,
-    /// The store is built from the surviving store.
+    /// A new store is built from the data of the surviving node.
     Recovered,
     /// An earlier attempt has already built the store.
     Resumed,
-    /// The store starts empty, and imports the seed's data through the log.
+    /// The store starts empty. It then imports a copy of etcd's database (the *seed*) through the
+    /// log.
     Seeded {
-        /// Whether the other members that etcd's files name are left out.
+        /// Whether this node forms a cluster by itself, without the other members that etcd's files
+        /// list.
         is_alone: bool,
     },
 }
@@ -35,21 +38,23 @@ pub enum Precondition {
     Permission,
     /// The file system has free space for the new store.
     Space,
-    /// No other initial member of the same restore is reachable.
+    /// No other member of the cluster that was restored from the same snapshot is reachable.
     NoOtherInitialMember,
 }
 
-/// One step of a plan. Each step is durable once it ends. The three steps that *commit* an
-/// operation are atomic.
+/// One step of a plan. Each step is durable once it ends. Three steps *commit* an operation, so
+/// that it can no longer be abandoned: [`Step::SetStoreAside`], [`Step::Retire`] and
+/// [`Step::BlockEtcd`]. These steps are atomic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Step {
     /// Fails unless this precondition holds.
     Check(Precondition),
     /// Deletes a new store that has no data.
     DiscardNew,
-    /// Moves the files of an earlier attempt aside.
+    /// Moves the new store that an earlier attempt has left out of the way, without deleting it.
     SetNewAside,
-    /// Creates the new store without data, and records its source.
+    /// Creates the new store without data, and records the state of the old store from which it is
+    /// built.
     BeginNew,
     /// Commits the recovered state to the new store.
     FillNew,
@@ -57,20 +62,23 @@ pub enum Step {
     SetStoreAside,
     /// Moves the new store to where the old one was.
     ActivateNew,
-    /// Marks the survivor's directory, so that no node starts on it, and then does
-    /// [`Step::ForgetSurvivor`]. This step commits `node recover`.
+    /// Marks the surviving node's old data directory, so that no node starts on it again. Then does
+    /// the same as [`Step::ForgetSurvivor`]. This step commits `node recover`.
     Retire,
-    /// Deletes the new store's reference to the survivor's directory.
+    /// Deletes the new store's reference to the surviving node's old data directory.
     ForgetSurvivor,
-    /// Creates hard links to etcd's files: the seed, and the copy that is kept.
+    /// Creates hard links to etcd's files, for two copies: the one whose data the new store imports
+    /// (the seed), and one that is kept.
     LinkSeed,
-    /// Replaces etcd's `db` with a placeholder. This step commits a swap or a restore.
+    /// Replaces etcd's `db` with a placeholder, so that etcd can no longer start. This step commits
+    /// the takeover of etcd's data directory, or of a restored snapshot.
     BlockEtcd,
     /// Deletes etcd's other files from their original paths.
     ClearEtcd,
-    /// Deletes a seed that no store needs.
+    /// Deletes the copy of etcd's database that was made for an import (the seed), because no store
+    /// needs it.
     DiscardSeed,
-    /// Records which member this is, and keeps etcd from starting on the directory.
+    /// Records which cluster member this node is, and keeps etcd from starting on the directory.
     RecordMember,
     /// Records whether this start has `--force-new-cluster`.
     RecordFlag(bool),
@@ -78,7 +86,7 @@ pub enum Step {
 
 impl Plan {
     /// Whether the operation continues if `step` fails. A node must start even if it cannot clean
-    /// up, or if the survivor's disk has become read-only.
+    /// up, or if the disk with the surviving node's old data directory has become read-only.
     pub fn may_fail(&self, step: Step) -> bool {
         match step {
             Step::DiscardNew | Step::SetNewAside => self.result == Outcome::Unchanged,
@@ -96,7 +104,7 @@ pub enum Refusal {
     NoData,
     /// The operator has not accepted the loss of writes.
     LossNotAccepted,
-    /// A recovered node has replaced this store.
+    /// This store is out of service, because a node that was recovered from it has taken its place.
     Retired,
     /// The new store's directory holds a store that has been used, or unrelated files.
     NewIsUsed,
@@ -104,8 +112,8 @@ pub enum Refusal {
     NewIsUnfinished,
     /// The new store may lack writes that were made after it was built.
     NewIsOutdated,
-    /// The seed is left over from a swap or a restore that was never committed, so etcd may have
-    /// accepted writes since.
+    /// The copy of etcd's database (the seed) is left over from a takeover or a restore that never
+    /// reached its commit step. etcd may have accepted writes since the copy was made.
     SeedIsOutdated,
     /// The directory has both a store and etcd's data.
     TwoStores,

@@ -108,10 +108,17 @@ fn disambiguate(values: [&dyn Debug; 2], one: String, other: String) -> [String;
     full.map(|full| format!("{one} (with …{}…)", String::from_iter(full.chars().skip(from).take(2 * CONTEXT))))
 }
 
+/// A piece of a text, and the ID that follows that piece. See [`split_at_ids`].
+#[doc(hidden)]
+pub struct TextWithId<'a> {
+    pub text: &'a str,
+    pub id: &'a str,
+}
+
 /// Splits `text` after each ID, such as ` as s3.0#1` or ` in incarnation 2`. Returns each piece
 /// with the ID that follows it. The ID of the last piece is empty.
 #[doc(hidden)]
-pub fn split_at_ids(text: &str) -> Vec<(&str, &str)> {
+pub fn split_at_ids(text: &str) -> Vec<TextWithId<'_>> {
     let mut pieces = Vec::new();
     let mut done = 0;
     for (at, _) in text.match_indices(' ') {
@@ -121,11 +128,11 @@ pub fn split_at_ids(text: &str) -> Vec<(&str, &str)> {
         let id = rest.split(|c| !matches!(c, '0'..='9' | '.' | '#')).next().unwrap_or_default().trim_end_matches('.');
         if !id.is_empty() {
             let end = text.len() - rest.len() + id.len();
-            pieces.push((&text[done..at], &text[at..end]));
+            pieces.push(TextWithId { text: &text[done..at], id: &text[at..end] });
             done = end;
         }
     }
-    pieces.push((&text[done..], ""));
+    pieces.push(TextWithId { text: &text[done..], id: "" });
     pieces
 }
 
@@ -264,7 +271,9 @@ pub fn act<S: Words>(act: &Act<S::Command>) -> String {
         Act::Apply(what) => S::command(what),
         Act::RaiseLevel(settings) => format!("raise the feature level to {}", settings.level),
         Act::ChangeSettings(changes) => format!("set {}", listed(changes, change)),
-        Act::ChangeMembers { members, .. } => format!("change the members to {}", listed(members, member)),
+        Act::ChangeMembers { members, .. } => {
+            format!("change the members to {}", listed(members, |(id, role)| member(*id, role)))
+        }
         Act::Register { node, registration, .. } => {
             format!("register node {} at {}", usize::from(*node), registration.rpc)
         }
@@ -272,10 +281,10 @@ pub fn act<S: Words>(act: &Act<S::Command>) -> String {
 }
 
 /// Formats a member with its role: `node 1`, `learner 2`.
-fn member((member, role): &(Id, MemberRole)) -> String {
+fn member(id: Id, role: &MemberRole) -> String {
     match role {
-        MemberRole::Voter => node(*member),
-        MemberRole::Learner => format!("learner {}", usize::from(*member)),
+        MemberRole::Voter => node(id),
+        MemberRole::Learner => format!("learner {}", usize::from(id)),
     }
 }
 

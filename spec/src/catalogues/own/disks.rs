@@ -172,8 +172,11 @@ pub(super) fn wiped_voter(bounds: &Bounds, node: usize, rejoin: Rejoin) -> Resul
         "Node {node} votes for a write that node {} misses, loses its disk, and starts again {how}.",
         missed[0]
     ));
-    (scope.name, scope.default) = (OWN, false);
+    scope.name = OWN;
+    scope.default = false;
     scope.recovering = if rejoin == Rejoin::Replaced { all } else { Vec::new() };
-    (scope.seats, scope.script, scope.moves) = (seats, script, moves);
+    scope.seats = seats;
+    scope.script = script;
+    scope.moves = moves;
     Ok(scope)
 }

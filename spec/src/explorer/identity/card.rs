@@ -59,7 +59,7 @@ pub(super) fn members(seen: &Seen<'_>, seat: &Seat) -> Vec<(Id, Member)> {
     }
 }
 
-fn peer_disk_id((node, peer_disk_id): (&Id, &Pin)) -> String {
+fn peer_disk_id(node: Id, peer_disk_id: &Pin) -> String {
     let holder = match peer_disk_id.holder {
         Holder::Met(store) => format!("has store {store}"),
         Holder::Registered(store, _) => format!("has store {store} (in the log)"),
@@ -67,7 +67,7 @@ fn peer_disk_id((node, peer_disk_id): (&Id, &Pin)) -> String {
         Holder::Expected | Holder::Any => "is declared lost".into(),
         other => format!("{other:?}"),
     };
-    format!("{} {holder}", display::node(*node))
+    format!("{} {holder}", display::node(node))
 }
 
 /// Returns the name and value of each field of a host. A step lists the fields that it changes.
@@ -89,7 +89,7 @@ pub(super) fn fields(world: &World, host: usize, seat: &Seat) -> Vec<(String, St
         ("began with", Some(origin.into())),
         ("release", seen.is_release.then(|| "an earlier one".into())),
         ("cluster ID", seen.record.cluster.map(|id| format!("{id:x}"))),
-        ("peers", Some(listed(&seen.record.pins, peer_disk_id))),
+        ("peers", Some(listed(&seen.record.pins, |(node, disk_id)| peer_disk_id(*node, disk_id)))),
         ("members", seen.running.map(|_| listed(members(&seen, seat), member))),
         ("promised", (durable.promised.round > 0).then(|| durable.promised.to_string())),
         ("decided slots", Some(durable.decided.to_string())),

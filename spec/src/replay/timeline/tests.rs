@@ -53,7 +53,8 @@ impl Cluster {
         // The clock of node 1 is behind, so it seems to receive messages before they are sent.
         begin["begin"]["began"] = json!(if number == 1 { 0 } else { 5000 });
         node.files.push(format!("{begin}\n"));
-        (node.steps, node.sent) = (0, 0);
+        node.steps = 0;
+        node.sent = 0;
         self.give(number, Input::Start);
     }
 

@@ -7,7 +7,8 @@ use rand::{RngExt, SeedableRng};
 use std::task::Waker;
 use tokio::io::{AsyncReadExt, duplex, join};
 
-/// The preface, and an empty `SETTINGS` frame.
+/// The first bytes that an HTTP/2 client sends: the connection preface, and an empty `SETTINGS`
+/// frame.
 const OPENING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 const LIST: &[u8] = b"127.0.0.1:2379,127.0.0.2:2379,127.0.0.3:2379";
 const DATA: u8 = 0;
@@ -159,7 +160,8 @@ fn large_and_malformed_blocks_are_treated_as_without_the_transcoder() {
     let begun = |rest: &[u8]| [&frame(HEADERS, 0, 3, &[0x83, 0x86, 0x84]), rest].concat();
     let end = frame(CONTINUATION, END_HEADERS, 3, &[]);
     let framed = |count: usize| begun(&[&frame(CONTINUATION, 0, 3, &[]).repeat(count - 2), &end[..]].concat());
-    // `None` stands for a closed connection.
+    // The last element of each case is the number of requests that the server accepts, or `None` if
+    // it closes the connection.
     for (case, block, requests) in [
         ("largest head", sized(HEAD_MAX - 1), Some(3)),
         ("oversized head", sized(HEAD_MAX), Some(2)),
@@ -185,8 +187,8 @@ fn large_and_malformed_blocks_are_treated_as_without_the_transcoder() {
     }
 }
 
-/// Generates valid calls with bodies and trailers. Their content depends on the seed, not on
-/// `authority`.
+/// Generates the HTTP/2 frames of random valid calls, with bodies and trailers. Apart from the
+/// `:authority` header, their content depends only on `seed`.
 fn random_calls(authority: &[u8], seed: u64) -> Vec<u8> {
     let mut random = StdRng::seed_from_u64(seed);
     let mut framing = StdRng::seed_from_u64(!seed);
@@ -233,12 +235,14 @@ fn random_frames(mut fields: &[u8], flags: u8, stream: u32, random: &mut StdRng)
             payload = [vec![padding], payload, vec![0; padding.into()]].concat();
         }
         put_frame(&mut frames, kind, if left == 0 { flags | END_HEADERS } else { flags }, stream, &payload);
-        (kind, flags) = (CONTINUATION, 0);
+        kind = CONTINUATION;
+        flags = 0;
     }
     frames
 }
 
-/// For a longer run, set `AUTHORITY_FUZZ_SEEDS`.
+/// The environment variable `AUTHORITY_FUZZ_SEEDS` sets the number of random cases (200 by
+/// default).
 #[test]
 fn fuzzed_input_is_bounded_and_keeps_its_meaning_at_any_split() {
     for seed in 0..std::env::var("AUTHORITY_FUZZ_SEEDS").map_or(200, |seeds| seeds.parse().unwrap()) {

@@ -3,12 +3,13 @@
 
 use super::errors::{ErrorCode, HttpError};
 use super::request::HttpRequest;
-use super::response::{HandlerResult, HttpResponse, response};
+use super::response::{HandlerResult, HttpResponse, build_response};
 use crate::service::Service;
 use warp::http::HeaderValue;
 
-/// The security headers of the console's files. Requiring trusted types without allowing any policy
-/// makes the browser refuse every conversion of a string to markup.
+/// The security headers that are sent with each of the console's files. The content security policy
+/// requires Trusted Types, but allows no Trusted Types policy. As a result, the browser refuses to
+/// turn any string into HTML, which prevents script injection.
 const HEADERS: [(&str, &str); 3] = [
     (
         "content-security-policy",
@@ -44,7 +45,7 @@ const FILES: &[StaticFile] = files! {
 };
 
 fn file_response(content_type: &'static str, text: &str) -> HttpResponse {
-    let mut response = response(200, content_type, text.into());
+    let mut response = build_response(200, content_type, text.into());
     for (name, value) in HEADERS {
         response.headers_mut().insert(name, HeaderValue::from_static(value));
     }

@@ -1,5 +1,5 @@
-//! Looks up SRV records at the name servers of `/etc/resolv.conf`. The C library's portable
-//! functions resolve only addresses.
+//! Looks up SRV records at the name servers of `/etc/resolv.conf`. This needs its own DNS client,
+//! because the C library's portable functions look up only IP addresses.
 
 use resolv_conf::Config;
 use simple_dns::rdata::RData;
@@ -22,7 +22,8 @@ pub(super) async fn srv_targets(name: &str) -> Result<Vec<String>, String> {
         match query_servers(&candidate, &config).await {
             Ok(targets) if targets.is_empty() => {}
             Ok(targets) => return Ok(targets),
-            // Try the remaining names: a server may refuse only those outside its own domains.
+            // Try the remaining candidates. A name server may refuse only the names outside its own
+            // domains, and still answer for another candidate.
             Err(error) => first_error = first_error.or(Some(error)),
         }
     }

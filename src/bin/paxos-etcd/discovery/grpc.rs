@@ -1,5 +1,6 @@
-//! A small gRPC client for the four calls that discovery makes. It does not use the JSON gateway,
-//! which may be off, and which in etcd refuses most client certificates.
+//! A small gRPC client for the four calls that discovery makes. It does not use etcd's JSON
+//! gateway, because the gateway may be disabled, and because etcd's gateway refuses most client
+//! certificates.
 
 use super::messages::{
     AuthenticateRequest, AuthenticateResponse, PutRequest, RangeRequest, RangeResponse, WatchCreateRequest,
@@ -24,10 +25,11 @@ use tokio::time::timeout;
 /// The size of a gRPC message's prefix: one byte for the compression flag, and four for the length.
 const PREFIX_BYTES: usize = 5;
 const MESSAGE_BYTES_MAX: usize = 4 << 20;
-/// The gRPC status codes that a retry would only get again: INVALID_ARGUMENT, which etcd returns
-/// for a wrong password, PERMISSION_DENIED and UNIMPLEMENTED.
+/// The gRPC status codes after which a retry is pointless: INVALID_ARGUMENT, which etcd returns for
+/// a wrong password, PERMISSION_DENIED and UNIMPLEMENTED.
 const PERMANENT_CODES: [&str; 3] = ["3", "7", "12"];
-/// How long a watch may be silent before the keys are read again, which detects a dead connection.
+/// How long a watch may be silent before discovery reads the keys again. That read detects a dead
+/// connection.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) enum Failure {
@@ -94,20 +96,21 @@ impl Endpoint {
         };
         check_address(address).map_err(|_| invalid_value())?;
         if !uses_tls && Connector::is_configured(flags) {
-            tracing::warn!("the TLS flags of discovery have no effect on {text}, since it has http://");
+            tracing::warn!("the TLS flags of discovery have no effect on {text}, since that URL begins with http://");
         }
         let tls = uses_tls.then(|| Connector::new(flags, address)).transpose()?;
         Ok(Endpoint { address: address.into(), tls })
     }
 }
 
-/// A connection to one endpoint, logged in if there is a user.
+/// A connection to one endpoint of the discovery cluster. It is authenticated if `--discovery-user`
+/// is given.
 pub(super) struct Connection<'a> {
     endpoint: &'a Endpoint,
     request_timeout: Duration,
     requests: SendRequest<Bytes>,
     token: Option<String>,
-    /// Reads and writes the socket until the connection is dropped.
+    /// The task that reads and writes the socket. Dropping the connection aborts it.
     _driver: JoinSet<()>,
 }
 
@@ -195,7 +198,7 @@ impl<'a> Connection<'a> {
         sender.send_data(body.freeze(), is_last).map_err(transient)?;
         let (head, receiver) = response.await.map_err(transient)?.into_parts();
         if !head.status.is_success() {
-            return Err(transient(format!("it answers with the HTTP status {}", head.status)));
+            return Err(transient(format!("the endpoint answers with the HTTP status {}", head.status)));
         }
         check_status(&head.headers)?;
         Ok(Call { receiver, received: BytesMut::new(), _sender: sender })
@@ -205,7 +208,7 @@ impl<'a> Connection<'a> {
 /// A gRPC call whose response is being received.
 struct Call {
     receiver: RecvStream,
-    /// The bytes that follow the last complete message.
+    /// The received bytes that have not been decoded into a message yet.
     received: BytesMut,
     /// Keeps the request of a streaming call open.
     _sender: SendStream<Bytes>,

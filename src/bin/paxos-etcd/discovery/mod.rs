@@ -1,7 +1,8 @@
 //! Finds the initial members for a member whose data directory is empty.
 //!
-//! Discovery only replaces the text of `--initial-cluster`. Members that have found different
-//! lists refuse each other, as do members whose flags differ. A member with data never asks again.
+//! Discovery only computes the member list that `--initial-cluster` would otherwise give. Members
+//! that have discovered different lists refuse each other, just like members with different values
+//! of that flag. A member that already has data does not run discovery again.
 //!
 //! | file | what it does |
 //! |---|---|
@@ -28,8 +29,8 @@ pub(crate) fn check_flags(flags: &Flags) -> Result<(), String> {
         let problem = "--discovery-token and --discovery-endpoints have no effect unless they are given together";
         flags.refuse_unless_from_file(problem.into())?;
     }
-    // Sample configuration files contain etcd's default list beside the discovery keys, so that
-    // value does not count.
+    // Sample configuration files contain etcd's default for `--initial-cluster` next to the
+    // discovery keys, so treat that value as absent.
     let has_list = flags.given("initial-cluster").is_some_and(|list| list != urls::DEFAULT_CLUSTER);
     let methods = [has_list, token(flags).is_some(), flags.given("discovery-srv").is_some()];
     match methods.into_iter().filter(|is_used| *is_used).count() {

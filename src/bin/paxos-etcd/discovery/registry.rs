@@ -14,7 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// The pause after every endpoint has failed. It doubles with each round.
+/// The first pause before a retry, after all discovery endpoints have failed. The pause doubles
+/// after each further round of failures, up to `PAUSE_MAX`.
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(8);
 
@@ -94,7 +95,8 @@ impl Registration {
                     }
                     connection.wait_for_change(&self.members_prefix, listing.revision()).await?;
                 }
-                // Other members may have read the entry already, so it must not change.
+                // This member's key exists with a different value. Do not overwrite the value,
+                // since other members may have read it already.
                 Some(own) => {
                     return Err(Failure::Permanent(format!(
                         "these peer URLs are registered as {own:?}. Use that --name, or a new token"
@@ -102,8 +104,8 @@ impl Registration {
                 }
                 None if count == size => {
                     return Err(Failure::Permanent(format!(
-                        "the cluster is full: {size} other members have registered. Add this one with `etcdctl member \
-                         add`, and start it with --initial-cluster"
+                        "the cluster is full: {size} other members have registered. Add this member with \
+                         `etcdctl member add`, and start it with --initial-cluster"
                     )));
                 }
                 None => connection.put(&self.own_key, &self.own_value).await?,
@@ -115,7 +117,9 @@ impl Registration {
         let key = &self.size_key;
         let found = connection.get(key).await?;
         let Some(entry) = found.kvs.first() else {
-            return Err(Failure::Permanent(format!("the key {key} does not exist: put the number of members there")));
+            return Err(Failure::Permanent(format!(
+                "the key {key} does not exist: set it to the number of initial members"
+            )));
         };
         let text = String::from_utf8_lossy(&entry.value);
         let size = text.trim().parse().ok().filter(|size| *size > 0);

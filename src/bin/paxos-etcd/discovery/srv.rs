@@ -19,9 +19,9 @@ pub(super) async fn discover(flags: &Flags, domain: &str) -> Result<InitialClust
     let record_name = format!("_{service}{suffix}._tcp.{domain}");
 
     // SRV records contain no member names, but all members must assign the same node numbers. So
-    // each member is named by its address until it starts and reports its `--name`. Unlike etcd,
-    // this keeps a target that does not resolve yet: the list must not depend on when a member
-    // starts.
+    // each member is named by its address until it starts and reports its `--name`. Unlike in etcd,
+    // a target whose host name does not resolve yet stays in the list, because the list must not
+    // depend on when a member starts.
     let scheme = if is_https { "https" } else { "http" };
     let mut members = BTreeMap::new();
     for address in dns::srv_targets(&record_name).await? {
@@ -32,7 +32,8 @@ pub(super) async fn discover(flags: &Flags, domain: &str) -> Result<InitialClust
         [own] => own.to_string(),
         [] => {
             return Err(format!(
-                "no SRV record of {record_name} leads to this member's --initial-advertise-peer-urls, {}. They name {}",
+                "no SRV record of {record_name} leads to this member's --initial-advertise-peer-urls, {}. \
+                 The records list {}",
                 urls::joined(&advertised),
                 Vec::from_iter(members.into_keys()).join(", ")
             ));

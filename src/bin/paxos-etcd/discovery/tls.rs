@@ -23,7 +23,8 @@ pub(super) struct Connector {
 }
 
 impl Connector {
-    /// Returns whether the flags ask for TLS for an endpoint that has no scheme.
+    /// Returns whether any flag configures TLS for discovery. If so, an endpoint that is given
+    /// without `http://` or `https://` uses TLS.
     pub(super) fn is_configured(flags: &Flags) -> bool {
         let names = [
             "discovery-cacert",

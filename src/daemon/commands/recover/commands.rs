@@ -8,11 +8,11 @@ use crate::join_command::{is_loopback, join_command, option};
 use crate::tls::names;
 use paxos_runtime::options::{Listen, Options};
 
-/// The facts about a recovered cluster from which its start commands are built.
+/// The description of a recovered cluster, from which the commands that start its nodes are built.
 pub(super) struct StartCommands {
     pub(super) name: String,
     pub(super) cluster_id: u64,
-    /// The number of the survivor.
+    /// The number of the survivor, the node whose data was recovered.
     pub(super) node: u64,
     pub(super) own: Addresses,
     pub(super) others: Vec<(u64, Addresses)>,
@@ -23,30 +23,33 @@ pub(super) struct StartCommands {
 
 impl StartCommands {
     /// Returns the `node join` command for node `number`.
-    fn start(&self, number: u64, addresses: &Addresses, data: &str, started: &StartedWith) -> String {
+    fn join_command_for(&self, number: u64, addresses: &Addresses, data: &str, started: &StartedWith) -> String {
         let StartCommands { name, cluster_id, node, own, others, config, .. } = self;
-        let mut command = join_command((name, *cluster_id), number, &addresses[0], &addresses[1], data);
-        // Certificates of the old cluster are accepted by host. Only the log has the members'
-        // hosts, so a new node needs them on its command line.
+        let mut command = join_command((name, *cluster_id), number, &addresses.rpc, &addresses.http, data);
+        // The old cluster's certificates are accepted by the host that they name. An added node
+        // does not know the members' hosts until it has received the log, so pass them on its
+        // command line.
         let peers = others.iter().map(|(peer, at)| (*peer, at)).chain([(*node, own)]);
-        for (peer, [rpc, _]) in peers.filter(|(peer, _)| config.tls.is_some() && ![*peer, *node].contains(&number)) {
+        for (peer, Addresses { rpc, .. }) in
+            peers.filter(|(peer, _)| config.tls.is_some() && ![*peer, *node].contains(&number))
+        {
             command += &option("peer-host", &format!("{peer}={}", host(rpc)));
         }
         command + &options_to_keep(config, started, addresses)
     }
 
-    /// Returns the command that starts the survivor.
+    /// Returns the command that starts the survivor, the node whose data was recovered.
     pub(super) fn survivor_command(&self) -> String {
         let into = absolute(&self.target.into).display().to_string();
         if self.target.is_etcd_member {
             format!("paxos-etcd ITS-OTHER-FLAGS{}", option("data-dir", &into))
         } else {
-            self.start(self.node, &self.own, &into, &self.started)
+            self.join_command_for(self.node, &self.own, &into, &self.started)
         }
     }
 
-    /// Prints the survivor's start command, and those of the other nodes if `has_added` says that
-    /// the operator has added any.
+    /// Prints the command that starts the recovered node. If `has_added` is true (`--add` was
+    /// given), also prints the commands that start the added nodes.
     pub(super) fn print(&self, has_added: bool) -> Result<(), String> {
         let StartCommands { name, node, own, others, config, started, target, .. } = self;
         let command = self.survivor_command();
@@ -60,8 +63,8 @@ impl StartCommands {
         }
         if config.tls.is_some() {
             print_line(format_args!(
-                "The node keeps TLS. Its certificate is accepted if it names the host in {}, as those of `node certs` do, or else {}",
-                own[0],
+                "The node keeps TLS. Its certificate must name either the host of {} (as those from `node certs` do) or {}",
+                own.rpc,
                 names::of_node(name, *node)
             ));
         } else if started.config.is_none() {
@@ -77,9 +80,9 @@ impl StartCommands {
             print_line(format_args!("{command}"));
             return Ok(());
         }
-        recovered_members::certify(others, name, config, &options_file(started).unwrap_or_default())?;
+        recovered_members::create_certificates(others, name, config, &options_file(started).unwrap_or_default())?;
         print_line(format_args!(
-            "The new cluster is called {name:?}. Start each node on its host, and put the command into its unit. The first \
+            "The new cluster is called {name:?}. Start each node on its host, and put the command into its systemd unit. The first node \
              serves at once, and the others vote as soon as they have caught up:"
         ));
         print_line(format_args!("{command}"));
@@ -88,7 +91,7 @@ impl StartCommands {
         for (number, addresses) in others {
             print_line(format_args!(
                 "{}",
-                self.start(*number, addresses, &format!("{into}-{number}"), &others_started_with)
+                self.join_command_for(*number, addresses, &format!("{into}-{number}"), &others_started_with)
             ));
         }
         Ok(())
@@ -99,7 +102,7 @@ impl StartCommands {
 /// settings.
 fn options_to_keep(config: &Options, started: &StartedWith, addresses: &Addresses) -> String {
     let Listen { rpc, http } = started.listen();
-    let listens = [rpc.as_deref().unwrap_or(&addresses[0]), http.as_deref().unwrap_or(&addresses[1])];
+    let listens = [rpc.as_deref().unwrap_or(&addresses.rpc), http.as_deref().unwrap_or(&addresses.http)];
     let is_insecure = config.tls.is_none() && !listens.iter().all(|address| is_loopback(address));
     let options = [("listen-rpc", rpc), ("listen-http", http), ("config", options_file(started))];
     let options: String = options.into_iter().filter_map(|(name, value)| Some(option(name, &value?))).collect();
@@ -108,8 +111,8 @@ fn options_to_keep(config: &Options, started: &StartedWith, addresses: &Addresse
     flags.iter().filter(|(is_set, _)| *is_set).fold(options, |options, (_, flag)| options + flag)
 }
 
-/// Returns the path of the options file for a printed command. A pipe cannot be read again, so the
-/// placeholder `FILE` replaces it.
+/// Returns the path of the configuration file, for use in a printed command. If the configuration
+/// came from a pipe, which cannot be read again, returns the placeholder `FILE`.
 fn options_file(started: &StartedWith) -> Option<String> {
     started.config.as_ref().map(|file| if file.is_file() { file.display().to_string() } else { "FILE".into() })
 }

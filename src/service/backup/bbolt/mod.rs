@@ -1,5 +1,5 @@
 //! Reads and writes bbolt database files, the format of etcd's snapshots. The reader validates all
-//! input, and the writer only builds a whole file in one go.
+//! input, and the writer can only create a new file, not modify one.
 //!
 //! A file is a sequence of pages. The first two are *meta pages*, and the newer of them points to
 //! the root of a B+ tree of buckets. Each bucket is itself a B+ tree. All numbers are

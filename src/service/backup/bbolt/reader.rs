@@ -1,5 +1,5 @@
-//! Reads the buckets of a bbolt file, one page at a time. The reader needs no free list, which etcd
-//! does not write.
+//! Reads the buckets of a bbolt file, one page at a time. The reader ignores bbolt's list of free
+//! pages, which etcd does not write.
 //!
 //! Error messages are written to follow the file's name, as in "FILE is truncated".
 
@@ -11,8 +11,8 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 
-/// The maximum size of a page with its overflow pages. A leaf can hold up to four values that are
-/// larger than a page.
+/// The maximum size of a tree node (a page with its overflow pages), in bytes. It is this large
+/// because a leaf can hold up to four values that each exceed a page.
 const NODE_BYTES_MAX: u64 = 128 << 20;
 const DEPTH_MAX: usize = 32;
 const BUCKETS_MAX: usize = 1024;
@@ -52,13 +52,13 @@ pub(crate) struct Reader<S> {
 /// The state of one traversal of a tree.
 struct Walk<'a, 'b> {
     /// The number of pages that may still be read. No tree has more pages than the file, so this
-    /// limit stops a cycle.
+    /// limit ends the traversal if a damaged file has a cycle of pages.
     pages_left: u64,
     last_key: Option<Vec<u8>>,
     visit: &'a mut Visit<'b>,
 }
 
-fn damaged(why: &str) -> String {
+fn damage_error(why: &str) -> String {
     format!("is damaged: {why}")
 }
 
@@ -67,11 +67,11 @@ fn slice_at(bytes: &[u8], at: usize, length: usize) -> Result<&[u8], String> {
     bytes
         .get(at..)
         .and_then(|rest| rest.get(..length))
-        .ok_or_else(|| damaged("a field extends beyond the end of its page"))
+        .ok_or_else(|| damage_error("a field extends beyond the end of its page"))
 }
 
 /// Reads a little-endian number of `length` bytes at offset `at`.
-fn number(bytes: &[u8], at: usize, length: usize) -> Result<u64, String> {
+fn read_number(bytes: &[u8], at: usize, length: usize) -> Result<u64, String> {
     Ok(slice_at(bytes, at, length)?.iter().rev().fold(0, |number, byte| number << 8 | u64::from(*byte)))
 }
 
@@ -79,38 +79,46 @@ impl<S: Source> Reader<S> {
     /// Opens the bbolt file that occupies the first `length` bytes of `source`.
     pub(crate) fn open(source: S, length: u64) -> Result<Self, String> {
         let mut reader = Reader { source, page_bytes: 0, pages: 0, buckets: BTreeMap::new() };
-        let first = reader.meta(0)?;
-        reader.page_bytes = number(&first, 24, 4)?;
+        let first = reader.read_meta_page(0)?;
+        reader.page_bytes = read_number(&first, 24, 4)?;
         if !reader.page_bytes.is_power_of_two() || reader.page_bytes < 512 {
-            return Err(damaged("its page size is invalid"));
+            return Err(damage_error("its page size is invalid"));
         }
-        let second = reader.meta(reader.page_bytes)?;
-        let newest = if number(&first, 64, 8)? > number(&second, 64, 8)? { first } else { second };
-        reader.pages = number(&newest, 56, 8)?;
+        let second = reader.read_meta_page(reader.page_bytes)?;
+        let newest = if read_number(&first, 64, 8)? > read_number(&second, 64, 8)? { first } else { second };
+        reader.pages = read_number(&newest, 56, 8)?;
         if reader.pages > length / reader.page_bytes {
             return Err(format!("is truncated: it has {} of {} pages", length / reader.page_bytes, reader.pages));
         }
         let mut buckets = BTreeMap::new();
-        reader.walk(Root::Page(number(&newest, 32, 8)?), &mut |name, value, at| {
-            let root = match number(slice_at(value, 0, HEADER_BYTES)?, 0, 8)? {
+        reader.walk(Root::Page(read_number(&newest, 32, 8)?), &mut |name, value, at| {
+            let root = match read_number(slice_at(value, 0, HEADER_BYTES)?, 0, 8)? {
                 0 => Root::Inline { offset: at + HEADER_BYTES as u64, length: value.len() - HEADER_BYTES },
                 page => Root::Page(page),
             };
             buckets.insert(name.to_vec(), root);
-            if buckets.len() > BUCKETS_MAX { Err(damaged("it has more buckets than etcd creates")) } else { Ok(()) }
+            if buckets.len() > BUCKETS_MAX {
+                Err(damage_error("it has more buckets than etcd creates"))
+            } else {
+                Ok(())
+            }
         })?;
         Ok(Reader { buckets, ..reader })
     }
 
-    fn meta(&self, at: u64) -> Result<Vec<u8>, String> {
-        let page = self.bytes(at, META_BYTES + 8)?;
-        let is_intact = page[16..20] == MAGIC && number(&page, META_BYTES, 8)? == checksum(&page);
-        if is_intact && number(&page, 20, 4)? == VERSION { Ok(page) } else { Err(damaged("a meta page is invalid")) }
+    fn read_meta_page(&self, at: u64) -> Result<Vec<u8>, String> {
+        let page = self.read_bytes(at, META_BYTES + 8)?;
+        let is_intact = page[16..20] == MAGIC && read_number(&page, META_BYTES, 8)? == checksum(&page);
+        if is_intact && read_number(&page, 20, 4)? == VERSION {
+            Ok(page)
+        } else {
+            Err(damage_error("a meta page is invalid"))
+        }
     }
 
-    /// Reads `length` bytes at the file offset `at`, such as a value whose offset a [`Visit`]
-    /// received.
-    pub(crate) fn bytes(&self, at: u64, length: usize) -> Result<Vec<u8>, String> {
+    /// Reads `length` bytes at the file offset `at`, for example to read a value again at the
+    /// offset that a [`Visit`] callback was given.
+    pub(crate) fn read_bytes(&self, at: u64, length: usize) -> Result<Vec<u8>, String> {
         let mut bytes = vec![0; length];
         self.source.read_at(&mut bytes, at).map_err(|error| match error.kind() {
             io::ErrorKind::UnexpectedEof => "is truncated".into(),
@@ -119,7 +127,7 @@ impl<S: Source> Reader<S> {
         Ok(bytes)
     }
 
-    pub(crate) fn has(&self, bucket: &str) -> bool {
+    pub(crate) fn has_bucket(&self, bucket: &str) -> bool {
         self.buckets.contains_key(bucket.as_bytes())
     }
 
@@ -129,48 +137,48 @@ impl<S: Source> Reader<S> {
     }
 
     fn walk(&self, root: Root, visit: &mut Visit<'_>) -> Result<(), String> {
-        self.descend(root, 0, &mut Walk { pages_left: self.pages, last_key: None, visit })
+        self.walk_subtree(root, 0, &mut Walk { pages_left: self.pages, last_key: None, visit })
     }
 
     /// Reads a page with its overflow pages. Returns its offset in the file and its bytes.
-    fn page(&self, page: u64, walk: &mut Walk<'_, '_>) -> Result<(u64, Vec<u8>), String> {
+    fn read_page(&self, page: u64, walk: &mut Walk<'_, '_>) -> Result<(u64, Vec<u8>), String> {
         if !(2..self.pages).contains(&page) {
-            return Err(damaged("a tree refers to a page that does not exist"));
+            return Err(damage_error("a tree refers to a page that does not exist"));
         }
-        let header = self.bytes(page * self.page_bytes, HEADER_BYTES)?;
-        let count = 1 + number(&header, 12, 4)?;
+        let header = self.read_bytes(page * self.page_bytes, HEADER_BYTES)?;
+        let count = 1 + read_number(&header, 12, 4)?;
         let fits = count <= (self.pages - page).min(walk.pages_left).min(NODE_BYTES_MAX / self.page_bytes);
-        if number(&header, 0, 8)? != page || !fits {
-            return Err(damaged(&format!("page {page} has a wrong number or length")));
+        if read_number(&header, 0, 8)? != page || !fits {
+            return Err(damage_error(&format!("page {page} has a wrong number or length")));
         }
         walk.pages_left -= count;
-        Ok((page * self.page_bytes, self.bytes(page * self.page_bytes, (count * self.page_bytes) as usize)?))
+        Ok((page * self.page_bytes, self.read_bytes(page * self.page_bytes, (count * self.page_bytes) as usize)?))
     }
 
-    fn descend(&self, root: Root, depth: usize, walk: &mut Walk<'_, '_>) -> Result<(), String> {
+    fn walk_subtree(&self, root: Root, depth: usize, walk: &mut Walk<'_, '_>) -> Result<(), String> {
         let (start, page) = match root {
-            Root::Page(page) => self.page(page, walk)?,
-            Root::Inline { offset: at, length } => (at, self.bytes(at, length)?),
+            Root::Page(page) => self.read_page(page, walk)?,
+            Root::Inline { offset: at, length } => (at, self.read_bytes(at, length)?),
         };
-        let kind = number(&page, 8, 2)? as u16;
-        let count = number(&page, 10, 2)? as usize;
+        let kind = read_number(&page, 8, 2)? as u16;
+        let count = read_number(&page, 10, 2)? as usize;
         let elements = (1..=count).map(|index| index * HEADER_BYTES);
         if kind == BRANCH && count > 0 && depth < DEPTH_MAX {
-            let children = elements.map(|at| number(&page, at + 8, 8)).collect::<Result<Vec<_>, _>>()?;
+            let children = elements.map(|at| read_number(&page, at + 8, 8)).collect::<Result<Vec<_>, _>>()?;
             drop(page);
-            return children.into_iter().try_for_each(|child| self.descend(Root::Page(child), depth + 1, walk));
+            return children.into_iter().try_for_each(|child| self.walk_subtree(Root::Page(child), depth + 1, walk));
         }
         if kind != LEAF {
-            return Err(damaged("a tree has a page that is neither a branch nor a leaf"));
+            return Err(damage_error("a tree has a page that is neither a branch nor a leaf"));
         }
         let mut end = 0;
         for at in elements {
-            let field = |index: usize| number(&page, at + 4 * index, 4).map(|number| number as usize);
+            let field = |index: usize| read_number(&page, at + 4 * index, 4).map(|number| number as usize);
             let key_at = at + field(1)?;
             let key = slice_at(&page, key_at, field(2)?)?;
             let value = slice_at(&page, key_at + key.len(), field(3)?)?;
             if key_at < end || walk.last_key.as_deref().is_some_and(|last| last >= key) {
-                return Err(damaged("its keys are out of order"));
+                return Err(damage_error("its keys are out of order"));
             }
             end = key_at + key.len() + value.len();
             key.clone_into(walk.last_key.get_or_insert_default());

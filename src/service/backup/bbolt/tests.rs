@@ -14,11 +14,11 @@ impl Source for &[u8] {
 
 type Entries = Vec<(Vec<u8>, Vec<u8>)>;
 
-fn entries(count: u32, bytes: usize) -> Entries {
+fn sample_entries(count: u32, bytes: usize) -> Entries {
     (0..count).map(|number| (number.to_be_bytes().to_vec(), vec![number as u8; bytes])).collect()
 }
 
-fn file(entries: &Entries) -> Vec<u8> {
+fn write_file(entries: &Entries) -> Vec<u8> {
     let write = |output: &mut dyn Write, layout| {
         let mut writer = Writer::new(output, layout)?;
         entries.iter().try_for_each(|(key, value)| writer.put(key.clone(), value.clone()))?;
@@ -28,15 +28,15 @@ fn file(entries: &Entries) -> Vec<u8> {
     };
     let layout = write(&mut io::sink(), Layout::default()).unwrap();
     let mut file = Vec::new();
-    assert_eq!((write(&mut file, layout).unwrap(), layout.bytes()), (layout, file.len() as u64));
+    assert_eq!((write(&mut file, layout).unwrap(), layout.file_bytes()), (layout, file.len() as u64));
     file
 }
 
-fn read(file: &[u8], bucket: &str) -> Result<Entries, String> {
+fn read_bucket(file: &[u8], bucket: &str) -> Result<Entries, String> {
     let reader = Reader::open(file, file.len() as u64)?;
     let mut found = Vec::new();
     reader.for_each_entry(bucket, &mut |key, value, at| {
-        assert_eq!(reader.bytes(at, value.len())?, value);
+        assert_eq!(reader.read_bytes(at, value.len())?, value);
         found.push((key.to_vec(), value.to_vec()));
         Ok(())
     })?;
@@ -46,18 +46,18 @@ fn read(file: &[u8], bucket: &str) -> Result<Entries, String> {
 #[test]
 fn the_reader_returns_the_entries_that_the_writer_wrote() {
     for (count, bytes) in [(0, 0), (1, 0), (3000, 1), (100, 9000), (101, 9000), (102, 9000), (2, 1 << 20)] {
-        let written = entries(count, bytes);
-        let file = file(&entries(count, bytes));
-        assert!(read(&file, "some") == Ok(written), "{count} of {bytes} bytes");
-        assert_eq!([read(&file, "none"), read(&file, "other")], [Ok(vec![]), Ok(vec![])]);
-        assert!(read(&file[..file.len() - 1], "some").unwrap_err().contains("truncated"));
+        let written = sample_entries(count, bytes);
+        let file = write_file(&sample_entries(count, bytes));
+        assert!(read_bucket(&file, "some") == Ok(written), "{count} of {bytes} bytes");
+        assert_eq!([read_bucket(&file, "none"), read_bucket(&file, "other")], [Ok(vec![]), Ok(vec![])]);
+        assert!(read_bucket(&file[..file.len() - 1], "some").unwrap_err().contains("truncated"));
     }
 }
 
 /// `FUZZ_CASES` sets the number of cases, and `TEST_SEED` the seed of the first one.
 #[test]
 fn no_damage_makes_the_reader_panic_or_read_more_than_the_file() {
-    let whole = file(&entries(60, 500));
+    let whole = write_file(&sample_entries(60, 500));
     let cases = std::env::var("FUZZ_CASES").map_or(5000, |it| it.parse().unwrap());
     let first: u64 = std::env::var("TEST_SEED").map_or(0, |seed| seed.parse().expect("a number"));
     let refused = (first..first + cases).filter(|seed| {
@@ -69,7 +69,7 @@ fn no_damage_makes_the_reader_panic_or_read_more_than_the_file() {
             let at = random.random_range(0..file.len() / 4096) * 4096 + within;
             file[at] = [0, 1, 2, 255, random.random()][random.random_range(0..5)];
         }
-        let found = read(&file, "some");
+        let found = read_bucket(&file, "some");
         assert!(found.iter().flatten().map(|(_, value)| value.len()).sum::<usize>() < file.len(), "seed {seed}");
         found.is_err()
     });

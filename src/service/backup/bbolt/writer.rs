@@ -7,10 +7,11 @@ use super::{BRANCH, FREE_LIST, HEADER_BYTES, LEAF, MAGIC, META, VERSION, checksu
 use std::io::{self, Write};
 
 const PAGE_BYTES: usize = 4096;
-/// The target size of a leaf. A leaf of several pages wastes less space when values are about one
-/// page long.
+/// The target size of a leaf, in bytes. A leaf of several pages wastes less space when values are
+/// about one page long.
 const LEAF_BYTES: usize = 4 * PAGE_BYTES;
-/// The number of children per branch. The last branch of a level may have one more.
+/// The number of children per branch page. The last branch on each level of the tree may have one
+/// more child.
 const CHILDREN: usize = 100;
 
 /// The root page and the page count of a file, which its meta pages record.
@@ -22,7 +23,7 @@ pub(crate) struct Layout {
 
 impl Layout {
     /// Returns the length of the file in bytes.
-    pub(crate) fn bytes(self) -> u64 {
+    pub(crate) fn file_bytes(self) -> u64 {
         self.pages * PAGE_BYTES as u64
     }
 }
@@ -55,14 +56,14 @@ impl<W: Write> Writer<W> {
             page.extend(encode_u32s(&[VERSION as usize, PAGE_BYTES, 0]));
             page.extend([layout.root, 0, 2, layout.pages, commit].into_iter().flat_map(u64::to_le_bytes));
             page.extend(checksum(&page).to_le_bytes());
-            writer.page(META, 0, page)?;
+            writer.write_page(META, 0, page)?;
         }
-        writer.page(FREE_LIST, 0, vec![0; HEADER_BYTES])?;
+        writer.write_page(FREE_LIST, 0, vec![0; HEADER_BYTES])?;
         Ok(writer)
     }
 
     /// Fills in the header of `page`, writes the page, and returns its number.
-    fn page(&mut self, kind: u16, count: usize, mut page: Vec<u8>) -> io::Result<u64> {
+    fn write_page(&mut self, kind: u16, count: usize, mut page: Vec<u8>) -> io::Result<u64> {
         let number = self.pages;
         let pages = page.len().div_ceil(PAGE_BYTES);
         let header = [kind, count as u16].into_iter().flat_map(u16::to_le_bytes);
@@ -82,7 +83,7 @@ impl<W: Write> Writer<W> {
         }
         page.reserve(next_offset.next_multiple_of(PAGE_BYTES));
         entries.iter().flat_map(|(key, value)| [key, value]).for_each(|bytes| page.extend_from_slice(bytes));
-        self.page(LEAF, entries.len(), page)
+        self.write_page(LEAF, entries.len(), page)
     }
 
     fn write_branch(&mut self, children: &[Entry<u64>]) -> io::Result<u64> {
@@ -93,7 +94,7 @@ impl<W: Write> Writer<W> {
             next_offset += key.len();
         }
         children.iter().for_each(|(key, _)| page.extend_from_slice(key));
-        self.page(BRANCH, children.len(), page)
+        self.write_page(BRANCH, children.len(), page)
     }
 
     fn end_leaf(&mut self) -> io::Result<()> {
@@ -118,8 +119,8 @@ impl<W: Write> Writer<W> {
         Ok(())
     }
 
-    /// Finishes the current bucket, which gets all entries that were added since the previous
-    /// bucket.
+    /// Finishes the current bucket, and calls it `name`. The bucket contains all entries that were
+    /// added since the previous call.
     pub(crate) fn end_bucket(&mut self, name: &str) -> io::Result<()> {
         self.end_leaf()?;
         let mut level = std::mem::take(&mut self.leaves);

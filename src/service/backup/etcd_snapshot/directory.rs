@@ -13,13 +13,15 @@ use std::fs::File;
 use std::io::BufReader;
 use std::path::{Path, PathBuf};
 
-/// The advice for a `db` that is behind its WAL. It asks for a put, because etcd 3.4 saves its
-/// applied index only when a key is written.
-const STOP_CLEANLY: &str = "Start etcd on it, put any key, stop it cleanly with SIGTERM, and start this member again";
+/// The advice for the operator if etcd's `db` file lacks entries that its WAL has. The advice
+/// includes writing a key, because etcd 3.4 saves its applied index only when a key is written.
+const STOP_CLEANLY: &str =
+    "Start etcd on this directory, put any key, stop it cleanly with SIGTERM, and start this member again";
 
-/// The protobuf tags, in etcd's internal request, that change no key, lease, user or role: the
-/// request's ID and header; a range, compaction, alarm or lease checkpoint; a login; reads of users
-/// and roles; and the versions and attributes of members.
+/// The protobuf tags of those fields of etcd's `InternalRaftRequest` that change no key, lease,
+/// user or role. These are the request's ID and header, range reads, compactions, alarms, lease
+/// checkpoints, logins, reads of users and roles, and updates of the members' versions and
+/// attributes.
 const READ_ONLY_FIELDS: [u32; 15] = [1, 100, 3, 7, 10, 11, 1012, 1013, 1102, 1106, 1107, 1202, 1300, 1301, 1302];
 
 /// A request of etcd's v2 API. etcd 3.5 also uses such requests to publish its name and version.
@@ -33,8 +35,9 @@ struct V2Request {
 
 /// Returns whether the `request` in a WAL entry changes no data.
 ///
-/// etcd saves its applied index only on a write or a clean stop. After a kill, the entries of
-/// health checks and logins therefore look unapplied, however old they are.
+/// etcd saves its applied index only on a write or a clean stop. If etcd is killed, the WAL entries
+/// of health checks and logins since the last write therefore look unapplied, however old they are.
+/// Such entries must not count as missing writes.
 fn is_read_only(mut request: &[u8]) -> bool {
     if let Some(V2Request { method, path }) = V2Request::decode(request).ok().filter(|it| !it.method.is_empty()) {
         return matches!(&*method, "SYNC" | "QGET") || path.starts_with("/0/");
@@ -48,7 +51,8 @@ fn is_read_only(mut request: &[u8]) -> bool {
     true
 }
 
-/// Reads the members and the applied index from `db` into `cluster` and `found`.
+/// Reads etcd's `db` file. Stores the members in `cluster`, and their IDs and the applied index in
+/// `found`.
 fn read_db(db: &Path, cluster: &mut RestoredCluster, found: &mut EtcdDirectory) -> Result<(), String> {
     let file = File::open(db).and_then(|file| Ok((file.metadata()?.len(), file)));
     let (length, file) = file.map_err(|error| format!("cannot be read: {error}"))?;
@@ -66,7 +70,8 @@ fn read_db(db: &Path, cluster: &mut RestoredCluster, found: &mut EtcdDirectory) 
     })
 }
 
-/// Reads the member and cluster IDs from the WAL, and scans its entries from the applied index on.
+/// Reads etcd's WAL, from the segment that follows the applied index in `found`. Stores the member
+/// and cluster IDs in `cluster`, and the indexes of the last entry and the last write in `found`.
 /// Returns `None` if entries are damaged or missing.
 fn read_wal(segments: &[PathBuf], cluster: &mut RestoredCluster, found: &mut EtcdDirectory) -> Option<()> {
     // A segment is named after its sequence number and its first index.
@@ -94,7 +99,8 @@ fn read_wal(segments: &[PathBuf], cluster: &mut RestoredCluster, found: &mut Etc
                     // writes.
                     let index = decode::<WalPair>(data, "").ok()?.first;
                     if index > found.last {
-                        (found.last_write, found.last) = (index, index);
+                        found.last_write = index;
+                        found.last = index;
                     }
                 }
                 _ => {}

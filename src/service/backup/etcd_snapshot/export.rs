@@ -22,12 +22,12 @@ fn revision_bytes(revision: Revision, index: u64) -> Vec<u8> {
     [&revision.to_be_bytes()[..], b"_", &index.to_be_bytes()].concat()
 }
 
-fn permission(keys: &KeyRange, access: Access) -> Permission {
+fn etcd_permission(keys: &KeyRange, access: Access) -> Permission {
     Permission { kind: access as i32, key: keys.key.to_vec(), end: keys.end.to_vec() }
 }
 
-/// Converts an item of the store to an etcd record, if it is one. A key that was written before the
-/// store had revisions gets revision 1.
+/// Converts an item of the store to an etcd key-value record. Returns `None` if the item is not the
+/// record of a key. A key that was written before the store had revisions gets revision 1.
 fn record_of(item: (ItemKey, Item)) -> Option<KeyValue> {
     match item {
         (ItemKey::Key(key), Item::Released(entry)) if !entry.val.is_empty() => {
@@ -53,8 +53,8 @@ impl Export {
     }
 
     /// Returns the length of the file in bytes, without the trailing SHA-256.
-    pub(crate) fn bytes(&self) -> u64 {
-        self.layout.bytes()
+    pub(crate) fn file_bytes(&self) -> u64 {
+        self.layout.file_bytes()
     }
 
     pub(crate) fn write(&self, output: impl Write) -> io::Result<Layout> {
@@ -117,8 +117,9 @@ impl Export {
                 file.put(key, record.encode_to_vec())?;
             }
         }
-        // etcdutl takes the store's revision from the last record, and adds an empty record to
-        // raise it. Do the same.
+        // etcdutl takes the store's revision from the last record in the bucket. If the store's
+        // revision is higher than that, append an empty record with this revision, as etcdutl
+        // itself does to raise the revision.
         if self.store.revision() > last.max(1) {
             file.put(revision_bytes(self.store.revision(), 0), [])?;
         }
@@ -126,10 +127,12 @@ impl Export {
     }
 
     /// Writes the users and roles. etcd grants permissions only through roles, so a user's own
-    /// permissions become a role `paxos:NAME`. Tokens cannot be converted to passwords.
+    /// permissions become a role `paxos:NAME`. A user's tokens are left out of these buckets,
+    /// because they cannot be converted to etcd passwords.
     fn write_users(&self, file: &mut Writer<impl Write>) -> io::Result<()> {
         let users = self.store.users();
-        let of_role = |role: &mvcc::Role| Vec::from_iter(role.grants.iter().map(|it| permission(&it.keys, it.access)));
+        let of_role =
+            |role: &mvcc::Role| Vec::from_iter(role.grants.iter().map(|it| etcd_permission(&it.keys, it.access)));
         let mut roles = BTreeMap::from_iter(users.roles().roles.iter().map(|it| (it.name.to_string(), of_role(it))));
         for Account { name, permissions, .. } in users.all().iter().map(|user| &user.account) {
             let holder = users.roles().holder(name).cloned().unwrap_or_default();
@@ -152,7 +155,10 @@ impl Export {
                 while roles.contains_key(&role) {
                     role.push('+');
                 }
-                roles.insert(role.clone(), granted.iter().map(|(keys, access)| permission(keys, *access)).collect());
+                roles.insert(
+                    role.clone(),
+                    granted.iter().map(|(keys, access)| etcd_permission(keys, *access)).collect(),
+                );
                 held.insert(role);
             }
             let password = holder.password.map(|hash| hash.reveal().to_vec()).unwrap_or_default();

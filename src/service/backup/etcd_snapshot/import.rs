@@ -17,8 +17,8 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
 
-/// The memory for sorting keys in one pass over the file, in bytes. The file orders its records by
-/// revision, but a backup needs them in key order.
+/// The maximum memory for sorting keys, in bytes. If the keys need more, the file is read in
+/// several passes. The file orders its records by revision, but a backup needs them in key order.
 const SORTED_BYTES_MAX: usize = 96 << 20;
 /// The memory overhead of each key during sorting, in bytes.
 const SORTED_KEY_BYTES: usize = 96;
@@ -31,8 +31,8 @@ pub struct Snapshot {
     pub(crate) leases: BTreeMap<LeaseId, i64>,
     /// The index of the last entry of etcd's WAL that the snapshot includes.
     pub applied: u64,
-    /// Whether the snapshot has a `paxos` bucket that is still valid, because etcd has changed
-    /// nothing since the export.
+    /// Whether the snapshot has a valid [`ExtraState`]: this store exported the snapshot, and etcd
+    /// has not modified the data since.
     has_extra_state: bool,
     sorted_bytes_max: usize,
 }
@@ -42,11 +42,12 @@ pub struct Snapshot {
 pub struct SnapshotSize {
     /// A hash of the snapshot's contents.
     pub digest: u64,
-    /// An estimate of the minimum disk space that the records take, in bytes.
+    /// A lower estimate of the disk space that the restored records need, in bytes.
     pub stored_bytes: u64,
-    /// The maximum space that the records take in the database's pages, in bytes.
+    /// An upper bound on the disk space that the restored records need, in bytes, including the
+    /// overhead of database pages.
     pub disk_bytes: u64,
-    /// What the records count towards the memory quota.
+    /// The memory that the restored records need, as the memory quota counts it.
     pub footprint: Footprint,
 }
 
@@ -55,11 +56,13 @@ pub struct SnapshotSize {
 struct KeyInfo {
     /// The file offset and the length of the key's latest record. `None` if the key is deleted.
     location: Option<(u64, usize)>,
-    /// The key's `ver`, if that differs from its version.
+    /// The key's version in this store's HTTP API ([`Record::ver`]), if it differs from etcd's
+    /// `version` of the key.
     ver: Option<u64>,
 }
 
-/// The smallest keys from `start` on that fit into the memory budget of one pass.
+/// One pass of sorting the snapshot's keys. It collects the smallest keys from `start` on, as many
+/// as fit into the memory budget.
 struct SortPass {
     keys: BTreeMap<Vec<u8>, KeyInfo>,
     bytes_left: isize,
@@ -71,7 +74,7 @@ struct SortPass {
 impl SortPass {
     /// Applies `change` to the entry of `key`, if the key belongs to this pass. Evicts the largest
     /// keys while the budget is exceeded.
-    fn change(&mut self, key: Vec<u8>, change: impl FnOnce(&mut KeyInfo)) {
+    fn update_key(&mut self, key: Vec<u8>, change: impl FnOnce(&mut KeyInfo)) {
         if key < self.start || self.end.as_ref().is_some_and(|end| key >= *end) {
             return;
         }
@@ -86,7 +89,7 @@ impl SortPass {
     }
 }
 
-fn number(bytes: &[u8]) -> Result<u64, String> {
+fn read_big_endian_u64(bytes: &[u8]) -> Result<u64, String> {
     bytes
         .first_chunk()
         .map(|bytes| u64::from_be_bytes(*bytes))
@@ -102,28 +105,31 @@ impl Snapshot {
     /// keys.
     pub fn open(file: File, length: u64) -> Result<Snapshot, String> {
         let file = Reader::open(file, length)?;
-        if !file.has("key") || !file.has("meta") {
+        if !file.has_bucket("key") || !file.has_bucket("meta") {
             return Err("is a bbolt file, but not an etcd database".into());
         }
         let mut revision = 1;
         let mut applied = 0;
         let mut changes = ChangeCounters::default();
         file.for_each_entry("key", &mut |key, value, _| {
-            revision = revision.max(number(key)? as Revision);
-            // `--bump-revision` adds an empty record.
-            changes.last_write = if value.is_empty() { changes.last_write } else { number(key)? as Revision };
+            revision = revision.max(read_big_endian_u64(key)? as Revision);
+            // Do not count an empty record as a write: `etcdutl snapshot restore --bump-revision`
+            // adds one only to raise the revision.
+            changes.last_write =
+                if value.is_empty() { changes.last_write } else { read_big_endian_u64(key)? as Revision };
             Ok(())
         })?;
         file.for_each_entry("meta", &mut |key, value, _| {
             if COMPACTION_KEYS.iter().any(|mark| mark.as_bytes() == key) {
-                revision = revision.max(number(value)? as Revision);
+                revision = revision.max(read_big_endian_u64(value)? as Revision);
             }
-            applied = if key == b"consistent_index" { number(value)? } else { applied };
+            applied = if key == b"consistent_index" { read_big_endian_u64(value)? } else { applied };
             Ok(())
         })?;
         file.for_each_entry("auth", &mut |key, value, _| {
             changes.is_enforced |= key == b"authEnabled" && value != [0];
-            changes.auth_revision = if key == b"authRevision" { number(value)? } else { changes.auth_revision };
+            changes.auth_revision =
+                if key == b"authRevision" { read_big_endian_u64(value)? } else { changes.auth_revision };
             Ok(())
         })?;
         if revision > RevisionJump::known_revision_max() {
@@ -166,8 +172,9 @@ impl Snapshot {
         Ok(Snapshot { file, preamble, leases, applied, has_extra_state, sorted_bytes_max: SORTED_BYTES_MAX })
     }
 
-    /// Visits the existing keys in key order, including deleted keys whose `ver` the snapshot has.
-    pub(crate) fn records(&self, mut visit: impl FnMut(Record) -> Result<(), String>) -> Result<(), String> {
+    /// Calls `visit` for each existing key, in key order. A deleted key is visited only if the
+    /// snapshot has preserved its version in this store's HTTP API ([`Record::ver`]).
+    pub(crate) fn for_each_record(&self, mut visit: impl FnMut(Record) -> Result<(), String>) -> Result<(), String> {
         let mut next = Some(Vec::new());
         while let Some(start) = next {
             let mut sorted =
@@ -175,34 +182,36 @@ impl Snapshot {
             self.file.for_each_entry("key", &mut |revision, value, at| {
                 let location = revision.get(17..).is_none_or(|mark| mark != b"t").then_some((at, value.len()));
                 let KeyOnly { key } = decode(value, "a record")?;
-                (!value.is_empty()).then(|| sorted.change(key, |found| found.location = location));
+                (!value.is_empty()).then(|| sorted.update_key(key, |found| found.location = location));
                 Ok(())
             })?;
             self.file.for_each_entry(EXTRA_BUCKET, &mut |key, value, _| {
                 if self.has_extra_state && key.starts_with(b"v") {
-                    let ver = number(value)?;
-                    sorted.change(value[8..].to_vec(), |found| found.ver = Some(ver));
+                    let ver = read_big_endian_u64(value)?;
+                    sorted.update_key(value[8..].to_vec(), |found| found.ver = Some(ver));
                 }
                 Ok(())
             })?;
             for (key, found) in sorted.keys.into_iter().filter(|(_, found)| *found != KeyInfo::default()) {
-                visit(self.record(key, found)?)?;
+                visit(self.read_record(key, found)?)?;
             }
             next = sorted.end;
         }
         Ok(())
     }
 
-    fn record(&self, key: Vec<u8>, KeyInfo { location, ver }: KeyInfo) -> Result<Record, String> {
-        let bytes = location.map(|(at, length)| self.file.bytes(at, length)).transpose()?.unwrap_or_default();
+    fn read_record(&self, key: Vec<u8>, KeyInfo { location, ver }: KeyInfo) -> Result<Record, String> {
+        let bytes = location.map(|(at, length)| self.file.read_bytes(at, length)).transpose()?.unwrap_or_default();
         let KeyValue { value, create_revision, mod_revision, version, lease, .. } = decode(&bytes, "a record")?;
-        // etcd keeps a key whose lease is missing, so keep it, without the lease.
+        // etcd keeps a key even if the key's lease no longer exists. Import such a key without a
+        // lease.
         let lease = if self.leases.contains_key(&lease) { lease } else { 0 };
         let ver = ver.unwrap_or(version.unsigned_abs());
         Ok(Record { key: key.into(), value: value.into(), create_revision, mod_revision, version, lease, ver })
     }
 
-    /// Measures the snapshot. Fails if a key or a value exceeds these `limits`.
+    /// Computes the snapshot's digest, and the disk space and memory that restoring it needs. Fails
+    /// if a key or a value exceeds these `limits`.
     pub fn measure(&self, limits: RequestLimits) -> Result<SnapshotSize, String> {
         let mut sum = HashingWriter(Sha256::new());
         let mut measure = SnapshotSize::default();
@@ -213,7 +222,7 @@ impl Snapshot {
                 measure.footprint.add_record(record);
             }
         })?;
-        Ok(SnapshotSize { digest: number(&sum.0.finalize())?, ..measure })
+        Ok(SnapshotSize { digest: read_big_endian_u64(&sum.0.finalize())?, ..measure })
     }
 
     /// Converts the snapshot to this store's backup format, and writes it to `output`.
@@ -230,16 +239,16 @@ impl Snapshot {
         mut on_record: impl FnMut(&Record),
     ) -> Result<(), String> {
         let Preamble { accounts, roles, enforced, .. } = self.preamble.clone();
-        let users = Request::Restore(Preamble::end(accounts, roles, enforced));
+        let users = Request::Restore(Preamble::final_request(accounts, roles, enforced));
         if users.validate_within(Some(limits)).is_err() {
             return Err(format!(
                 "has {} bytes of users and roles: raise `--max-request-bytes` to at least that size",
                 users.size()
             ));
         }
-        let mut writer = Writer::with(output, "etcd", &self.preamble).map_err(conversion_error)?;
+        let mut writer = Writer::with_preamble(output, "etcd", &self.preamble).map_err(conversion_error)?;
         self.leases.iter().try_for_each(|(id, ttl)| writer.lease(*id, *ttl)).map_err(conversion_error)?;
-        self.records(|record| {
+        self.for_each_record(|record| {
             let refusal = Request::Restore(Restore::Records(vec![record.clone()])).validate_within(Some(limits)).err();
             if refusal.is_none() && record.mod_revision <= self.preamble.revision {
                 on_record(&record);
@@ -250,8 +259,8 @@ impl Snapshot {
             let value = record.value.len();
             Err(if key > KEY_BYTES_MAX || key + value > limits.bytes {
                 format!(
-                    "has the key {name:.120} of {key} bytes with a value of {value}. A key may have {KEY_BYTES_MAX} \
-                     bytes, and with its value as many as `--max-request-bytes`, here {}",
+                    "has the key {name:.120} of {key} bytes with a value of {value} bytes. A key is limited to \
+                     {KEY_BYTES_MAX} bytes, and a key plus its value to `--max-request-bytes`, which is {}",
                     limits.bytes
                 )
             } else {
@@ -304,7 +313,7 @@ mod tests {
         let export = Export::new(store.clone(), BTreeMap::new()).unwrap();
         let file = tempfile::tempfile().unwrap();
         export.write(&file).unwrap();
-        let mut snapshot = Snapshot::open(file, export.bytes()).unwrap();
+        let mut snapshot = Snapshot::open(file, export.file_bytes()).unwrap();
         assert_eq!(snapshot.preamble.revision, store.revision());
         for bytes in [0, 1000, SORTED_BYTES_MAX] {
             let mut found = Vec::new();
@@ -313,7 +322,7 @@ mod tests {
                 found.push(record);
                 Ok(())
             };
-            snapshot.records(visit).unwrap();
+            snapshot.for_each_record(visit).unwrap();
             assert_eq!(found, Vec::from_iter(store.records_with_deleted(&KeyRange::all())), "with {bytes} bytes");
         }
     }

@@ -70,8 +70,9 @@ pub(super) struct Permission {
     pub(super) end: Vec<u8>,
 }
 
-/// Decodes either of two WAL messages: the metadata (member ID, cluster ID) or a snapshot (index,
-/// term).
+/// Stands for either of two protobuf messages in etcd's WAL that have the same field types. In the
+/// metadata, `first` is the member ID and `second` the cluster ID. In a snapshot marker, they are
+/// the index and the term.
 #[derive(Message)]
 pub(super) struct WalPair {
     #[prost(uint64, tag = 1)]
@@ -90,8 +91,9 @@ pub(super) struct WalRecord {
     pub(super) data: Vec<u8>,
 }
 
-/// Decodes any of three WAL messages: an entry (kind, term, index), a membership change (ID, kind,
-/// member), or the hard state (term, vote, commit index).
+/// Stands for any of three protobuf messages in etcd's WAL that have compatible field types.
+/// `first`, `second` and `third` are the kind, term and index of a log entry; or the ID, kind and
+/// member ID of a membership change; or the term, vote and commit index of Raft's hard state.
 #[derive(Message)]
 pub(super) struct WalEntry {
     #[prost(uint64, tag = 1)]

@@ -10,8 +10,9 @@
 //! | `paxos` | `state` | `ExtraState`, in JSON |
 //! | `paxos` | `v` and a counter | a `ver` that differs from its key's version, then that key |
 //!
-//! The `paxos` bucket holds state that etcd's format cannot represent. etcd ignores it but
-//! preserves it, so an import uses it only if etcd has changed nothing since the export.
+//! The `paxos` bucket holds state that etcd's format cannot represent. etcd preserves this bucket
+//! but never updates it. An import therefore uses the bucket only if etcd has changed nothing since
+//! the export.
 
 mod directory;
 mod export;
@@ -44,8 +45,8 @@ struct ExtraState {
     roles: RolesLine,
 }
 
-/// Detects whether etcd has changed a snapshot: each write of a key, a user or a role changes one
-/// of these fields.
+/// Values that show whether etcd has modified the data since this store exported the snapshot. Each
+/// write of a key, a user or a role changes one of these fields.
 #[derive(Default, PartialEq, Eq, Serialize, Deserialize)]
 struct ChangeCounters {
     last_write: Revision,

@@ -1,5 +1,6 @@
 //! Reads the users and roles of an etcd snapshot. If this store cannot accept some of them, the
-//! import fails and lists them. None is dropped or renamed, since a client may depend on it.
+//! import fails and lists them. The import never drops or renames a user or a role, since clients
+//! may depend on it.
 //!
 //! Error messages are written to follow the file's name, as in "FILE has too many users".
 
@@ -19,17 +20,18 @@ use std::sync::Arc;
 /// The maximum number of users and roles that one error message lists.
 const LISTED_MAX: usize = 20;
 
-/// Quotes a name for the shell, so that it can be pasted into a command.
+/// Formats a user or a role for an error message, as in `the user $'bob'`. The name is quoted for
+/// the shell, so that it can be pasted into a command.
 fn quoted(kind: &str, name: &[u8]) -> String {
     format!("the {kind} $'{:.600}'", name.escape_ascii().to_string())
 }
 
-fn refusal(named: &[String]) -> String {
+fn invalid_names_error(named: &[String]) -> String {
     let (shown, more) = named.split_at(named.len().min(LISTED_MAX));
     let more = if more.is_empty() { String::new() } else { format!(" and {} more", more.len()) };
     format!(
         "has {}{more}, which this store cannot accept. A name is limited to 512 bytes of UTF-8 without control \
-         characters, and the key of a permission to {KEY_BYTES_MAX} bytes. Remove each in etcd with `etcdctl user \
+         characters, and the key of a permission to {KEY_BYTES_MAX} bytes. Remove them in etcd with `etcdctl user \
          delete` or `etcdctl role delete`, and repeat the migration",
         shown.join(", ")
     )
@@ -39,7 +41,7 @@ fn too_many() -> String {
     format!("has more than {USERS_BYTES_MAX} bytes of users and roles. Remove some in etcd, and repeat the migration")
 }
 
-fn account(name: &Arc<str>) -> Account {
+fn account_without_permissions(name: &Arc<str>) -> Account {
     Account { name: name.clone(), permissions: Vec::new(), tokens: Vec::new() }
 }
 
@@ -73,9 +75,9 @@ pub(super) fn users_of(file: &Reader<File>) -> Result<(Vec<Account>, Roles), Str
         Ok(())
     })?;
     if !not_text.is_empty() {
-        return Err(refusal(&[not_text, individually_refused(&roles)].concat()));
+        return Err(invalid_names_error(&[not_text, individually_refused(&roles)].concat()));
     }
-    Ok((roles.holders.iter().map(|holder| account(&holder.name)).collect(), roles))
+    Ok((roles.holders.iter().map(|holder| account_without_permissions(&holder.name)).collect(), roles))
 }
 
 /// Validates users by restoring them into an empty store, so that the store's rules are not
@@ -83,7 +85,7 @@ pub(super) fn users_of(file: &Reader<File>) -> Result<(Vec<Account>, Roles), Str
 fn try_restore(accounts: Vec<Account>, roles: Roles, enforced: bool) -> Result<(), Error> {
     let mut store = Mvcc::default();
     store.raise_level(Mvcc::highest_level());
-    for part in [Restore::Begin { revision: 0, clock: 0 }, Preamble::end(accounts, roles, enforced)] {
+    for part in [Restore::Begin { revision: 0, clock: 0 }, Preamble::final_request(accounts, roles, enforced)] {
         if let Reply::Returned(returned) = store.apply(&Call::new(Caller::Anonymous, Request::Restore(part)).into()) {
             returned.result.clone()?;
         }
@@ -91,12 +93,15 @@ fn try_restore(accounts: Vec<Account>, roles: Roles, enforced: bool) -> Result<(
     Ok(())
 }
 
-/// Returns the quoted names of the users and roles that the store refuses individually.
+/// Returns the quoted names of the users and roles that the store refuses even when each is
+/// restored on its own.
 fn individually_refused(all: &Roles) -> Vec<String> {
     let is_refused = |accounts, roles, holders| try_restore(accounts, Roles { roles, holders }, false).is_err();
     let without_roles = |holder: &Holder| Holder { roles: Vec::new(), ..holder.clone() };
-    let users =
-        all.holders.iter().filter(|it| is_refused(vec![account(&it.name)], Vec::new(), vec![without_roles(it)]));
+    let users = all
+        .holders
+        .iter()
+        .filter(|it| is_refused(vec![account_without_permissions(&it.name)], Vec::new(), vec![without_roles(it)]));
     let roles = all.roles.iter().filter(|it| is_refused(Vec::new(), vec![(*it).clone()], Vec::new()));
     let users = users.map(|it| quoted("user", it.name.as_bytes()));
     users.chain(roles.map(|it| quoted("role", it.name.as_bytes()))).collect()
@@ -109,7 +114,7 @@ pub fn check_users(accounts: &[Account], roles: &Roles, enforced: bool) -> Resul
         match (&individually_refused(roles)[..], error) {
             ([], Error::InvalidUser | Error::RequestTooLarge) => too_many(),
             ([], error) => format!("has users that this store refuses: {error}"),
-            (named, _) => refusal(named),
+            (named, _) => invalid_names_error(named),
         }
     })
 }
@@ -123,12 +128,13 @@ mod tests {
 
     /// Returns the error, if any, from opening a snapshot that has a user and a role with each of
     /// the `names`.
-    fn refusal(names: &[&[u8]]) -> Option<String> {
+    fn open_error(names: &[&[u8]]) -> Option<String> {
         let write = |output: &mut dyn std::io::Write, layout| {
             let mut file = Writer::new(output, layout)?;
             for bucket in ["authUsers", "authRoles"] {
                 for name in names {
-                    // A user that has only a name is encoded exactly like such a role.
+                    // Use `Role` for both buckets: a user that has only a name has the same
+                    // protobuf encoding as a role that has only a name.
                     file.put(*name, Role { name: name.to_vec(), permissions: Vec::new() }.encode_to_vec())?;
                 }
                 file.end_bucket(bucket)?;
@@ -139,15 +145,15 @@ mod tests {
         let layout = write(&mut std::io::sink(), Layout::default()).unwrap();
         let mut file = tempfile::tempfile().unwrap();
         write(&mut file, layout).unwrap();
-        Snapshot::open(file, layout.bytes()).err()
+        Snapshot::open(file, layout.file_bytes()).err()
     }
 
     #[test]
     fn a_refusal_lists_all_invalid_users_and_roles() {
-        assert_eq!(refusal(&[b"fine", b"spiffe://a/b c"]), None);
+        assert_eq!(open_error(&[b"fine", b"spiffe://a/b c"]), None);
         let long = "n".repeat(513);
         for (name, shown) in [(long.as_bytes(), &*long), (b"j\xf6rg", r"j\xf6rg")] {
-            let why = refusal(&[b"billing\r", b"fine", name]).unwrap();
+            let why = open_error(&[b"billing\r", b"fine", name]).unwrap();
             let names = |name| ["user", "role"].map(|kind| why.contains(&format!("the {kind} $'{name}'")));
             assert_eq!([shown, r"billing\r", "fine"].map(names), [[true; 2], [true; 2], [false; 2]], "{why}");
         }

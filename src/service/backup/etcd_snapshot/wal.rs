@@ -12,9 +12,10 @@ pub(super) const ENTRY: i64 = 2;
 const HARD_STATE: i64 = 3;
 const CHECKSUM: i64 = 4;
 pub(super) const SNAPSHOT: i64 = 5;
-/// The maximum size of a record, which exceeds any request that this store accepts.
+/// The maximum size of a WAL record that is read, in bytes. It is larger than any request that this
+/// store accepts.
 const RECORD_BYTES_MAX: u64 = 128 << 20;
-/// The maximum number of members that are read, which exceeds any real cluster.
+/// The maximum number of members that are read from a WAL. No real cluster has this many.
 const MEMBERS_MAX: usize = 1024;
 
 /// Returns the WAL segments in `folder`, oldest first.

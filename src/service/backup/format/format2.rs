@@ -1,8 +1,8 @@
 //! Format 2 of a backup: the whole state of a cluster at feature level 2.
 //!
-//! The first and the last line are the same as in format 1, so that a reader of that format can
-//! report the format's number. The second line is the [`State`]. The users, the leases and the keys
-//! follow.
+//! The first and the last line are the same as in format 1, so that a binary that knows only format
+//! 1 can name the unsupported format in its error. The second line is the [`State`]. The users, the
+//! leases and the keys follow.
 //!
 //! ```text
 //! {"format":2,"cluster":"paxos","slot":17,"floor":0}
@@ -23,7 +23,7 @@
 //! {"roles":[{"name":"r","grants":[{"keys":{"key":"a","end":"b"},"access":"Read"}]}],"holders":[…]}
 //! ```
 
-use super::{End, Head, Lines, Parts, checksum, push_line};
+use super::{End, Head, Lines, Parts, format_checksum, push_line};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use crc32fast::Hasher;
@@ -51,9 +51,9 @@ const WITH_ROLES: u64 = 3;
 pub struct State {
     /// The revision of the store.
     pub revision: Revision,
-    /// The settings, as `/config` names them.
+    /// The cluster's settings, under the names that the HTTP endpoint `/config` uses.
     pub settings: BTreeMap<String, u64>,
-    /// Whether the backup contains the users, and whether they were enforced.
+    /// Whether the backup contains the users, and whether their permissions were enforced.
     pub users: Users,
 }
 
@@ -129,18 +129,19 @@ impl TryFrom<RolesLine> for Roles {
 
     fn try_from(RolesLine { roles, holders }: RolesLine) -> Result<Roles, String> {
         let holder = |HolderFields { user, roles, no_password, password_hash }| {
-            let password = password_hash.map(|hash| PasswordHash::new(&hash).ok_or("has a hash that is too long"));
+            let password =
+                password_hash.map(|hash| PasswordHash::new(&hash).ok_or("has a password hash that is too long"));
             Ok(Holder { name: user, roles, has_no_password: no_password, password: password.transpose()?, serial: 0 })
         };
         Ok(Roles { roles, holders: holders.into_iter().map(holder).collect::<Result<_, String>>()? })
     }
 }
 
-/// Converts an etcd role. `permissions` pairs each key range with etcd's number for the kind of
-/// access.
+/// Builds the role `name` from the permissions of an etcd role. `permissions` pairs each key range
+/// with etcd's number for the kind of access.
 ///
-/// Merges permissions for the same range, which etcd allows, and drops those that cover no key,
-/// which old versions of etcd allowed.
+/// etcd allows several permissions for the same range; these are merged. Old versions of etcd also
+/// allowed permissions that cover no key; these are dropped.
 #[doc(hidden)]
 pub fn role_of(name: &str, permissions: impl Iterator<Item = (KeyRange, i32)>) -> Role {
     let mut all = BTreeMap::new();
@@ -172,7 +173,7 @@ pub struct Preamble {
 
 impl Preamble {
     /// Returns the last request of a restore, which restores the users and roles.
-    pub(crate) fn end(accounts: Vec<Account>, roles: Roles, enforced: bool) -> Restore {
+    pub(crate) fn final_request(accounts: Vec<Account>, roles: Roles, enforced: bool) -> Restore {
         let secret = random_hex().into();
         if roles == Roles::default() {
             return Restore::Users { accounts, enforced, secret };
@@ -233,20 +234,27 @@ fn is_zero(number: &i64) -> bool {
     *number == 0
 }
 
-/// Encodes `bytes` as text if possible, and otherwise as base64. Returns `(text, base64)`, of which
-/// one is set.
+/// A key or a value as a backup stores it: either as text or as base64.
+struct EncodedBytes {
+    text: Option<String>,
+    base64: Option<String>,
+}
+
+/// Encodes `bytes` as text if possible, and otherwise as base64. Exactly one field of the result is
+/// set.
 ///
-/// JSON needs six bytes for most control characters, so these use base64, too. As text, the longest
-/// value would fit neither into a line nor into a request's body.
-fn encode(bytes: &Bytes) -> (Option<String>, Option<String>) {
+/// Text with control characters is also encoded as base64, because JSON escapes most of them with
+/// six bytes each. With such escapes, the longest value would exceed the size limits of a backup
+/// line and of a request body.
+fn encode_text_or_base64(bytes: &Bytes) -> EncodedBytes {
     let is_plain = bytes.iter().all(|byte| matches!(byte, b'\t' | b'\n' | b'\r' | b' '..));
     match bytes.as_text().filter(|_| is_plain) {
-        Some(text) => (Some(text.into()), None),
-        None => (None, Some(STANDARD.encode(&**bytes))),
+        Some(text) => EncodedBytes { text: Some(text.into()), base64: None },
+        None => EncodedBytes { text: None, base64: Some(STANDARD.encode(&**bytes)) },
     }
 }
 
-fn decode(name: &str, text: Option<String>, base64: Option<String>) -> Result<Bytes, String> {
+fn decode_text_or_base64(name: &str, text: Option<String>, base64: Option<String>) -> Result<Bytes, String> {
     match (text, base64) {
         (Some(text), None) => Ok(text.into_bytes().into()),
         (None, Some(text)) => {
@@ -258,8 +266,8 @@ fn decode(name: &str, text: Option<String>, base64: Option<String>) -> Result<By
 
 impl From<Key> for KeyFields {
     fn from(Key(Record { key, value, create_revision, mod_revision, version, lease, ver }): Key) -> KeyFields {
-        let (key, key_base64) = encode(&key);
-        let (val, val_base64) = encode(&value);
+        let EncodedBytes { text: key, base64: key_base64 } = encode_text_or_base64(&key);
+        let EncodedBytes { text: val, base64: val_base64 } = encode_text_or_base64(&value);
         KeyFields { key, key_base64, val, val_base64, ver, create_revision, mod_revision, version, lease }
     }
 }
@@ -269,8 +277,8 @@ impl TryFrom<KeyFields> for Key {
 
     fn try_from(fields: KeyFields) -> Result<Key, String> {
         let KeyFields { key, key_base64, val, val_base64, ver, create_revision, mod_revision, version, lease } = fields;
-        let key = decode("key", key, key_base64)?;
-        let value = decode("val", val, val_base64)?;
+        let key = decode_text_or_base64("key", key, key_base64)?;
+        let value = decode_text_or_base64("val", val, val_base64)?;
         Ok(Key(Record { key, value, create_revision, mod_revision, version, lease, ver }))
     }
 }
@@ -286,7 +294,7 @@ pub enum Line {
     Lease(Lease),
     /// A user.
     User(User),
-    /// A key of format 1.
+    /// A key in a backup of format 1, which has no revisions.
     #[serde(skip_deserializing)]
     Entry(Entry),
     /// All roles and passwords.
@@ -338,11 +346,11 @@ pub struct Writer<W> {
 impl<W: Write> Writer<W> {
     /// Writes the first lines of a backup of `cluster` at `revision`, without users or settings.
     pub fn new(output: W, cluster: &str, revision: Revision) -> io::Result<Self> {
-        Writer::with(output, cluster, &Preamble { revision, ..Preamble::default() })
+        Writer::with_preamble(output, cluster, &Preamble { revision, ..Preamble::default() })
     }
 
-    /// Like [`Writer::new`], but also writes the users and settings in `preamble`.
-    pub fn with(output: W, cluster: &str, preamble: &Preamble) -> io::Result<Self> {
+    /// Like [`Writer::new`], but takes the revision, the users and the settings from `preamble`.
+    pub fn with_preamble(output: W, cluster: &str, preamble: &Preamble) -> io::Result<Self> {
         let Preamble { revision, floor, settings, accounts, roles, enforced } = preamble.clone();
         let roles = (roles != Roles::default()).then(|| RolesLine::from(&roles));
         let users = match enforced {
@@ -352,30 +360,30 @@ impl<W: Write> Writer<W> {
         };
         let mut writer = Writer { output, entries: 0, hasher: Hasher::new() };
         let format = if roles.is_some() { WITH_ROLES } else { FORMAT };
-        writer.line(&Head { format, cluster: cluster.into(), slot: 0, floor })?;
-        writer.line(&State { revision, settings, users })?;
-        accounts.into_iter().try_for_each(|account| writer.line(&User::from(account)))?;
-        roles.iter().try_for_each(|roles| writer.line(roles)).map(|()| writer)
+        writer.write_line(&Head { format, cluster: cluster.into(), slot: 0, floor })?;
+        writer.write_line(&State { revision, settings, users })?;
+        accounts.into_iter().try_for_each(|account| writer.write_line(&User::from(account)))?;
+        roles.iter().try_for_each(|roles| writer.write_line(roles)).map(|()| writer)
     }
 
     /// Writes a lease. Call this before writing the keys that are attached to the lease.
     pub fn lease(&mut self, lease: LeaseId, ttl: i64) -> io::Result<()> {
-        self.line(&Lease { lease, ttl })
+        self.write_line(&Lease { lease, ttl })
     }
 
     /// Writes a key.
     pub fn key(&mut self, record: Record) -> io::Result<()> {
         self.entries += 1;
-        self.line(&Key(record))
+        self.write_line(&Key(record))
     }
 
     /// Writes the last line, and flushes the output.
     pub fn finish(mut self) -> io::Result<()> {
-        self.line(&End { entries: self.entries, checksum: checksum(self.hasher.clone()) })?;
+        self.write_line(&End { entries: self.entries, checksum: format_checksum(self.hasher.clone()) })?;
         self.output.flush()
     }
 
-    fn line(&mut self, line: &impl Serialize) -> io::Result<()> {
+    fn write_line(&mut self, line: &impl Serialize) -> io::Result<()> {
         let mut bytes = Vec::new();
         push_line(&mut bytes, line);
         self.hasher.update(&bytes);
@@ -388,13 +396,13 @@ impl<W: Write> Writer<W> {
 pub struct Reader<R> {
     /// The first line of the backup.
     pub head: Head,
-    /// The second line, which format 1 lacks.
+    /// The second line of the backup. `None` in format 1, which has no such line.
     pub state: Option<State>,
     lines: Lines<R>,
     leases: BTreeSet<LeaseId>,
 }
 
-fn is_valid(part: Restore) -> bool {
+fn is_valid_restore_request(part: Restore) -> bool {
     Request::Restore(part).validate_within(Some(RequestLimits::CEILING)).is_ok()
 }
 
@@ -409,9 +417,10 @@ impl<R: BufRead> Reader<R> {
         Ok(Reader { head, state, lines, leases: BTreeSet::new() })
     }
 
-    fn read(&mut self) -> Result<Option<Line>, String> {
+    fn next_line(&mut self) -> Result<Option<Line>, String> {
         let Some(state) = &self.state else { return Ok(self.lines.next_entry()?.map(Line::Entry)) };
-        // Try `Key` first: most lines are keys, and the untagged enum would copy each field.
+        // Try to parse the line as a `Key` first. Most lines are keys, and parsing them through the
+        // untagged enum `Line` would copy each field.
         let parse = |bytes: &[u8]| from_slice(bytes).map(Line::Key).or_else(|_| from_slice(bytes));
         let line = self.lines.next_by(parse)?;
         match &line {
@@ -420,12 +429,12 @@ impl<R: BufRead> Reader<R> {
                 // as expired.
                 let fits =
                     record.mod_revision <= state.revision && (record.lease == 0 || self.leases.contains(&record.lease));
-                self.lines.count(fits && is_valid(Restore::Records(vec![record.clone()])))?;
+                self.lines.count_entry(fits && is_valid_restore_request(Restore::Records(vec![record.clone()])))?;
             }
-            Some(Line::Lease(lease)) if is_valid(Restore::Leases(vec![(*lease).into()])) => {
+            Some(Line::Lease(lease)) if is_valid_restore_request(Restore::Leases(vec![(*lease).into()])) => {
                 self.leases.insert(lease.lease);
             }
-            Some(Line::Lease(_)) => self.lines.count(false)?,
+            Some(Line::Lease(_)) => self.lines.count_entry(false)?,
             Some(Line::User(_) | Line::Roles(_) | Line::Entry(_)) | None => {}
         }
         Ok(line)
@@ -436,7 +445,7 @@ impl<R: BufRead> Iterator for Reader<R> {
     type Item = Result<Line, String>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.read().transpose()
+        self.next_line().transpose()
     }
 }
 

@@ -1,8 +1,10 @@
 //! Groups nodes into clusters, for the case that the nodes do not all belong to the same one. It
-//! considers the nodes that responded, and the foreign nodes that those have seen.
+//! considers the nodes that responded, and the nodes of other clusters that the responding nodes
+//! report having seen.
 //!
-//! The advice explains how to keep each cluster, because the diagnosis cannot know which one is
-//! right: even a cluster that serves may have been started on empty disks.
+//! The diagnosis cannot know which cluster has the operator's data: even a cluster that serves
+//! clients may have been started on empty disks. So for each cluster, the advice explains how to
+//! keep that cluster and abandon the others.
 
 use super::Overview;
 use super::status::{NodeSummary, Status};
@@ -10,7 +12,8 @@ use std::cmp::Reverse;
 
 /// A group of nodes that belong to the same cluster.
 pub(super) struct Cluster<'a> {
-    /// The statuses of the nodes that responded, ordered by applied slots, highest first.
+    /// The statuses of the nodes that responded, with the node that has applied the most slots
+    /// first.
     pub(super) answered: Vec<&'a Status>,
     /// All nodes: those that responded, and those that only a peer has seen.
     nodes: Vec<NodeSummary>,
@@ -50,8 +53,8 @@ pub(super) fn group_nodes(overview: &Overview) -> Vec<Cluster<'_>> {
             None => clusters.push(Cluster { answered: vec![status], nodes: vec![status.node_summary()] }),
         }
     }
-    // Ignore a peer's report about an address if the node there has responded itself, which is more
-    // recent.
+    // Ignore what a peer reports about an address if the node at that address has responded itself.
+    // The node's own response is more recent.
     let is_outdated = |heard: &&NodeSummary| overview.answered.iter().any(|(_, it)| it.setup().rpc == heard.address);
     for heard in statuses.iter().flat_map(|it| &it.other_clusters).filter(|it| !is_outdated(it)) {
         let has_seen_it = |it: &&Status| it.other_clusters.iter().any(|other| other.address == heard.address);
@@ -88,17 +91,18 @@ impl Cluster<'_> {
             false if self.answered.is_empty() => "was only seen by peers",
             false => "does not serve",
         };
-        format!("the cluster{name} at {} {state} ({})", addresses([self]), self.nodes[0].data())
+        format!("the cluster{name} at {} {state} ({})", addresses([self]), self.nodes[0].describe_data())
     }
 
     /// Returns the advice on how to print this cluster's keys.
-    pub(super) fn show_keys(&self) -> String {
+    pub(super) fn advice_to_list_keys(&self) -> String {
         let setup = self.answered.first().map(|it| it.setup()).unwrap_or_default();
         format!("{} at {}", setup.show_keys(), self.nodes[0].address)
     }
 
-    /// Returns the members of this cluster at whose addresses a node of `other` is running, each
-    /// with that node's status if it responded.
+    /// Returns the members of this cluster whose address is now used by a node of the cluster
+    /// `other`. Each element is the member's number, and the status of that other node if it
+    /// responded.
     pub(super) fn displaced_by<'b>(&self, other: &Cluster<'b>) -> Vec<(u64, Option<&'b Status>)> {
         let members = self.answered.iter().take(1).flat_map(|it| &it.members);
         let absent = members.filter(|member| self.answered.iter().all(|it| it.node != member.node));
@@ -106,8 +110,9 @@ impl Cluster<'_> {
         displaced.map(|at| (at.node, other.answered.iter().copied().find(|it| it.setup().rpc == at.rpc))).collect()
     }
 
-    /// Returns whether this cluster has seen a node of `other`, or has a member at the address of
-    /// one. If not, the two clusters only appear in the same list of endpoints.
+    /// Returns whether this cluster has seen a node of `other`, or has a member whose address a
+    /// node of `other` uses. If neither cluster knows of the other, the two clusters only appear in
+    /// the same list of endpoints.
     pub(super) fn knows_of(&self, other: &Cluster<'_>) -> bool {
         let heard = self.answered.iter().flat_map(|it| &it.other_clusters).map(|it| &it.address);
         let mut known = heard.chain(self.answered.iter().flat_map(|it| &it.members).map(|it| &it.rpc));

@@ -1,10 +1,11 @@
-//! Finds a leader that is much farther from a quorum than another voter would be.
+//! Detects a leader whose round trip to a quorum is much longer than another voter's would be.
 
 use super::findings::{Finding, Severity};
 use super::{Member, Overview};
 
-/// A better leader must halve the round trip to a quorum, and save at least this many milliseconds.
-/// A smaller difference may be due to a busy CPU.
+/// The minimum time, in milliseconds, that moving the leadership must save on the round trip to a
+/// quorum before the move is advised. A smaller difference may be due to a busy CPU. The move must
+/// also halve the round trip.
 const GAIN_MS_MIN: f64 = 20.0;
 
 /// Returns the round trip between two members. Load only inflates a measurement, so the smaller of
@@ -17,16 +18,16 @@ fn distance_ms(one: &Member, other: &Member) -> Option<f64> {
     Some(measured(one, other)?.min(measured(other, one)?))
 }
 
-pub(super) fn finding(overview: &Overview) -> Option<Finding> {
+pub(super) fn check_leader_distance(overview: &Overview) -> Option<Finding> {
     let working = || overview.voters().filter(|voter| voter.in_contact && !voter.lags);
     let to_quorum_ms = |voter: &Member, unknown: f64| {
         let peers = working().filter(|peer| peer.node != voter.node);
         let mut distances = Vec::from_iter(peers.map(|peer| distance_ms(voter, peer).unwrap_or(unknown)));
         distances.sort_by(f64::total_cmp);
-        distances.get(overview.quorum().checked_sub(2)?).copied()
+        distances.get(overview.quorum_size().checked_sub(2)?).copied()
     };
-    // Assume the worst case for a move: an unmeasured link is fast for the leader, and slow for a
-    // candidate.
+    // Advise a move only if it certainly helps. So assume that an unmeasured link is fast for the
+    // current leader, and slow for any voter that could replace it.
     let leader = working().find(|voter| Some(voter.node) == overview.leader)?;
     let present_ms = to_quorum_ms(leader, 0.0)?;
     let leader = leader.node;
@@ -38,7 +39,7 @@ pub(super) fn finding(overview: &Overview) -> Option<Finding> {
         nodes: vec![leader],
         title: format!("the leader, node {leader}, is far from its peers"),
         detail: format!(
-            "its round trip to a majority takes {present_ms:.0} ms, compared with node {best}'s {best_ms:.0} ms"
+            "its round trip to a majority takes {present_ms:.0} ms, but from node {best} it takes {best_ms:.0} ms"
         ),
         remedy: format!(
             "Move the leadership with `kv leader move {best}`, unless most clients are near node {leader}."

@@ -14,12 +14,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A certificate that expires in fewer days than this is a critical finding.
 const CRITICAL_DAYS: u64 = 3;
-/// The number of leaders that may be lost in ten minutes without a finding. Planned handovers do
-/// not count.
+/// The maximum number of leader losses in ten minutes that is not reported as a problem. Planned
+/// leadership transfers do not count.
 const ELECTIONS_MAX: usize = 5;
 /// The time that a node is given to connect to its peers after it starts, in seconds.
 const CONNECT_SECONDS: u64 = 5;
-/// The round trip from which a link counts as slow, in milliseconds, unless `resend_ms` is higher.
+/// A link counts as slow if its round trip takes at least this many milliseconds. For the leader's
+/// links, the option `resend_ms` is the threshold instead if it is higher.
 const SLOW_LINK_MS: f64 = 100.0;
 /// A link is saturated if it is busy for more than this fraction of the time.
 const SATURATED: f64 = 0.8;
@@ -46,7 +47,7 @@ pub struct Finding {
     pub remedy: String,
 }
 
-/// A kind of finding: its severity, its code and its remedy. [`Rules::advise`] appends specific
+/// A kind of finding: its severity, its code and its remedy. [`Rules::append_to_remedy`] appends specific
 /// commands to the remedy.
 ///
 /// Tests find the codes by searching this source for a severity that is followed by a string, so
@@ -89,10 +90,11 @@ const FENCED_STRANGER: Kind = (Warning, "stranger", FENCED.2);
 const QUORUM_FENCED: Kind = (
     Critical,
     "fenced",
-    "Most voters are fenced. Erase nothing, and replace no node. If their original disks exist, start them on those.",
+    "Most voters are fenced. Erase nothing, and replace no node. If their original disks exist, start the voters \
+     on those disks.",
 );
-const DAMAGED: Kind = (Critical, "store_damaged", "Check its disk.");
-const RESTORING: Kind = (Critical, "restore_unfinished", "Wait if it is still running.");
+const DAMAGED: Kind = (Critical, "store_damaged", "Check the node's disk.");
+const RESTORING: Kind = (Critical, "restore_unfinished", "Wait if the restore or import is still running.");
 const FULL: Kind = (Critical, "store_full", "Free space on its file system.");
 const TOO_FULL: Kind =
     (Critical, "store_full", "Free space on its file system, including enough for the writes that it missed.");
@@ -162,8 +164,7 @@ const UNUSABLE_FILES: Kind = (
     "Put the right files back, and restart no node until then: the working certificates exist only in the \
      node's memory.",
 );
-const EVEN: Kind =
-    (Warning, "even_voters", "Add a voter with `kv member add`, or take one out with `kv member remove`.");
+const EVEN: Kind = (Warning, "even_voters", "Add a voter with `kv member add`, or remove one with `kv member remove`.");
 const EVEN_WITH_LEARNER: Kind = (
     Warning,
     "even_voters",
@@ -174,7 +175,7 @@ const UPGRADE: Kind = (
     "upgrade",
     "Install the same version on all nodes, one at a time. Then run `kv upgrade finish`, which cannot be undone.",
 );
-const NO_TLS: Kind = (Warning, "no_tls", "Make certificates with `node certs`, and require TLS of peers and clients.");
+const NO_TLS: Kind = (Warning, "no_tls", "Make certificates with `node certs`, and require TLS for peers and clients.");
 const NO_USERS: Kind = (
     Warning,
     "no_users",
@@ -196,14 +197,17 @@ const GATEWAY_LOGIN: Kind = (
     "gateway_certificate_login",
     "If an HTTP proxy or a browser holds a user's certificate, consider `--enable-grpc-gateway=false`.",
 );
-const REMOVED: Kind = (Note, "removed", "Switch it off, and take it out of your endpoints.");
+const REMOVED: Kind = (Note, "removed", "Stop the removed node, and delete its address from your clients' endpoints.");
 const FILES_ASIDE: Kind = (
     Note,
     "repaired",
     "Check that disk. Once the node votes, move the subdirectory `damaged` aside, out of its data directory.",
 );
-const UNCHECKED: Kind =
-    (Note, "unchecked", "`node --version` there says why. Install a checked build, and use `--require-checked`.");
+const UNCHECKED: Kind = (
+    Note,
+    "unchecked",
+    "Run `node --version` on that host to see why. Install a checked build, and use `--require-checked`.",
+);
 
 /// Formats the name and the ID of the node's cluster.
 pub(super) fn cluster_of(status: &Status) -> String {
@@ -223,6 +227,13 @@ fn joined(parts: impl IntoIterator<Item = String>) -> String {
     parts.into_iter().collect::<Vec<_>>().join("; ")
 }
 
+/// The measurements of the link from node `from` to node `to`.
+struct MeasuredLink {
+    from: u64,
+    to: u64,
+    reading: LinkReading,
+}
+
 /// Applies the rules to an overview, and collects the findings.
 struct Rules<'a> {
     overview: &'a Overview,
@@ -234,48 +245,45 @@ struct Rules<'a> {
 pub(super) fn collect(overview: &Overview) -> Vec<Finding> {
     let clusters = &clusters::group_nodes(overview);
     let mut rules = Rules { overview, clusters, found: Vec::new() };
-    rules.other_clusters();
-    rules.two_leaders();
+    rules.check_other_clusters();
+    rules.check_two_leaders();
     if overview.has_active_node() {
-        rules.quorum();
+        rules.check_quorum();
     }
-    rules.fences();
-    rules.found.extend(overview.statuses().filter_map(|status| super::small_members::finding(overview, status)));
-    overview.statuses().filter(|status| !status.memory.stays_out).for_each(|status| rules.store(status));
+    rules.check_fences();
+    rules
+        .found
+        .extend(overview.statuses().filter_map(|status| super::small_members::check_member_memory(overview, status)));
+    overview.statuses().filter(|status| !status.memory.stays_out).for_each(|status| rules.check_store(status));
     if overview.has_active_node() {
-        overview.members.iter().for_each(|member| rules.contact(member));
+        overview.members.iter().for_each(|member| rules.check_contact(member));
     } else {
-        rules.no_answer();
+        rules.report_no_answer();
     }
-    rules.saturated_links();
-    rules.slow_links();
-    rules.found.extend(super::far_leader::finding(overview));
-    rules.found.extend(super::long_revisions::finding(overview));
-    rules.distant_links();
-    rules.elections();
-    rules.security();
-    rules.membership();
-    rules.versions();
+    rules.check_saturated_links();
+    rules.check_slow_links();
+    rules.found.extend(super::far_leader::check_leader_distance(overview));
+    rules.found.extend(super::long_revisions::check_revision_length(overview));
+    rules.check_distant_links();
+    rules.check_elections();
+    rules.check_security();
+    rules.check_membership();
+    rules.check_versions();
     super::replacements::revise(overview, &mut rules.found);
     rules.found.sort_by_key(|finding| finding.severity);
     rules.found
 }
 
 impl Rules<'_> {
-    fn add(
-        &mut self,
-        (severity, code, remedy): Kind,
-        nodes: &[u64],
-        title: impl Into<String>,
-        detail: impl Into<String>,
-    ) {
+    fn add(&mut self, kind: Kind, nodes: &[u64], title: impl Into<String>, detail: impl Into<String>) {
+        let (severity, code, remedy) = kind;
         let title = title.into();
         let detail = detail.into();
         self.found.push(Finding { severity, code, nodes: nodes.to_vec(), title, detail, remedy: remedy.into() });
     }
 
     /// Appends `sentences` to the remedy of the most recently added finding.
-    fn advise(&mut self, sentences: &str) {
+    fn append_to_remedy(&mut self, sentences: &str) {
         self.found.last_mut().into_iter().for_each(|finding| finding.remedy += &format!(" {sentences}"));
     }
 
@@ -284,17 +292,19 @@ impl Rules<'_> {
     fn advise_recovery(&mut self) {
         let best = self.overview.statuses().filter(|it| it.applied > 0).max_by_key(|it| (it.applied, it.is_active()));
         if self.clusters.len() > 1 {
-            self.advise("But first decide which cluster has your data: see `two_clusters`.");
+            self.append_to_remedy("But first decide which cluster has your data: see `two_clusters`.");
         } else if let Some(best) = best {
-            self.advise(&format!(
+            self.append_to_remedy(&format!(
                 "If a majority is lost for good, stop all nodes, and run {} at node {}, the most up-to-date node that \
                  responds ({}).",
                 best.setup().recover(),
                 best.node,
-                best.node_summary().data()
+                best.node_summary().describe_data()
             ));
             if best.setup().is_etcd() {
-                self.advise("Or restart that member with --force-new-cluster: see docs/operate/force-new-cluster.md.");
+                self.append_to_remedy(
+                    "Or restart that member with --force-new-cluster: see docs/operate/force-new-cluster.md.",
+                );
             }
         }
     }
@@ -316,9 +326,9 @@ impl Rules<'_> {
         }
     }
 
-    /// Reports nodes of different clusters. If only one of the clusters serves, the finding blames
-    /// the other nodes.
-    fn other_clusters(&mut self) {
+    /// Adds a finding if the nodes belong to more than one cluster. If only one of the clusters has
+    /// a leader, the finding reports the nodes of the other clusters as the problem.
+    fn check_other_clusters(&mut self) {
         let all = self.clusters;
         let Some((first, rest @ [second, ..])) = all.split_first() else { return };
         let rivals_of = |one: &Cluster<'_>| {
@@ -338,16 +348,20 @@ impl Rules<'_> {
             }
         };
         self.add(kind, &nodes, title, detail);
-        self.advise(&format!("Compare their keys: {}.", joined(all.iter().map(Cluster::show_keys))));
+        self.append_to_remedy(&format!(
+            "Compare their keys: {}.",
+            joined(all.iter().map(Cluster::advice_to_list_keys))
+        ));
         for cluster in all.iter().filter(|it| !rivals_of(it).is_empty()) {
-            self.advise(&cluster.how_to_keep(&rivals_of(cluster)));
+            self.append_to_remedy(&cluster.how_to_keep(&rivals_of(cluster)));
         }
     }
 
-    fn two_leaders(&mut self) {
+    fn check_two_leaders(&mut self) {
         let all = &self.overview.answered;
         let leaders = all.iter().filter(|(_, status)| status.leads());
-        // Compare node numbers and members, because the same node may respond at two addresses.
+        // Two statuses are different leaders only if their node numbers or member lists differ.
+        // Addresses prove nothing, because the same node may respond at two of them.
         let has_rival = |one: &Status| {
             leaders
                 .clone()
@@ -357,16 +371,16 @@ impl Rules<'_> {
         if !rivals.is_empty() {
             let nodes: Vec<u64> = rivals.iter().map(|(_, status)| status.node).collect();
             let each = rivals.iter().map(|(at, it)| {
-                format!("node {} at {at} has ballot {} ({})", it.node, it.ballot, it.node_summary().data())
+                format!("node {} at {at} has ballot {} ({})", it.node, it.ballot, it.node_summary().describe_data())
             });
             self.add(TWO_LEADERS, &nodes, format!("{} leaders at once", nodes.len()), joined(each));
         }
     }
 
-    fn no_answer(&mut self) {
+    fn report_no_answer(&mut self) {
         let overview = self.overview;
         let of_members = overview.members.iter().filter_map(|it| Some((&it.address, it.error.as_ref()?)));
-        let errors = overview.unknown.iter().map(|(address, why)| (address, why)).chain(of_members);
+        let errors = overview.unreachable_endpoints.iter().map(|(address, why)| (address, why)).chain(of_members);
         let (kind, title) = if overview.answered.is_empty() {
             (NO_ANSWER, "no node reports its status")
         } else {
@@ -375,12 +389,12 @@ impl Rules<'_> {
         self.add(kind, &[], title, joined(errors.map(|(address, why)| format!("{address}: {why}"))));
     }
 
-    fn quorum(&mut self) {
+    fn check_quorum(&mut self) {
         let overview = self.overview;
         if overview.leader.is_none() {
             let up = overview.voters().filter(|voter| voter.status.as_ref().is_some_and(Status::is_active)).count();
             let all = overview.voters().count();
-            let needed = overview.quorum();
+            let needed = overview.quorum_size();
             let detail = format!(
                 "voters that answer and may vote: {up} of {all}. None has a leader; an election needs {needed} that \
                  can reach each other"
@@ -392,7 +406,7 @@ impl Rules<'_> {
         }
     }
 
-    fn fences(&mut self) {
+    fn check_fences(&mut self) {
         let overview = self.overview;
         let mut seen = BTreeSet::new();
         let url = overview.statuses().find(|it| it.serves()).map_or(MEMBER_URL.into(), |it| word(&it.url()));
@@ -414,9 +428,10 @@ impl Rules<'_> {
                 None => {
                     self.add(FENCED_STRANGER, &[], format!("the node at {rpc} is not a member, and is fenced"), why)
                 }
-                // New nodes that wait for `node init` have no data to lose, so they get the
-                // ordinary advice.
-                Some(node) if status.applied > 0 && fenced >= overview.quorum() => {
+                // If a quorum is fenced, warn against erasing data. Nodes that have applied
+                // nothing, such as new nodes that wait for `node init`, have no data to lose, and
+                // get the `FENCED` advice below.
+                Some(node) if status.applied > 0 && fenced >= overview.quorum_size() => {
                     self.add(QUORUM_FENCED, &[node], format!("node {node} is fenced"), why);
                     self.advise_recovery();
                 }
@@ -425,15 +440,15 @@ impl Rules<'_> {
         }
     }
 
-    /// Checks one node's disk space, memory and files, and the peers whose data directories it
-    /// refuses.
-    fn store(&mut self, status: &Status) {
+    /// Checks one node's disk space, memory and files. Also reports the peers that this node
+    /// rejects because they have an unexpected data directory.
+    fn check_store(&mut self, status: &Status) {
         let node = status.node;
         let kv = format!("kv --endpoint {}", word(&status.url()));
         if status.restoring && self.overview.statuses().find(|it| it.restoring).is_some_and(|it| it.node == node) {
             self.add(RESTORING, &[], "a restore or an import is unfinished", "the cluster has only a part of its data");
             let moves = self.overview.statuses().map(|it| format!("{} at node {}", it.setup().move_aside(), it.node));
-            self.advise(&format!(
+            self.append_to_remedy(&format!(
                 "If a restore was interrupted, run `{kv} restore --resume FILE` with the same backup. If it was an \
                  import, repeat its command with --resume. If you abandon it, stop all nodes, and start a new cluster \
                  after {}.",
@@ -453,7 +468,7 @@ impl Rules<'_> {
         }
         if status.too_full_to_vote || status.full {
             let limit = if status.setup().is_etcd() { "--quota-backend-bytes" } else { "store_max_mib" };
-            self.advise(&format!(
+            self.append_to_remedy(&format!(
                 "If space is available, raise `{limit}`, and restart the node. If some keys are not needed, run `{kv} \
                  delete KEY`."
             ));
@@ -462,7 +477,8 @@ impl Rules<'_> {
             |it: &&Status| it.memory.outgrown && Some(it.memory.quota_bytes / 2) == status.memory.data_limit_bytes;
         if let Some(small) = self.overview.statuses().find(is_small).filter(|_| status.memory.full) {
             let why = format!(
-                "node {node} rejects puts: its version limits data to what the smallest voter can hold. Upgrade it"
+                "node {node} rejects puts: its release limits the data to what the voter with the least memory \
+                 can hold. Upgrade node {node}"
             );
             self.add(NO_MEMORY, &[small.node], format!("node {} is out of memory", small.node), why);
         } else if status.memory.full {
@@ -475,8 +491,8 @@ impl Rules<'_> {
             }
             self.add(NO_MEMORY, &[node], format!("node {node} is out of memory"), why);
         }
-        // Ignore the refusals of a fenced or displaced node, since they are based on the wrong data
-        // directory.
+        // Ignore which peers this node rejects if the node is fenced, or if another cluster's node
+        // runs at its address. Its knowledge of the peers then comes from the wrong data directory.
         let is_credible = status.is_active() && !self.is_displaced(node);
         for peer in status.refuses.iter().filter(|_| is_credible) {
             let has_other_finding = |it: &Status| !it.is_active() || refuse_each_other(status, it);
@@ -496,7 +512,7 @@ impl Rules<'_> {
         let limit = in_ms(SLOW_SYNC);
         if let Some(why) = &vitals.reading.damage {
             self.add(DAMAGED, &[node], format!("node {node} has damaged files"), why);
-            self.advise(&format!(
+            self.append_to_remedy(&format!(
                 "Run `{kv} backup node{node}-slot{}.backup` while the node has its data in memory. If most other \
                  voters are healthy, stop it with SIGTERM, and start it: its peers repair it, or it says what to do.",
                 status.applied
@@ -509,7 +525,7 @@ impl Rules<'_> {
                 format!("node {node} compacted history within the retention period"),
                 loss.describe(),
             );
-            self.advise(match (loss.lacked_memory, status.setup().is_etcd()) {
+            self.append_to_remedy(match (loss.lacked_memory, status.setup().is_etcd()) {
                 (true, _) => "Add memory, and raise `--memory-max-mib` if that is set.",
                 (false, true) => "Raise `--quota-backend-bytes`, or free disk space.",
                 (false, false) => "Raise `store_max_mib`, or free disk space.",
@@ -530,7 +546,7 @@ impl Rules<'_> {
     }
 
     /// Checks that a member responds, is in contact with the leader, and does not lag.
-    fn contact(&mut self, member: &Member) {
+    fn check_contact(&mut self, member: &Member) {
         let Member { node, ref address, .. } = *member;
         if self.is_displaced(node) {
             return;
@@ -562,12 +578,12 @@ impl Rules<'_> {
             );
         }
         if let Some(vitals) = &status.vitals {
-            self.links(member, vitals);
+            self.check_links(member, vitals);
         }
     }
 
     /// Checks that a member has a connection from each peer that has had time to connect.
-    fn links(&mut self, member: &Member, vitals: &Vitals) {
+    fn check_links(&mut self, member: &Member, vitals: &Vitals) {
         let node = member.node;
         let is_settled = |it: &Member| {
             it.in_contact
@@ -583,16 +599,19 @@ impl Rules<'_> {
         }
     }
 
-    /// Returns the measured links between members that respond or are in contact, as `(from, to,
-    /// reading)`.
-    fn measured_links(&self) -> Vec<(u64, u64, LinkReading)> {
+    /// Returns the measurements of all links between members that have responded or are in contact
+    /// with the leader.
+    fn measured_links(&self) -> Vec<MeasuredLink> {
         let peers = || self.overview.members.iter().filter(|it| it.in_contact || it.status.is_some());
         let pairs = self.overview.statuses().flat_map(|from| peers().map(move |to| (from, to.node)));
-        pairs.filter_map(|(from, to)| Some((from.node, to, from.contact(to)?.link?))).collect()
+        pairs
+            .filter_map(|(from, to)| Some(MeasuredLink { from: from.node, to, reading: from.contact(to)?.link? }))
+            .collect()
     }
 
-    fn saturated_links(&mut self) {
-        for (from, to, link) in self.measured_links().into_iter().filter(|(.., link)| link.utilization > SATURATED) {
+    fn check_saturated_links(&mut self) {
+        let saturated = self.measured_links().into_iter().filter(|link| link.reading.utilization > SATURATED);
+        for MeasuredLink { from, to, reading: link } in saturated {
             let percent = 100.0 * link.utilization;
             let mbit = link.bytes_per_second as f64 * 8e-6;
             let ms = link.round_trip_ms;
@@ -603,21 +622,23 @@ impl Rules<'_> {
     }
 
     /// Reports long round trips as a note, unless there already is a finding about a slow link.
-    /// This covers links between followers, and idle clusters.
-    fn distant_links(&mut self) {
+    /// Unlike [`Rules::check_slow_links`], this check also covers links between followers, and works in
+    /// an idle cluster.
+    fn check_distant_links(&mut self) {
         let mut links = self.measured_links();
-        links.retain(|(.., link)| link.round_trip_ms >= SLOW_LINK_MS);
+        links.retain(|link| link.reading.round_trip_ms >= SLOW_LINK_MS);
         if !links.is_empty() && self.found.iter().all(|it| it.code != SLOW_LINK.1) {
-            let nodes = Vec::from_iter(BTreeSet::from_iter(links.iter().flat_map(|(from, to, _)| [*from, *to])));
-            let each =
-                links.iter().map(|(from, to, it)| format!("node {from} to node {to}: {:.0} ms", it.round_trip_ms));
+            let nodes = Vec::from_iter(BTreeSet::from_iter(links.iter().flat_map(|link| [link.from, link.to])));
+            let each = links.iter().map(|MeasuredLink { from, to, reading }| {
+                format!("node {from} to node {to}: {:.0} ms", reading.round_trip_ms)
+            });
             self.add((Note, SLOW_LINK.1, SLOW_LINK.2), &nodes, "some links have long round trips", joined(each));
         }
     }
 
-    /// Reports followers that answer the leader slowly. If all of several followers do, blames the
-    /// leader's network.
-    fn slow_links(&mut self) {
+    /// Reports followers that answer the leader slowly. If there are several followers and all are
+    /// slow, reports the leader's network as the cause instead.
+    fn check_slow_links(&mut self) {
         let Some(Status { node: leader, vitals: Some(vitals), .. }) = self.overview.leader_status() else { return };
         let limit = SLOW_LINK_MS.max(vitals.reading.resend_ms);
         let peers = self.overview.members.iter().filter(|it| it.in_contact && it.node != *leader);
@@ -635,7 +656,7 @@ impl Rules<'_> {
         }
     }
 
-    fn elections(&mut self) {
+    fn check_elections(&mut self) {
         let events = self.overview.statuses().flat_map(|it| &it.vitals).flat_map(|it| &it.reading.events);
         let lost = events.filter_map(|event| match &event.kind {
             EventKind::LeaderLost { ballot } if event.ms_ago < 600_000 => Some(ballot),
@@ -647,7 +668,7 @@ impl Rules<'_> {
         }
     }
 
-    fn security(&mut self) {
+    fn check_security(&mut self) {
         let mut expiring = BTreeMap::<_, Vec<u64>>::new();
         for status in self.overview.statuses() {
             if let Some(Vitals { certificate: Some(Expiry { days: days @ ..=WARN_DAYS, file }), .. }) = &status.vitals {
@@ -677,9 +698,10 @@ impl Rules<'_> {
                 continue;
             }
             self.add(kind, &nodes, title, format!("it is in the file that `tls.{file}` names"));
-            self.advise(&match file.as_str() {
+            self.append_to_remedy(&match file.as_str() {
                 "certificate" => format!(
-                    "If you have tls/ca.key, run {} beside tls, and copy the new files to the hosts.",
+                    "If you have tls/ca.key, run {} in the directory that contains tls, and copy the new files to \
+                     the hosts.",
                     setup.renew_certificates()
                 ),
                 _ => {
@@ -708,16 +730,17 @@ impl Rules<'_> {
         self.add_where(
             ADMITS_EVERYBODY,
             "clients need no certificate at",
-            "it has a CA for clients, but a client without a certificate can read and change everything",
+            "a CA for clients is configured, but a client without a certificate can read and change everything",
             |it| it.is_active() && it.vitals.as_ref().is_some_and(is_open),
         );
         self.add_where(
             CLIENT_AT_PEER_PORT,
             "a client has called the peer port of",
-            "etcd 3.5 serves clients there, but this node has refused the request",
+            "etcd 3.5 also serves clients on its peer port, but this node has refused the request",
             |it| it.vitals.as_ref().is_some_and(|it| it.client_at_peer_port),
         );
-        // This is only a note until users are enforced, since a login grants nothing before that.
+        // Report implicit certificate logins as a warning if users are enforced. Otherwise report
+        // them only as a note, since a login then grants nothing.
         for (severity, users) in [(IMPLICIT_LOGIN.0, true), (Note, false)] {
             self.add_where(
                 (severity, IMPLICIT_LOGIN.1, IMPLICIT_LOGIN.2),
@@ -729,12 +752,12 @@ impl Rules<'_> {
         self.add_where(
             GATEWAY_LOGIN,
             "certificates log in over HTTP at",
-            "etcd accepts a certificate as a user only by gRPC",
+            "etcd accepts a certificate as a user's login only over gRPC, not over HTTP",
             |it| it.vitals.as_ref().is_some_and(|it| it.gateway_certificate_login && it.users),
         );
     }
 
-    fn membership(&mut self) {
+    fn check_membership(&mut self) {
         let overview = self.overview;
         let voters = overview.voters().count();
         if voters > 0 && voters.is_multiple_of(2) {
@@ -746,12 +769,12 @@ impl Rules<'_> {
         for (address, Status { node, .. }) in overview.answered.iter().filter(|(_, status)| status.removed) {
             self.add(REMOVED, &[*node], format!("node {node} was removed"), format!("it still runs at {address}"));
         }
-        for (address, why) in overview.unknown.iter().filter(|_| !overview.answered.is_empty()) {
+        for (address, why) in overview.unreachable_endpoints.iter().filter(|_| !overview.answered.is_empty()) {
             self.add(UNREACHABLE, &[], format!("the endpoint {address} does not report its status"), why);
         }
     }
 
-    fn versions(&mut self) {
+    fn check_versions(&mut self) {
         let all = || self.overview.statuses();
         let level = all().filter(|it| it.applied > 0 || it.leader.is_some()).map(|it| it.level.present).max();
         let versions: BTreeSet<_> = all().map(|it| (&it.version, it.level.supported)).collect();

@@ -4,9 +4,9 @@ use super::Overview;
 use super::findings::{Finding, Severity};
 use paxos_model::mvcc::RevisionJump;
 
-pub(super) fn finding(overview: &Overview) -> Option<Finding> {
-    // Check only `paxos-etcd`: with the `node` binary, every restore produces such a revision by
-    // default.
+pub(super) fn check_revision_length(overview: &Overview) -> Option<Finding> {
+    // Check only nodes that run `paxos-etcd`. With the `node` binary, every restore produces a
+    // revision of more than 14 digits by default.
     let of_etcd = overview.statuses().filter(|status| status.setup().is_etcd());
     let revision = of_etcd.filter_map(|status| status.revision).max()?;
     (revision >= RevisionJump::SHORT_END).then(|| Finding {

@@ -26,11 +26,12 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 const EVENTS_MAX: usize = 40;
-/// For this long after an election or a follower's start, the follower counts as in contact even if
-/// the leader has not heard from it.
+/// A grace period after an election or after a follower's start, in milliseconds. During it, the
+/// follower counts as in contact even if the leader has not heard from it.
 const GRACE_MS: u64 = 2000;
-/// A follower lags if it is this many slots behind. Used only if the leader runs an older release,
-/// which does not report how far it had decided earlier.
+/// A follower lags if it is this many slots behind. This limit is used only if the leader runs an
+/// older release. Newer leaders report which slots they had decided a few seconds ago, and
+/// followers are compared with that.
 const LAG_SLOTS: u64 = 10_000;
 
 /// One node's response to a status request, or the reason why there is none.
@@ -58,7 +59,8 @@ pub struct Diagnosis {
     leader: Option<u64>,
     members: Vec<Member>,
     events: Vec<Event>,
-    /// The codes of the findings that were accepted.
+    /// The codes of the findings that the operator has chosen to tolerate. These findings do not
+    /// make the cluster unhealthy.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     accepted: BTreeSet<&'static str>,
 }
@@ -68,7 +70,8 @@ struct Member {
     node: u64,
     address: String,
     votes: bool,
-    /// Whether the member is the leader, or it and the leader hear from each other.
+    /// True for the leader, and for a follower that exchanges messages with the leader in both
+    /// directions.
     in_contact: bool,
     lags: bool,
     lag_slots: Option<u64>,
@@ -80,11 +83,11 @@ struct Member {
 
 /// The responses of all nodes, merged into one view of the cluster.
 struct Overview {
-    /// Every status with the address that returned it, including those of other clusters and of
-    /// removed nodes.
+    /// Each status that was received, with the address that it came from. Includes the statuses of
+    /// removed nodes and of nodes in other clusters.
     answered: Vec<(String, Status)>,
     /// The addresses that did not respond and belong to no known member, each with its error.
-    unknown: Vec<(String, String)>,
+    unreachable_endpoints: Vec<(String, String)>,
     leader: Option<u64>,
     members: Vec<Member>,
 }
@@ -115,7 +118,8 @@ impl Overview {
         let cluster_serves = |peer: &Status| {
             all().any(|it| it.serves() && it.cluster_id == peer.cluster_id && it.cluster == peer.cluster)
         };
-        // Take the member list from the most up-to-date node of the largest cluster that serves.
+        // Take the member list from the most up-to-date node of the largest cluster that has a
+        // leader.
         let best = all().max_by_key(|it| {
             (
                 it.is_active(),
@@ -130,15 +134,16 @@ impl Overview {
         let status_of = |node| same_cluster().filter(|it| it.node == node).max_by_key(|it| it.is_active());
         let with_leader = same_cluster()
             .filter(|it| it.is_active() && it.leader.is_some_and(|node| status_of(node).is_none_or(Status::leads)));
-        let leader = with_leader.max_by_key(|it| it.promised()).and_then(|it| it.leader);
+        let leader = with_leader.max_by_key(|it| it.promised_ballot()).and_then(|it| it.leader);
         let leader_status = leader.and_then(status_of);
         let expected_applied = leader_status.map_or(0, |it| {
             it.vitals.as_ref().map_or(it.decided.saturating_sub(LAG_SLOTS), |vitals| vitals.reading.decided_earlier)
         });
         let allowance_ms = leader_status.map_or(0, |it| it.allowance_ms);
         let grace_ms = GRACE_MS.saturating_add(allowance_ms);
-        // In a cluster this slow, a whole window of slots may still be in transit without being a
-        // lag.
+        // If the cluster's links or disks are so slow that requests get more than `LAG_TIME` of
+        // extra time, a full window of slots may still be in transit to a healthy follower. Do not
+        // count those slots as lag.
         let expected_applied = if u128::from(allowance_ms) > LAG_TIME.as_millis() {
             expected_applied.saturating_sub(WINDOW_MAX)
         } else {
@@ -156,8 +161,8 @@ impl Overview {
                         vitals.reading.events.iter().any(|it| it.kind == EventKind::Elected && it.ms_ago < grace_ms);
                     match status {
                         Some(status) => is_recent || is_new || status.uptime_seconds < grace_ms / 1000,
-                        // A process that has exited was heard recently, but its connection is
-                        // closed.
+                        // The leader may have heard recently from a process that has exited since.
+                        // So also require that the member's connection is still open.
                         None => is_recent && vitals.connected.contains(&node),
                     }
                 }
@@ -177,13 +182,13 @@ impl Overview {
                     .filter(|_| is_heard)
                     .and_then(|contact| contact.heartbeat_ms.or(contact.round_trip_ms)),
                 status: status.cloned(),
-                error: status.is_none().then(|| why.unwrap_or("it was not asked".into())),
+                error: status.is_none().then(|| why.unwrap_or("its status was not requested".into())),
             }
         };
         let members: Vec<Member> = best.iter().flat_map(|best| &best.members).map(member).collect();
         let unknown = errors.into_iter().filter(|(node, ..)| node.is_none() || answered.is_empty());
-        let unknown = unknown.map(|(_, address, why)| (address, why)).collect();
-        Overview { answered, unknown, leader, members }
+        let unreachable_endpoints = unknown.map(|(_, address, why)| (address, why)).collect();
+        Overview { answered, unreachable_endpoints, leader, members }
     }
 
     fn voters(&self) -> impl Iterator<Item = &Member> {
@@ -209,21 +214,21 @@ impl Overview {
         self.leader.is_some() && self.leader_status().is_none()
     }
 
-    fn quorum(&self) -> usize {
+    fn quorum_size(&self) -> usize {
         let voters = self.voters().count();
         voters - Configuration::of_voters(voters).may_fail()
     }
 
-    /// Returns how many more voters may fail, or `None` if there is no leader. A leader without a
-    /// quorum steps down by itself.
-    fn survives(&self) -> Option<usize> {
+    /// Returns how many more voters may fail, or `None` if there is no leader. If there is a
+    /// leader, a quorum is assumed to work, because a leader without one steps down.
+    fn failures_tolerated(&self) -> Option<usize> {
         let can_store = |node: u64| !self.statuses().any(|it| it.node == node && it.too_full_to_vote);
         let working = self.voters().filter(|voter| voter.in_contact && !voter.lags && can_store(voter.node)).count();
-        self.leader.map(|_| working.saturating_sub(self.quorum()))
+        self.leader.map(|_| working.saturating_sub(self.quorum_size()))
     }
 
-    /// Returns the recent events of all nodes, newest first. An event that several nodes saw has
-    /// the earliest of their times.
+    /// Returns the recent events of all nodes, newest first. An event that several nodes report is
+    /// listed once, with the earliest reported time.
     fn events(&self) -> Vec<Event> {
         let mut events = Vec::new();
         for Status { node, vitals, uptime_seconds, .. } in self.statuses() {
@@ -244,11 +249,11 @@ impl Diagnosis {
         Diagnosis::accepting(answers, &[])
     }
 
-    /// Diagnoses the cluster, but accepts the findings with one of these `codes`: they are listed
+    /// Diagnoses the cluster, but tolerates the findings with one of these `codes`: they are listed
     /// last, and do not make the cluster unhealthy.
     pub fn accepting(answers: Vec<Answer>, codes: &[&str]) -> Diagnosis {
         let overview = Overview::from_answers(answers);
-        let survives = overview.survives();
+        let survives = overview.failures_tolerated();
         let events = overview.events();
         let mut findings = findings::collect(&overview);
         let is_accepted = |finding: &Finding| codes.contains(&finding.code);

@@ -1,11 +1,11 @@
-//! Adjusts remedies while a member is being replaced: the operator should finish that replacement,
-//! not start another one.
+//! Adjusts the remedies of findings while a member is being replaced: the operator should finish
+//! that replacement, not start another one.
 
 use super::Overview;
 use super::findings::Finding;
 use super::status::Replacement;
 
-/// The codes of the findings whose remedy may be a replacement.
+/// The codes of the findings whose remedy may advise replacing a member.
 const CODES: [&str; 4] = ["silent", "fenced", "store_refused", "slow_disk"];
 
 pub(super) fn revise(overview: &Overview, findings: &mut [Finding]) {
@@ -24,8 +24,9 @@ pub(super) fn revise(overview: &Overview, findings: &mut [Finding]) {
             |it: &&mut Finding| CODES.contains(&it.code) && (it.nodes == [old] || it.nodes == [new] && !has_started);
         for finding in findings.iter_mut().filter(is_affected) {
             finding.remedy = format!("Node {new} is replacing node {old}. {next}");
-            // Keep only the cause. A fenced node does not know of the replacement, and appends its
-            // own outdated advice.
+            // Keep only the first sentence of the detail, which states the cause. The rest is the
+            // node's own advice, which is outdated because a fenced node does not know of the
+            // replacement.
             if finding.code != "silent"
                 && let Some(end) = finding.detail.find(". ")
             {

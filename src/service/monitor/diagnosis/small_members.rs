@@ -4,9 +4,9 @@ use super::status::Status;
 use super::{Finding, Overview, Severity};
 
 const REMEDY: &str = "Start it again with more memory, and a higher `--memory-max-mib` if that is set. Or use \
-                      `kv member replace` for a larger node.";
+                      `kv member replace` to replace it with a node that has more memory.";
 
-pub(super) fn finding(overview: &Overview, status: &Status) -> Option<Finding> {
+pub(super) fn check_member_memory(overview: &Overview, status: &Status) -> Option<Finding> {
     let node = status.node;
     let memory = status.memory;
     let (severity, effect) = match overview.voters().any(|voter| voter.node == node) {

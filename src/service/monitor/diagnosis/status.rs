@@ -74,7 +74,7 @@ pub(super) struct NodeSummary {
 
 impl NodeSummary {
     /// Formats the cluster ID, the revision and the number of keys.
-    pub(super) fn data(&self) -> String {
+    pub(super) fn describe_data(&self) -> String {
         let mut text = format!("cluster ID {}", self.cluster_id.as_deref().unwrap_or("none"));
         text.extend(self.revision.map(|revision| format!(", revision {revision}")));
         text.extend(self.keys.map(|keys| format!(", {keys} {}", if keys == 1 { "key" } else { "keys" })));
@@ -143,16 +143,19 @@ impl Status {
         !self.removed && self.fenced.is_none()
     }
 
+    /// Returns whether the node can serve clients: it knows a leader, and is neither removed nor
+    /// fenced.
     pub(super) fn serves(&self) -> bool {
         self.is_active() && self.leader.is_some()
     }
 
-    fn as_member(&self) -> Option<&Member> {
+    fn own_member_entry(&self) -> Option<&Member> {
         self.members.iter().find(|member| member.node == self.node)
     }
 
-    /// Returns whether the operator can lift the node's fence. Releases up to 0.4.0 do not report
-    /// this, so it is inferred from the text of their advice.
+    /// Returns whether the node is fenced in a way that `node init --force` can end. Releases up to
+    /// 0.4.0 do not report this, so for them it is inferred from whether the reason for the fence
+    /// mentions `--force`.
     pub(super) fn can_unfence(&self) -> bool {
         let reported = self.vitals.as_ref().and_then(|it| it.can_unfence);
         reported.unwrap_or_else(|| self.fenced.as_ref().is_some_and(|why| why.contains("--force`")))
@@ -161,14 +164,14 @@ impl Status {
     pub(super) fn setup(&self) -> Setup {
         self.vitals.as_ref().and_then(|it| it.setup.clone()).unwrap_or_else(|| {
             let mut setup = Setup::unknown(self.node);
-            setup.rpc = self.as_member().map_or(setup.rpc, |it| it.rpc.clone());
+            setup.rpc = self.own_member_entry().map_or(setup.rpc, |it| it.rpc.clone());
             setup
         })
     }
 
     /// Returns the node's client URL.
     pub(super) fn url(&self) -> String {
-        self.setup().url_of(self.as_member().map_or("HOST:PORT", |it| &it.store))
+        self.setup().url_of(self.own_member_entry().map_or("HOST:PORT", |it| &it.store))
     }
 
     pub(super) fn node_summary(&self) -> NodeSummary {
@@ -177,7 +180,7 @@ impl Status {
     }
 
     /// Returns the node's promised ballot as `[round, node]`, which sorts in ballot order.
-    pub(super) fn promised(&self) -> Vec<u64> {
+    pub(super) fn promised_ballot(&self) -> Vec<u64> {
         self.ballot.split('.').filter_map(|number| number.parse().ok()).collect()
     }
 

@@ -80,7 +80,9 @@ fn when_nodes_refuse_each_other_the_one_outside_the_quorum_is_blamed() {
     let refusal = |node: u64| json!([{"node": node, "why": ""}]);
     let named = |by_leader: Value| {
         let found = diagnose(3, |all| {
-            (all[0]["refuses"], all[2]["refuses"], all[2]["leader"]) = (by_leader.clone(), refusal(0), Value::Null);
+            all[0]["refuses"] = by_leader.clone();
+            all[2]["refuses"] = refusal(0);
+            all[2]["leader"] = Value::Null;
         });
         let of_stores = found.findings.into_iter().filter(|it| ["store_refused", "two_clusters"].contains(&it.code));
         of_stores.map(|it| (it.code, it.nodes)).collect::<Vec<_>>()
@@ -113,7 +115,8 @@ fn the_summary_counts_only_working_voters() {
     assert!(repairing.findings[0].remedy.starts_with("Wait while a learner"));
     let without_learner = diagnose(4, |all| {
         all.iter_mut().for_each(|status| status["members"][3]["votes"] = false.into());
-        (all[3], all[0]["vitals"]["peers"][3]["silent"]) = (Value::Null, true.into());
+        all[3] = Value::Null;
+        all[0]["vitals"]["peers"][3]["silent"] = true.into();
     });
     assert_eq!(
         without_learner.summary,

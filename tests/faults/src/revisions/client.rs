@@ -94,7 +94,7 @@ impl<'a> Client<'a> {
         };
         // A renewal is never retried, because the TTL counts from the start of each attempt.
         let headers = if is_write && !matches!(act, Act::Renew(_)) { self.headers() } else { Vec::new() };
-        let (method, path, body) = wire::request(&act);
+        let wire::HttpRequest { method, path, body } = wire::request(&act);
         let begin = load.now();
         let mut is_in_doubt = false;
         // A client that gives up at once leaves writes of unknown outcome also without a fault.

@@ -54,8 +54,14 @@ fn txn(txn: &Txn) -> Value {
     json!({"compare": compares, "success": ops(&txn.success), "failure": ops(&txn.failure)})
 }
 
-/// The method, the path and the body of a request. A single get goes to `/range`.
-pub(super) fn request(act: &Act) -> (&'static str, String, String) {
+pub(super) struct HttpRequest {
+    pub(super) method: &'static str,
+    pub(super) path: String,
+    pub(super) body: String,
+}
+
+/// Returns the request that performs `act`. A single get goes to `/range`.
+pub(super) fn request(act: &Act) -> HttpRequest {
     match act {
         Act::Txn(asked) | Act::Local(asked) => {
             let consistency = if matches!(act, Act::Local(_)) { "local" } else { "linearizable" };
@@ -64,18 +70,22 @@ pub(super) fn request(act: &Act) -> (&'static str, String, String) {
             {
                 let (name, value) = keys(of);
                 let path = format!("/range?{name}={value}&revision={revision}&limit={limit}&consistency={consistency}");
-                return ("GET", path, String::new());
+                return HttpRequest { method: "GET", path, body: String::new() };
             }
             let path = if matches!(act, Act::Local(_)) { "/txn?consistency=local" } else { "/txn" };
-            ("POST", path.into(), txn(asked).to_string())
+            HttpRequest { method: "POST", path: path.into(), body: txn(asked).to_string() }
         }
-        Act::Compact(revision) => ("POST", "/compact".into(), json!({"revision": revision}).to_string()),
-        Act::Grant { lease, ttl } => {
-            ("POST", "/leases".into(), json!({"id": lease, "ttl": ttl / 1_000_000}).to_string())
+        Act::Compact(revision) => {
+            HttpRequest { method: "POST", path: "/compact".into(), body: json!({"revision": revision}).to_string() }
         }
-        Act::Renew(lease) => ("PUT", format!("/leases/{lease}"), String::new()),
-        Act::Revoke(lease) => ("DELETE", format!("/leases/{lease}"), String::new()),
-        Act::Lease(lease) => ("GET", format!("/leases/{lease}"), String::new()),
+        Act::Grant { lease, ttl } => HttpRequest {
+            method: "POST",
+            path: "/leases".into(),
+            body: json!({"id": lease, "ttl": ttl / 1_000_000}).to_string(),
+        },
+        Act::Renew(lease) => HttpRequest { method: "PUT", path: format!("/leases/{lease}"), body: String::new() },
+        Act::Revoke(lease) => HttpRequest { method: "DELETE", path: format!("/leases/{lease}"), body: String::new() },
+        Act::Lease(lease) => HttpRequest { method: "GET", path: format!("/leases/{lease}"), body: String::new() },
     }
 }
 

@@ -169,7 +169,9 @@ impl Disk {
 
     /// Ends all faults of the disk.
     pub(crate) fn repair(&mut self) {
-        (self.full, self.nearly_full, self.fail_next_commit) = (None, false, None);
+        self.full = None;
+        self.nearly_full = false;
+        self.fail_next_commit = None;
     }
 
     fn lacks_space(&self, value: &Stored) -> bool {
@@ -251,10 +253,10 @@ impl Store<Mvcc> for Disk {
     }
 
     /// A store in memory grants the credit of a small reserve.
-    fn room(&self) -> Option<Room> {
+    fn space_status(&self) -> Option<Room> {
         let held = if self.nearly_full { 0 } else { 2 << 20 };
         let simulated = Room { held, held_max: 2 << 20, free: held, is_tight: self.nearly_full };
-        Some(self.backend().room().filter(|_| !self.nearly_full).unwrap_or(simulated))
+        Some(self.backend().space_status().filter(|_| !self.nearly_full).unwrap_or(simulated))
     }
 
     fn compacts(&self) -> bool {

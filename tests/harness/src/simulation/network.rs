@@ -28,7 +28,7 @@ struct Encrypted {
 }
 
 impl Encrypted {
-    fn send(&mut self, (src, dst): (usize, usize), frame: &[u8]) -> Vec<u8> {
+    fn send(&mut self, src: usize, dst: usize, frame: &[u8]) -> Vec<u8> {
         let number = &mut self.number;
         let link = self.link.get_or_insert_with(|| {
             *number += 1;
@@ -86,7 +86,8 @@ impl Network {
     /// one, none if the message is lost, two if it is duplicated.
     pub(crate) fn carry(
         &mut self,
-        (src, dst): (usize, usize),
+        src: usize,
+        dst: usize,
         body: &[u8],
         now: Time,
         random: &mut Random,
@@ -105,7 +106,7 @@ impl Network {
         let repeats = random.percent(self.link_faults.repeated) && self.encrypted.is_empty();
         let copies = if repeats { 2 } else { 1 };
         if let Some(link) = self.encrypted.get_mut(src * self.nodes + dst) {
-            frame = link.send((src, dst), &frame);
+            frame = link.send(src, dst, &frame);
         }
         if copies > 1 {
             event_log.count("messages repeated");
@@ -130,7 +131,7 @@ impl Network {
     }
 
     /// The frame that was sent, as it arrives. `None` if it was encrypted and cannot be read.
-    pub(crate) fn arrive<'a>(&mut self, (src, dst): (usize, usize), travelled: &'a [u8]) -> Option<Cow<'a, [u8]>> {
+    pub(crate) fn arrive<'a>(&mut self, src: usize, dst: usize, travelled: &'a [u8]) -> Option<Cow<'a, [u8]>> {
         match self.encrypted.get_mut(src * self.nodes + dst) {
             Some(link) => link.receive(travelled).map(Cow::Owned),
             None => Some(travelled.into()),

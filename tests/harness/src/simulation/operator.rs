@@ -57,7 +57,8 @@ impl SimulationRun {
                 assert!(!identities.is_explicit || record.init(false), "nobody has fenced a new store");
                 self.mount(id, Directory { stored, record });
             } else {
-                (self.nodes[id].health, self.nodes[id].is_stopped) = (Health::Excluded, true);
+                self.nodes[id].health = Health::Excluded;
+                self.nodes[id].is_stopped = true;
             }
             self.push(0, Event::Dial(id));
         }
@@ -84,7 +85,8 @@ impl SimulationRun {
     fn mount(&mut self, id: usize, Directory { stored, record }: Directory) {
         self.invariants.disk_replaced(id, &stored);
         self.nodes[id].disk = Disk::with_value(id as u64, &stored);
-        (self.nodes[id].identity_record, self.nodes[id].level) = (Some(record), 0);
+        self.nodes[id].identity_record = Some(record);
+        self.nodes[id].level = 0;
     }
 
     /// Ends the process of a node, which then starts with another disk. Returns its old disk.

@@ -163,7 +163,8 @@ impl Plan {
         let mut options = Options { fetch_max: 256, bytes_max: self.options.bytes_max.max(300), ..self.options };
         if identities.starts_at_level_1 {
             // A cluster that is bootstrapped at level 1 has the default horizon.
-            (options.window, options.horizon) = (32, 64);
+            options.window = 32;
+            options.horizon = 64;
         }
         Plan {
             nodes: identities.nodes(voters),

@@ -227,7 +227,7 @@ impl SimulationRun {
         match event {
             Event::Start(node) => self.start(node),
             Event::Arrive { src, dst, connection, frame } => {
-                self.arrive((src, dst), connection, &frame);
+                self.arrive(src, dst, connection, &frame);
                 Ok(())
             }
             Event::Dial(node) => self.dial(node),
@@ -317,11 +317,11 @@ impl SimulationRun {
         Ok(())
     }
 
-    fn arrive(&mut self, (src, dst): (usize, usize), connection: Option<u64>, frame: &[u8]) {
+    fn arrive(&mut self, src: usize, dst: usize, connection: Option<u64>, frame: &[u8]) {
         if self.network.is_cut(src, dst) {
             return self.event_log.count("messages cut off");
         }
-        let Some(frame) = self.network.arrive((src, dst), frame) else {
+        let Some(frame) = self.network.arrive(src, dst, frame) else {
             return self.event_log.count("messages of broken connections");
         };
         if self.gate(dst).and_then(|gate| gate.inbound_connection(src)) != connection {
@@ -329,7 +329,7 @@ impl SimulationRun {
         }
         let Some(body) = network::open(&frame) else { return self.event_log.count("altered messages") };
         if let Some(links) = self.nodes[dst].running.as_ref().and_then(|running| running.outbox.links()) {
-            links.arrived(src.into(), (body.len(), body.len()), Duration::ZERO, self.instant());
+            links.arrived(src.into(), body.len(), body.len(), Duration::ZERO, self.instant());
             if links.take_probe(src.into(), body, self.instant()) {
                 return self.event_log.count("probes of links");
             }
@@ -532,8 +532,7 @@ impl SimulationRun {
             let dst = usize::from(dst);
             let connection = self.gate(id).map(|gate| gate.outbound_connection(dst));
             if dst < self.nodes.len() && connection != Some(None) {
-                for (at, frame) in self.network.carry((id, dst), &body, self.now, &mut self.random, &mut self.event_log)
-                {
+                for (at, frame) in self.network.carry(id, dst, &body, self.now, &mut self.random, &mut self.event_log) {
                     self.push(at, Event::Arrive { src: id, dst, connection: connection.flatten(), frame });
                 }
             }

@@ -2,80 +2,84 @@
 
 use super::*;
 
-const ORIGINAL: &str = r#"[
+const GO_PROGRAM_CONFIG: &str = r#"[
   {"badger": "data/acceptor0", "rpc": "localhost:3000", "store": "localhost:4000"},
   {"badger": "data/acceptor1", "rpc": "localhost:3001", "store": "localhost:4001"},
   {"badger": "data/acceptor2", "rpc": "localhost:3002", "store": "localhost:4002"}
 ]"#;
 
-fn object(nodes: &str, fields: &str) -> String {
+fn config_json(nodes: &str, fields: &str) -> String {
     format!(r#"{{"nodes": {nodes} {fields}}}"#)
 }
 
-fn refused(text: &str) -> String {
+fn parse_error(text: &str) -> String {
     Config::parse(text).expect_err(text).to_string()
 }
 
 #[test]
 fn the_file_of_the_original_go_program_is_accepted() {
-    let config = Config::parse(ORIGINAL).unwrap();
+    let config = Config::parse(GO_PROGRAM_CONFIG).unwrap();
     assert_eq!(config.nodes[2].data, Path::new("data/acceptor2"));
     assert_eq!(config.options().election, replica::Options::default().election);
-    assert_eq!(Config::parse(&object(ORIGINAL, "")).unwrap(), config);
+    assert_eq!(Config::parse(&config_json(GO_PROGRAM_CONFIG, "")).unwrap(), config);
 }
 
 #[test]
 fn a_pipeline_that_is_set_to_its_default_counts_as_set() {
-    let is_named = |more| Options::from(&Config::parse(&object(ORIGINAL, more)).unwrap()).pipeline.is_some();
+    let is_named =
+        |more| Options::from(&Config::parse(&config_json(GO_PROGRAM_CONFIG, more)).unwrap()).pipeline.is_some();
     assert_eq!(["", r#", "pipeline": 1"#].map(is_named), [false, true]);
 }
 
 #[test]
-fn a_time_may_have_units() {
+fn a_duration_may_have_units() {
     let with = |[election, resend, request, session, raise]: [&str; 5]| {
         let times = format!(
             r#", "election_timeout_ms": [{election}, 2000], "resend_ms": {resend}, "request_timeout_ms": {request},
             "session_timeout_ms": {session}, "raise_level_after_ms": {raise}"#
         );
-        Config::parse(&object(ORIGINAL, &times)).unwrap()
+        Config::parse(&config_json(GO_PROGRAM_CONFIG, &times)).unwrap()
     };
     let counts = with(["1000", "100", "90000", "5400000", "86400000"]);
     assert_eq!(with([r#""1s""#, r#""100ms""#, r#""1m30s""#, r#""1.5h""#, r#""1d""#]), counts);
     for (time, words) in [(r#""soon""#, "90s"), ("-1", "90s"), (r#""1us""#, "whole number"), (r#""99d""#, "too many")] {
-        let why = refused(&object(ORIGINAL, &format!(r#", "request_timeout_ms": {time}"#)));
+        let why = parse_error(&config_json(GO_PROGRAM_CONFIG, &format!(r#", "request_timeout_ms": {time}"#)));
         assert!(why.starts_with("request_timeout_ms: ") && why.contains(words), "{why}");
     }
 }
 
 #[test]
 fn a_new_cluster_starts_at_the_newest_feature_level_or_at_a_lower_one() {
-    let with = |level: &str| object(ORIGINAL, &format!(r#", "initial_feature_level": {level}"#));
-    let plain = Config::parse(ORIGINAL).unwrap();
+    let with = |level: &str| config_json(GO_PROGRAM_CONFIG, &format!(r#", "initial_feature_level": {level}"#));
+    let plain = Config::parse(GO_PROGRAM_CONFIG).unwrap();
     let lower = Config::parse(&with("0")).unwrap();
     assert_eq!((plain.initial_feature_level(), lower.initial_feature_level()), (4, 0));
     assert!(plain.is_of_first_release() && !lower.is_of_first_release());
     assert_eq!(Config::parse(&serde_json::to_string(&lower).unwrap()).unwrap(), lower);
-    assert!(!serde_json::to_string(&plain).unwrap().contains("initial_feature_level"), "the releases refuse it");
+    assert!(
+        !serde_json::to_string(&plain).unwrap().contains("initial_feature_level"),
+        "earlier releases refuse this option"
+    );
     assert_eq!(plain.with_initial_feature_level(0), lower);
-    assert_eq!(refused(&with("5")), "initial_feature_level: must be between 0 and 4");
+    assert_eq!(parse_error(&with("5")), "initial_feature_level: must be between 0 and 4");
     for wrong in ["-1", "null", "\"1\"", "[]"] {
-        assert!(refused(&with(wrong)).starts_with("initial_feature_level: "), "{wrong}");
+        assert!(parse_error(&with(wrong)).starts_with("initial_feature_level: "), "{wrong}");
     }
 }
 
 #[test]
 fn the_address_for_clients_may_be_called_http() {
-    let renamed = ORIGINAL.replace("\"store\"", "\"http\"").replace("\"badger\"", "\"data\"");
-    assert_eq!(Config::parse(&renamed).unwrap(), Config::parse(ORIGINAL).unwrap());
-    let wrong = refused(&renamed.replace("localhost:4001", "localhost"));
+    let renamed = GO_PROGRAM_CONFIG.replace("\"store\"", "\"http\"").replace("\"badger\"", "\"data\"");
+    assert_eq!(Config::parse(&renamed).unwrap(), Config::parse(GO_PROGRAM_CONFIG).unwrap());
+    let wrong = parse_error(&renamed.replace("localhost:4001", "localhost"));
     assert!(wrong.contains("nodes[1].http: \"localhost\" is not host:port"), "{wrong}");
     for (name, other, value) in [("http", "store", "localhost:4001"), ("data", "badger", "data/acceptor1")] {
         let given = format!("\"{name}\": \"{value}\"");
         let text = &renamed;
-        let both = refused(&text.replace(&given, &format!("{given}, \"{other}\": \"elsewhere:1\"")));
+        let both = parse_error(&text.replace(&given, &format!("{given}, \"{other}\": \"elsewhere:1\"")));
         assert!(both.contains("nodes[1]") && both.contains("two names of the same option"), "{both}");
         assert!(both.contains(&format!("`{name}` and `{other}`")), "{both}");
-        let none = refused(&text.replace(&format!("{given}, "), "").replace(&format!(", {given}"), ""));
+        let none = parse_error(&text.replace(&format!("{given}, "), "").replace(&format!(", {given}"), ""));
         assert!(
             none.contains("nodes[1]")
                 && none.contains(&format!("missing field `{name}`, which may also be written `{other}`")),
@@ -94,22 +98,23 @@ fn port_0_is_refused_where_peers_must_know_the_port() {
             "nodes[1].listen.http: port 0",
         ),
     ] {
-        let why = refused(&ORIGINAL.replace(from, to));
+        let why = parse_error(&GO_PROGRAM_CONFIG.replace(from, to));
         assert!(why.contains(field), "{why}");
     }
-    // A node prints its client address at startup, and a single node has no peers.
-    assert!(Config::parse(&ORIGINAL.replace("localhost:4001", "localhost:0").replace("4002", "0")).is_ok());
+    // Port 0 is allowed for the client address, which a node prints at startup. It is also allowed
+    // for the peer address of a single node, which has no peers.
+    assert!(Config::parse(&GO_PROGRAM_CONFIG.replace("localhost:4001", "localhost:0").replace("4002", "0")).is_ok());
     assert!(Config::parse(r#"[{"data": "d", "rpc": "localhost:0", "http": "localhost:0"}]"#).is_ok());
 }
 
 #[test]
-fn an_object_has_further_options() {
+fn a_config_object_sets_cluster_wide_options() {
     let fields = r#", "cluster": "c", "transport": "udp", "window": 3, "pipeline": 2, "snapshot_every": 5, "tail": 0"#;
-    let config = Config::parse(&object(ORIGINAL, fields)).unwrap();
+    let config = Config::parse(&config_json(GO_PROGRAM_CONFIG, fields)).unwrap();
     assert_eq!((config.cluster.as_str(), config.transport, config.options().window), ("c", Kind::Udp, 3));
     assert_eq!((config.options().pipeline, config.options().snapshot_every, config.options().tail), (2, 5, 0));
     assert_eq!(config.options().tail_bytes, replica::Options::default().tail_bytes);
-    let config = Config::parse(&object(ORIGINAL, r#", "store_max_mib": 8"#)).unwrap();
+    let config = Config::parse(&config_json(GO_PROGRAM_CONFIG, r#", "store_max_mib": 8"#)).unwrap();
     assert_eq!(config.options().tail_bytes, 1 << 20);
 }
 
@@ -143,10 +148,10 @@ fn every_error_names_its_field() {
         (r#", "store_max_mib": 4194305"#, "between 1 and 4194304"),
         (r#", "transport": "ip""#, "transport"),
     ] {
-        let why = refused(&object(ORIGINAL, fields));
+        let why = parse_error(&config_json(GO_PROGRAM_CONFIG, fields));
         assert!(why.contains(name), "{fields}: {why}");
     }
-    let changed = |from: &str, to: &str| refused(&ORIGINAL.replace(from, to));
+    let changed = |from: &str, to: &str| parse_error(&GO_PROGRAM_CONFIG.replace(from, to));
     assert!(changed("localhost:4001", "localhost:3000").contains("nodes[1].store"));
     assert!(changed("data/acceptor1", "data/acceptor0").contains("nodes[1].badger"));
     assert!(changed("localhost:3001", "localhost").contains("nodes[1].rpc"));
@@ -161,13 +166,13 @@ fn every_error_names_its_field() {
     assert!(unknown.contains("nodes[1]") && unknown.contains("`rcp`"), "{unknown}");
     assert!(changed("\"localhost:3001\"", "3001").contains("nodes[1].rpc"));
     let array = r#"[{"data": "a", "rpc": "b:1", "store": "b:2"}, ["d", "b:3", "b:4"]]"#;
-    for text in [array.to_owned(), object(array, "")] {
-        let why = refused(&text);
+    for text in [array.to_owned(), config_json(array, "")] {
+        let why = parse_error(&text);
         assert!(why.contains("nodes[1]") && why.contains("expected an object"), "{why}");
     }
-    assert!(refused(&format!("{ORIGINAL} x")).contains("trailing"));
-    assert!(refused("[]").contains("nodes"));
-    assert!(Config::parse(ORIGINAL).unwrap().node(3).unwrap_err().to_string().contains("no node 3"));
+    assert!(parse_error(&format!("{GO_PROGRAM_CONFIG} x")).contains("trailing"));
+    assert!(parse_error("[]").contains("nodes"));
+    assert!(Config::parse(GO_PROGRAM_CONFIG).unwrap().node(3).unwrap_err().to_string().contains("no node 3"));
     assert!(Config::read(Path::new("does/not/exist")).unwrap_err().to_string().contains("does/not/exist"));
 }
 
@@ -177,7 +182,7 @@ fn nodes_on_different_hosts_may_have_the_same_directory() {
     let nodes = |hosts: [&str; 3]| format!("[{}]", hosts.map(node).join(","));
     assert!(Config::parse(&nodes(["10.0.0.1", "10.0.0.2", "10.0.0.3"])).is_ok());
     let same = nodes(["a", "b", "a"]).replacen("a:1", "a:3", 1).replacen("a:2", "a:4", 1);
-    let why = refused(&same);
+    let why = parse_error(&same);
     assert!(why.contains("nodes[2].data: /var/lib/kv is also nodes[0].data, on the same host"), "{why}");
 }
 
@@ -188,7 +193,9 @@ fn the_listen_address_may_differ_from_the_advertised_one() {
             format!(r#"[{{"data": "d", "rpc": "kv.example:3000", "http": "kv.example:4000", "listen": {listen}}}]"#);
         let config = Config::parse(&text).map_err(|error| error.to_string())?;
         assert_eq!((&*config.nodes[0].rpc, &*config.nodes[0].store), ("kv.example:3000", "kv.example:4000"));
-        Ok::<_, String>(["rpc", "store"].map(|name| Options::from(&config).listen(0, name).map(|(_, address)| address)))
+        Ok::<_, String>(
+            ["rpc", "store"].map(|name| Options::from(&config).listen(0, name).map(|option| option.address)),
+        )
     };
     let both = |rpc: &str, http: &str| Ok::<_, String>([Some(rpc.to_owned()), Some(http.to_owned())]);
     assert_eq!(listens(r#""0.0.0.0""#), both("0.0.0.0:3000", "0.0.0.0:4000"));
@@ -224,16 +231,16 @@ fn common_json_mistakes_are_explained() {
         ("{\"badger\"", "\u{a0}{\"badger\"", &["line 2", "found '\\u{a0}'"]),
         ("}\n]", "},\n]", &["line 5", "trailing comma"]),
     ] {
-        let why = refused(&ORIGINAL.replacen(from, to, 1));
+        let why = parse_error(&GO_PROGRAM_CONFIG.replacen(from, to, 1));
         assert!(words.iter().all(|word| why.contains(word)), "{to}: {why}");
     }
 }
 
 #[test]
-fn a_file_is_read_as_windows_saves_it() {
+fn a_file_in_a_windows_encoding_is_read() {
     let file = tempfile::NamedTempFile::new().unwrap();
-    let expected = Config::parse(ORIGINAL).unwrap();
-    let lines = ORIGINAL.replace('\n', "\r\n");
+    let expected = Config::parse(GO_PROGRAM_CONFIG).unwrap();
+    let lines = GO_PROGRAM_CONFIG.replace('\n', "\r\n");
     let utf16: Vec<u8> = format!("\u{feff}{lines}").encode_utf16().flat_map(u16::to_le_bytes).collect();
     for bytes in [format!("\u{feff}{lines}").into_bytes(), utf16] {
         std::fs::write(file.path(), bytes).unwrap();
@@ -246,7 +253,7 @@ fn a_file_is_read_as_windows_saves_it() {
 
 #[test]
 fn options_without_a_released_field_pass_through_a_config() {
-    let options = Options { has_small_journal: true, tail: 7, ..Options::parse(ORIGINAL).unwrap() };
-    let edited = Config { window: 5, ..Config::of(options.clone()) };
+    let options = Options { has_small_journal: true, tail: 7, ..Options::parse(GO_PROGRAM_CONFIG).unwrap() };
+    let edited = Config { window: 5, ..Config::from_options(options.clone()) };
     assert_eq!(Options::from(&edited), Options { window: 5, ..options });
 }

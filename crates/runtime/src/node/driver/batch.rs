@@ -15,7 +15,7 @@ use paxos_model::kv::Kv;
 use paxos_model::replica::executor::Executor;
 use stateright::actor::Id;
 
-/// The messages of some steps, in order.
+/// Messages that the replica has sent, each with its receiver, in the order of sending.
 #[derive(Debug, Default)]
 pub(crate) struct Outputs<M: Hosted> {
     pub(crate) messages: Vec<(Id, MessageOf<M>)>,
@@ -24,20 +24,22 @@ pub(crate) struct Outputs<M: Hosted> {
     pub(crate) count: usize,
 }
 
-/// The outputs of consecutive steps, in order, divided at the first save among them.
+/// The messages that the replica has sent and the state that it has saved since the last commit
+/// began. The messages are divided into those before and those after the first save.
 #[derive(Debug, Default)]
 pub struct Batch<M: Hosted = Kv> {
-    /// Messages that no save of this batch precedes. They may leave once all earlier batches are
-    /// synced.
+    /// Messages that the replica sent before the first save of this batch. They may leave the node
+    /// once all earlier batches are synced.
     pub(crate) before_save: Outputs<M>,
     /// Messages that follow a save of this batch. They may leave once `save` is synced, too.
     pub(crate) after_save: Outputs<M>,
     /// The durable state from the latest save in this batch. A replica saves its whole durable
     /// state each time, so the latest save replaces the earlier ones.
     pub(crate) save: Option<StoredOf<M>>,
-    /// The durable state that `save` replaces.
+    /// The durable state that the store holds before `save` is committed.
     pub(crate) replaces: Option<StoredOf<M>>,
-    /// The applied state, if the store has asked for it.
+    /// The applied state, if the store has asked to get it with the next commit: see
+    /// `Store::wants_applied`.
     pub(crate) applied: Option<Box<Executor<M>>>,
 }
 

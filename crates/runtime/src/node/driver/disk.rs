@@ -5,6 +5,7 @@
 
 use super::batch::Batch;
 use super::output_router::OutputRouter;
+use super::space_credit::StoredChange;
 use crate::errors::Failure;
 use crate::machine::Hosted;
 use crate::storage::{SaveError, Store, Usage};
@@ -14,10 +15,11 @@ use std::time::Instant;
 /// A task for the disk thread.
 #[derive(Debug)]
 pub enum Job<M: Hosted> {
-    /// Commit the save of this batch, and then release the messages after it.
+    /// Commit the state that this batch saves, and then send the messages that waited for the
+    /// commit.
     Commit(Batch<M>),
-    /// Check whether a store that was full or nearly full has free space again. If a value is
-    /// given, check whether that value fits.
+    /// Check whether a store that was full or nearly full has free space again. If an unsaved
+    /// durable state is given, check whether that state fits.
     Probe(Option<StoredOf<M>>),
 }
 
@@ -41,7 +43,8 @@ pub enum Outcome<M: Hosted> {
     /// The commit succeeded. Holds the messages that the node sent to itself, and the state that is
     /// now stored.
     Committed(Vec<MessageOf<M>>, StoredOf<M>),
-    /// The state `failed` did not fit, and the store still holds `stored`.
+    /// The disk is full. `failed` is the state that did not fit, and `stored` is the state that the
+    /// store still holds.
     Full { why: String, failed: StoredOf<M>, stored: Option<StoredOf<M>> },
     /// The disk failed, and the node must stop.
     Failed(Failure),
@@ -77,7 +80,8 @@ impl<M: Hosted> Job<M> {
     }
 }
 
-/// Commits the save of `batch`, and releases its messages. Also returns when the commit ended.
+/// Commits the state that `batch` saves, and sends the messages that waited for it. Returns the
+/// outcome, and the time at which the commit ended.
 fn commit<M: Hosted, S: Store<M> + ?Sized>(
     mut batch: Batch<M>,
     store: &mut S,
@@ -94,13 +98,15 @@ fn commit<M: Hosted, S: Store<M> + ?Sized>(
     router.commit_seconds.record(end - begin);
     let outcome = match committed {
         Ok(()) => {
-            router.trace().into_iter().for_each(|trace| trace.committed());
-            router.space_credit().refresh(store, Some([batch.replaces.as_ref().unwrap_or(&value), &value]));
+            router.trace().into_iter().for_each(|trace| trace.record_commit());
+            let change = StoredChange::<M> { before: batch.replaces.as_ref().unwrap_or(&value), after: &value };
+            router.space_credit().refresh(store, Some(change));
             Outcome::Committed(router.release(&mut batch.after_save, end), value)
         }
         Err(SaveError::Full(why)) => match store.load() {
             Ok(stored) => {
-                router.space_credit().refresh(store, stored.as_deref().map(|stored| [stored; 2]));
+                let unchanged = stored.as_deref().map(|stored| StoredChange { before: stored, after: stored });
+                router.space_credit().refresh(store, unchanged);
                 Outcome::Full { why, failed: value, stored }
             }
             Err(error) => Outcome::Failed(error.into()),

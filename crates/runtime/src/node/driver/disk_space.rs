@@ -28,13 +28,15 @@ use std::time::{Duration, Instant};
 const PROBE_PAUSE_MIN: Duration = Duration::from_millis(100);
 const PROBE_PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// Tracks whether the store is tight or full, and when to probe it for free space.
+/// Tracks whether the store is full or nearly full ("tight"), and when to check it for free space
+/// again.
 pub(crate) struct DiskSpace<M: Hosted> {
-    /// The free space and the credit, as the disk thread last reported them.
+    /// The store's free space and the space reserved for the leader's proposals, as the disk thread
+    /// last reported them.
     pub(crate) space_credit: SpaceCredit,
     /// Set when a commit fails for lack of space, and cleared when a probe finds space.
     full: Option<FullStore<M>>,
-    /// When to probe, if the store is tight or full.
+    /// When to check for free space next, if the store is full or nearly full.
     probe_at: Instant,
     /// The backoff between probes for free space. It doubles with each probe or commit that finds
     /// the store short of space, up to `PROBE_PAUSE_MAX`. It is reset to the minimum only if the
@@ -42,6 +44,7 @@ pub(crate) struct DiskSpace<M: Hosted> {
     pause: Duration,
 }
 
+/// What the node knows about a store after a commit has failed for lack of space.
 struct FullStore<M: Hosted> {
     /// The state that the store holds.
     stored: StoredOf<M>,
@@ -62,23 +65,26 @@ impl<M: Hosted> DiskSpace<M> {
     }
 
     /// Returns the size of the largest value that this node accepts from a client, in bytes.
-    pub(crate) fn free(&self) -> u64 {
+    pub(crate) fn free_bytes(&self) -> u64 {
         if self.is_full() { 0 } else { self.space_credit.grant.report.free }
     }
 
-    /// Whether the store is full, and `value` needs at least as much space as a save that failed.
+    /// Whether saving the durable state `value` is expected to fail: the store is full, and `value`
+    /// needs at least as much space as a save that has failed.
     pub(crate) fn lacks_space_to_save(&self, value: &StoredOf<M>) -> bool {
         let Some(FullStore { stored, failed_class }) = &self.full else { return false };
-        // A snapshot that covers slots which the store never held may contain any number of values,
-        // however little is left in the log. Only a probe can determine whether it fits.
+        // A snapshot that covers slots which the store never held may contain any amount of new
+        // data, even if the log is short. Do not try to save it until a probe for free space has
+        // shown that it fits.
         let covers_missed_slots = value.first() > stored.decided && !stored.accepted.contains_key(&(value.first() - 1));
         covers_missed_slots || space_class(stored, value, self.space_credit.grant.owed) >= *failed_class
     }
 
-    /// Returns `value` if it holds decisions or values that the full store could not save. A probe
-    /// must then determine whether they fit, because a failed save would restart the replica and
-    /// lose them.
-    pub(crate) fn unsaved(&self, value: &StoredOf<M>) -> Option<StoredOf<M>> {
+    /// Returns the durable state `value` if it holds decisions or written values that the full
+    /// store could not save. The next probe for free space must check whether that state fits.
+    /// Simply trying the save is too costly: a failure would restart the replica, which would lose
+    /// that data.
+    pub(crate) fn unsaved_state(&self, value: &StoredOf<M>) -> Option<StoredOf<M>> {
         let stored = &self.full.as_ref()?.stored;
         let owed = self.space_credit.grant.owed;
         (has_skipped(stored, value) || space_class(stored, value, owed) == SpaceClass::Values).then(|| value.clone())
@@ -90,11 +96,11 @@ impl<M: Hosted> DiskSpace<M> {
         let needs = space_class(&stored, failed, self.space_credit.grant.owed);
         let failed_class = self.full.as_ref().map_or(needs, |full| needs.min(full.failed_class));
         self.full = Some(FullStore { stored, failed_class });
-        self.back_off(now);
+        self.schedule_next_probe(now);
     }
 
     /// Records that `stored` was committed.
-    pub(crate) fn committed(&mut self, stored: StoredOf<M>) {
+    pub(crate) fn record_commit(&mut self, stored: StoredOf<M>) {
         if let Some(full) = &mut self.full {
             full.stored = stored;
         }
@@ -105,13 +111,14 @@ impl<M: Hosted> DiskSpace<M> {
         (self.is_full() || self.space_credit.is_tight()).then_some(self.probe_at)
     }
 
-    /// Records what a probe found.
-    pub(crate) fn record_probe(&mut self, has_room: bool, now: Instant) {
-        self.full.take_if(|_| has_room);
-        self.back_off(now);
+    /// Records whether a probe found free space, and schedules the next probe.
+    pub(crate) fn record_probe(&mut self, has_free_space: bool, now: Instant) {
+        self.full.take_if(|_| has_free_space);
+        self.schedule_next_probe(now);
     }
 
-    fn back_off(&mut self, now: Instant) {
+    /// Schedules the next probe for free space, and doubles the pause for the probe after it.
+    fn schedule_next_probe(&mut self, now: Instant) {
         if now > self.probe_at + PROBE_PAUSE_MAX {
             self.pause = PROBE_PAUSE_MIN;
         }
@@ -139,12 +146,12 @@ mod tests {
         let mut installed = Durable::<Kv> { decided: 16, ..Durable::default() };
         installed.snapshot.applied = 16;
         let installed = Arc::new(installed);
-        assert!(space.lacks_space_to_save(&installed) && space.unsaved(&installed).is_some());
+        assert!(space.lacks_space_to_save(&installed) && space.unsaved_state(&installed).is_some());
         let mut voted = Durable::<Kv>::default();
         voted.accepted.insert(15, voted.promised);
-        space.committed(Arc::new(voted));
+        space.record_commit(Arc::new(voted));
         assert!(!space.lacks_space_to_save(&installed), "a store that has voted in the last slot has its values");
-        space.committed(Arc::default());
+        space.record_commit(Arc::default());
         space.record_probe(true, now);
         assert!(!space.lacks_space_to_save(&installed));
     }
@@ -162,9 +169,9 @@ mod tests {
         let metadata = changed(|value| value.incarnation += 1);
         let entry = changed(|value| drop(value.log.insert(1, Entry::Noop)));
         let snapshot = changed(|value| value.snapshot.applied = 1);
-        assert!(space.free() > 0 && !space.lacks_space_to_save(&snapshot));
+        assert!(space.free_bytes() > 0 && !space.lacks_space_to_save(&snapshot));
         space.record_full(Some(&stored), &snapshot, now);
-        assert!(space.lacks_space_to_save(&snapshot) && space.free() == 0);
+        assert!(space.lacks_space_to_save(&snapshot) && space.free_bytes() == 0);
         assert!(!space.lacks_space_to_save(&entry) && !space.lacks_space_to_save(&metadata));
         space.record_full(Some(&stored), &entry, now);
         assert!(
@@ -179,13 +186,13 @@ mod tests {
         assert!(space.next_probe().unwrap() - first > first - now, "it probes less and less often");
         space.space_credit.update_from_usage(Usage { used: 95, limit: 100 });
         space.record_probe(true, first);
-        assert!(!space.is_full() && space.free() == 0, "nearly full");
+        assert!(!space.is_full() && space.free_bytes() == 0, "nearly full");
         assert!(space.next_probe().is_some(), "another program may free space");
         let later = first + 3 * PROBE_PAUSE_MAX;
         space.record_full(Some(&stored), &metadata, later);
         assert_eq!(space.next_probe().unwrap() - later, PROBE_PAUSE_MIN, "the backoff is reset");
         space.space_credit.update_from_usage(Usage { used: 89, limit: 100 });
         space.record_probe(true, later);
-        assert!(space.free() > 0 && space.next_probe().is_none());
+        assert!(space.free_bytes() > 0 && space.next_probe().is_none());
     }
 }

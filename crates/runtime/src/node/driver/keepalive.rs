@@ -4,17 +4,18 @@
 //! slow disk, that can take longer than an election timeout. Meanwhile, a separate thread repeats
 //! the last heartbeat, or the last heartbeat acknowledgement.
 //!
-//! This is safe, because the model checker's network may duplicate any message too. The repeats
-//! stop after a time limit, so that a leader whose disk hangs is replaced.
+//! Repeating a message is safe: the protocol is model-checked with a network that may duplicate any
+//! message. The repeats stop after a time limit, so that a leader whose disk hangs is replaced.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
-/// The extra time for which a message is repeated while a snapshot is being written.
+/// How much longer the last heartbeat or acknowledgement is repeated if the running commit writes a
+/// snapshot.
 const SNAPSHOT_REPEAT_TIME: Duration = Duration::from_secs(5);
-/// How long a message is repeated during a single step. A step never waits for the disk, but may
-/// delete millions of keys.
+/// How long the last heartbeat or acknowledgement is repeated while the replica is busy with a
+/// single input. That never involves the disk, but may delete millions of keys.
 const STEP_REPEAT_TIME: Duration = Duration::from_secs(30);
 
 /// Tracks whether the node is busy, for the keepalive thread.
@@ -24,9 +25,9 @@ pub(crate) struct Keepalive {
     iteration: AtomicU64,
     /// The value of `iteration` when the keepalive thread last checked.
     checked_iteration: AtomicU64,
-    /// How long to repeat messages during the running commit, in milliseconds. 0 if none is
-    /// running.
-    commit_ms: AtomicU64,
+    /// How long to repeat the last heartbeat or acknowledgement during the running commit, in
+    /// milliseconds. 0 if no commit is running.
+    commit_repeat_ms: AtomicU64,
     writes_snapshot: AtomicBool,
 }
 
@@ -41,17 +42,19 @@ impl Keepalive {
         self.writes_snapshot.store(writes, Relaxed);
     }
 
-    /// Sets how long messages are repeated during the commit that begins. Pass zero when it ends.
+    /// Sets how long the last heartbeat or acknowledgement is repeated during the commit that
+    /// begins now. Pass zero when the commit ends.
     pub(crate) fn set_commit_repeat_time(&self, time: Duration) {
-        self.commit_ms.store(time.as_millis() as u64, Relaxed);
+        self.commit_repeat_ms.store(time.as_millis() as u64, Relaxed);
     }
 
-    /// Returns the age up to which a message is repeated. Call this once per heartbeat interval.
-    pub(super) fn age_max(&self) -> Duration {
+    /// Returns the maximum age of a heartbeat or acknowledgement that is still repeated. The result
+    /// is zero if the node is not busy. Call this once per heartbeat interval.
+    pub(super) fn repeat_age_max(&self) -> Duration {
         let iteration = self.iteration.load(Relaxed);
         let is_in_long_iteration = self.checked_iteration.swap(iteration, Relaxed) == iteration && iteration != 0;
         let snapshot_allowance = if self.writes_snapshot.load(Relaxed) { SNAPSHOT_REPEAT_TIME } else { Duration::ZERO };
-        let commit_allowance = snapshot_allowance + Duration::from_millis(self.commit_ms.load(Relaxed));
+        let commit_allowance = snapshot_allowance + Duration::from_millis(self.commit_repeat_ms.load(Relaxed));
         if is_in_long_iteration { STEP_REPEAT_TIME } else { commit_allowance }
     }
 }
@@ -79,7 +82,7 @@ mod tests {
             before,
         );
         let later = before + pause;
-        let due = |at| outbound.lock().repeats(pause..keepalive.age_max(), at).into_vec();
+        let due = |at| outbound.lock().keepalive_repeats(pause..keepalive.repeat_age_max(), at).into_vec();
         assert_eq!(due(later), [], "the loop sleeps");
         keepalive.begin_iteration(1);
         assert_eq!(due(later), [], "the iteration has just begun");
@@ -90,9 +93,9 @@ mod tests {
         assert_eq!([due(later).len(), due(later + pause).len()], [1, 0]);
         keepalive.set_commit_repeat_time(Duration::ZERO);
         keepalive.set_writes_snapshot(true);
-        outbound.lock().follow(Some(ballot));
+        outbound.lock().on_leader_change(Some(ballot));
         assert_eq!([due(later).len(), due(later + SNAPSHOT_REPEAT_TIME).len()], [1, 0]);
-        outbound.lock().follow(None);
+        outbound.lock().on_leader_change(None);
         assert_eq!(due(later), [], "the node has stepped down");
     }
 }

@@ -1,4 +1,5 @@
-//! Gathers the measurements for a step of the replica.
+//! Gathers what the replica must know about its links, memory and disk space before it handles an
+//! input.
 
 use super::{ReplicaDriver, ReplicaInput, is_learner};
 use crate::machine::Hosted;
@@ -9,15 +10,16 @@ use paxos_model::replica::message::Act;
 use paxos_model::replica::{Role, State, Timer};
 use std::time::Instant;
 
-/// The minimum size limit of the log's tail, however small the state is.
+/// The log's *tail* is the entries that are kept for lagging peers although the snapshot covers
+/// them. Its size is limited to that of the state, but the limit is never lower than this.
 const TAIL_BYTES_MIN: usize = 4 << 20;
 
 impl<M: Hosted> ReplicaDriver<M> {
-    /// Returns the limits that the links, the memory and the disk space put on the replica in
-    /// `step`.
+    /// Returns the limits that the links, the memory and the disk space put on the replica while it
+    /// handles the input `step`.
     pub(super) fn measure(&mut self, step: &ReplicaInput<M>, state: &State<M>, now: Instant) -> Measurements {
-        // The tail saves a lagging peer from fetching a snapshot, so it need not exceed the state's
-        // size.
+        // The tail of old log entries saves a lagging peer from fetching a snapshot. A tail that is
+        // larger than the state would save nothing.
         let tail_bytes = state.executor.machine.state_bytes().map(|bytes| TAIL_BYTES_MIN.max(bytes as usize));
         let mut measured = Measurements {
             is_full: self.space.is_full(),
@@ -27,19 +29,20 @@ impl<M: Hosted> ReplicaDriver<M> {
             tail_bytes: tail_bytes.filter(|bytes| *bytes < self.replica.options.tail_bytes),
             ..Measurements::default()
         };
-        // The other measurements depend on the input: a resend tick determines which messages to
-        // repeat, and a fetch opens a catch-up window.
+        // The other measurements depend on the input. The resend timer needs to know which messages
+        // to repeat, and a peer's fetch needs to know how many chunks may be sent in reply.
         match step {
             ReplicaInput::Timer(Timer::Flush) => {
-                measured.flow = self.flow.as_ref().map(|flow| flow.flush(state, now));
-                // A flush of reads alone proposes nothing.
+                measured.flow = self.flow.as_ref().map(|flow| flow.flush_decisions(state, now));
+                // Only proposals need reserved disk space at a quorum, and a flush that has only
+                // reads proposes nothing.
                 let has_entries = matches!(&state.role, Role::Leading(leader) if !leader.queue.is_empty());
                 if has_entries || !state.gateway.writes.is_empty() || !Common::from_state(&state.executor).is_complete {
                     measured.credit = self.reports.credit(&self.replica, state);
                 }
-                // A write that this node has already admitted can no longer be refused, and would
-                // wait until its deadline. So let it proceed: memory is reserved for it, and no
-                // further value is admitted.
+                // A write that has already reached this replica can no longer be refused, and would
+                // wait until its deadline. So let it proceed despite a lack of memory: memory is
+                // reserved for it, and further writes of values are refused.
                 let is_value = |act: &Act<M::Command>| matches!(act, Act::Apply(it) if M::brings_values(it));
                 measured.lacks_memory =
                     measured.lacks_memory && !state.gateway.writes.values().any(|write| is_value(&write.act));
@@ -50,8 +53,8 @@ impl<M: Hosted> ReplicaDriver<M> {
                 measured.flow = self.flow.as_mut().map(|flow| flow.tick(&self.replica, state, admitted, vitals, now));
                 measured.saves_decisions |= self.unsaved.tick(self.replica.mode(), &self.stored, &state.durable);
                 measured.takes_snapshot = std::mem::take(&mut self.is_snapshot_requested);
-                // A snapshot transfer keeps a whole old state in memory, so it gets no extra time
-                // while memory is exhausted.
+                // Sending or receiving a snapshot keeps a whole old state in memory. So while
+                // memory is exhausted, do not wait longer than usual for a slow transfer.
                 measured.flow.iter_mut().for_each(|flow| flow.awaits_chunk &= !measured.lacks_memory);
                 self.router.space_credit().is_full_learner =
                     (measured.is_full || measured.lacks_memory) && is_learner(state, self.id);

@@ -48,15 +48,15 @@ use std::time::{Duration, Instant};
 use timers::Timers;
 
 /// The sender ID under which the replica receives client requests. No node has this number.
-const CLIENT: usize = u32::MAX as usize;
+const CLIENT_SENDER_ID: usize = u32::MAX as usize;
 /// When this many messages wait for the disk, the driver takes no more inputs until a commit is
 /// done.
 const WAITING_MESSAGES_MAX: usize = 16 * 1024;
-/// How long a timer is postponed if the save of its step did not fit in the store.
-const FULL_PAUSE: Duration = Duration::from_millis(500);
+/// How long a timer is postponed if firing it would save state that does not fit in the full store.
+const FULL_STORE_TIMER_DELAY: Duration = Duration::from_millis(500);
 /// How long a timer is postponed while the node is not allowed to act on it. The delay is random,
 /// so that nodes do not retry at the same time.
-const NOT_PARTICIPATING_PAUSE: Range<Duration> = Duration::from_millis(20)..Duration::from_millis(200);
+const NOT_PARTICIPATING_TIMER_DELAY: Range<Duration> = Duration::from_millis(20)..Duration::from_millis(200);
 
 /// The parameters with which a node starts.
 #[derive(Clone, Debug)]
@@ -83,11 +83,11 @@ pub struct Settings {
 pub struct ReplicaDriver<M: Hosted = Kv> {
     replica: Replica<M>,
     id: Id,
-    /// The replica's state. It is taken out while a handler runs, so that the handler changes it in
-    /// place instead of cloning it.
+    /// The replica's state. It is `None` while the replica handles an input: the state is moved
+    /// into the handler, so that the handler changes it in place instead of cloning it.
     state: Option<State<M>>,
     timers: Timers,
-    /// `None` if the transport does not measure its links.
+    /// Flow control. `None` if the transport does not measure its links.
     flow: Option<FlowControl<M>>,
     batch: Batch<M>,
     to_self: OwnMessages<M>,
@@ -95,20 +95,23 @@ pub struct ReplicaDriver<M: Hosted = Kv> {
     space: DiskSpace<M>,
     /// The latest free-space report of each node.
     reports: Reports,
-    /// Caches [`Reports::free`]. Every report and every step clears the cache, except for client
-    /// requests.
+    /// The free disk space at a quorum, in bytes: a cache of [`Reports::free`]. Every free-space
+    /// report and every input other than a client request clears the cache.
     free_at_quorum: Option<u64>,
+    /// The applied state from before a restart that a full store caused. It answers local reads
+    /// until the replica has caught up.
     retained: Retained<M>,
     router: Arc<OutputRouter<M>>,
     /// The state that the store holds.
     stored: StoredOf<M>,
     unsaved: Unsaved,
     participation: Participation,
-    /// See [`ReplicaDriver::take_progress`].
+    /// Whether the applied state or the [`view`](Self::view) may have changed since the last call
+    /// of [`ReplicaDriver::take_progress`].
     has_progressed: bool,
-    /// The request constraints of the applied state, as last published.
+    /// The limits that the applied state puts on client requests, as last published.
     request_constraints: RequestConstraints,
-    /// See [`ReplicaDriver::request_snapshot`].
+    /// Whether the replica is to take a snapshot when its resend timer next fires.
     is_snapshot_requested: bool,
     pressure: Pressure,
     store_wants_applied: bool,
@@ -125,8 +128,8 @@ enum ReplicaInput<M: Hosted> {
 }
 
 impl<M: Hosted> ReplicaInput<M> {
-    /// The step's input, as the trace records it.
-    fn input(&self) -> Input<MessageOf<M>, Timer> {
+    /// Returns this input in the form in which the trace records it.
+    fn to_trace_input(&self) -> Input<MessageOf<M>, Timer> {
         match self {
             ReplicaInput::Message(src, msg) => Input::Deliver { src: *src, msg: msg.clone() },
             ReplicaInput::Timer(timer) => Input::Timeout(timer.clone()),
@@ -148,8 +151,10 @@ impl<M: Hosted> ReplicaDriver<M> {
         router.vitals.set_timeouts(super::Timeouts::configured(&settings.options), Default::default());
         router.space_credit().update_from_usage(usage);
         let space_credit = *router.space_credit();
-        let shared = router.peers.links().map(|links| (links, router.outbound.clone(), router.memory));
-        let flow = shared.map(|shared| FlowControl::new(settings.id, settings.options.clone(), shared, seed, now));
+        let flow = router.peers.links().map(|links| {
+            let outbound = router.outbound.clone();
+            FlowControl::new(settings.id, settings.options.clone(), links, outbound, router.memory, seed, now)
+        });
         let mode = if flow.is_some() { Mode::CURRENT } else { Mode::WITHOUT_LINKS };
         let mut driver = ReplicaDriver {
             replica: Replica::new(settings.configuration.clone(), settings.options.clone()).in_mode(mode),
@@ -179,7 +184,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         driver
     }
 
-    /// Starts the replica from the value `stored`.
+    /// Starts the replica from the durable state `stored`.
     fn start_replica(&mut self, stored: &Option<StoredOf<M>>, now: Instant) {
         self.timers.clear();
         self.flow.iter_mut().for_each(FlowControl::restart);
@@ -190,11 +195,11 @@ impl<M: Hosted> ReplicaDriver<M> {
         let mut out = Out::new();
         let state = self.replica.on_start(self.id, stored, &mut out);
         if let Some(trace) = self.router.trace() {
-            trace.begin(self.id, &self.replica, stored);
+            trace.record_start(self.id, &self.replica, stored);
             trace.step(Input::Start, &self.replica, &out, &state);
         }
         self.state = Some(state);
-        self.carry_out(out, now);
+        self.apply_outputs(out, now);
     }
 
     /// Restarts the replica from `stored` after a commit failed for lack of space. As in a crash,
@@ -207,7 +212,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         );
         self.batch = Batch::default();
         self.to_self = OwnMessages::default();
-        self.retained.keep(self.state.as_ref().expect("the state is back after every step"));
+        self.retained.keep(self.state.as_ref().expect("the state is absent only while the replica handles an input"));
         self.start_replica(stored, now);
         self.router.clients().interrupt_admitted();
         // A restarted replica must save a new incarnation number before it answers any request,
@@ -217,15 +222,18 @@ impl<M: Hosted> ReplicaDriver<M> {
         // could then serve no reads. The dummy read has request number 0, for which no client
         // waits.
         let request = Request::Read(M::probe());
-        self.step(ReplicaInput::Message(Id::from(CLIENT), Message::Request { number: 0, timeout_ms: 1, request }), now);
+        self.step(
+            ReplicaInput::Message(Id::from(CLIENT_SENDER_ID), Message::Request { number: 0, timeout_ms: 1, request }),
+            now,
+        );
     }
 
     /// Hands one input to the replica, and returns whether the step took effect. If the step's save
     /// does not fit in the store, undoes the step, drops the input and returns false.
     fn step(&mut self, step: ReplicaInput<M>, now: Instant) -> bool {
-        let state = self.state.take().expect("the state is back after every step");
+        let state = self.state.take().expect("the state is absent only while the replica handles an input");
         let measured = self.measure(&step, &state, now);
-        let is_from_peer = matches!(step, ReplicaInput::Message(src, _) if src != Id::from(CLIENT));
+        let is_from_peer = matches!(step, ReplicaInput::Message(src, _) if src != Id::from(CLIENT_SENDER_ID));
         self.free_at_quorum.take_if(|_| !matches!(step, ReplicaInput::Message(_, Message::Request { .. })));
         self.replica.measure(measured);
         let previous_leader = state.following;
@@ -235,7 +243,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         let state_before = self.space.is_full().then(|| state.clone());
         let mut cow = Cow::Owned(state);
         let mut out = Out::new();
-        let traced = self.router.trace().map(|trace| (trace, step.input()));
+        let traced = self.router.trace().map(|trace| (trace, step.to_trace_input()));
         match step {
             ReplicaInput::Message(src, message) => self.replica.on_msg(self.id, &mut cow, src, message, &mut out),
             ReplicaInput::Timer(timer) => self.replica.on_timeout(self.id, &mut cow, &timer, &mut out),
@@ -253,30 +261,31 @@ impl<M: Hosted> ReplicaDriver<M> {
             trace.step(input, &self.replica, &out, &state);
         }
         self.retained.release(&state);
-        self.to_self.advance(state.durable.decided);
+        self.to_self.release_early_votes(state.durable.decided);
         self.flow.iter_mut().for_each(|flow| flow.note_rounds(&state, now));
         if measured.credit.is_some() {
             self.reports.note_proposals(&state);
         }
-        // Until the first slot is applied, the identity view also shows whether the replica has
-        // voted, so any step may change it.
+        // Until the first slot is applied, the view for the checks of disk identities also shows
+        // whether the replica has voted. So any input may change that view.
         self.has_progressed |= applied_before == 0 || state.executor.applied != applied_before;
         let has_waiting_requests = !state.gateway.writes.is_empty() || !state.gateway.reads.is_empty();
         if state.following != previous_leader {
-            self.router.outbound.lock().follow(state.following);
-            self.flow.iter_mut().for_each(|flow| flow.follow(&state, now));
+            self.router.outbound.lock().on_leader_change(state.following);
+            self.flow.iter_mut().for_each(|flow| flow.on_leader_change(&state, now));
         }
         if is_from_peer && out.iter().any(|output| matches!(output, Output::Send(_, Message::Reply { .. }))) {
-            self.flow.iter_mut().for_each(FlowControl::answered);
+            self.flow.iter_mut().for_each(FlowControl::record_answer);
         }
         // The previous leader may have lost the requests that this node forwarded to it.
         let must_resend_requests =
             has_waiting_requests && state.following.is_some() && state.following != previous_leader;
-        // With fast disks, the leader's own removal completes before the next tick. The peers would
-        // then refuse its handover, and wait for an election timeout.
+        // A leader that has just ceased to be a voter must hand over at once. With fast disks, its
+        // removal would complete before the next resend tick. The peers would then refuse its
+        // handover, and wait for an election timeout.
         let must_hand_over = !was_leaving && is_leaving_leader(self.id, &state);
         self.state = Some(state);
-        self.carry_out(out, now);
+        self.apply_outputs(out, now);
         self.count_operations(applied_before);
         // The replica resends requests and hands over on a resend tick, so fire that timer now.
         if (must_resend_requests || must_hand_over) && self.timers.cancel(&Timer::Resend) {
@@ -293,7 +302,8 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.router.vitals.set_space(usage, self.space.space_credit.room);
     }
 
-    /// Sets the replica's `mode`, to reproduce a counterexample that was found in that mode.
+    /// Sets the replica's `mode`, which selects the protocol variant. Tests use this to reproduce a
+    /// counterexample that the model checker found in that mode.
     #[doc(hidden)]
     pub fn set_mode(&mut self, mode: Mode) {
         self.replica = self.replica.clone().in_mode(mode);
@@ -305,7 +315,8 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.is_snapshot_requested = true;
     }
 
-    /// Applies [`Options::pipeline`] on every link, even if it has the default value.
+    /// Makes the leader use the fixed limit [`Options::pipeline`], even if it has the default
+    /// value, instead of pacing its batches automatically.
     pub(super) fn use_fixed_pipeline(&mut self) {
         self.flow.iter_mut().for_each(|flow| flow.has_fixed_pipeline = true);
     }
@@ -316,8 +327,8 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.pressure = pressure;
     }
 
-    /// Switches to `options`, which may differ only in how many bytes the replica keeps and
-    /// proposes. A restart may change those limits too, so safety does not depend on them.
+    /// Switches to `options`, which may differ from the current options only in how many bytes the
+    /// replica keeps and proposes. This is safe, because a restart may change those limits too.
     pub(super) fn set_options(&mut self, options: &Options) {
         self.replica.options = options.clone();
         self.flow.iter_mut().for_each(|flow| flow.set_options(options));
@@ -326,7 +337,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         }
     }
 
-    /// Publishes the request constraints of the applied state, if they have changed.
+    /// Publishes the limits that the applied state puts on client requests, if they have changed.
     fn publish_request_constraints(&mut self) {
         let request_constraints = M::request_constraints(self.applied());
         if std::mem::replace(&mut self.request_constraints, request_constraints) != request_constraints {
@@ -335,13 +346,14 @@ impl<M: Hosted> ReplicaDriver<M> {
         }
     }
 
-    /// Sets the timers of a step at once, and puts its save and its messages into the batch. The
-    /// save goes first, because no message of the step may leave before it is synced.
-    fn carry_out(&mut self, out: Out<Replica<M>>, now: Instant) {
+    /// Carries out the outputs of one replica step. Timers are set immediately, while the saved
+    /// state and the messages go into the batch. The save is added first, because no message of the
+    /// step may leave before that save is synced.
+    fn apply_outputs(&mut self, out: Out<Replica<M>>, now: Instant) {
         if let Some(Output::Save(value)) = out.iter().rfind(|output| matches!(output, Output::Save(_))) {
             self.batch.save(value.clone());
         }
-        let state = self.state.as_ref().expect("the state is back after every step");
+        let state = self.state.as_ref().expect("the state is absent only while the replica handles an input");
         for output in out {
             match output {
                 Output::SetTimer(timer, range) => {
@@ -364,7 +376,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         }
     }
 
-    /// Sets which inputs reach the replica from now on. Initially, all do.
+    /// Sets which messages and timers reach the replica from now on. Initially, all of them do.
     pub fn set_participation(&mut self, participation: Participation) {
         if participation == Participation::Excluded && self.participation != participation {
             self.router.clients().interrupt_admitted();
@@ -380,7 +392,8 @@ impl<M: Hosted> ReplicaDriver<M> {
         std::mem::take(&mut self.has_progressed)
     }
 
-    /// Hands a message to the replica, unless the node's current participation excludes it.
+    /// Hands a message to the replica, unless the node may not act on such messages now, for
+    /// example because it is fenced.
     fn deliver(&mut self, src: Id, message: MessageOf<M>, now: Instant) {
         if self.participation.takes_message(&message) {
             self.step(ReplicaInput::Message(src, message), now);
@@ -414,8 +427,8 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.to_self.ready.iter()
     }
 
-    /// Saves any unsaved decisions, which a recovery from this disk would otherwise lack. Call this
-    /// when the node stops.
+    /// Saves the decisions that are so far only in memory. A cluster recovered from this disk would
+    /// otherwise lack them. Call this when the node stops.
     pub(super) fn save_decisions_before_stop(&mut self, now: Instant) {
         self.router.outbound.lock().is_closed = true;
         let durable = self.state().durable.clone();
@@ -435,9 +448,10 @@ impl<M: Hosted> ReplicaDriver<M> {
     }
 
     /// Like [`take_message`](Self::take_message), for a message that may carry its sender's
-    /// free-space `report`.
+    /// report of free disk space.
     #[doc(hidden)]
-    pub fn take_with_report(&mut self, src: Id, (message, report): Envelope<M>, now: Instant) {
+    pub fn take_with_report(&mut self, src: Id, envelope: Envelope<M>, now: Instant) {
+        let (message, report) = envelope;
         if room::Report::goes_with::<M>(&message) {
             self.reports.note(src, report.unwrap_or(room::Report::UNLIMITED));
             if is_learner(self.state(), src) {
@@ -445,7 +459,7 @@ impl<M: Hosted> ReplicaDriver<M> {
             }
             self.free_at_quorum = None;
         }
-        self.router.round_trips.received::<M>(src, &message, now);
+        self.router.round_trips.record_received::<M>(src, &message, now);
         self.deliver(src, message, now);
     }
 
@@ -457,14 +471,14 @@ impl<M: Hosted> ReplicaDriver<M> {
             let Some(first) = to.or_else(|| flow.next_successor(state, &self.router.vitals, now)) else { return };
             to = Some(first);
         }
-        self.deliver(Id::from(CLIENT), Message::HandOver { to }, now);
+        self.deliver(Id::from(CLIENT_SENDER_ID), Message::HandOver { to }, now);
     }
 
     /// Fires the timers that have expired by `now`, and answers the client requests that have timed
     /// out. Timers that are set during this call wait for the next call, even those without a
     /// delay.
     pub fn run_timers(&mut self, now: Instant) {
-        for (at, timer) in self.timers.due(now) {
+        for (at, timer) in self.timers.expired(now) {
             if self.is_stalled() {
                 break;
             }
@@ -473,7 +487,7 @@ impl<M: Hosted> ReplicaDriver<M> {
                 self.run_out(&timer, now);
             }
         }
-        self.adapt_settings(now);
+        self.raise_replies_max_if_needed(now);
         self.router.clients().end_overdue(now);
     }
 
@@ -499,9 +513,9 @@ impl<M: Hosted> ReplicaDriver<M> {
             return false;
         }
         if !self.participation.takes_timer(timer, self.state().executor.applied) {
-            self.timers.set(timer.clone(), NOT_PARTICIPATING_PAUSE, now);
+            self.timers.set(timer.clone(), NOT_PARTICIPATING_TIMER_DELAY, now);
         } else if !self.step(ReplicaInput::Timer(timer.clone()), now) {
-            self.timers.set(timer.clone(), FULL_PAUSE..FULL_PAUSE, now);
+            self.timers.set(timer.clone(), FULL_STORE_TIMER_DELAY..FULL_STORE_TIMER_DELAY, now);
         } else if *timer == Timer::Resend {
             self.tick_requests(now);
         }
@@ -516,10 +530,11 @@ impl<M: Hosted> ReplicaDriver<M> {
     #[doc(hidden)]
     pub fn next_job(&mut self, now: Instant) -> Option<Job<M>> {
         if let (Some(flow), Some(state)) = (&mut self.flow, &self.state) {
-            flow.probes(state, now).into_iter().for_each(|(peer, probe)| self.router.peers.send_probe(peer, probe));
+            flow.due_probes(state, now).into_iter().for_each(|(peer, probe)| self.router.peers.send_probe(peer, probe));
         }
         if self.awaits_disk {
-            // This releases nothing of the batch, only a held heartbeat whose wait is over.
+            // Send none of the batch's messages. Send only a heartbeat that flow control has held
+            // back, if its delay is over.
             self.router.release(&mut Default::default(), now);
             return None;
         }
@@ -527,7 +542,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         // A probe goes before a commit. Otherwise a steady load of small saves would never let the
         // disk check for free space.
         let job = if self.space.next_probe().is_some_and(|at| at <= now) {
-            Job::Probe(self.space.unsaved(&self.state().durable))
+            Job::Probe(self.space.unsaved_state(&self.state().durable))
         } else if let Some(value) = &self.batch.save {
             self.router.keepalive.set_writes_snapshot(storage::changes_snapshots(&self.stored, value));
             if let Some(trace) = self.router.trace() {
@@ -560,7 +575,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.flow.as_ref().map_or(Duration::ZERO, FlowControl::hang_timeout)
     }
 
-    /// Whether a save or a message waits for the next job.
+    /// Whether the current batch holds unsaved state or unsent messages.
     pub(super) fn has_outputs(&self) -> bool {
         self.batch.save.is_some() || self.batch.len() > 0
     }
@@ -572,11 +587,11 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.awaits_disk = false;
         self.router.keepalive.set_writes_snapshot(false);
         self.router.keepalive.set_commit_repeat_time(Duration::ZERO);
-        // For an embedded user-defined machine, `kept_log.rs` decides whether an early snapshot is
-        // worth its cost.
+        // Given the applied state, the store may write an early snapshot. For an application's own
+        // state machine, `kept_log.rs` decides instead whether that is worth its cost.
         self.store_wants_applied = completion.wants_applied && (M::IS_BUILT_IN || !M::IS_EMBEDDED);
         self.flow.iter_mut().for_each(|flow| flow.end_commit(completion.at));
-        let was_refusing = self.space.free() == 0;
+        let was_refusing = self.space.free_bytes() == 0;
         let was_full = self.space.is_full();
         self.update_space(completion.usage.unwrap_or_else(|| self.router.vitals.space().0));
         match completion.outcome {
@@ -584,7 +599,7 @@ impl<M: Hosted> ReplicaDriver<M> {
                 self.to_self.ready.extend(to_self);
                 self.stored = stored.clone();
                 self.has_progressed = true;
-                self.space.committed(stored);
+                self.space.record_commit(stored);
             }
             Outcome::Full { why, failed, stored } => {
                 self.space.record_full(stored.as_ref(), &failed, now);
@@ -595,9 +610,9 @@ impl<M: Hosted> ReplicaDriver<M> {
             Outcome::Failed(why) => return Err(why),
         }
         let Usage { used, limit } = self.router.vitals.space().0;
-        if self.space.free() > 0 && was_refusing {
+        if self.space.free_bytes() > 0 && was_refusing {
             tracing::info!("the store has free space again");
-        } else if self.space.free() == 0 && (!was_refusing || was_full && !self.space.is_full()) {
+        } else if self.space.free_bytes() == 0 && (!was_refusing || was_full && !self.space.is_full()) {
             tracing::warn!(used, limit, "the store is nearly full: writes are refused, except deletes");
         }
         Ok(())
@@ -605,14 +620,14 @@ impl<M: Hosted> ReplicaDriver<M> {
 
     /// Returns when the driver next has work to do, unless an input arrives earlier.
     pub fn next_wake(&self) -> Option<Instant> {
-        let timer = if self.is_stalled() { None } else { self.timers.next() };
+        let timer = if self.is_stalled() { None } else { self.timers.next_expiry() };
         let probe = self.space.next_probe().filter(|_| !self.awaits_disk);
         let heartbeat = self.router.outbound.lock().held_until();
         [timer, probe, heartbeat, self.router.clients().next_due()].into_iter().flatten().min()
     }
 
     pub(super) fn state(&self) -> &State<M> {
-        self.state.as_ref().expect("the state is back after every step")
+        self.state.as_ref().expect("the state is absent only while the replica handles an input")
     }
 }
 

@@ -62,19 +62,22 @@ pub trait Peers<M: Hosted = Kv>: Send + Sync + 'static {
         None
     }
 
-    /// Sends the encoded probe `body` to node `dst`, in order with the large messages.
+    /// Sends `body`, an encoded probe that measures the link, to node `dst`. The probe must stay in
+    /// order with the large messages to that node.
     #[doc(hidden)]
     fn send_probe(&self, _dst: Id, _body: Vec<u8>) {}
 
-    /// Sends the encoded delegation `body` to node `dst`, ahead of the queued messages. Returns
-    /// false if it is not sent, for example because the peer does not support delegations.
+    /// Sends `body`, an encoded lease renewal that is delegated to the leader or its outcome, to
+    /// node `dst`, ahead of the queued messages. Returns false if it is not sent, for example
+    /// because the peer does not support delegations.
     #[doc(hidden)]
     fn send_delegation(&self, _dst: Id, _body: Vec<u8>) -> bool {
         false
     }
 }
 
-/// Sends released messages to peers, to clients, or back to this node.
+/// Sends the replica's messages to peers, to clients, or back to this node, once the state on which
+/// they depend is synced.
 pub struct OutputRouter<M: Hosted = Kv> {
     id: Id,
     pub(crate) peers: Arc<dyn Peers<M>>,
@@ -118,23 +121,25 @@ impl<M: Hosted> OutputRouter<M> {
         }
     }
 
-    /// Locks the store's free space and credit as of its last commit. Outgoing messages report them
-    /// to the peers.
+    /// Locks the record of the store's free space, and of the space reserved for the leader's
+    /// proposals, as of the last commit. Outgoing messages report both to the peers.
     pub(crate) fn space_credit(&self) -> MutexGuard<'_, SpaceCredit> {
         self.space_credit.lock()
     }
 
-    /// Grants the first credit of `store`, which holds `stored`. Call this before a driver starts.
+    /// Computes how many bytes of entries this node initially promises the leader to store (its
+    /// *credit*), from the free space of `store` and from the durable state `stored`. Call this
+    /// before a driver starts.
     #[doc(hidden)]
     pub fn grant_initial_credit<S: Store<M> + ?Sized>(&self, store: &mut S, stored: Option<&StoredOf<M>>) {
-        self.space_credit().start(store, &stored.cloned().unwrap_or_default());
+        self.space_credit().grant_initial(store, &stored.cloned().unwrap_or_default());
     }
 
     /// Repeats heartbeats or their acknowledgements if the node is busy: see `keepalive.rs`. Call
     /// this once every `pause`, the interval between heartbeats.
     #[doc(hidden)]
     pub fn keep_alive(&self, pause: std::time::Duration, now: Instant) {
-        let repeats = self.outbound.lock().repeats(pause..self.keepalive.age_max(), now);
+        let repeats = self.outbound.lock().keepalive_repeats(pause..self.keepalive.repeat_age_max(), now);
         self.send(repeats);
     }
 
@@ -153,7 +158,7 @@ impl<M: Hosted> OutputRouter<M> {
     pub(crate) fn release(&self, Outputs { messages, count }: &mut Outputs<M>, now: Instant) -> Vec<MessageOf<M>> {
         let count = std::mem::take(count);
         if let Some(trace) = self.trace.as_ref().filter(|_| count > 0) {
-            trace.releases(count);
+            trace.record_release(count);
         }
         let mut to_self = Vec::new();
         let mut answers = Vec::new();
@@ -164,7 +169,7 @@ impl<M: Hosted> OutputRouter<M> {
                 Message::Reply { number, outcome } => answers.push((number, ClientAnswer::Outcome(outcome))),
                 message if dst == self.id => to_self.push(message),
                 message => {
-                    self.round_trips.sent::<M>(dst, &message, now);
+                    self.round_trips.record_sent::<M>(dst, &message, now);
                     match to_peers.last_mut() {
                         Some((to, previous)) if *previous == message => to.push(dst),
                         _ => to_peers.push((smallvec::smallvec![dst], message)),

@@ -1,5 +1,5 @@
-//! Queues the messages that a node has sent to itself, from their release until the replica handles
-//! them.
+//! Queues the messages that a node has sent to itself, from the time when the state on which they
+//! depend is synced until the replica handles them.
 
 use crate::MessageOf;
 use crate::machine::Hosted;
@@ -11,11 +11,11 @@ use std::collections::{BTreeMap, VecDeque};
 #[derive(Default)]
 pub(super) struct OwnMessages<M: Hosted> {
     pub(super) ready: VecDeque<MessageOf<M>>,
-    /// Votes of the leader for slots beyond the first undecided one; at most one horizon of them.
-    /// They wait here until their slot is next, because the replica would ignore them now.
-    /// Otherwise, after one lost vote, a follower under steady load would ignore all later votes
-    /// and stay a round trip behind.
-    early: BTreeMap<Slot, MessageOf<M>>,
+    /// The leader's votes for slots beyond the first undecided slot. Their number is bounded by how
+    /// far ahead a node accepts proposals. The replica would ignore them now, so each waits here
+    /// until its slot is next. Otherwise, after one lost vote, a follower under steady load would
+    /// ignore all later votes and stay a round trip behind.
+    early_votes: BTreeMap<Slot, MessageOf<M>>,
 }
 
 impl<M: Hosted> OwnMessages<M> {
@@ -25,16 +25,17 @@ impl<M: Hosted> OwnMessages<M> {
         loop {
             match self.ready.pop_front()? {
                 vote @ Message::Accepted { ballot, slot } if ballot.node != id && slot > decided => {
-                    self.early.insert(slot, vote);
+                    self.early_votes.insert(slot, vote);
                 }
                 message => return Some(message),
             }
         }
     }
 
-    /// Releases the early votes that are due now that the slots below `decided` are decided.
-    pub(super) fn advance(&mut self, decided: Slot) {
-        while let Some(vote) = self.early.first_entry().filter(|vote| *vote.key() <= decided) {
+    /// Moves the waiting votes for the slots up to `decided`, the first undecided slot, to the
+    /// front of the queue.
+    pub(super) fn release_early_votes(&mut self, decided: Slot) {
+        while let Some(vote) = self.early_votes.first_entry().filter(|vote| *vote.key() <= decided) {
             self.ready.push_front(vote.remove());
         }
     }
@@ -50,7 +51,7 @@ mod tests {
         let mut own = OwnMessages::<paxos_model::kv::Kv>::default();
         own.ready.extend([vote(5), vote(1), vote(2)]);
         assert_eq!([own.pop(0.into(), 0), own.pop(1.into(), 0)], [Some(vote(5)), None]);
-        own.advance(1);
+        own.release_early_votes(1);
         assert_eq!([own.pop(1.into(), 1), own.pop(1.into(), 1)], [Some(vote(1)), None]);
     }
 }

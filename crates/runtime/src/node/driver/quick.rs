@@ -1,5 +1,6 @@
-//! Recognizes *quick* steps, which take only microseconds, so that any thread may run them. A small
-//! message can decide a large delete, so this also depends on the undecided entries.
+//! Recognizes *quick* inputs, which the replica handles within microseconds, so that any thread may
+//! handle them instead of the actor thread. Even a small message can decide a large delete, so the
+//! undecided entries are checked too.
 
 use super::ReplicaDriver;
 use crate::machine::Hosted;
@@ -9,11 +10,11 @@ use paxos_model::replica::message::{Act, Entry, Message, Operation, Payload, Req
 
 /// With more operations, entries or requests than this, it is faster to queue inputs for the actor
 /// thread.
-const QUICK_COUNT_MAX: usize = 2;
+const QUICK_ITEMS_MAX: usize = 2;
 
-fn are_quick<M: Hosted>(operations: &[Operation<M::Command>]) -> bool {
+fn are_quick_operations<M: Hosted>(operations: &[Operation<M::Command>]) -> bool {
     let is_quick = |it: &_| matches!(it, Operation::InSession { act: Act::Apply(it), .. } if M::is_quick(it));
-    (1..=QUICK_COUNT_MAX).contains(&operations.len()) && operations.iter().all(is_quick)
+    (1..=QUICK_ITEMS_MAX).contains(&operations.len()) && operations.iter().all(is_quick)
 }
 
 pub(in crate::node) fn is_quick_request<M: Hosted>(request: &RequestOf<M>) -> bool {
@@ -23,38 +24,39 @@ pub(in crate::node) fn is_quick_request<M: Hosted>(request: &RequestOf<M>) -> bo
 
 pub(in crate::node) fn is_quick_message<M: Hosted>(message: &MessageOf<M>) -> bool {
     match message {
-        Message::Accept { entry, .. } => are_quick::<M>(entry.operations()),
-        Message::Forward { operations, .. } => are_quick::<M>(operations),
+        Message::Accept { entry, .. } => are_quick_operations::<M>(entry.operations()),
+        Message::Forward { operations, .. } => are_quick_operations::<M>(operations),
         Message::Fetch { .. } | Message::Prepare { .. } => false,
         _ => matches!(message.properties().payload, Payload::Numbers),
     }
 }
 
 impl<M: Hosted> ReplicaDriver<M> {
-    /// Whether a quick input would be admitted, and could start no long work.
+    /// Whether the replica would accept a small input now, and handle it within microseconds: no
+    /// snapshot, large entry or backlog is pending that the input could set off.
     pub(in crate::node) fn has_only_quick_work(&self) -> bool {
         let state = self.state();
-        let is_quick = |entry: &Entry<_>| are_quick::<M>(entry.operations());
+        let is_quick = |entry: &Entry<_>| are_quick_operations::<M>(entry.operations());
         let is_steady = match &state.role {
             Role::Leading(it) => {
-                it.proposals.len() <= QUICK_COUNT_MAX && it.proposals.values().all(|it| is_quick(&it.entry))
+                it.proposals.len() <= QUICK_ITEMS_MAX && it.proposals.values().all(|it| is_quick(&it.entry))
             }
             _ => state.following.is_some() && state.durable.arriving.is_none(),
         };
         let unapplied = state.executor.applied..state.durable.log.get_max().map_or(0, |(slot, _)| slot + 1);
-        // Snapshots are slow: taking one frees the log before it, and committing it frees the old
-        // snapshot.
+        // Snapshots are slow: taking one frees all log entries that it covers, and committing it
+        // frees the old snapshot.
         let snapshot_interval = state.executor.snapshot_every(&self.replica.options);
-        let is_between_snapshots = unapplied.start % snapshot_interval + 1 + (QUICK_COUNT_MAX as u64)
+        let is_between_snapshots = unapplied.start % snapshot_interval + 1 + (QUICK_ITEMS_MAX as u64)
             < snapshot_interval
             && self.stored.snapshot.applied == state.durable.snapshot.applied;
         M::HAS_QUICK_QUERIES
             && is_between_snapshots
             && is_steady
-            && state.gateway.writes.len() + state.gateway.reads.len() <= QUICK_COUNT_MAX
+            && state.gateway.writes.len() + state.gateway.reads.len() <= QUICK_ITEMS_MAX
             && unapplied
                 .enumerate()
-                .all(|(count, slot)| count < QUICK_COUNT_MAX && state.durable.log.get(&slot).is_some_and(is_quick))
+                .all(|(count, slot)| count < QUICK_ITEMS_MAX && state.durable.log.get(&slot).is_some_and(is_quick))
             && !(self.space.is_full() || self.is_stalled() || state.differs.is_some())
             && self.admits()
     }

@@ -1,11 +1,11 @@
 //! Decides which client requests the driver hands to the replica, and manages their deadlines.
 
-use super::{CLIENT, ReplicaDriver, ReplicaInput};
+use super::{CLIENT_SENDER_ID, ReplicaDriver, ReplicaInput};
 use crate::RequestOf;
 use crate::machine::Hosted;
 use crate::memory::Pressure;
 use crate::node::channels::NumberedRequest;
-use crate::node::flow::UNMEASURED_BYTES;
+use crate::node::flow::UNMEASURED_BUDGET_BYTES;
 use crate::node::requests::pending_requests::ClientAnswer;
 use paxos_model::identity::Participation;
 use paxos_model::replica::message::{Act, Message, Outcome, Refusal, Request};
@@ -13,13 +13,15 @@ use stateright::actor::Id;
 use std::time::{Duration, Instant};
 
 /// The timeout of the requests that the driver submits itself.
-const OWN_TIMEOUT_MS: u32 = 30_000;
+const SETTINGS_CHANGE_TIMEOUT_MS: u32 = 30_000;
 
 impl<M: Hosted> ReplicaDriver<M> {
     /// Whether the driver accepts another client write now. Reads are always accepted.
     pub fn admits(&self) -> bool {
         self.router.clients().admits(|admitted| {
-            self.flow.as_ref().map_or(admitted.bytes < UNMEASURED_BYTES, |flow| flow.admits(self.state(), admitted))
+            self.flow
+                .as_ref()
+                .map_or(admitted.bytes < UNMEASURED_BUDGET_BYTES, |flow| flow.admits(self.state(), admitted))
         })
     }
 
@@ -43,7 +45,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         let message = Message::Request { number, timeout_ms, request };
         if !self.participation.takes_message(&message) {
             self.router.clients().answer(number, ClientAnswer::Outcome(Outcome::Refused(Refusal::Deadline)));
-        } else if !self.step(ReplicaInput::Message(Id::from(CLIENT), message), now) {
+        } else if !self.step(ReplicaInput::Message(Id::from(CLIENT_SENDER_ID), message), now) {
             self.router.clients().answer(number, ClientAnswer::Full);
         }
     }
@@ -53,7 +55,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         let Request::Write { act: Act::Apply(command), .. } = request else { return false };
         let at_quorum = self.free_at_quorum.unwrap_or_else(|| self.reports.free(&self.replica, self.state()));
         self.free_at_quorum = Some(at_quorum);
-        let free = self.space.free().min(at_quorum);
+        let free = self.space.free_bytes().min(at_quorum);
         let lacks_memory = self.request_constraints.lacks_memory || self.pressure == Pressure::Exhausted;
         M::brings_values(command) && (lacks_memory || M::size(command) as u64 >= free)
     }
@@ -65,19 +67,20 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.router.clients().extend(write.client.number, now, self.timeouts().extension().filter(|_| write.handed_on))
     }
 
-    /// Updates the pending requests on a resend tick, including whether this node is making
-    /// progress.
+    /// Updates the deadlines and the overload detection of the pending requests. Call this on each
+    /// resend tick.
     pub(super) fn tick_requests(&self, now: Instant) {
         let can_store_entries = !self.space.is_full() && self.pressure != Pressure::Exhausted;
         let is_receiving = can_store_entries && self.flow.as_ref().is_some_and(|flow| flow.is_receiving(self.state()));
         self.router.clients().tick(self.timeouts(), &self.router.vitals.write_queues, is_receiving, now);
     }
 
-    /// Submits the change of settings that flow control needs, if any. The request has number 0,
-    /// for which no client waits.
-    pub(super) fn adapt_settings(&mut self, now: Instant) {
+    /// Asks the cluster to raise the setting `replies_max` if it limits this node's write rate. The
+    /// request has number 0, for which no client waits.
+    pub(super) fn raise_replies_max_if_needed(&mut self, now: Instant) {
         let (Some(flow), Some(state)) = (&mut self.flow, &self.state) else { return };
-        let Some(change) = flow.settings_change_needed(state, Duration::from_millis(OWN_TIMEOUT_MS.into())) else {
+        let Some(change) = flow.settings_change_needed(state, Duration::from_millis(SETTINGS_CHANGE_TIMEOUT_MS.into()))
+        else {
             return;
         };
         tracing::info!(
@@ -85,6 +88,10 @@ impl<M: Hosted> ReplicaDriver<M> {
             "raising replies_max: its current value limits the write rate on these links and disks"
         );
         let request = Request::Write { session: None, act: Act::ChangeSettings(vec![change]) };
-        self.deliver(Id::from(CLIENT), Message::Request { number: 0, timeout_ms: OWN_TIMEOUT_MS, request }, now);
+        self.deliver(
+            Id::from(CLIENT_SENDER_ID),
+            Message::Request { number: 0, timeout_ms: SETTINGS_CHANGE_TIMEOUT_MS, request },
+            now,
+        );
     }
 }

@@ -1,5 +1,6 @@
-//! Tracks a node's free disk space, and the space credit that it has granted to the leader. The
-//! rules are in [`paxos_model::replica::room`].
+//! Tracks a node's free disk space and its *credit*: the bytes of entries for which it has reserved
+//! disk space, and which the leader may therefore propose. The rules are in
+//! [`paxos_model::replica::room`].
 
 use crate::machine::Hosted;
 use crate::memory::Gauge;
@@ -9,18 +10,26 @@ use crate::storage::{Store, Usage};
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::room::{Grant, Report, Room};
 
-/// The free space and the credit, which the disk thread reports to the node loop and to the peers.
+/// A node's free disk space, and its credit: the bytes of entries that it has promised the leader
+/// to store. The disk thread updates both for the node loop and for the peers.
 #[derive(Clone, Copy)]
 pub(crate) struct SpaceCredit {
     /// The store's free space. `None` for a store that reserves no space.
     pub(crate) room: Option<Room>,
-    /// See [`Store::compacts`].
+    /// Whether the store compacts its log with each commit: see [`Store::compacts`].
     pub(crate) compacts: bool,
     pub(crate) grant: Grant,
-    /// The size of the largest entry, which the credit must cover.
+    /// The size of the largest possible entry, in bytes. The store must reserve at least this much
+    /// space.
     pub(crate) entry_bytes: usize,
     /// Whether the node is a learner whose disk or memory is full.
     pub(crate) is_full_learner: bool,
+}
+
+/// The durable state that a store held before a commit, and the state that it holds afterwards.
+pub(crate) struct StoredChange<'a, M: Hosted> {
+    pub(crate) before: &'a Durable<M>,
+    pub(crate) after: &'a Durable<M>,
 }
 
 impl Default for SpaceCredit {
@@ -36,29 +45,36 @@ impl Default for SpaceCredit {
 }
 
 impl SpaceCredit {
-    /// Grants the first credit of `store`, which holds `stored`.
-    pub(crate) fn start<M: Hosted, S: Store<M> + ?Sized>(&mut self, store: &mut S, stored: &Durable<M>) {
-        if let Some(room) = store.room() {
+    /// Computes how many bytes of entries a starting node promises the leader to store, from the
+    /// free space of `store` and from the durable state `stored`.
+    pub(crate) fn grant_initial<M: Hosted, S: Store<M> + ?Sized>(&mut self, store: &mut S, stored: &Durable<M>) {
+        if let Some(room) = store.space_status() {
             self.grant = Grant::at_start(stored, room);
         }
         self.refresh(store, None);
     }
 
-    /// Reads the free space of `store`, updates the credit, and tells the store how much space it
-    /// must keep reserved. After a commit, `change` holds the stored states before and after it.
-    pub(crate) fn refresh<M: Hosted, S: Store<M> + ?Sized>(&mut self, store: &mut S, change: Option<[&Durable<M>; 2]>) {
+    /// Reads the free space of `store`, updates how many bytes of entries this node promises the
+    /// leader to store, and tells the store to keep that space reserved. Pass `change` after a
+    /// commit.
+    pub(crate) fn refresh<M: Hosted, S: Store<M> + ?Sized>(
+        &mut self,
+        store: &mut S,
+        change: Option<StoredChange<'_, M>>,
+    ) {
         store.expect_entries(self.entry_bytes);
-        (self.room, self.compacts) = (store.room(), store.compacts());
+        self.room = store.space_status();
+        self.compacts = store.compacts();
         match (self.room, change) {
-            (Some(room), Some([before, stored])) => self.grant.renew(before, stored, room),
+            (Some(room), Some(StoredChange { before, after })) => self.grant.renew(before, after, room),
             (Some(room), None) => self.grant.offer(room),
             (None, _) => self.update_from_usage(store.usage()),
         }
         store.set_granted_credit(self.grant.owed);
     }
 
-    /// Updates the report of a store that reserves no space. Such a store accepts values until it
-    /// is nearly full.
+    /// Derives the free space to report from `usage`, if the store reserves no space. Such a store
+    /// reports unlimited space until it is nearly full, and none from then on.
     pub(crate) fn update_from_usage(&mut self, usage: Usage) {
         if self.room.is_none() {
             let report = if usage.is_nearly_full() { Report::default() } else { Report::UNLIMITED };
@@ -70,11 +86,12 @@ impl SpaceCredit {
     pub(crate) fn report(&self, memory: Gauge) -> Report {
         let mut report = self.grant.report;
         // Without memory, this node would drop a proposed value. If the value needed this node's
-        // vote, it would block the deletes behind it. So grant no credit.
+        // vote, it would block the deletes behind it. So report that this node can store no bytes.
         if memory.headroom() != Headroom::Enough && memory.pressure() == Pressure::Exhausted {
             report.credit.bytes = 0;
         }
-        // A full learner may have caught up only in memory, while its store is still nearly empty.
+        // A learner whose disk or memory is full reports no free space. Its store may look nearly
+        // empty, because the learner may have caught up only in memory.
         Report { free: if self.is_full_learner { 0 } else { report.free }, ..report }
     }
 

@@ -12,7 +12,8 @@ use paxos_model::replica::message::{Act, Done, Entry, Operation};
 use paxos_model::replica::{Role, State};
 
 impl<M: Hosted> ReplicaDriver<M> {
-    /// Returns the part of the replica's state that the identity checks need.
+    /// Returns the part of the replica's state that the checks of disk identities need: see
+    /// [`paxos_model::identity`].
     pub fn view(&self) -> identity::View {
         identity::View::of(self.replica.configurations.at(0).members.len(), self.state(), &self.stored)
     }
@@ -30,7 +31,8 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.router.vitals.timeouts()
     }
 
-    /// Counts the operations that the latest step has applied, from slot `first` on.
+    /// Adds the operations that were just applied, in slot `first` and later slots, to the node's
+    /// operation counters.
     pub(super) fn count_operations(&self, first: Slot) {
         let State { durable, executor, .. } = self.state();
         // Slots that were applied by installing a snapshot have no log entries, so stop at the
@@ -73,7 +75,7 @@ impl<M: Hosted> ReplicaDriver<M> {
             requests: state.gateway.writes.len() + state.gateway.reads.len(),
             differs: state.differs,
             removed: state.has_left(self.id),
-            full: self.space.free() == 0,
+            full: self.space.free_bytes() == 0,
         }
     }
 }

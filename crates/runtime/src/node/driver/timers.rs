@@ -15,15 +15,15 @@ pub(crate) fn now() -> Instant {
 /// The timers that are set, and when each expires.
 #[derive(Debug)]
 pub(crate) struct Timers {
-    at: BTreeMap<Timer, Instant>,
-    due: BTreeMap<(Instant, Timer), ()>,
+    expiry_of: BTreeMap<Timer, Instant>,
+    by_expiry: BTreeMap<(Instant, Timer), ()>,
     random: StdRng,
 }
 
 impl Timers {
     /// Creates an empty set of timers. `seed` seeds the random delays.
     pub(crate) fn new(seed: u64) -> Self {
-        Timers { at: BTreeMap::new(), due: BTreeMap::new(), random: StdRng::seed_from_u64(seed) }
+        Timers { expiry_of: BTreeMap::new(), by_expiry: BTreeMap::new(), random: StdRng::seed_from_u64(seed) }
     }
 
     /// Sets `timer` to expire after a random delay from `range`, and returns the delay. This
@@ -31,46 +31,47 @@ impl Timers {
     pub(crate) fn set(&mut self, timer: Timer, range: Range<Duration>, now: Instant) -> Duration {
         let delay = if range.is_empty() { range.start } else { self.random.random_range(range) };
         let at = now + delay;
-        // Every request sets the flush timer, which has usually expired already.
-        if delay.is_zero() && self.at.get(&timer).is_some_and(|before| *before <= now) {
+        // Leave a timer unchanged if it is due already and is set again without a delay. This saves
+        // work, because every request sets the flush timer.
+        if delay.is_zero() && self.expiry_of.get(&timer).is_some_and(|before| *before <= now) {
             return delay;
         }
-        if let Some(before) = self.at.insert(timer.clone(), at) {
-            self.due.remove(&(before, timer.clone()));
+        if let Some(before) = self.expiry_of.insert(timer.clone(), at) {
+            self.by_expiry.remove(&(before, timer.clone()));
         }
-        self.due.insert((at, timer), ());
+        self.by_expiry.insert((at, timer), ());
         delay
     }
 
     /// Cancels `timer`. Returns false if it is not set.
     pub(crate) fn cancel(&mut self, timer: &Timer) -> bool {
-        self.at.remove(timer).is_some_and(|at| self.due.remove(&(at, timer.clone())).is_some())
+        self.expiry_of.remove(timer).is_some_and(|at| self.by_expiry.remove(&(at, timer.clone())).is_some())
     }
 
     /// Returns when the next timer expires.
-    pub(crate) fn next(&self) -> Option<Instant> {
-        self.due.first_key_value().map(|((at, _), ())| *at)
+    pub(crate) fn next_expiry(&self) -> Option<Instant> {
+        self.by_expiry.first_key_value().map(|((at, _), ())| *at)
     }
 
     /// Returns the timers that have expired by `now`, earliest first. They stay set.
-    pub(crate) fn due(&self, now: Instant) -> smallvec::SmallVec<[(Instant, Timer); 2]> {
-        self.due.keys().take_while(|(at, _)| *at <= now).cloned().collect()
+    pub(crate) fn expired(&self, now: Instant) -> smallvec::SmallVec<[(Instant, Timer); 2]> {
+        self.by_expiry.keys().take_while(|(at, _)| *at <= now).cloned().collect()
     }
 
     /// Whether `timer` is set to expire at `at`.
     pub(crate) fn is_set(&self, timer: &Timer, at: Instant) -> bool {
-        self.at.get(timer) == Some(&at)
+        self.expiry_of.get(timer) == Some(&at)
     }
 
     /// All timers that are set.
     pub(crate) fn active(&self) -> impl Iterator<Item = &Timer> {
-        self.at.keys()
+        self.expiry_of.keys()
     }
 
     /// Cancels all timers.
     pub(crate) fn clear(&mut self) {
-        self.at.clear();
-        self.due.clear();
+        self.expiry_of.clear();
+        self.by_expiry.clear();
     }
 }
 
@@ -88,19 +89,19 @@ mod tests {
         timers.set(Timer::Resend, minute..minute, now);
         timers.set(Timer::Flush, Duration::ZERO..Duration::ZERO, now);
         timers.set(Timer::Election, second..2 * second, now);
-        assert_eq!(*timers.due(now), [(now, Timer::Flush)]);
+        assert_eq!(*timers.expired(now), [(now, Timer::Flush)]);
         assert!(timers.is_set(&Timer::Flush, now) && timers.cancel(&Timer::Flush));
         assert!(!timers.is_set(&Timer::Flush, now) && !timers.cancel(&Timer::Flush));
-        assert_eq!(*timers.due(now), []);
-        let election = timers.next().expect("there are others");
+        assert_eq!(*timers.expired(now), []);
+        let election = timers.next_expiry().expect("two timers are still set");
         assert!(election >= now + second && election < now + 2 * second);
         timers.set(Timer::Resend, second / 2..second / 2, now);
         timers.set(Timer::Deadline(1), second..second, now);
         assert!(timers.cancel(&Timer::Deadline(1)));
-        assert_eq!(*timers.due(now + minute), [(now + second / 2, Timer::Resend), (election, Timer::Election)]);
+        assert_eq!(*timers.expired(now + minute), [(now + second / 2, Timer::Resend), (election, Timer::Election)]);
         timers.clear();
-        assert_eq!(*timers.due(now + minute), []);
-        assert_eq!(timers.next(), None);
+        assert_eq!(*timers.expired(now + minute), []);
+        assert_eq!(timers.next_expiry(), None);
     }
 
     #[test]
@@ -112,7 +113,7 @@ mod tests {
             let mut timers = Timers::new(seed);
             let mut draw = || {
                 timers.set(Timer::Election, second..2 * second, now);
-                timers.next()
+                timers.next_expiry()
             };
             [draw(), draw()]
         };

@@ -5,9 +5,9 @@
 //! writes only within that budget. Further writes wait at their origin, which can still refuse them
 //! as not executed.
 
-use super::conditions::{Conditions, bytes_transferred};
+use super::conditions::{LinkAndDiskConditions, bytes_transferred};
 use crate::machine::Hosted;
-use crate::node::health::timeouts::{ASSUMED_BANDWIDTH, WRITES_MIN, transfer_time};
+use crate::node::health::timeouts::{ASSUMED_BANDWIDTH, WRITES_IN_FLIGHT_MIN, transfer_time};
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::leader::Leader;
 use paxos_model::replica::operation::operation_bytes;
@@ -15,56 +15,66 @@ use stateright::actor::Id;
 use std::cmp::Reverse;
 use std::time::Duration;
 
-/// The number of overlapping batches into which a node divides the capacity of its links.
+/// A node divides the bytes that its links can have in flight into this many batches, which overlap
+/// in time.
 const OVERLAPPING_BATCHES: usize = 8;
-/// The number of writes that are admitted regardless of size. A value is received completely before
-/// it is passed on, so this many are needed to keep every link on the path busy. More would only
-/// delay the lease renewals behind them.
-const LARGE_WRITES: usize = 3;
-/// When the undecided bytes reach this multiple of the links' capacity, nothing more is admitted.
-/// Writes whose clients have given up count against no origin's budget, so this is their only
-/// bound.
-const EXCESS_MAX: f64 = 4.0;
-/// The most that a lagging follower can raise the excess, if its link is nearly as fast as the
-/// quorum's. So it keeps up under overload, but cannot stop the other nodes.
-const LAG_EXCESS_MAX: f64 = 3.0;
+/// The number of unanswered writes that are allowed regardless of their size. A node receives a
+/// value completely before it passes the value on, so this many are needed to keep every link on
+/// the path busy. More would only delay the lease renewals behind them.
+const WRITES_OF_ANY_SIZE: usize = 3;
+/// When the leader's undecided bytes reach this multiple of the links' capacity, no node may submit
+/// more writes. Writes whose clients have given up no longer count against any node's byte budget,
+/// so this is the only bound on them.
+const OVERLOAD_FACTOR_MAX: f64 = 4.0;
+/// A lagging follower whose link is nearly as fast as the quorum's makes the leader throttle
+/// writes, as if the undecided bytes were up to this multiple of the links' capacity. So that
+/// follower keeps up under overload. The value is below `OVERLOAD_FACTOR_MAX`, so it cannot stop
+/// all writes.
+const LAG_OVERLOAD_FACTOR_MAX: f64 = 3.0;
 /// The bytes that TCP carries per round trip at a packet loss of 1 %.
 const LOSSY_WINDOW_BYTES: f64 = 12_000.0;
-/// The budget when the links are not measured.
-pub(crate) const UNMEASURED_BYTES: usize = 8 << 20;
-/// All origins together may have this many times the writes that fit in the leader's window.
+/// The limit on the bytes of a node's unanswered writes while its links are not measured.
+pub(crate) const UNMEASURED_BUDGET_BYTES: usize = 8 << 20;
+/// All nodes together may have enough unanswered writes to fill the leader's window of undecided
+/// slots this many times.
 const WINDOWS_IN_FLIGHT: usize = 3;
 
-/// How many writes the path to a quorum can handle.
+/// The limits on a node's unanswered writes, derived from the speed of the links and disks on the
+/// path to a quorum.
 #[derive(Clone, Copy)]
-pub(super) struct Capacity {
-    /// The bytes of unanswered writes at which an origin stops admitting.
+pub(super) struct WriteCapacity {
+    /// When a node's unanswered writes reach this many bytes, it passes no more writes to its
+    /// replica.
     pub(super) budget: usize,
     /// The minimum number of writes admitted, regardless of size.
     pub(super) writes_min: u8,
     /// The maximum number of writes admitted, however small they are.
     pub(super) writes_max: usize,
-    /// See [`Flow::batch_bytes`](paxos_model::replica::inputs::Flow::batch_bytes).
+    /// The size limit of a batch: see
+    /// [`Flow::batch_bytes`](paxos_model::replica::inputs::Flow::batch_bytes).
     pub(super) batch_bytes: Option<usize>,
-    /// This field and the next two have the same meaning as in [`Timeouts`](crate::node::Timeouts).
+    /// One round trip to a quorum, plus one sync.
     pub(super) round: Duration,
+    /// The transfer time of the values that are in flight.
     pub(super) backlog: Duration,
+    /// A cautious estimate of the bandwidth to a quorum, in bytes per second.
     pub(super) bandwidth: u64,
 }
 
 /// Caps the `measured` bandwidth to `peer` at what TCP achieves on a lossy link. Small messages do
 /// not reveal packet loss, so a large one may be much slower than measured.
-fn lossy_bandwidth(measured: u64, peer: Id, conditions: &Conditions) -> u64 {
+fn lossy_bandwidth(measured: u64, peer: Id, conditions: &LinkAndDiskConditions) -> u64 {
     measured.min((LOSSY_WINDOW_BYTES / conditions.link(peer).base_round_trip.as_secs_f64()) as u64)
 }
 
-impl Capacity {
-    /// Returns the capacity of a node whose peers send no probes.
-    pub(super) fn unmeasured(round: Duration) -> Capacity {
-        Capacity {
-            budget: UNMEASURED_BYTES,
+impl WriteCapacity {
+    /// Returns the default limits, for a node whose links are not measured because its peers send
+    /// no probes.
+    pub(super) fn unmeasured(round: Duration) -> WriteCapacity {
+        WriteCapacity {
+            budget: UNMEASURED_BUDGET_BYTES,
             writes_min: 0,
-            writes_max: WRITES_MIN,
+            writes_max: WRITES_IN_FLIGHT_MIN,
             batch_bytes: None,
             round,
             backlog: Duration::ZERO,
@@ -72,25 +82,30 @@ impl Capacity {
         }
     }
 
-    /// Returns the capacity of a node that has no route to a quorum. All writes that it admits will
-    /// be sent to the next leader at once.
-    pub(super) fn leaderless(members: &Configuration, conditions: &Conditions) -> Capacity {
+    /// Returns the limits for a node that has no route to a quorum. They follow the slowest link,
+    /// because all waiting writes will be sent in one burst to the next leader, which may be any
+    /// voter.
+    pub(super) fn leaderless(members: &Configuration, conditions: &LinkAndDiskConditions) -> WriteCapacity {
         let budget = |peer| bytes_transferred(conditions.link(peer).bandwidth_in(), conditions.target_latency(peer));
-        let budget =
-            members.voters().filter(|peer| *peer != conditions.id).map(budget).fold(UNMEASURED_BYTES, usize::min);
-        Capacity { budget, ..Capacity::unmeasured(conditions.quorum_round(members)) }
+        let budget = members
+            .voters()
+            .filter(|peer| *peer != conditions.id)
+            .map(budget)
+            .fold(UNMEASURED_BUDGET_BYTES, usize::min);
+        WriteCapacity { budget, ..WriteCapacity::unmeasured(conditions.quorum_round_time(members)) }
     }
 
-    /// Returns the capacity of a leader, or `None` if it needs other voters and reaches none.
+    /// Returns the limits for a leader, or `None` if it needs other voters for a quorum and reaches
+    /// none. `is_origin` says whether the leader's own clients need a share of the capacity.
     /// `caught_up_peers` lists the peers that are not catching up.
     pub(super) fn for_leader<M: Hosted>(
         leader: &Leader<M::Command>,
         is_origin: bool,
         caught_up_peers: impl Iterator<Item = Id>,
         members: &Configuration,
-        conditions: &Conditions,
-    ) -> Option<Capacity> {
-        let round = conditions.quorum_round(members);
+        conditions: &LinkAndDiskConditions,
+    ) -> Option<WriteCapacity> {
+        let round = conditions.quorum_round_time(members);
         let speed = |peer| Reverse(conditions.link(peer).bandwidth_out().unwrap_or(u64::MAX));
         let peer = conditions
             .limiting_peer(members, speed)
@@ -102,19 +117,22 @@ impl Capacity {
             conditions.disk_budget_bytes(slowest_disk).min(options.window_bytes_max.saturating_mul(3) / 2);
         let writes_max = options.batch_max.saturating_mul(WINDOWS_IN_FLIGHT * options.window as usize);
         if peer == conditions.id {
-            return Some(Capacity {
+            return Some(WriteCapacity {
                 budget: disk_budget,
-                writes_min: LARGE_WRITES as u8,
+                writes_min: WRITES_OF_ANY_SIZE as u8,
                 writes_max,
-                ..Capacity::unmeasured(round)
+                ..WriteCapacity::unmeasured(round)
             });
         }
-        let Some(bandwidth) = conditions.link(peer).bandwidth_out() else { return Some(Capacity::unmeasured(round)) };
+        let Some(bandwidth) = conditions.link(peer).bandwidth_out() else {
+            return Some(WriteCapacity::unmeasured(round));
+        };
         let link_budget = bytes_transferred(bandwidth, conditions.target_latency(peer));
         let target = link_budget.min(disk_budget);
         let sizes = leader.proposals.values().map(|it| it.bytes).chain(leader.queue.iter().map(operation_bytes::<M>));
         let (undecided, largest) = sizes.fold((0, 0), |(sum, largest), size| (sum + size, size.max(largest)));
-        // One value may exceed the target by itself, and the next must be ready to follow it.
+        // A single value may be larger than `target`, and a second one must be ready to follow it.
+        // So allow for two of the largest values in addition.
         let allowed = target + 2 * largest;
         let lag = |peer: Id| {
             let link = conditions.link(peer);
@@ -126,7 +144,7 @@ impl Capacity {
             .filter(|peer| members.is_voter(*peer))
             .filter_map(lag)
             .fold(1.0, f64::max)
-            .min(LAG_EXCESS_MAX);
+            .min(LAG_OVERLOAD_FACTOR_MAX);
         let needs_share = |peer: &&Id| {
             conditions.reaches(**peer) && conditions.link(**peer).probe().is_some_and(|it| it.load.is_origin)
         };
@@ -134,17 +152,23 @@ impl Capacity {
         // The factor by which the undecided bytes exceed the allowed ones. The budget shrinks with
         // its square.
         let excess = (undecided as f64 / allowed as f64).max(1.0);
-        let writes_min = (LARGE_WRITES as f64 / (excess * excess) / origins as f64).round() as u8;
-        // One large value makes every follower lag, so that lowers only the budget in bytes.
+        let writes_min = (WRITES_OF_ANY_SIZE as f64 / (excess * excess) / origins as f64).round() as u8;
+        // A follower's lag lowers only the budget in bytes, not `writes_min`, because even a single
+        // large value makes every follower lag.
         let excess = excess.max(lag);
-        // A renewal may wait behind values that have not reached the leader yet.
+        // Count the values that have not reached the leader yet toward the backlog, because a lease
+        // renewal may wait behind them.
         let links = conditions.links.iter().filter(|(peer, _)| conditions.reaches(**peer));
-        let incoming_bytes =
-            links.map(|(_, link)| link.arriving.max(link.probe().map_or(0, |it| it.load.admitted as usize)));
-        Some(Capacity {
+        let incoming_bytes = links
+            .map(|(_, link)| link.arriving_frame_bytes.max(link.probe().map_or(0, |it| it.load.admitted as usize)));
+        Some(WriteCapacity {
             writes_min,
             writes_max: writes_max.min(options.requests_max) / origins,
-            budget: if excess < EXCESS_MAX { (target as f64 / (excess * excess)) as usize / origins } else { 0 },
+            budget: if excess < OVERLOAD_FACTOR_MAX {
+                (target as f64 / (excess * excess)) as usize / origins
+            } else {
+                0
+            },
             batch_bytes: Some(link_budget / OVERLAPPING_BATCHES).filter(|bytes| *bytes < conditions.options.bytes_max),
             round,
             backlog: 2 * transfer_time(incoming_bytes.fold(undecided, usize::max), bandwidth),
@@ -154,21 +178,22 @@ impl Capacity {
 
     /// Returns the capacity of a node that forwards its writes to `peer`, and has `admitted` bytes
     /// of unanswered writes.
-    pub(super) fn for_follower(peer: Id, admitted: usize, conditions: &Conditions) -> Capacity {
+    pub(super) fn for_follower(peer: Id, admitted: usize, conditions: &LinkAndDiskConditions) -> WriteCapacity {
         let link = conditions.link(peer);
-        let round = conditions.round(peer);
+        let round = conditions.round_time(peer);
         let Some((probe, bandwidth_to_peer)) = link.probe().zip(link.bandwidth_out()) else {
-            return Capacity::unmeasured(round);
+            return WriteCapacity::unmeasured(round);
         };
-        // A value returns to its origin as a proposal. This longer path needs a larger budget.
+        // A forwarded value travels to the leader, and comes back to this node in a proposal. More
+        // bytes must be in flight to keep this longer path busy.
         let bandwidth = bandwidth_to_peer.min(link.bandwidth_in());
         let own_budget = bytes_transferred(
             bandwidth,
             conditions.target_latency(peer) + 2 * probe.load.round.get().saturating_sub(round),
         );
-        let backlog = probe.load.backlog.get().max(2 * transfer_time(admitted + link.arriving, bandwidth));
+        let backlog = probe.load.backlog.get().max(2 * transfer_time(admitted + link.arriving_frame_bytes, bandwidth));
         let is_congested = conditions.is_congested(peer, backlog);
-        Capacity {
+        WriteCapacity {
             writes_min: if is_congested { 0 } else { probe.load.writes_min },
             writes_max: probe.load.writes_max as usize,
             budget: if is_congested { 0 } else { own_budget.min(probe.load.budget as usize) / 2 * 3 },

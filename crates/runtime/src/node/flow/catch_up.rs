@@ -1,6 +1,6 @@
 //! Limits the chunks of log entries or snapshot items that are in flight to a lagging member.
 
-use super::conditions::{Conditions, bytes_transferred};
+use super::conditions::{LinkAndDiskConditions, bytes_transferred};
 use super::retry::Retry;
 use crate::MessageOf;
 use crate::machine::Hosted;
@@ -15,18 +15,20 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 /// How long chunks may delay the live traffic on their link.
-const QUEUE_TIME: Duration = Duration::from_millis(100);
-/// The window does not grow beyond this bandwidth, in bytes per second. Further chunks would only
-/// wait in the member's memory.
+const CHUNK_QUEUE_TIME_MAX: Duration = Duration::from_millis(100);
+/// The limit on the bytes in flight is computed for at most this bandwidth, in bytes per second.
+/// Further chunks would only wait in the lagging member's memory.
 const BANDWIDTH_MAX: u64 = 32 << 20;
 const WINDOW_BYTES_MIN: usize = 64 << 10;
 const WINDOW_BYTES_MAX: usize = 16 << 20;
-/// The minimum number of chunks into which a window is divided, so that it never runs empty.
-const CHUNKS_MIN: usize = 4;
-/// A member with little memory drops the chunks that it cannot queue. After such a loss, the window
-/// restarts at one chunk, and grows by one each time that this many chunks have arrived.
-const CHUNKS_PER_STEP: usize = 16;
+/// The bytes in flight are divided into at least this many chunks, so that the link stays busy
+/// while a chunk is acknowledged.
+const CHUNKS_PER_WINDOW_MIN: usize = 4;
+/// A member with little memory drops the chunks that it cannot queue. After such a loss, only one
+/// chunk may be in flight. That limit grows by one each time that this many chunks have arrived.
+const ARRIVALS_PER_WINDOW_INCREASE: usize = 16;
 
+/// A message with log entries or snapshot items that is in flight to a lagging member.
 struct Chunk<M: Hosted> {
     /// A member that has decided all slots below this one no longer needs the chunk.
     end: Slot,
@@ -49,28 +51,29 @@ pub(super) struct CatchUpTransfer<M: Hosted> {
 }
 
 impl<M: Hosted> CatchUpTransfer<M> {
-    /// Whether the member will fetch new entries anyway, so that proposals would reach it twice.
+    /// Whether the member is still catching up. It will then fetch the newest entries too, so
+    /// proposals would bring it the same entries twice.
     pub(super) fn is_behind(&self) -> bool {
         self.has_more && !self.in_flight.is_empty()
     }
 
-    pub(super) fn expects_answer(&self, conditions: &Conditions) -> bool {
+    pub(super) fn expects_answer(&self, conditions: &LinkAndDiskConditions) -> bool {
         self.retry.as_ref().is_some_and(|retry| retry.expects_answer(conditions))
     }
 
-    fn bytes(&self) -> usize {
+    fn bytes_in_flight(&self) -> usize {
         self.in_flight.iter().map(|chunk| chunk.bytes).sum()
     }
 
-    /// Returns how much may be sent to `member`, which has decided the slots below `from`, and has
-    /// received a snapshot up to `arrived`. While chunks are in flight, the window opens only if
-    /// some of them have arrived.
-    pub(super) fn open(
+    /// Returns which chunks, and how many, may be sent to `member` now. The member has decided the
+    /// slots below `from`, and has received a snapshot up to `arrived`. While chunks are in flight,
+    /// more are allowed only if some of them have arrived.
+    pub(super) fn next_window(
         &mut self,
         member: Id,
         from: Slot,
         arrived: Option<&Arrived<M::Place>>,
-        conditions: &Conditions,
+        conditions: &LinkAndDiskConditions,
     ) -> Window {
         let chunks_before = self.in_flight.len();
         self.in_flight.retain(|chunk| match (&chunk.items, arrived) {
@@ -85,21 +88,25 @@ impl<M: Hosted> CatchUpTransfer<M> {
         }
         let link = conditions.link(member);
         let bytes_max = conditions.options.bytes_max;
-        let window_time =
-            QUEUE_TIME + link.base_round_trip * 3 / 2 + 2 * (conditions.sync(member) + conditions.sync(conditions.id));
+        let window_time = CHUNK_QUEUE_TIME_MAX
+            + link.base_round_trip * 3 / 2
+            + 2 * (conditions.sync_time(member) + conditions.sync_time(conditions.id));
         let bytes = link
             .bandwidth_out()
             .map_or(bytes_max, |bandwidth| bytes_transferred(bandwidth.min(BANDWIDTH_MAX), window_time));
         let bytes = bytes.min(conditions.memory.share(shares::CATCH_UP, WINDOW_BYTES_MAX)).max(WINDOW_BYTES_MIN);
-        let chunk_bytes = bytes_max.min(bytes / CHUNKS_MIN);
-        let mut window =
-            Window { chunks: bytes.saturating_sub(self.bytes()) / chunk_bytes, chunk_bytes, ..Window::default() };
-        // An entry may be much larger than a chunk, so the window opens by only two chunks for each
-        // that has arrived. At least two are in flight, so that the link stays busy while the
-        // member stores one.
+        let chunk_bytes = bytes_max.min(bytes / CHUNKS_PER_WINDOW_MIN);
+        let mut window = Window {
+            chunks: bytes.saturating_sub(self.bytes_in_flight()) / chunk_bytes,
+            chunk_bytes,
+            ..Window::default()
+        };
+        // A chunk with one large entry may far exceed `chunk_bytes`, so allow only two new chunks
+        // for each that has arrived. Keep at least two in flight, so that the link stays busy while
+        // the member stores one.
         window.chunks = window.chunks.min(2 * (chunks_before - self.in_flight.len()).max(1));
         window.chunks = window.chunks.max(2usize.saturating_sub(self.in_flight.len()));
-        let chunks_max = self.chunks_since_loss.map_or(usize::MAX, |count| 1 + count / CHUNKS_PER_STEP);
+        let chunks_max = self.chunks_since_loss.map_or(usize::MAX, |count| 1 + count / ARRIVALS_PER_WINDOW_INCREASE);
         window.chunks = window.chunks.min(chunks_max.saturating_sub(self.in_flight.len()));
         for chunk in &self.in_flight {
             match chunk.items {
@@ -111,7 +118,13 @@ impl<M: Hosted> CatchUpTransfer<M> {
     }
 
     /// Records that `message` is sent to `member`. This node has decided the slots below `decided`.
-    pub(super) fn sent(&mut self, member: Id, message: &MessageOf<M>, decided: Slot, conditions: &Conditions) {
+    pub(super) fn record_sent(
+        &mut self,
+        member: Id,
+        message: &MessageOf<M>,
+        decided: Slot,
+        conditions: &LinkAndDiskConditions,
+    ) {
         let (end, items) = match message {
             Message::Decided { from, entries } if !entries.is_empty() => (from + entries.len() as u64, None),
             Message::Part { slot, pieces, .. } => {
@@ -131,9 +144,12 @@ impl<M: Hosted> CatchUpTransfer<M> {
 
     /// Treats the chunks as lost if their answer is overdue. They are sent again on the member's
     /// next fetch.
-    pub(super) fn tick(&mut self, conditions: &Conditions) {
-        assert!(self.in_flight.is_empty() || self.retry.is_some(), "a lost chunk would block its window forever");
-        let bytes = self.bytes();
+    pub(super) fn tick(&mut self, conditions: &LinkAndDiskConditions) {
+        assert!(
+            self.in_flight.is_empty() || self.retry.is_some(),
+            "chunks in flight need a retry state, or a lost chunk would never be sent again"
+        );
+        let bytes = self.bytes_in_flight();
         if self.retry.as_mut().is_some_and(|retry| retry.is_due(conditions, bytes, conditions.options.resend)) {
             self.chunks_since_loss = self.retry.as_ref().is_some_and(Retry::was_ignored).then_some(0);
             self.in_flight.clear();

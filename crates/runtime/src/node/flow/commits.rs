@@ -1,20 +1,22 @@
 //! Estimates the latency and bandwidth of a node's disk from the duration and size of its commits.
 
-use super::links::since;
+use super::links::time_since;
 use super::probe::{DiskSpeed, Micros};
 use crate::node::health::timeouts::transfer_time;
 use std::time::{Duration, Instant};
 
-/// A disk counts as hung if a commit takes longer than this time plus `HANG_COMMITS` usual commits.
-/// A commit may wait for a checkpoint, and may take several syncs itself.
+/// A disk counts as hung if a commit takes longer than this time plus `USUAL_COMMITS_UNTIL_HUNG`
+/// usual commits. A commit may wait for a checkpoint, and may take several syncs itself.
 pub(super) const COMMIT_TIME_MAX: Duration = Duration::from_millis(2500);
-const HANG_COMMITS: u32 = 15;
+const USUAL_COMMITS_UNTIL_HUNG: u32 = 15;
 /// The lowest plausible disk bandwidth, in bytes per second. Any further time that a commit takes
 /// is attributed to latency.
 pub(super) const DISK_BANDWIDTH_MIN: u64 = 2 << 20;
-/// The time constant of the bandwidth's moving average. It is long enough to span a checkpoint.
-const AVERAGED_SECONDS: f64 = 10.0;
-/// A prior that is added to the measured writes, so that small commits have little effect.
+/// The time constant of the moving average of the disk's bandwidth. It is long enough to include
+/// one of the store's checkpoints.
+const BANDWIDTH_AVERAGING_SECONDS: f64 = 10.0;
+/// Assumed writes, at 80 MB/s, that are added to the measured writes, so that a few small commits
+/// barely change the bandwidth estimate.
 const PRIOR_WRITES: WriteTotals = WriteTotals { bytes: 8e6, seconds: 0.1 };
 
 /// An amount of written data, and the time that it took beyond the disk's latency.
@@ -35,27 +37,28 @@ pub(super) struct CommitStats {
     /// The size of the votes in the running commit, in bytes.
     running_bytes: usize,
     /// The durations of the last two commits.
-    latest: [Duration; 2],
-    /// The duration of the longest recent commit, and when that value expires. One stall says
-    /// little about this node's next commit, but its peers may be in the same stall.
+    latest_durations: [Duration; 2],
+    /// The duration of the longest recent commit, and the time until which it counts. One slow
+    /// commit says little about this node's next commit, but the disks of its peers may be stalled
+    /// by the same cause.
     pub(super) peak: Option<(Duration, Instant)>,
     /// The estimated duration of an empty commit.
     latency: Duration,
     /// The lower bounds on `latency` that the last two commits gave.
     latency_bounds: Option<[Duration; 2]>,
-    /// The recent writes. Older ones decay with [`AVERAGED_SECONDS`].
+    /// The recent writes. Older ones decay with [`BANDWIDTH_AVERAGING_SECONDS`].
     written: WriteTotals,
-    ended: Option<Instant>,
+    last_ended_at: Option<Instant>,
 }
 
 impl CommitStats {
     /// Returns the usual duration of a commit: the shorter of the last two.
     pub(super) fn usual_duration(&self) -> Duration {
-        self.latest[0].min(self.latest[1])
+        self.latest_durations[0].min(self.latest_durations[1])
     }
 
     pub(super) fn hang_timeout(&self) -> Duration {
-        COMMIT_TIME_MAX + HANG_COMMITS * self.usual_duration()
+        COMMIT_TIME_MAX + USUAL_COMMITS_UNTIL_HUNG * self.usual_duration()
     }
 
     pub(super) fn speed(&self) -> DiskSpeed {
@@ -69,8 +72,8 @@ impl CommitStats {
     }
 
     pub(super) fn end(&mut self, at: Instant) {
-        let time = since(self.running_since.take(), at).min(COMMIT_TIME_MAX);
-        self.latest = [time, self.latest[0]];
+        let time = time_since(self.running_since.take(), at).min(COMMIT_TIME_MAX);
+        self.latest_durations = [time, self.latest_durations[0]];
         self.peak = self.peak.filter(|(_, until)| at < *until).max(Some((time, at + 3 * time)));
         self.completed += 1;
         if self.running_bytes > 0 {
@@ -84,14 +87,16 @@ impl CommitStats {
     fn measure_speed(&mut self, time: Duration, at: Instant) {
         let writing_time_max = transfer_time(self.running_bytes, DISK_BANDWIDTH_MIN);
         let bound = time.saturating_sub(writing_time_max);
-        // The first commit sets the latency by itself, because under load there may never be three
-        // small commits in a row.
+        // The latency estimate rises only if three commits in a row support the higher value. The
+        // very first commit counts as all three, because under load there may never be three small
+        // commits in a row.
         let [last, before] = self.latency_bounds.unwrap_or([bound; 2]);
         self.latency_bounds = Some([bound, last]);
         self.latency = self.latency.max(bound.min(last).min(before)).min(time);
-        let decay = 1.0 + since(self.ended.replace(at), at).as_secs_f64() / AVERAGED_SECONDS;
-        // A small commit may wait for the checkpoint of the large ones before it. That time is a
-        // cost of their bytes, so the minimum bandwidth bounds only the sum, not each commit.
+        let decay = 1.0 + time_since(self.last_ended_at.replace(at), at).as_secs_f64() / BANDWIDTH_AVERAGING_SECONDS;
+        // A small commit may wait for the checkpoint of the large commits before it, and that time
+        // is a cost of their bytes. So apply `DISK_BANDWIDTH_MIN` to the totals, not to each
+        // commit.
         let bytes = self.written.bytes / decay + self.running_bytes as f64;
         let seconds = self.written.seconds / decay + (time - self.latency).as_secs_f64();
         self.written = WriteTotals { bytes, seconds: seconds.min(bytes / DISK_BANDWIDTH_MIN as f64) };

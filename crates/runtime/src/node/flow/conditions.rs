@@ -1,7 +1,7 @@
 //! The measured state of the links and the disk at one resend tick, and the times derived from it.
 
 use super::commits::{COMMIT_TIME_MAX, CommitStats, DISK_BANDWIDTH_MIN};
-use super::links::{Link, since};
+use super::links::{Link, time_since};
 use crate::memory::Gauge;
 use paxos_model::replica::Options;
 use paxos_model::replica::configuration::Configuration;
@@ -9,16 +9,18 @@ use stateright::actor::Id;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// The number of ticks between two probes of an idle node.
-pub(super) const IDLE_TICKS: u32 = 4;
+/// The number of resend ticks between two link probes of an idle node.
+pub(super) const IDLE_PROBE_INTERVAL_TICKS: u32 = 4;
 /// TCP needs about this many round trips to recover a packet that is lost twice.
 pub(super) const STALL_ROUND_TRIPS: u32 = 4;
 /// TCP's minimum retransmission timeout, plus a margin.
 const RETRANSMISSION_TIME: Duration = Duration::from_millis(300);
 /// How long values may wait in the queues of a saturated link.
-const QUEUE_TIME: Duration = Duration::from_millis(300);
+const VALUE_QUEUE_TIME_MAX: Duration = Duration::from_millis(300);
 
-pub(crate) struct Conditions {
+/// The measurements of this node's links and disk at one moment, on which flow control bases its
+/// decisions.
+pub(crate) struct LinkAndDiskConditions {
     pub(super) id: Id,
     pub(super) options: Options,
     pub(super) memory: Gauge,
@@ -27,25 +29,25 @@ pub(crate) struct Conditions {
     pub(super) commits: CommitStats,
 }
 
-impl Conditions {
+impl LinkAndDiskConditions {
     pub(super) fn link(&self, peer: Id) -> Link {
         self.links.get(&peer).copied().unwrap_or_default()
     }
 
-    fn running_commit(&self) -> Duration {
-        self.commits.running_since.map_or(Duration::ZERO, |at| since(Some(at), self.now))
+    fn running_commit_time(&self) -> Duration {
+        self.commits.running_since.map_or(Duration::ZERO, |at| time_since(Some(at), self.now))
     }
 
     pub(super) fn disk_hangs(&self) -> bool {
-        self.running_commit() > self.commits.hang_timeout()
+        self.running_commit_time() > self.commits.hang_timeout()
     }
 
     /// Returns how long a commit takes at `node`. A peer that has not reported this is assumed to
     /// be as fast as this node.
-    pub(super) fn sync(&self, node: Id) -> Duration {
+    pub(super) fn sync_time(&self, node: Id) -> Duration {
         let own = || {
             let peak = self.commits.peak.filter(|(_, until)| self.now < *until).map(|(time, _)| time);
-            let running = (!self.disk_hangs()).then(|| self.running_commit());
+            let running = (!self.disk_hangs()).then(|| self.running_commit_time());
             self.commits.usual_duration().max(peak.max(running).unwrap_or_default())
         };
         self.link(node).probe().map_or_else(own, |probe| probe.load.sync.get()).min(COMMIT_TIME_MAX)
@@ -53,26 +55,30 @@ impl Conditions {
 
     /// Returns the time of one *round* with `peer`: a round trip without queueing, plus a sync at
     /// the slower node.
-    pub(super) fn round(&self, peer: Id) -> Duration {
-        self.link(peer).base_round_trip + self.sync(peer).max(self.sync(self.id))
+    pub(super) fn round_time(&self, peer: Id) -> Duration {
+        self.link(peer).base_round_trip + self.sync_time(peer).max(self.sync_time(self.id))
     }
 
     /// Returns the longest time for which a healthy link to `peer` can be silent.
     pub(super) fn silence_max(&self, peer: Id) -> Duration {
-        RETRANSMISSION_TIME + IDLE_TICKS * self.options.resend + STALL_ROUND_TRIPS * self.link(peer).round_trip()
+        RETRANSMISSION_TIME
+            + IDLE_PROBE_INTERVAL_TICKS * self.options.resend
+            + STALL_ROUND_TRIPS * self.link(peer).round_trip()
     }
 
     /// Whether data gets through to and from `peer`, as far as this node can determine.
     pub(super) fn reaches(&self, peer: Id) -> bool {
         let link = self.link(peer);
-        let quiet = link.probe().map(|probe| probe.quiet.get().max(since(link.last_byte_at, self.now)));
+        let quiet = link.probe().map(|probe| probe.quiet.get().max(time_since(link.last_byte_at, self.now)));
         link.is_connected && quiet.is_none_or(|quiet| quiet < self.silence_max(peer))
     }
 
     /// Returns how long a write may take over the link to `peer` while it is saturated. The bytes
     /// that the link carries in this time are enough to keep it busy.
     pub(super) fn target_latency(&self, peer: Id) -> Duration {
-        QUEUE_TIME + 3 * self.link(peer).base_round_trip + 5 * self.sync(peer).max(self.sync(self.id))
+        VALUE_QUEUE_TIME_MAX
+            + 3 * self.link(peer).base_round_trip
+            + 5 * self.sync_time(peer).max(self.sync_time(self.id))
     }
 
     /// Returns how many bytes in flight keep the disks of this node and `peer` busy. This uses the
@@ -84,7 +90,7 @@ impl Conditions {
         let bandwidth = DISK_BANDWIDTH_MIN.max(own.bandwidth.min(other.bandwidth).into());
         bytes_transferred(
             bandwidth,
-            QUEUE_TIME + 3 * link.base_round_trip + 5 * own.latency.get().max(other.latency.get()),
+            VALUE_QUEUE_TIME_MAX + 3 * link.base_round_trip + 5 * own.latency.get().max(other.latency.get()),
         )
     }
 
@@ -95,8 +101,9 @@ impl Conditions {
             && self.reaches(peer)
     }
 
-    /// Returns the peer with the highest `cost` in the cheapest quorum. Returns `None` if this node
-    /// needs no peer, or reaches none.
+    /// Picks the reachable voters with the lowest `cost` that complete a quorum, and returns the
+    /// one among them with the highest cost. Returns `None` if this node is a quorum by itself, or
+    /// reaches no voter.
     pub(super) fn limiting_peer<T: Ord>(&self, members: &Configuration, cost: impl Fn(Id) -> T) -> Option<Id> {
         let needed = members.voters().count() / 2 + usize::from(!members.is_voter(self.id));
         let mut peers: Vec<Id> = members.voters().filter(|peer| self.reaches(*peer)).collect();
@@ -104,9 +111,9 @@ impl Conditions {
         peers.into_iter().take(needed).next_back()
     }
 
-    /// Returns the time of one round with the fastest quorum.
-    pub(super) fn quorum_round(&self, members: &Configuration) -> Duration {
-        self.round(self.limiting_peer(members, |peer| self.round(peer)).unwrap_or(self.id))
+    /// Returns the time of a round trip to the fastest quorum, plus a sync.
+    pub(super) fn quorum_round_time(&self, members: &Configuration) -> Duration {
+        self.round_time(self.limiting_peer(members, |peer| self.round_time(peer)).unwrap_or(self.id))
     }
 }
 

@@ -1,9 +1,10 @@
-//! Decides when the election timer actually fires. The replica sets it to the configured timeout,
-//! which is the minimum. The measured rounds and the [`Backoff`] lengthen it, and it restarts while
-//! the awaited node shows signs of life.
+//! Decides when the election timer actually fires. The replica sets the timer to the configured
+//! timeout, which is the minimum. Measured round trips and sync times lengthen the timeout, and so
+//! does the [`Backoff`] after failed elections. The timer restarts while bytes keep arriving from
+//! the awaited leader or candidate.
 
-use super::conditions::{Conditions, STALL_ROUND_TRIPS};
-use super::links::since;
+use super::conditions::{LinkAndDiskConditions, STALL_ROUND_TRIPS};
+use super::links::time_since;
 use super::probe::PeerRole;
 use crate::machine::Hosted;
 use crate::node::health::timeouts::{ASSUMED_BANDWIDTH, transfer_time};
@@ -15,26 +16,28 @@ use paxos_model::replica::{Replica, Role, State};
 use stateright::actor::Id;
 use std::time::{Duration, Instant};
 
-/// The rounds allowed for a ballot. It needs a sync at the candidate and one at an acceptor, and
-/// each of them may wait for an earlier sync.
+/// The time allowed for an election, in rounds of one round trip plus one sync. An election needs a
+/// sync at the candidate and one at an acceptor, and each of them may wait for an earlier sync.
 const BALLOT_ROUNDS: u32 = 4;
-/// The most rounds that the backoff adds, in addition to the transfer time of the votes.
-const BACKOFF_ROUNDS: u32 = 8;
-/// The assumed time of a round with a peer that sends no probes. It is used only to cap the
-/// backoff.
-const UNMEASURED_ROUND: Duration = Duration::from_millis(300);
-/// The backoff shrinks after this many timeouts have passed under the same leader.
-const STABLE_TIMEOUTS: u32 = 10;
+/// The backoff lengthens the election timeout by at most this many rounds of one round trip plus
+/// one sync, plus the time to transfer the votes.
+const BACKOFF_ROUNDS_MAX: u32 = 8;
+/// The assumed time of a round trip plus a sync, for a peer that sends no probes. It is used only
+/// to cap the election backoff.
+const UNMEASURED_ROUND_TIME: Duration = Duration::from_millis(300);
+/// The election backoff shrinks each time that the same leader has lasted for this many election
+/// timeouts.
+const TIMEOUTS_UNTIL_BACKOFF_SHRINKS: u32 = 10;
 
 pub(super) struct ElectionTimer {
     backoff: Backoff,
     /// When the timer last started.
     started: Instant,
-    /// The random timeout that was drawn at that start.
-    drawn: Duration,
+    /// The random timeout that the replica drew when the timer last started.
+    random_timeout: Duration,
     /// The leader that this node followed at the last tick.
     stable_leader: Option<Ballot>,
-    /// When that leader was first seen, or when the backoff last shrank under it.
+    /// When `stable_leader` was first seen, or when the backoff last shrank under that leader.
     stable_since: Instant,
 }
 
@@ -43,15 +46,15 @@ impl ElectionTimer {
         ElectionTimer {
             backoff: Backoff::default(),
             started: now,
-            drawn: Duration::ZERO,
+            random_timeout: Duration::ZERO,
             stable_leader: None,
             stable_since: now,
         }
     }
 
-    pub(super) fn start(&mut self, drawn: Duration, now: Instant) {
+    pub(super) fn start(&mut self, random_timeout: Duration, now: Instant) {
         self.started = now;
-        self.drawn = drawn;
+        self.random_timeout = random_timeout;
     }
 
     /// Returns `base_timeout`, lengthened by the backoff.
@@ -60,19 +63,21 @@ impl ElectionTimer {
         base_timeout: Duration,
         state: &State<M>,
         members: &Configuration,
-        conditions: &Conditions,
+        conditions: &LinkAndDiskConditions,
     ) -> Duration {
         if self.backoff.timeout(base_timeout, Duration::MAX) == base_timeout {
             return base_timeout;
         }
         let is_unmeasured = |peer: Id| conditions.reaches(peer) && conditions.link(peer).probe().is_none();
-        // Unmeasured peers are no reason to wait longer for a leader that was working.
+        // Assume a slow link to the peers that send no probes only while there is no leader. They
+        // are no reason to wait longer for a leader that was working.
         let is_guessed = state.following.is_none() && members.voters().any(is_unmeasured);
-        let round = conditions.quorum_round(members) + if is_guessed { UNMEASURED_ROUND } else { Duration::ZERO };
+        let round =
+            conditions.quorum_round_time(members) + if is_guessed { UNMEASURED_ROUND_TIME } else { Duration::ZERO };
         let vote_bytes = state.durable.accepted.keys().map(|slot| entry_bytes::<M>(&state.durable.log[slot])).sum();
         let bandwidth = members.voters().filter_map(|peer| conditions.link(peer).bandwidth_out()).min();
         let transfer = 2 * transfer_time(vote_bytes, bandwidth.filter(|_| !is_guessed).unwrap_or(ASSUMED_BANDWIDTH));
-        self.backoff.timeout(base_timeout, base_timeout + BACKOFF_ROUNDS * round + transfer)
+        self.backoff.timeout(base_timeout, base_timeout + BACKOFF_ROUNDS_MAX * round + transfer)
     }
 
     /// Shrinks the backoff under a stable leader, and returns the longest current election timeout.
@@ -81,13 +86,13 @@ impl ElectionTimer {
         &mut self,
         state: &State<M>,
         members: &Configuration,
-        conditions: &Conditions,
+        conditions: &LinkAndDiskConditions,
     ) -> Duration {
-        let base_timeout = conditions.options.election.end + BALLOT_ROUNDS * conditions.quorum_round(members);
+        let base_timeout = conditions.options.election.end + BALLOT_ROUNDS * conditions.quorum_round_time(members);
         if state.following.is_none() || state.following != self.stable_leader {
             self.stable_leader = state.following;
             self.stable_since = conditions.now;
-        } else if conditions.now >= self.stable_since + STABLE_TIMEOUTS * base_timeout {
+        } else if conditions.now >= self.stable_since + TIMEOUTS_UNTIL_BACKOFF_SHRINKS * base_timeout {
             self.backoff.on_stable();
             self.stable_since = conditions.now;
         }
@@ -100,25 +105,25 @@ impl ElectionTimer {
         &mut self,
         replica: &Replica<M>,
         state: &State<M>,
-        conditions: &Conditions,
+        conditions: &LinkAndDiskConditions,
     ) -> Option<Duration> {
         let members = state.executor.configurations(&replica.configurations).at(state.durable.decided);
-        let with_backoff = |expected| self.with_backoff(self.drawn + expected, state, members, conditions);
+        let with_backoff = |expected| self.with_backoff(self.random_timeout + expected, state, members, conditions);
         let timeout = match (&state.role, state.following) {
             // A leader keeps sending heartbeats during its syncs, so only the link's delay is
             // added.
             (Role::Following, Some(leader)) => {
                 with_backoff(STALL_ROUND_TRIPS * conditions.link(leader.node).round_trip())
             }
-            (Role::Polling { .. }, _) => self.drawn + conditions.quorum_round(members),
+            (Role::Polling { .. }, _) => self.random_timeout + conditions.quorum_round_time(members),
             _ => {
                 let round_trip = |peer| conditions.link(peer).round_trip();
                 let with_queues = conditions.limiting_peer(members, round_trip).map(round_trip).unwrap_or_default();
-                with_backoff(BALLOT_ROUNDS * conditions.quorum_round(members).max(with_queues))
+                with_backoff(BALLOT_ROUNDS * conditions.quorum_round_time(members).max(with_queues))
             }
         };
         self.started = self.started.max(last_activity(state, members, timeout, conditions).unwrap_or(self.started));
-        let left = timeout.saturating_sub(since(Some(self.started), conditions.now));
+        let left = timeout.saturating_sub(time_since(Some(self.started), conditions.now));
         if left.is_zero() {
             self.backoff.on_timeout(replica, conditions.id, state);
         }
@@ -131,14 +136,15 @@ fn last_activity<M: Hosted>(
     state: &State<M>,
     members: &Configuration,
     timeout: Duration,
-    conditions: &Conditions,
+    conditions: &LinkAndDiskConditions,
 ) -> Option<Instant> {
     match &state.role {
         Role::Following => {
             let awaited = state.following.unwrap_or(state.durable.promised);
             let link = conditions.link(awaited.node);
             match link.role()? {
-                // The candidate's own timer ends its attempt.
+                // Keep waiting while any bytes arrive from the candidate. If it cannot win, its own
+                // timer ends its attempt.
                 PeerRole::Candidate(ballot) if ballot >= awaited => link.last_byte_at,
                 PeerRole::Leader(ballot) if ballot >= awaited => link.last_large_byte_at,
                 _ => None,
@@ -150,12 +156,14 @@ fn last_activity<M: Hosted>(
             let acceptors = conditions.links.values().filter(|link| link.role() == Some(PeerRole::Leaderless));
             acceptors.filter_map(|link| link.last_large_byte_at).max()
         }
-        // A large message in either direction holds up the acknowledgements of heartbeats.
+        // A large message in either direction delays the acknowledgements of heartbeats. So a
+        // leader also counts the voters with which it is exchanging one as alive.
         Role::Leading(leader) => {
             let is_busy = |peer: &Id| {
                 let link = conditions.link(*peer);
-                let quiet =
-                    link.probe().map(|it| it.large_quiet.get().min(since(link.last_large_byte_at, conditions.now)));
+                let quiet = link
+                    .probe()
+                    .map(|it| it.large_quiet.get().min(time_since(link.last_large_byte_at, conditions.now)));
                 let is_disk_working = link.role() != Some(PeerRole::Hanging);
                 is_disk_working && conditions.reaches(*peer) && quiet.is_some_and(|quiet| quiet < timeout)
             };

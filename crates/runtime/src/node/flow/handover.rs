@@ -1,11 +1,11 @@
-//! Chooses the successor of a leader that hands over without naming one.
+//! Chooses the next leader when the current leader hands over without naming a successor.
 //!
 //! The leader asks the nearest voter that has caught up. That voter may ignore the request or hang,
 //! so the others are asked in turn. Only one is asked at a time, because two candidates would
 //! compete.
 
 use super::FlowControl;
-use super::links::since;
+use super::links::time_since;
 use super::probe::PeerRole;
 use crate::machine::Hosted;
 use crate::node::health::vitals::Vitals;
@@ -15,7 +15,7 @@ use stateright::actor::Id;
 use std::time::{Duration, Instant};
 
 /// The time allowed for a voter's answer, in addition to the delays of its link and its disk.
-const ANSWER_TIME: Duration = Duration::from_millis(75);
+const TAKEOVER_TIME_MIN: Duration = Duration::from_millis(75);
 
 /// A handover in progress.
 pub(super) struct Handover {
@@ -35,7 +35,8 @@ struct SuccessorRank {
 }
 
 impl<M: Hosted> FlowControl<M> {
-    /// Begins a handover to `to`. With `None`, a handover in progress continues with any voter.
+    /// Begins to hand the leadership over to `to`. If `to` is `None`, any voter may take over, and
+    /// a handover that is already in progress continues.
     pub(in crate::node) fn begin_handover(&mut self, to: Option<Id>, state: &State<M>, now: Instant) {
         let Role::Leading(leader) = &state.role else { return };
         let earlier = self.handover.take().filter(|it| it.ballot == leader.ballot).map(|it| it.asked);
@@ -43,13 +44,13 @@ impl<M: Hosted> FlowControl<M> {
         self.handover = Some(Handover { ballot: leader.ballot, asked, has_named_successor: to.is_some() });
     }
 
-    /// Returns the voter to ask now, if any. The handover ends once every voter has been asked and
-    /// has timed out.
+    /// Returns the voter that should now be asked to take over the leadership, if any. The handover
+    /// ends once every voter has been asked and has timed out.
     pub(in crate::node) fn next_successor(&mut self, state: &State<M>, vitals: &Vitals, now: Instant) -> Option<Id> {
         let handover = self.handover.take()?;
         let Role::Leading(leader) = &state.role else { return None };
         let handover = Some(handover).filter(|it| it.ballot == leader.ballot)?;
-        self.measure(now);
+        self.refresh_conditions(now);
         self.advance_handover(handover, state.executor.settings.as_ref()?.latest().voters(), vitals)
     }
 
@@ -61,33 +62,35 @@ impl<M: Hosted> FlowControl<M> {
     ) -> Option<Id> {
         let own = self.conditions.id;
         let now = self.conditions.now;
-        if handover.asked.last().is_some_and(|(voter, at)| now < *at + self.answer_time(*voter, vitals)) {
+        if handover.asked.last().is_some_and(|(voter, at)| now < *at + self.takeover_timeout(*voter, vitals)) {
             self.handover = Some(handover);
             return None;
         }
         let is_unasked = |voter: &Id| *voter != own && handover.asked.iter().all(|(asked, _)| asked != voter);
-        let best = voters.filter(is_unasked).min_by_key(|voter| self.rank(*voter, vitals));
+        let best = voters.filter(is_unasked).min_by_key(|voter| self.successor_rank(*voter, vitals));
         let next = best.filter(|_| !handover.has_named_successor)?;
         handover.asked.push((next, now));
         self.handover = Some(handover);
         Some(next)
     }
 
-    fn rank(&self, voter: Id, vitals: &Vitals) -> SuccessorRank {
+    fn successor_rank(&self, voter: Id, vitals: &Vitals) -> SuccessorRank {
         let conditions = &self.conditions;
         let link = self.conditions.link(voter);
-        // The last probe and the last tick may date from before the voter was back from a restart.
+        // Use the time of the last received byte instead of `LinkAndDiskConditions::reaches`. That
+        // relies on the voter's last probe, which may date from before the voter came back from a
+        // restart.
         let is_down = !link.is_connected
-            || since(link.last_byte_at, conditions.now) >= conditions.silence_max(voter)
+            || time_since(link.last_byte_at, conditions.now) >= conditions.silence_max(voter)
             || link.role() == Some(PeerRole::Hanging);
-        let is_behind = self.outbound.lock().peers(true).any(|peer| peer == voter)
+        let is_behind = self.outbound.lock().peers_by_lag(true).any(|peer| peer == voter)
             || conditions.is_congested(voter, self.capacity.backlog);
         let write_latency = self.write_latency(voter, vitals).unwrap_or(Duration::MAX);
         SuccessorRank { is_down, is_behind, write_latency }
     }
 
-    /// Returns the round trip to `voter` plus the latency of its disk, which would also delay each
-    /// write.
+    /// Returns the round-trip time to `voter` plus the latency of its disk. Both would delay each
+    /// write if that voter became the leader.
     fn write_latency(&self, voter: Id, vitals: &Vitals) -> Option<Duration> {
         let link = self.conditions.link(voter);
         match link.probe().filter(|_| link.confirmed_sent_at.is_some()) {
@@ -99,11 +102,11 @@ impl<M: Hosted> FlowControl<M> {
 
     /// Returns how long to wait for `voter` to take over. The request may wait for a commit at each
     /// end, and the voter then syncs its own promise.
-    fn answer_time(&self, voter: Id, vitals: &Vitals) -> Duration {
+    fn takeover_timeout(&self, voter: Id, vitals: &Vitals) -> Duration {
         let conditions = &self.conditions;
-        let syncs = 2 * (conditions.sync(conditions.id) + conditions.sync(voter));
+        let syncs = 2 * (conditions.sync_time(conditions.id) + conditions.sync_time(voter));
         let latency = self.write_latency(voter, vitals).unwrap_or_default().min(conditions.options.election.end);
-        ANSWER_TIME + latency + syncs + conditions.link(voter).queue_time(conditions.now)
+        TAKEOVER_TIME_MIN + latency + syncs + conditions.link(voter).queue_time(conditions.now)
     }
 }
 
@@ -123,7 +126,8 @@ mod tests {
         let start = now();
         let ms = Duration::from_millis;
         let vitals = Vitals::default();
-        let mut flow = FlowControl::<Kv>::new(0.into(), Default::default(), Default::default(), 0, start);
+        let (options, links, outbound, memory) = Default::default();
+        let mut flow = FlowControl::<Kv>::new(0.into(), options, links, outbound, memory, 0, start);
         let [down, behind, far, old, near] = [1, 2, 3, 4, 5].map(Id::from);
         for (peer, trip) in [(down, 1), (behind, 1), (far, 100), (old, 30), (near, 2)] {
             flow.links.connected(peer, peer != old);
@@ -142,8 +146,8 @@ mod tests {
         assert!(flow.outbound.lock().admits(behind, &chunk, &state, Some((&flow.conditions, None))));
         flow.handover = Some(Handover { ballot: Ballot::default(), asked: Vec::new(), has_named_successor: false });
         let asked = Vec::from_iter((100..2000).step_by(50).filter_map(|at| {
-            (1..6).for_each(|peer| flow.links.arrived(peer.into(), (1, 1), Duration::ZERO, start + ms(at)));
-            flow.measure(start + ms(at));
+            (1..6).for_each(|peer| flow.links.arrived(peer.into(), 1, 1, Duration::ZERO, start + ms(at)));
+            flow.refresh_conditions(start + ms(at));
             let handover = flow.handover.take()?;
             Some((at, flow.advance_handover(handover, (0..6).map(Id::from), &vitals)?))
         }));

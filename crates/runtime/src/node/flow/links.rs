@@ -14,17 +14,19 @@ use std::time::{Duration, Instant};
 
 /// The minimum size of a *large* message, which counts toward the bandwidth estimate. Heartbeats,
 /// votes and probes are smaller.
-const LARGE_BYTES: usize = 256;
+const LARGE_MESSAGE_BYTES_MIN: usize = 256;
 /// The bandwidth is averaged over the bytes of the last second, but over at least this many bytes.
 const AVERAGED_BYTES_MIN: f64 = (128 << 10) as f64;
-/// The bandwidth is averaged over at most this many seconds of receiving.
-const AVERAGED_SECONDS: f64 = 1.0;
+/// The bandwidth estimate covers at most this many seconds of time spent receiving.
+const BANDWIDTH_AVERAGING_SECONDS: f64 = 1.0;
 /// The lowest bandwidth estimate, in bytes per second. An outage in the middle of a message would
 /// otherwise look like a bandwidth of zero.
 const BANDWIDTH_MIN: u64 = 32 << 10;
-/// The time constant of the utilization's moving average.
+/// The time constant of the moving average of a link's utilization: the fraction of time during
+/// which a large message is arriving.
 const UTILIZATION_SECONDS: f64 = 2.0;
-/// The time constant of a second, faster average, which detects a queue before it grows long.
+/// The time constant of a second, faster moving average of a link's utilization, which detects a
+/// queue before it grows long.
 const BURST_SECONDS: f64 = 0.2;
 /// A connection with little traffic has a small congestion window, however fast the link is. So the
 /// bandwidth estimate is capped at this multiple of the current rate, plus `IDLE_WINDOW_BYTES` per
@@ -36,9 +38,9 @@ const IDLE_WINDOW_BYTES: f64 = (32 << 10) as f64;
 const SATURATED_UTILIZATION: f64 = 0.6;
 /// The cap on a round-trip sample. A longer one is caused by a queue or an outage, not by distance.
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
-/// Datagrams are used only if a round is faster than this. A lost datagram costs about ten rounds,
-/// but a lost TCP packet only one round trip. With slower rounds, requests would miss their
-/// deadlines.
+/// Messages are sent as datagrams only if a round trip to a quorum plus a sync takes less than
+/// this. Recovering from a lost datagram takes about ten times that long, whereas a lost TCP packet
+/// costs only one round trip. On slower links and disks, requests would miss their deadlines.
 const DATAGRAM_ROUND_MAX: Duration = Duration::from_millis(150);
 
 /// The measurements of a node's links, by peer.
@@ -66,18 +68,19 @@ pub(super) struct Link {
     /// When the last byte of a large message arrived.
     pub(super) last_large_byte_at: Option<Instant>,
     /// The size of the frame that is arriving, or has arrived last.
-    pub(super) arriving: usize,
+    pub(super) arriving_frame_bytes: usize,
     /// The latest round-trip samples, newest first.
     round_trips: [Option<Duration>; 4],
     /// The round-trip time without queueing delay, as last measured on an unsaturated link.
     pub(super) base_round_trip: Duration,
-    /// How far the peer's clock was ahead of this node's timestamps at that measurement, in
-    /// microseconds.
+    /// How far the peer's clock was ahead of this node's probe timestamps when the link was last
+    /// measured without saturation, in microseconds.
     clock_offset: u64,
     meter: BandwidthMeter,
-    /// Just after the send time of the last probe that preceded a message too large for a datagram.
-    /// Once `confirmed_sent_at` reaches this time, that message has arrived.
-    streamed_after: Option<Instant>,
+    /// Tracks the last message that was too large for a datagram, and so went over TCP. The value
+    /// is just after the send time of the probe before that message. Once `confirmed_sent_at`
+    /// reaches this time, the peer has echoed a later probe, so the message has arrived.
+    large_message_sent_after: Option<Instant>,
 }
 
 /// Measures the incoming bandwidth from the time between the first and the last byte of large
@@ -108,12 +111,12 @@ impl Default for BandwidthMeter {
 
 impl BandwidthMeter {
     fn add(&mut self, bytes: usize, waited: Duration) {
-        let waited = waited.as_secs_f64().min(AVERAGED_SECONDS);
+        let waited = waited.as_secs_f64().min(BANDWIDTH_AVERAGING_SECONDS);
         let recent_bytes = self.recent_bytes + bytes as f64;
         let bytes = self.bytes + bytes as f64;
         let seconds = self.seconds + waited;
         let averaged = AVERAGED_BYTES_MIN.max(recent_bytes / UTILIZATION_SECONDS);
-        let excess = (bytes / averaged).max(seconds / AVERAGED_SECONDS).max(1.0);
+        let excess = (bytes / averaged).max(seconds / BANDWIDTH_AVERAGING_SECONDS).max(1.0);
         *self = BandwidthMeter {
             bytes: bytes / excess,
             seconds: seconds / excess,
@@ -123,7 +126,8 @@ impl BandwidthMeter {
         };
     }
 
-    fn age(&mut self, elapsed: Duration) {
+    /// Lets the moving averages decay for the `elapsed` time.
+    fn decay(&mut self, elapsed: Duration) {
         let decay = |seconds: f64| 1.0 + elapsed.as_secs_f64() / seconds;
         self.busy_seconds /= decay(UTILIZATION_SECONDS);
         self.recent_bytes /= decay(UTILIZATION_SECONDS);
@@ -140,7 +144,7 @@ impl BandwidthMeter {
 }
 
 /// Returns the time since `event`, or `Duration::MAX` if it never happened.
-pub(super) fn since(event: Option<Instant>, now: Instant) -> Duration {
+pub(super) fn time_since(event: Option<Instant>, now: Instant) -> Duration {
     event.map_or(Duration::MAX, |at| now.saturating_duration_since(at))
 }
 
@@ -175,8 +179,9 @@ impl Link {
     pub(super) fn queue_time(&self, now: Instant) -> Duration {
         let Some(probe) = self.probe().filter(|_| self.confirmed_sent_at.is_some()) else { return Duration::ZERO };
         let micros = probe.stamp.wrapping_sub(probe.echo).wrapping_sub(self.clock_offset) as i64;
-        // The clocks may have drifted apart.
-        Duration::from_micros(micros.max(0) as u64).min(since(self.confirmed_sent_at, now))
+        // The two clocks may have drifted apart, so limit the result to between zero and the age of
+        // the last echoed probe.
+        Duration::from_micros(micros.max(0) as u64).min(time_since(self.confirmed_sent_at, now))
     }
 
     /// Whether messages to the peer wait in queues.
@@ -190,7 +195,8 @@ impl Link {
         Some(LinkReading { round_trip_ms: in_ms(self.round_trip()), bytes_per_second, utilization })
     }
 
-    /// Returns when the probe with `stamp` was sent, or `None` if an earlier process sent it.
+    /// Returns when the probe with the timestamp `stamp` was sent, or `None` if this node sent it
+    /// before its last restart.
     fn sent_at(&self, stamp: u64) -> Option<Instant> {
         let (last, at) = self.sent?;
         at.checked_sub(Duration::from_micros(u32::try_from(last.checked_sub(stamp)?).ok()?.into()))
@@ -202,7 +208,8 @@ impl Link {
         let Some(sent) = self.sent_at(probe.echo).filter(|_| is_new_echo) else { return };
         self.confirmed_sent_at = Some(sent);
         self.round_trips.rotate_right(1);
-        self.round_trips[0] = Some(since(Some(sent), now).saturating_sub(probe.echo_age.get()).min(ROUND_TRIP_MAX));
+        self.round_trips[0] =
+            Some(time_since(Some(sent), now).saturating_sub(probe.echo_age.get()).min(ROUND_TRIP_MAX));
         if !self.is_saturated() && self.round_trips[0] < Some(ROUND_TRIP_MAX) {
             self.clock_offset =
                 probe.stamp.wrapping_sub(probe.echo).wrapping_sub(probe.echo_age.get().as_micros() as u64);
@@ -213,14 +220,14 @@ impl Link {
     }
 
     fn next_probe(&mut self, stamp: u64, load: NodeLoad, now: Instant) -> Probe {
-        let elapsed = since(self.sent.replace((stamp, now)).map(|(_, at)| at), now);
-        self.meter.age(elapsed);
+        let elapsed = time_since(self.sent.replace((stamp, now)).map(|(_, at)| at), now);
+        self.meter.decay(elapsed);
         Probe {
             stamp,
             echo: self.probe().map_or(0, |probe| probe.stamp),
-            echo_age: Micros::saturating(since(self.received.map(|(_, at)| at), now)),
-            quiet: Micros::saturating(since(self.last_byte_at, now)),
-            large_quiet: Micros::saturating(since(self.last_large_byte_at, now)),
+            echo_age: Micros::saturating(time_since(self.received.map(|(_, at)| at), now)),
+            quiet: Micros::saturating(time_since(self.last_byte_at, now)),
+            large_quiet: Micros::saturating(time_since(self.last_large_byte_at, now)),
             bandwidth: self.bandwidth_in() as u32,
             utilization: self.meter.utilization(),
             is_saturated: self.meter.is_saturated(),
@@ -234,13 +241,13 @@ impl Links {
         self.0.lock()
     }
 
-    fn with<T>(&self, peer: Id, work: impl FnOnce(&mut Link) -> T) -> T {
+    fn with_link<T>(&self, peer: Id, work: impl FnOnce(&mut Link) -> T) -> T {
         work(self.all().entry(peer).or_default())
     }
 
     /// Records a new connection to `peer`.
     pub fn connected(&self, peer: Id, reads_probes: bool) {
-        self.with(peer, |link| {
+        self.with_link(peer, |link| {
             link.connections += 1;
             link.is_connected = true;
             link.reads_probes = reads_probes;
@@ -251,7 +258,7 @@ impl Links {
 
     /// Notes that a connection to `peer` has ended.
     pub fn disconnected(&self, peer: Id) {
-        self.with(peer, |link| {
+        self.with_link(peer, |link| {
             link.open_connections = link.open_connections.saturating_sub(1);
             link.is_connected = link.open_connections > 0;
         });
@@ -259,11 +266,11 @@ impl Links {
 
     /// Records that `bytes` more bytes of a frame of `length` bytes have arrived from `peer`.
     /// `waited` is the time since the previous part of the same frame arrived.
-    pub fn arrived(&self, peer: Id, (bytes, length): (usize, usize), waited: Duration, now: Instant) {
-        self.with(peer, |link| {
+    pub fn arrived(&self, peer: Id, bytes: usize, length: usize, waited: Duration, now: Instant) {
+        self.with_link(peer, |link| {
             link.last_byte_at = Some(now);
-            link.arriving = length;
-            if length >= LARGE_BYTES {
+            link.arriving_frame_bytes = length;
+            if length >= LARGE_MESSAGE_BYTES_MIN {
                 link.last_large_byte_at = Some(now);
                 link.meter.add(bytes, waited);
             }
@@ -279,24 +286,27 @@ impl Links {
 
     /// Updates the measurements of the link to `peer` with a `probe` from that peer.
     pub(crate) fn record_probe(&self, peer: Id, probe: Probe, now: Instant) {
-        self.with(peer, |link| link.take_probe(probe, now));
+        self.with_link(peer, |link| link.take_probe(probe, now));
     }
 
-    /// Whether to send the next message to `peer` as a datagram, given whether it `fits` in one. It
-    /// must not overtake a larger message: a heartbeat that arrives before its proposal would cause
-    /// a fetch.
+    /// Whether to send the next message to `peer` as a datagram, given whether the message `fits`
+    /// in one. A datagram must not overtake a larger message on the TCP stream: a heartbeat that
+    /// arrived before the proposal that it announces would make the peer fetch that entry
+    /// needlessly.
     pub fn should_send_as_datagram(&self, peer: Id, fits: bool) -> bool {
-        self.with(peer, |link| {
+        self.with_link(peer, |link| {
             if !fits {
-                link.streamed_after = link.sent.map(|(_, at)| at + Duration::from_micros(1));
+                link.large_message_sent_after = link.sent.map(|(_, at)| at + Duration::from_micros(1));
             }
             let is_fast = |probe: &Probe| probe.load.round.get() < DATAGRAM_ROUND_MAX;
-            fits && link.probe().is_none_or(|probe| is_fast(probe) && link.streamed_after <= link.confirmed_sent_at)
+            fits && link
+                .probe()
+                .is_none_or(|probe| is_fast(probe) && link.large_message_sent_after <= link.confirmed_sent_at)
         })
     }
 
     pub(crate) fn round_trip(&self, peer: Id) -> Duration {
-        self.with(peer, |link| link.round_trip())
+        self.with_link(peer, |link| link.round_trip())
     }
 
     /// Returns an encoded probe for each connected peer that supports probes.

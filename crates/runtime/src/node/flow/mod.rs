@@ -1,8 +1,9 @@
 //! Flow control: decides which messages the replica repeats, by which route, how much it sends at
 //! once, and how long it waits. `docs/internals/flow-control.md` explains the rules.
 //!
-//! The model checker's network may lose, repeat and delay any message, so nothing here affects
-//! safety. Nothing here reads a clock or a socket either, so the simulation runs it unchanged.
+//! Nothing here affects safety, because the protocol is model-checked with a network that may lose,
+//! repeat and delay any message. Nothing here reads a clock or a socket either, so the simulation
+//! runs this code unchanged.
 
 mod admission;
 mod catch_up;
@@ -18,20 +19,20 @@ mod proposals;
 mod retry;
 mod route;
 
-pub(super) use admission::UNMEASURED_BYTES;
+pub(super) use admission::UNMEASURED_BUDGET_BYTES;
 pub use links::Links;
 pub use outbound::Addressed;
 pub(super) use outbound::SharedOutbound;
 
 use super::Timeouts;
-use super::health::timeouts::{ASSUMED_BANDWIDTH, WRITES_MIN};
+use super::health::timeouts::{ASSUMED_BANDWIDTH, WRITES_IN_FLIGHT_MIN};
 use super::health::vitals::Vitals;
 use super::requests::pending_requests::AdmittedWrites;
 use crate::MessageOf;
 use crate::machine::Hosted;
 use crate::memory::Gauge;
-use admission::Capacity;
-use conditions::{Conditions, IDLE_TICKS, bytes_transferred};
+use admission::WriteCapacity;
+use conditions::{IDLE_PROBE_INTERVAL_TICKS, LinkAndDiskConditions, bytes_transferred};
 use election::ElectionTimer;
 use overlap::{RoundPacer, spacing};
 use paxos_model::replica::inputs::{Flow, Successor, Window};
@@ -46,33 +47,37 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// After a node sends anything other than heartbeats, it sends probes on this many consecutive
-/// ticks.
-const BUSY_TICKS: u32 = 20;
-/// Limits how fast the backlog estimate falls: per tick, it is at most multiplied by this factor
-/// and then reduced by the tick's duration.
+/// After a node sends anything other than heartbeats, it sends link probes on this many consecutive
+/// resend ticks.
+const BUSY_PROBING_TICKS: u32 = 20;
+/// Limits how fast the estimate of the backlog (the transfer time of the values in flight) falls.
+/// On each resend tick, the new estimate is at least the old one times this factor, minus the
+/// tick's duration.
 const BACKLOG_DECAY: f64 = 0.995;
 /// The value to which a node raises the default `replies_max` if its writes need more.
-const RAISED_REPLIES: u64 = 16 * 1024;
+const RAISED_REPLIES_MAX: u64 = 16 * 1024;
 
+/// Adapts a replica's retries, write limits and timeouts to the measured speed of its links and
+/// disk.
 pub(super) struct FlowControl<M: Hosted> {
     links: Arc<Links>,
-    conditions: Conditions,
+    conditions: LinkAndDiskConditions,
     outbound: SharedOutbound<M>,
     route: Route,
     handover: Option<handover::Handover>,
     election: ElectionTimer,
-    capacity: Capacity,
+    capacity: WriteCapacity,
     batches: RoundPacer,
     batches_max: usize,
     read_rounds: RoundPacer,
-    /// Overrides [`Options::tail`] on links where batches overlap.
+    /// The number of old log entries to keep for lagging peers, in place of [`Options::tail`]. It
+    /// is set on long links, where batches overlap and so take more slots.
     pub(super) tail: Option<u64>,
     /// Whether the operator has configured `pipeline`, which replaces the automatic pacing of
     /// batches.
     pub(super) has_fixed_pipeline: bool,
-    /// Whether this node used most of its budget at the last tick, and so needs a share of the
-    /// leader's capacity.
+    /// Whether this node's unanswered writes came near their limits at the last resend tick. The
+    /// node then asks the leader for a share of the leader's capacity.
     is_origin: bool,
     /// This node's unanswered writes at the last tick.
     admitted: AdmittedWrites,
@@ -80,8 +85,8 @@ pub(super) struct FlowControl<M: Hosted> {
     writes_wanted: usize,
     /// When this node last asked for a [change of settings](Self::settings_change_needed).
     change_requested_at: Option<Instant>,
-    /// The probe timestamp that corresponds to `started_at`. It is random, so that an echo of a probe
-    /// from before a restart matches nothing.
+    /// The probe timestamp that corresponds to `started_at`. It is random, so that an echo of a
+    /// probe from before a restart matches nothing.
     first_stamp: u64,
     started_at: Instant,
     /// The role that the last probes advertised.
@@ -90,7 +95,8 @@ pub(super) struct FlowControl<M: Hosted> {
     idle_ticks: u32,
 }
 
-/// Returns how many replies a session keeps, or 0 at feature level 0, where that cannot be changed.
+/// Returns how many replies a client session keeps. Returns 0 at feature level 0, where this
+/// setting cannot be changed.
 fn replies_max<M: Hosted>(state: &State<M>) -> usize {
     state.executor.settings.as_ref().map_or(0, |settings| settings.latest().replies_max as usize)
 }
@@ -105,12 +111,15 @@ impl<M: Hosted> FlowControl<M> {
     pub(super) fn new(
         id: Id,
         options: Options,
-        (links, outbound, memory): (Arc<Links>, SharedOutbound<M>, Gauge),
+        links: Arc<Links>,
+        outbound: SharedOutbound<M>,
+        memory: Gauge,
         seed: u64,
         now: Instant,
     ) -> Self {
         outbound.lock().ack_pause = Some(options.resend / 4);
-        let conditions = Conditions { id, options, memory, now, links: BTreeMap::new(), commits: Default::default() };
+        let conditions =
+            LinkAndDiskConditions { id, options, memory, now, links: BTreeMap::new(), commits: Default::default() };
         let budget = bytes_transferred(ASSUMED_BANDWIDTH, conditions.target_latency(id));
         FlowControl {
             batches: RoundPacer::default(),
@@ -124,10 +133,10 @@ impl<M: Hosted> FlowControl<M> {
             route: Route::default(),
             handover: None,
             election: ElectionTimer::new(now),
-            capacity: Capacity { budget, ..Capacity::unmeasured(Duration::ZERO) },
+            capacity: WriteCapacity { budget, ..WriteCapacity::unmeasured(Duration::ZERO) },
             is_origin: false,
             admitted: AdmittedWrites::default(),
-            writes_wanted: WRITES_MIN,
+            writes_wanted: WRITES_IN_FLIGHT_MIN,
             change_requested_at: None,
             first_stamp: seed >> 16 | 1 << 48,
             started_at: now,
@@ -138,32 +147,35 @@ impl<M: Hosted> FlowControl<M> {
     }
 
     /// Copies the latest link measurements into the conditions.
-    fn measure(&mut self, now: Instant) {
+    fn refresh_conditions(&mut self, now: Instant) {
         self.conditions.now = now;
         self.conditions.links.clone_from(&self.links.all());
     }
 
-    /// Whether the node admits another write.
+    /// Whether the node may pass another client write to its replica, given its current unanswered
+    /// writes.
     pub(super) fn admits(&self, state: &State<M>, AdmittedWrites { writes, bytes, largest }: AdmittedWrites) -> bool {
-        // Further writes would wait for free space in this node's session, and delay lease
-        // renewals.
-        let writes_max = self.capacity.writes_max.min(replies_max(state)).min(self.writes_wanted).max(WRITES_MIN);
-        // One large value must not keep small ones out until they are refused.
+        // A session keeps only `replies_max` replies. Writes beyond that would wait inside this
+        // node's session, and delay the lease renewals behind them.
+        let writes_max =
+            self.capacity.writes_max.min(replies_max(state)).min(self.writes_wanted).max(WRITES_IN_FLIGHT_MIN);
+        // Leave the largest write out of the count. Otherwise one large value would keep small
+        // writes waiting until they are refused.
         let bytes = if self.capacity.writes_min > 1 { bytes - largest } else { bytes };
         let fits = bytes < self.capacity.budget || writes < self.capacity.writes_min.into();
         fits && !self.conditions.disk_hangs() && writes < writes_max
     }
 
-    /// Returns the change of settings to request now, if the default `replies_max` is about to
-    /// limit this node's writes. The default cannot be raised, because it determines how a log of
-    /// feature level 0 is applied.
+    /// Returns a request to raise `replies_max` if its default value is about to limit this node's
+    /// writes, at most once per `timeout`. A release cannot simply raise the default, because the
+    /// default determines how a log of feature level 0 is applied.
     pub(super) fn settings_change_needed(&mut self, state: &State<M>, timeout: Duration) -> Option<Change> {
-        let is_needed = replies_max(state) == WRITES_MIN
-            && self.admitted.writes >= WRITES_MIN / 2
-            && self.capacity.writes_max.min(self.writes_wanted) >= 2 * WRITES_MIN;
-        (is_needed && links::since(self.change_requested_at, self.conditions.now) > timeout).then(|| {
+        let is_needed = replies_max(state) == WRITES_IN_FLIGHT_MIN
+            && self.admitted.writes >= WRITES_IN_FLIGHT_MIN / 2
+            && self.capacity.writes_max.min(self.writes_wanted) >= 2 * WRITES_IN_FLIGHT_MIN;
+        (is_needed && links::time_since(self.change_requested_at, self.conditions.now) > timeout).then(|| {
             self.change_requested_at = Some(self.conditions.now);
-            Change::RepliesMax(RAISED_REPLIES)
+            Change::RepliesMax(RAISED_REPLIES_MAX)
         })
     }
 
@@ -171,7 +183,7 @@ impl<M: Hosted> FlowControl<M> {
     pub(super) fn is_receiving(&self, state: &State<M>) -> bool {
         let conditions = &self.conditions;
         let is_sending = |peer| {
-            links::since(conditions.link(peer).last_large_byte_at, conditions.now) <= 2 * conditions.options.resend
+            links::time_since(conditions.link(peer).last_large_byte_at, conditions.now) <= 2 * conditions.options.resend
         };
         let next_hop = self.route.next_hop.filter(|peer| conditions.reaches(*peer) && !conditions.disk_hangs());
         next_hop.is_some_and(|peer| is_sending(peer) || state.source.is_some_and(is_sending))
@@ -190,18 +202,18 @@ impl<M: Hosted> FlowControl<M> {
         self.conditions.commits.end(at);
     }
 
-    /// Chooses a new route to the leader. Call this after a step in which the replica found or lost
-    /// one.
-    pub(super) fn follow(&mut self, state: &State<M>, now: Instant) {
-        self.measure(now);
-        self.route.choose(state, &self.conditions);
+    /// Chooses a new route to the leader. Call this after the replica has found or lost a leader.
+    pub(super) fn on_leader_change(&mut self, state: &State<M>, now: Instant) {
+        self.refresh_conditions(now);
+        self.route.choose_next_hop(state, &self.conditions);
     }
 
-    /// Returns the flow control decisions for a flush step.
-    pub(super) fn flush(&self, state: &State<M>, now: Instant) -> Flow {
+    /// Returns the route, the batch size and the pacing that the replica uses when its flush timer
+    /// fires, that is, when it proposes or forwards the waiting requests.
+    pub(super) fn flush_decisions(&self, state: &State<M>, now: Instant) -> Flow {
         let has_free_slot = matches!(&state.role, Role::Leading(leader) if leader.proposals.len() < self.batches_max);
-        let next_batch = self.batches.wait(now).filter(|_| has_free_slot);
-        let next_round = self.read_rounds.wait(now);
+        let next_batch = self.batches.time_until_next_round(now).filter(|_| has_free_slot);
+        let next_round = self.read_rounds.time_until_next_round(now);
         Flow {
             route: self.route.next_hop,
             batch_bytes: self.capacity.batch_bytes,
@@ -211,21 +223,22 @@ impl<M: Hosted> FlowControl<M> {
         }
     }
 
-    /// Returns a longer [`Options::tail`] if batches overlap and the option has its default value.
-    /// Overlapping batches take more slots, so a short absence would otherwise require a whole
-    /// snapshot.
-    fn longer_tail(&self) -> Option<u64> {
-        let Conditions { options: Options { tail, .. }, links, .. } = &self.conditions;
+    /// Returns how many old log entries to keep for lagging peers, if batches overlap and
+    /// [`Options::tail`] has its default value. Overlapping batches take more slots, so with the
+    /// default, a peer would need a whole snapshot after a short absence.
+    fn longer_log_tail(&self) -> Option<u64> {
+        let LinkAndDiskConditions { options: Options { tail, .. }, links, .. } = &self.conditions;
         let longest = links.values().filter(|link| link.is_connected).map(|link| link.base_round_trip).max();
         let factor = overlap::slots_multiplier(longest?);
         (factor > 1 && *tail == Options::default().tail).then(|| tail * factor)
     }
 
-    /// Records when the leader begins a batch or a read round. Call this after each step.
+    /// Records when the leader begins a batch, or a round of heartbeats that confirms reads. Call
+    /// this after each input that the replica handles.
     pub(super) fn note_rounds(&mut self, state: &State<M>, now: Instant) {
         if let Role::Leading(leader) = &state.role {
-            self.batches.note(leader.next, now);
-            self.read_rounds.note(leader.round, now);
+            self.batches.record_round(leader.next, now);
+            self.read_rounds.record_round(leader.round, now);
         }
     }
 
@@ -238,23 +251,24 @@ impl<M: Hosted> FlowControl<M> {
         vitals: &Vitals,
         now: Instant,
     ) -> Flow {
-        self.measure(now);
+        self.refresh_conditions(now);
         self.idle_ticks = self.idle_ticks.wrapping_add(1);
-        self.are_probes_due |= self.idle_ticks < BUSY_TICKS || self.idle_ticks.is_multiple_of(IDLE_TICKS);
-        self.route.choose(state, &self.conditions);
-        let timeouts = self.estimate(replica, state, admitted);
+        self.are_probes_due |=
+            self.idle_ticks < BUSY_PROBING_TICKS || self.idle_ticks.is_multiple_of(IDLE_PROBE_INTERVAL_TICKS);
+        self.route.choose_next_hop(state, &self.conditions);
+        let timeouts = self.update_estimates(replica, state, admitted);
         let conditions = &self.conditions;
         self.writes_wanted = timeouts.writes_in_flight_max().min(conditions.options.requests_max / 4 * 3);
         let readings = conditions.links.iter().filter(|(peer, _)| conditions.reaches(**peer));
         vitals.set_timeouts(timeouts, readings.filter_map(|(peer, link)| Some((*peer, link.reading()?))).collect());
 
         let mut flow = Flow {
-            requests_below: self.route.due(state, conditions, &timeouts, admitted.bytes),
-            ..self.flush(state, now)
+            requests_below: self.route.due_resends(state, conditions, &timeouts, admitted.bytes),
+            ..self.flush_decisions(state, now)
         };
         flow.awaits_chunk = state.source.is_some_and(|source| {
-            let pause = conditions.options.resend + 4 * conditions.round(source);
-            links::since(conditions.link(source).last_large_byte_at, now) < pause
+            let pause = conditions.options.resend + 4 * conditions.round_time(source);
+            links::time_since(conditions.link(source).last_large_byte_at, now) < pause
         });
         self.outbound.lock().tick(&mut flow, state, conditions, timeouts.backlog);
         if is_leaving_leader(conditions.id, state) {
@@ -263,43 +277,45 @@ impl<M: Hosted> FlowControl<M> {
         Flow { successor: self.next_successor(state, vitals, now).map_or(Successor::Nobody, Successor::Voter), ..flow }
     }
 
-    /// Updates the capacity and the pacing, and returns the current timeouts.
-    fn estimate(&mut self, replica: &Replica<M>, state: &State<M>, admitted: AdmittedWrites) -> Timeouts {
+    /// Recomputes the limits on unanswered writes and the spacing of batches and read rounds, and
+    /// returns the current timeouts.
+    fn update_estimates(&mut self, replica: &Replica<M>, state: &State<M>, admitted: AdmittedWrites) -> Timeouts {
         let conditions = &self.conditions;
         let members = state.executor.configurations(&replica.configurations).at(state.durable.decided);
         self.admitted = admitted;
         self.is_origin =
             admitted.bytes >= self.capacity.budget / 4 * 3 || admitted.writes >= self.capacity.writes_max / 3;
         let measured = match &state.role {
-            Role::Leading(leader) => Capacity::for_leader::<M>(
+            Role::Leading(leader) => WriteCapacity::for_leader::<M>(
                 leader,
                 self.is_origin,
-                self.outbound.lock().peers(false),
+                self.outbound.lock().peers_by_lag(false),
                 members,
                 conditions,
             ),
-            _ => self.route.next_hop.map(|peer| Capacity::for_follower(peer, admitted.bytes, conditions)),
+            _ => self.route.next_hop.map(|peer| WriteCapacity::for_follower(peer, admitted.bytes, conditions)),
         };
-        // Decided values may still be on their way to some nodes, so the backlog falls gradually.
+        // Decided values may still be on their way to some nodes, so lower the estimate of their
+        // transfer time only gradually.
         let draining = self.capacity.backlog.mul_f64(BACKLOG_DECAY).saturating_sub(conditions.options.resend);
-        self.capacity = measured.unwrap_or_else(|| Capacity::leaderless(members, conditions));
+        self.capacity = measured.unwrap_or_else(|| WriteCapacity::leaderless(members, conditions));
         self.capacity.backlog = self.capacity.backlog.max(draining);
-        let Capacity { round, backlog, bandwidth, .. } = self.capacity;
-        let peer = conditions.limiting_peer(members, |peer| conditions.round(peer)).unwrap_or(conditions.id);
+        let WriteCapacity { round, backlog, bandwidth, .. } = self.capacity;
+        let peer = conditions.limiting_peer(members, |peer| conditions.round_time(peer)).unwrap_or(conditions.id);
         let base_round_trip = conditions.link(peer).base_round_trip;
         let window = state.executor.window(&conditions.options);
-        let sync = conditions.round(peer) - base_round_trip;
+        let sync = conditions.round_time(peer) - base_round_trip;
         self.batches.spacing = spacing(base_round_trip, sync, window).filter(|_| !self.has_fixed_pipeline);
         self.batches_max = overlap::batches_max(base_round_trip, sync, self.batches.spacing);
         let to_leader = self.route.next_hop.map_or(Duration::ZERO, |peer| conditions.link(peer).base_round_trip);
         let read_spacing = spacing(base_round_trip.max(to_leader), Duration::ZERO, window);
         self.read_rounds.spacing = read_spacing;
-        self.tail = self.longer_tail();
+        self.tail = self.longer_log_tail();
         Timeouts { election: self.election.tick(state, members, conditions), round, backlog, bandwidth, read_spacing }
     }
 
-    /// Records `message` from `src`. Returns the catch-up window if handling the message may send
-    /// chunks.
+    /// Records `message` from `src`. If the replica may answer it with chunks of the log or of a
+    /// snapshot, returns the limits on those chunks.
     pub(super) fn receive(
         &mut self,
         src: Id,
@@ -307,16 +323,22 @@ impl<M: Hosted> FlowControl<M> {
         state: &State<M>,
         now: Instant,
     ) -> Option<Window> {
-        // A node that catches up completes no request for a while, although its route works.
+        // Entries from the next hop show that the route works. A node that is catching up has no
+        // other evidence, because it completes no request for a while.
         if matches!(message, Message::Decided { .. }) && self.route.next_hop == Some(src) {
-            self.route.answered();
+            self.route.record_answer();
         }
         self.outbound.lock().receive(src, message, state, &self.conditions, now)
     }
 
     /// Records that the replica in `state` has sent `message` to node `dst`, which may be itself.
     /// Returns the current conditions, and the next hop to the leader.
-    pub(super) fn note_sent(&mut self, dst: Id, message: &MessageOf<M>, state: &State<M>) -> (&Conditions, Option<Id>) {
+    pub(super) fn note_sent(
+        &mut self,
+        dst: Id,
+        message: &MessageOf<M>,
+        state: &State<M>,
+    ) -> (&LinkAndDiskConditions, Option<Id>) {
         if let Message::Accepted { ballot, slot } = message
             && dst == ballot.node
         {
@@ -339,13 +361,13 @@ impl<M: Hosted> FlowControl<M> {
     }
 
     /// Records that a peer's message has completed a request, which shows that the route works.
-    pub(super) fn answered(&mut self) {
-        self.route.answered();
+    pub(super) fn record_answer(&mut self) {
+        self.route.record_answer();
     }
 
-    /// Records that the replica has set its election timer to the random timeout `drawn`.
-    pub(super) fn start_election_timer(&mut self, drawn: Duration, now: Instant) {
-        self.election.start(drawn, now);
+    /// Records that the replica has set its election timer to the random timeout `random_timeout`.
+    pub(super) fn start_election_timer(&mut self, random_timeout: Duration, now: Instant) {
+        self.election.start(random_timeout, now);
     }
 
     /// Returns how long to postpone the expired election timer, or `None` if it must fire.
@@ -355,13 +377,14 @@ impl<M: Hosted> FlowControl<M> {
         state: &State<M>,
         now: Instant,
     ) -> Option<Duration> {
-        self.measure(now);
+        self.refresh_conditions(now);
         self.election.time_left(replica, state, &self.conditions).map(|left| left.min(self.conditions.options.resend))
     }
 
-    /// Returns the probes to send now. A new role is advertised at once, because a large proposal
-    /// may follow and would delay the probe.
-    pub(super) fn probes(&mut self, state: &State<M>, now: Instant) -> Vec<(Id, Vec<u8>)> {
+    /// Returns the encoded link probes to send now, each with its receiver. A change of this node's
+    /// role is advertised immediately, because a large proposal may follow and would delay a later
+    /// probe.
+    pub(super) fn due_probes(&mut self, state: &State<M>, now: Instant) -> Vec<(Id, Vec<u8>)> {
         let role = match (&state.role, state.following) {
             _ if self.conditions.disk_hangs() => PeerRole::Hanging,
             (Role::Leading(leader), _) => PeerRole::Leader(leader.ballot),
@@ -377,7 +400,7 @@ impl<M: Hosted> FlowControl<M> {
         }
         let load = NodeLoad {
             role,
-            sync: Micros::saturating(self.conditions.sync(self.conditions.id)),
+            sync: Micros::saturating(self.conditions.sync_time(self.conditions.id)),
             budget: self.capacity.budget.try_into().unwrap_or(u32::MAX),
             writes_min: self.capacity.writes_min,
             is_origin: self.is_origin,

@@ -7,16 +7,16 @@
 //! | before a step | `tick`, `receive` | what the replica sends again, and how many chunks |
 //! | after a step | `admits` | which of its messages are useless to a peer now |
 //! | after their commit | `release` | which heartbeats and acknowledgements wait, or are left out |
-//! | during long work | `repeats` | which heartbeats and acknowledgements are repeated |
+//! | during long work | `keepalive_repeats` | which heartbeats and acknowledgements are repeated |
 //!
-//! The model checker's network loses, delays and duplicates any message, so none of this affects
-//! safety. The assertions state the conditions on which progress depends.
+//! None of this affects safety, because the protocol is model-checked with a network that may lose,
+//! delay and duplicate any message. The assertions state the conditions on which progress depends.
 
 use super::catch_up::CatchUpTransfer;
-use super::conditions::Conditions;
-use super::links::since;
+use super::conditions::LinkAndDiskConditions;
+use super::links::time_since;
 use super::overlap::LONG_ROUND_TRIP;
-use super::proposals::Replication;
+use super::proposals::ProposalTracker;
 use super::retry::Retry;
 use crate::MessageOf;
 use crate::machine::{Hosted, sizes};
@@ -34,8 +34,9 @@ use std::time::{Duration, Instant};
 
 /// The longest time for which a heartbeat is held back, to be sent with the next proposal.
 const HEARTBEAT_HOLD_TIME: Duration = Duration::from_millis(2);
-/// For this long after a peer forwards a request, it is informed of decisions as early as possible.
-const FORWARDING_TIME: Duration = Duration::from_secs(1);
+/// For this long after a peer has forwarded a request, the leader informs it of decisions as early
+/// as possible, because one of the peer's clients may be waiting.
+const RECENT_FORWARD_TIME: Duration = Duration::from_secs(1);
 
 type Receivers = SmallVec<[Id; 4]>;
 /// Messages, each with its receivers. The messages for one request fit without a heap allocation.
@@ -44,15 +45,15 @@ pub type Addressed<M> = SmallVec<[(Receivers, MessageOf<M>); 2]>;
 /// What is in flight to one peer.
 #[derive(Default)]
 struct PeerProgress<M: Hosted> {
-    replication: Replication,
+    replication: ProposalTracker,
     transfer: CatchUpTransfer<M>,
     promise: Option<SentPromise>,
     /// Whether the link was disconnected or congested at the last tick.
     is_blocked: bool,
     /// When the peer last forwarded a write.
-    forwarded_write: Option<Instant>,
+    forwarded_write_at: Option<Instant>,
     /// When the peer last forwarded a write or a read.
-    forwarded: Option<Instant>,
+    forwarded_at: Option<Instant>,
     lag: Option<LeaderLag>,
     /// The last heartbeat or acknowledgement that the replica addressed to the peer: its ballot,
     /// the message, and the time.
@@ -62,8 +63,9 @@ struct PeerProgress<M: Hosted> {
     last_ack: Option<((Ballot, u64), Instant)>,
 }
 
-/// Tracks a leader that has decided fewer slots than this node. Usually it has the entries, and the
-/// votes for them are on their way. So it is sent the entries only if it makes no progress.
+/// Tracks a leader that has decided fewer slots than this node. Usually the leader has the missing
+/// entries, and the votes for them are on their way to it. So this node sends it the decided
+/// entries only if the leader makes no progress.
 struct LeaderLag {
     decided: Slot,
     retry: Retry,
@@ -104,11 +106,12 @@ pub(crate) struct Outbound<M: Hosted> {
     /// The last heartbeat. Heartbeats are the same for all peers.
     last_heartbeat: Option<LastHeartbeat>,
     /// The heartbeat that is held back, and when it must be sent.
-    held: Option<((Receivers, MessageOf<M>), Instant)>,
+    held_heartbeat: Option<((Receivers, MessageOf<M>), Instant)>,
     /// Whether the last proposal came within [`HEARTBEAT_HOLD_TIME`] of a heartbeat.
     is_busy: bool,
-    /// Whether all further messages are suppressed. A stopping node takes a last step only to save
-    /// its state, and may be fenced.
+    /// Whether all further messages to peers are suppressed. This is set when the node stops: its
+    /// replica then runs once more only to save its state, even if the node is fenced and must send
+    /// nothing.
     pub(crate) is_closed: bool,
 }
 
@@ -122,22 +125,30 @@ impl<M: Hosted> Outbound<M> {
         self.peers.clear();
     }
 
-    /// Forgets what was sent in ballots other than the one that the replica is now `following`.
-    pub(crate) fn follow(&mut self, following: Option<Ballot>) {
+    /// Forgets the proposals in flight, and the last heartbeats and acknowledgements of ballots
+    /// other than `following`. Call this when the replica follows a new leader, or none.
+    pub(crate) fn on_leader_change(&mut self, following: Option<Ballot>) {
         for peer in self.peers.values_mut() {
-            peer.replication = Replication::default();
+            peer.replication = ProposalTracker::default();
             peer.last_heartbeat_or_ack.take_if(|(ballot, ..)| Some(*ballot) != following);
         }
     }
 
     /// Returns the peers that are catching up if `are_behind` is true, and otherwise all other
     /// peers.
-    pub(super) fn peers(&self, are_behind: bool) -> impl Iterator<Item = Id> + Clone {
+    pub(super) fn peers_by_lag(&self, are_behind: bool) -> impl Iterator<Item = Id> + Clone {
         self.peers.iter().filter(move |(_, it)| it.transfer.is_behind() == are_behind).map(|(peer, _)| *peer)
     }
 
-    /// Adds the repeats that are due to the `flow` of a resend tick.
-    pub(super) fn tick(&mut self, flow: &mut Flow, state: &State<M>, conditions: &Conditions, backlog: Duration) {
+    /// Determines which unanswered messages are due to be sent again, and records the due proposals
+    /// in `flow`. Call this on each resend tick.
+    pub(super) fn tick(
+        &mut self,
+        flow: &mut Flow,
+        state: &State<M>,
+        conditions: &LinkAndDiskConditions,
+        backlog: Duration,
+    ) {
         for (peer, progress) in &mut self.peers {
             progress.is_blocked = !conditions.link(*peer).is_connected || conditions.is_congested(*peer, backlog);
             progress.transfer.tick(conditions);
@@ -152,20 +163,23 @@ impl<M: Hosted> Outbound<M> {
                 && flow.proposals.is_none()
                 && progress.accepts_proposals()
             {
-                flow.proposals = progress.replication.due(*peer, leader, conditions);
+                flow.proposals = progress.replication.due_proposals(*peer, leader, conditions);
             }
         }
-        assert!(flow.proposals.is_none_or(|due| self.peers[&due.voter].accepts_proposals()), "no repeat is withheld");
+        assert!(
+            flow.proposals.is_none_or(|due| self.peers[&due.voter].accepts_proposals()),
+            "proposals must be repeated only to a voter that accepts proposals"
+        );
     }
 
-    /// Records `message` from `src`. Returns the catch-up window if handling the message may send
-    /// chunks.
+    /// Records `message` from `src`. If the replica may answer it with chunks of the log or of a
+    /// snapshot, returns the limits on those chunks.
     pub(super) fn receive(
         &mut self,
         src: Id,
         message: &MessageOf<M>,
         state: &State<M>,
-        conditions: &Conditions,
+        conditions: &LinkAndDiskConditions,
         now: Instant,
     ) -> Option<Window> {
         let (from, arrived) = match message {
@@ -182,13 +196,13 @@ impl<M: Hosted> Outbound<M> {
             Message::Forward { .. } | Message::ReadIndex { .. } if src != conditions.id => {
                 let peer = self.peers.entry(src).or_default();
                 let write = matches!(message, Message::Forward { .. }).then_some(conditions.now);
-                peer.forwarded = Some(now);
-                peer.forwarded_write = write.or(peer.forwarded_write);
+                peer.forwarded_at = Some(now);
+                peer.forwarded_write_at = write.or(peer.forwarded_write_at);
                 return None;
             }
             _ => return None,
         };
-        Some(self.peers.entry(src).or_default().transfer.open(src, from, arrived, conditions))
+        Some(self.peers.entry(src).or_default().transfer.next_window(src, from, arrived, conditions))
     }
 
     /// Whether to send `message`, which the replica in `state` has just addressed to `dst`. With
@@ -198,7 +212,7 @@ impl<M: Hosted> Outbound<M> {
         dst: Id,
         message: &MessageOf<M>,
         state: &State<M>,
-        measured: Option<(&Conditions, Option<Id>)>,
+        measured: Option<(&LinkAndDiskConditions, Option<Id>)>,
     ) -> bool {
         let Some((conditions, next_hop)) = measured.filter(|_| !self.is_closed) else { return !self.is_closed };
         assert!(
@@ -211,11 +225,12 @@ impl<M: Hosted> Outbound<M> {
                 peer.replication.withhold(*slot);
                 return false;
             }
-            // This is the leader's own vote. Releases that send no probes cannot use it.
+            // The leader is sending its own vote to a follower, which lets the follower learn the
+            // decision sooner. Old releases, which send no probes, cannot use it.
             Message::Accepted { ballot, .. } if dst != ballot.node => {
                 let link = conditions.link(dst);
-                let idle = since(peer.forwarded_write, conditions.now);
-                let helps = link.base_round_trip >= LONG_ROUND_TRIP || idle < FORWARDING_TIME;
+                let idle = time_since(peer.forwarded_write_at, conditions.now);
+                let helps = link.base_round_trip >= LONG_ROUND_TRIP || idle < RECENT_FORWARD_TIME;
                 return helps && link.probe().is_some() && peer.accepts_proposals();
             }
             Message::Promise { ballot, votes, .. } if !votes.is_empty() => match &mut peer.promise {
@@ -226,17 +241,19 @@ impl<M: Hosted> Outbound<M> {
                     *promise = Some(SentPromise { ballot: *ballot, bytes, retry, is_due: false });
                 }
             },
-            // A follower catches up from one node: the sender of its snapshot, else its leader.
+            // A follower fetches from only one node: the node that is sending it a snapshot, or
+            // else its leader.
             Message::Fetch { .. } if state.following.is_some_and(|leader| next_hop == Some(leader.node)) => {
                 let is_sending = state.stalled < conditions.options.source_patience;
                 return state.source.filter(|it| is_sending && conditions.reaches(*it)).or(next_hop) == Some(dst);
             }
-            _ => peer.transfer.sent(dst, message, state.durable.decided, conditions),
+            _ => peer.transfer.record_sent(dst, message, state.durable.decided, conditions),
         }
         true
     }
 
-    /// Returns those of `messages` that are to be sent at `now`, preceded by any held heartbeat.
+    /// Returns those of `messages` that are to be sent at `now`, preceded by any heartbeat that was
+    /// held back earlier.
     pub(crate) fn release(&mut self, messages: Addressed<M>, now: Instant) -> Addressed<M> {
         for (to, message) in &messages {
             if let Message::Heartbeat { ballot, .. } | Message::HeartbeatAck { ballot, .. } = *message {
@@ -250,7 +267,7 @@ impl<M: Hosted> Outbound<M> {
 
     /// Returns the last heartbeat or acknowledgement for each peer, if its age is within `ages`.
     /// See `keepalive.rs`.
-    pub(crate) fn repeats(&mut self, ages: Range<Duration>, now: Instant) -> Addressed<M> {
+    pub(crate) fn keepalive_repeats(&mut self, ages: Range<Duration>, now: Instant) -> Addressed<M> {
         let last = self.peers.iter().filter_map(|(peer, it)| Some((*peer, it.last_heartbeat_or_ack.as_ref()?)));
         let due = last.filter(|(_, (.., at))| ages.contains(&(now - *at)));
         self.pace(due.map(|(peer, (_, message, _))| (smallvec![peer], message.clone())).collect(), now)
@@ -275,7 +292,7 @@ impl<M: Hosted> Outbound<M> {
                         .is_some_and(|last| last.ballot == ballot && last.round == round && last.decided < decided);
                     may_wait = only_announces_decision
                         && self.is_busy
-                        && self.peers.values().all(|peer| since(peer.forwarded, now) >= FORWARDING_TIME);
+                        && self.peers.values().all(|peer| time_since(peer.forwarded_at, now) >= RECENT_FORWARD_TIME);
                 }
                 Message::HeartbeatAck { ballot, round } => to.retain(|peer| {
                     let last = &mut self.peers.entry(*peer).or_default().last_ack;
@@ -286,21 +303,26 @@ impl<M: Hosted> Outbound<M> {
             }
             !to.is_empty()
         });
-        if may_wait && messages.len() == 1 && self.held.is_none() {
-            self.held = messages.pop().map(|heartbeat| (heartbeat, now + HEARTBEAT_HOLD_TIME));
-        } else if let Some((heartbeat, ..)) = self.held.take_if(|(_, until)| !messages.is_empty() || *until <= now) {
+        if may_wait && messages.len() == 1 && self.held_heartbeat.is_none() {
+            self.held_heartbeat = messages.pop().map(|heartbeat| (heartbeat, now + HEARTBEAT_HOLD_TIME));
+        } else if let Some((heartbeat, ..)) =
+            self.held_heartbeat.take_if(|(_, until)| !messages.is_empty() || *until <= now)
+        {
             messages.insert(0, heartbeat);
         }
-        if let Some(((_, held), until)) = &self.held {
-            assert!(matches!(held, Message::Heartbeat { .. }) && now < *until, "only a heartbeat waits, and briefly");
-            assert!(messages.is_empty(), "nothing overtakes it");
+        if let Some(((_, held_heartbeat), until)) = &self.held_heartbeat {
+            assert!(
+                matches!(held_heartbeat, Message::Heartbeat { .. }) && now < *until,
+                "only a heartbeat may be held back, and only until its deadline"
+            );
+            assert!(messages.is_empty(), "no message may overtake the heartbeat that is held back");
         }
         messages
     }
 
     /// Returns when the held heartbeat must be sent, if there is one.
     pub(crate) fn held_until(&self) -> Option<Instant> {
-        self.held.as_ref().map(|(_, until)| *until)
+        self.held_heartbeat.as_ref().map(|(_, until)| *until)
     }
 }
 
@@ -313,33 +335,36 @@ mod tests {
 
     /// Releases each message to its peer at its time in milliseconds. Returns how many messages are
     /// sent each time.
-    fn leaving<const N: usize>(outbound: &mut Outbound<Kv>, sent: [(u64, usize, MessageOf<Kv>); N]) -> [usize; N] {
+    fn sent_counts<const N: usize>(outbound: &mut Outbound<Kv>, sent: [(u64, usize, MessageOf<Kv>); N]) -> [usize; N] {
         let begin = now();
         sent.map(|(ms, peer, message)| {
             outbound.release(smallvec![(smallvec![peer.into()], message)], begin + Duration::from_millis(ms)).len()
         })
     }
 
-    fn new() -> (Outbound<Kv>, Ballot) {
+    fn paced_outbound() -> (Outbound<Kv>, Ballot) {
         (Outbound { ack_pause: Some(Duration::from_millis(10)), ..Outbound::default() }, Ballot::default())
     }
 
     #[test]
     fn an_acknowledgement_is_sent_if_it_is_new_or_the_last_one_is_old() {
-        let (mut outbound, ballot) = new();
+        let (mut outbound, ballot) = paced_outbound();
         let ack = |ms, round| (ms, 1, Message::HeartbeatAck { ballot, round });
-        assert_eq!(leaving(&mut outbound, [ack(0, 1), ack(1, 1), ack(2, 2), ack(11, 2), ack(12, 2)]), [1, 0, 1, 0, 1]);
+        assert_eq!(
+            sent_counts(&mut outbound, [ack(0, 1), ack(1, 1), ack(2, 2), ack(11, 2), ack(12, 2)]),
+            [1, 0, 1, 0, 1]
+        );
     }
 
     #[test]
     fn a_heartbeat_is_held_only_if_it_announces_a_decision_between_close_proposals() {
-        let (mut outbound, ballot) = new();
+        let (mut outbound, ballot) = paced_outbound();
         let beat = |ms, decided, round| (ms, 1, Message::Heartbeat { ballot, decided, round });
         let accept = |ms, slot| (ms, 1, Message::Accept { ballot, slot, entry: Entry::Noop });
         let busy = || [beat(0, 1, 0), accept(1, 1), beat(2, 2, 0), accept(3, 2), beat(4, 3, 1)];
-        assert_eq!(leaving(&mut outbound, busy()), [1, 1, 0, 2, 1], "a read round is sent at once");
-        assert_eq!(leaving(&mut outbound, [accept(50, 3), beat(51, 4, 1)]), [1, 1]);
-        outbound.peers.entry(1.into()).or_default().forwarded = Some(now());
-        assert_eq!(leaving(&mut outbound, busy()), [1; 5]);
+        assert_eq!(sent_counts(&mut outbound, busy()), [1, 1, 0, 2, 1], "a read round is sent at once");
+        assert_eq!(sent_counts(&mut outbound, [accept(50, 3), beat(51, 4, 1)]), [1, 1]);
+        outbound.peers.entry(1.into()).or_default().forwarded_at = Some(now());
+        assert_eq!(sent_counts(&mut outbound, busy()), [1; 5]);
     }
 }

@@ -51,19 +51,20 @@ pub(crate) struct NodeLoad {
     pub(crate) role: PeerRole,
     /// How long the sender's commits take.
     pub(crate) sync: Micros,
-    /// The bytes of unanswered writes that each origin may have.
+    /// The bytes of unanswered client writes that each node may have.
     pub(crate) budget: u32,
-    /// The number of writes that each origin may admit regardless of their size.
+    /// The number of unanswered client writes that each node may have regardless of their size.
     pub(crate) writes_min: u8,
-    /// Whether the sender needs a share of the budget for its own writes.
+    /// Whether the sender's own clients write enough to need a share of the leader's capacity.
     pub(crate) is_origin: bool,
     /// The size of the sender's unanswered writes, in bytes.
     pub(crate) admitted: u32,
-    /// See [`Timeouts`](crate::node::Timeouts).
+    /// The time of one round trip to a quorum, plus one sync.
     pub(crate) round: Micros,
+    /// The transfer time of the values that are in flight.
     pub(crate) backlog: Micros,
     pub(crate) disk: DiskSpeed,
-    /// The most unanswered writes that each origin may have.
+    /// The maximum number of unanswered client writes that each node may have.
     pub(crate) writes_max: u32,
 }
 
@@ -82,7 +83,7 @@ pub(crate) struct Probe {
     pub(crate) large_quiet: Micros,
     /// The bandwidth from the receiver to the sender, in bytes per second.
     pub(crate) bandwidth: u32,
-    /// The utilization of that link, in percent.
+    /// The utilization of the link from the receiver to the sender, in percent.
     pub(crate) utilization: u8,
     pub(crate) is_saturated: bool,
     pub(crate) load: NodeLoad,

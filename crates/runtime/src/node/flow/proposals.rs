@@ -1,6 +1,6 @@
 //! Decides which proposals a leader withholds from a voter, and which it sends again.
 
-use super::conditions::Conditions;
+use super::conditions::LinkAndDiskConditions;
 use super::retry::Retry;
 use paxos_model::machine::Value;
 use paxos_model::replica::ballot::Slot;
@@ -11,8 +11,9 @@ use std::time::Duration;
 
 /// Tracks the proposals of one ballot to one voter.
 #[derive(Default)]
-pub(super) struct Replication {
-    /// The leader awaits the votes in the slots below this one, with this retry state.
+pub(super) struct ProposalTracker {
+    /// The slot below which the leader is waiting for this voter's votes, and the state that
+    /// decides when to repeat those proposals.
     awaited: Option<(Slot, Retry)>,
     /// The first slot whose vote was missing at the last repeat.
     repeated_from: Option<Slot>,
@@ -20,17 +21,17 @@ pub(super) struct Replication {
     withheld: Option<(Slot, Slot)>,
 }
 
-impl Replication {
+impl ProposalTracker {
     pub(super) fn withhold(&mut self, slot: Slot) {
         self.withheld = Some(self.withheld.map_or((slot, slot), |(first, last)| (first.min(slot), last.max(slot))));
     }
 
     /// Returns the proposals to send to `voter` on this tick, if any.
-    pub(super) fn due<C: Value>(
+    pub(super) fn due_proposals<C: Value>(
         &mut self,
         voter: Id,
         leader: &Leader<C>,
-        conditions: &Conditions,
+        conditions: &LinkAndDiskConditions,
     ) -> Option<Proposals> {
         let unvoted = |below: Slot| leader.proposals.range(..below).filter(|(_, it)| !it.votes.contains(&voter));
         if let Some((from, last)) = self.withheld.take() {
@@ -41,14 +42,15 @@ impl Replication {
             && let Some(bytes) = unvoted(*below).map(|(_, it)| it.bytes).reduce(usize::saturating_add)
         {
             return retry.is_due(conditions, bytes, Duration::ZERO).then(|| {
-                // The backoff grows only while repeats have no effect. Otherwise a voter that loses
-                // part of each repeat would get them more and more rarely.
+                // Reset the backoff if the voter has made progress since the last repeat. Otherwise
+                // a voter that loses part of each repeat would get the repeats more and more
+                // rarely.
                 let first = unvoted(*below).next().map(|(slot, _)| *slot);
                 if std::mem::replace(&mut self.repeated_from, first).is_some_and(|before| Some(before) < first) {
                     *retry = Retry::new(voter, conditions);
                 }
-                // Also await the later proposals from now on, so that their repeats need not wait
-                // for these.
+                // From now on, also wait for the votes on the proposals made since. They can then
+                // be repeated without waiting for the votes on the earlier ones.
                 Proposals { voter, from: 0, below: std::mem::replace(below, leader.next) }
             });
         }

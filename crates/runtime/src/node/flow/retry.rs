@@ -6,7 +6,7 @@
 //! timestamps in the peer's probes. So network delay in either direction never causes a repeat. The
 //! backoff doubles, but repeats never stop, because a peer may drop any message.
 
-use super::conditions::Conditions;
+use super::conditions::LinkAndDiskConditions;
 use crate::node::health::timeouts::{ASSUMED_BANDWIDTH, transfer_time};
 use stateright::actor::Id;
 use std::time::{Duration, Instant};
@@ -23,7 +23,7 @@ pub(super) struct Retry {
     peer: Id,
     connection: u64,
     stage: DeliveryStage,
-    /// The longest time that an answer was expected to take since the messages arrived.
+    /// How long the answer may take. Once the messages have arrived at the peer, this only grows.
     timeout: Duration,
     repeats: u32,
 }
@@ -40,20 +40,20 @@ enum DeliveryStage {
 }
 
 impl Retry {
-    /// Starts to track the messages sent to `peer` up to the current step.
-    pub(super) fn new(peer: Id, conditions: &Conditions) -> Retry {
+    /// Starts to track the messages that the replica has sent to `peer` so far.
+    pub(super) fn new(peer: Id, conditions: &LinkAndDiskConditions) -> Retry {
         // The messages may wait for the running commit, and for the next one.
         let stage = DeliveryStage::AwaitingCommit(conditions.commits.completed + 2);
         Retry { peer, connection: conditions.link(peer).connections, stage, timeout: Duration::ZERO, repeats: 0 }
     }
 
     /// Records that the messages are sent again now. The backoff keeps its length.
-    pub(super) fn restart(&mut self, conditions: &Conditions) {
+    pub(super) fn restart(&mut self, conditions: &LinkAndDiskConditions) {
         *self = Retry { repeats: self.repeats, ..Retry::new(self.peer, conditions) };
     }
 
     /// Whether an answer can still be expected: the peer is reachable, and has ignored few repeats.
-    pub(super) fn expects_answer(&self, conditions: &Conditions) -> bool {
+    pub(super) fn expects_answer(&self, conditions: &LinkAndDiskConditions) -> bool {
         self.repeats <= REPEATS_UNTIL_UNRESPONSIVE && conditions.reaches(self.peer)
     }
 
@@ -64,16 +64,17 @@ impl Retry {
 
     /// Returns whether to repeat the messages now. Call this on each tick. `bytes` is their size,
     /// and `answer_time` is the time that the peer needs in addition to its own syncs.
-    pub(super) fn is_due(&mut self, conditions: &Conditions, bytes: usize, answer_time: Duration) -> bool {
+    pub(super) fn is_due(&mut self, conditions: &LinkAndDiskConditions, bytes: usize, answer_time: Duration) -> bool {
         let link = conditions.link(self.peer);
-        let Conditions { commits, now, options, .. } = conditions;
+        let LinkAndDiskConditions { commits, now, options, .. } = conditions;
         if link.is_connected && link.connections != self.connection {
             *self = Retry::new(self.peer, conditions);
             return true;
         }
-        // Without probes, nothing shows when the messages have left the queues.
+        // Without probes, this node cannot tell when the messages have arrived. So the timeout must
+        // also cover their transfer over a slow link.
         let rate = if link.probe().is_some() { PROCESSED_BYTES_PER_SECOND } else { ASSUMED_BANDWIDTH };
-        let expected = options.resend + 3 * conditions.sync(self.peer) + transfer_time(bytes, rate) + answer_time;
+        let expected = options.resend + 3 * conditions.sync_time(self.peer) + transfer_time(bytes, rate) + answer_time;
         self.timeout =
             if matches!(self.stage, DeliveryStage::Arrived(_)) { self.timeout.max(expected) } else { expected };
         let mut waited = Duration::ZERO;

@@ -1,8 +1,8 @@
 //! Chooses the route by which this node's requests reach the leader, and decides when to resend
 //! them.
 
-use super::conditions::{Conditions, IDLE_TICKS};
-use super::links::since;
+use super::conditions::{IDLE_PROBE_INTERVAL_TICKS, LinkAndDiskConditions};
+use super::links::time_since;
 use super::probe::PeerRole;
 use super::retry::Retry;
 use crate::machine::Hosted;
@@ -13,6 +13,7 @@ use paxos_model::replica::ballot::Ballot;
 use paxos_model::replica::client_requests::ReadStage;
 use stateright::actor::Id;
 use std::cmp::Reverse;
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 /// After this many unanswered repeats, the next route is tried. Probes do not reveal every fault:
@@ -22,7 +23,8 @@ const REPEATS_PER_PATH: usize = 2;
 const DETOUR_TIME: Duration = Duration::from_secs(10);
 /// How many rounds a leader may take from a request's arrival to announcing its decision.
 const ANSWER_ROUNDS: u32 = 5;
-/// Caps the backlog that delays a repeat. A request rarely waits behind more bytes than this.
+/// A request is repeated later if values are queued ahead of it. That delay is capped at the
+/// transfer time of this many bytes, because a request rarely waits behind more.
 const BACKLOG_BYTES_MAX: usize = 32 << 20;
 
 /// One way to reach the leader: directly, or through a peer that relays.
@@ -45,33 +47,36 @@ pub(super) struct Route {
     path: Option<LeaderPath>,
     /// The requests below this number were sent by an earlier path, and must be sent again.
     resend_below: u64,
-    /// The node awaits the answers to the requests below this number, with this retry state.
+    /// The request number below which the node is waiting for answers, and the state that decides
+    /// when to repeat those requests.
     awaited: Option<(u64, Retry)>,
     unanswered_repeats: usize,
-    /// The last time at which the best path was not a relay.
+    /// The last time at which the best path led directly to the leader, or no path existed.
     direct_at: Option<Instant>,
-    /// How many of the best paths are skipped, and until when.
+    /// After unanswered repeats: how many of the best-ranked paths to the leader are skipped, and
+    /// until when.
     detour: Option<(usize, Instant)>,
 }
 
-/// Returns the numbers of the requests that were sent but not answered: the lowest, and one more
-/// than the highest.
-fn unanswered<M: Hosted>(state: &State<M>) -> Option<(u64, u64)> {
+/// Returns the smallest range that contains the numbers of all requests that were sent but not
+/// answered.
+fn unanswered_numbers<M: Hosted>(state: &State<M>) -> Option<Range<u64>> {
     let mut writes = state.gateway.writes.iter().filter(|(_, write)| write.handed_on).map(|(number, _)| *number);
     let mut reads =
         state.gateway.reads.iter().filter(|(_, it)| it.stage != ReadStage::Waiting).map(|(number, _)| *number);
     let ends = [writes.next(), writes.next_back(), reads.next(), reads.next_back()].into_iter().flatten();
-    Some((ends.clone().min()?, ends.max()? + 1))
+    Some(ends.clone().min()?..ends.max()? + 1)
 }
 
 impl Route {
     /// Records that the cluster has answered a request or a fetch.
-    pub(super) fn answered(&mut self) {
+    pub(super) fn record_answer(&mut self) {
         self.unanswered_repeats = 0;
     }
 
-    /// Chooses the next hop.
-    pub(super) fn choose<M: Hosted>(&mut self, state: &State<M>, conditions: &Conditions) {
+    /// Chooses the peer to which this node sends its requests: the leader, or a peer that relays to
+    /// it.
+    pub(super) fn choose_next_hop<M: Hosted>(&mut self, state: &State<M>, conditions: &LinkAndDiskConditions) {
         if state.following.is_some_and(|leader| leader.node == conditions.id) {
             *self = Route::default();
             return;
@@ -95,11 +100,12 @@ impl Route {
         if paths.first().is_none_or(is_direct) {
             self.direct_at = Some(conditions.now);
         } else {
-            // Wait a little before using a relay. If the leader has failed, the peers will soon
-            // report that they have lost it too. After a start or an outage, the leader may connect
-            // just after them.
-            let relay_delay = |peer| IDLE_TICKS * conditions.options.resend + 2 * conditions.link(peer).round_trip();
-            paths.retain(|path| since(self.direct_at, conditions.now) > relay_delay(path.peer));
+            // Wait a little before using a peer as a relay, because it may be unnecessary. If the
+            // leader has failed, the peers will soon report that they have lost it too. After a
+            // start or an outage, the leader may connect to this node just after the other peers.
+            let relay_delay =
+                |peer| IDLE_PROBE_INTERVAL_TICKS * conditions.options.resend + 2 * conditions.link(peer).round_trip();
+            paths.retain(|path| time_since(self.direct_at, conditions.now) > relay_delay(path.peer));
             let leader = state.following.map(|leader| (leader.node, conditions.link(leader.node)));
             paths.extend(leader.filter(|(_, link)| link.is_connected).map(|(node, link)| LeaderPath {
                 peer: node,
@@ -116,25 +122,28 @@ impl Route {
             self.path = chosen;
             self.awaited = None;
             self.unanswered_repeats = 0;
-            self.resend_below = unanswered(state).map_or(0, |(_, end)| end);
+            self.resend_below = unanswered_numbers(state).map_or(0, |numbers| numbers.end);
         }
     }
 
     /// Returns the number below which requests must be resent on this tick. `bytes` is the size of
     /// the unanswered writes.
-    pub(super) fn due<M: Hosted>(
+    pub(super) fn due_resends<M: Hosted>(
         &mut self,
         state: &State<M>,
-        conditions: &Conditions,
+        conditions: &LinkAndDiskConditions,
         timeouts: &Timeouts,
         bytes: usize,
     ) -> u64 {
-        let (Some(peer), Some((first, end))) = (self.next_hop, unanswered(state)) else { return 0 };
+        let (Some(peer), Some(Range { start: first, end })) = (self.next_hop, unanswered_numbers(state)) else {
+            return 0;
+        };
         let Some((below, retry)) = self.awaited.as_mut().filter(|(below, _)| first < *below) else {
             self.awaited = Some((end, Retry::new(peer, conditions)));
             return std::mem::take(&mut self.resend_below);
         };
-        // The backlog may date from before the link was measured.
+        // Cap `timeouts.backlog`, the transfer time of the values in flight, because it may have
+        // been estimated before the link was measured.
         let backlog_max =
             conditions.link(peer).bandwidth_out().map_or(Duration::MAX, |rate| transfer_time(BACKLOG_BYTES_MAX, rate));
         if !retry.is_due(conditions, bytes, ANSWER_ROUNDS * timeouts.round + timeouts.backlog.min(backlog_max)) {

@@ -8,18 +8,18 @@ use retry::Retry;
 const TICK: Duration = Duration::from_millis(50);
 
 /// Node 0 and one peer. The peer's probes confirm the probes of node 0 up to the timestamp `echo`.
-struct Pair {
+struct LinkedNodes {
     links: Links,
-    conditions: Conditions,
+    conditions: LinkAndDiskConditions,
     stamp: u64,
     echo: u64,
 }
 
-impl Pair {
-    fn new() -> Pair {
+impl LinkedNodes {
+    fn new() -> LinkedNodes {
         let (options, links, commits, memory) = Default::default();
-        let conditions = Conditions { id: 0.into(), options, now: now(), links, commits, memory };
-        let mut pair = Pair { links: Links::default(), conditions, stamp: 0, echo: 0 };
+        let conditions = LinkAndDiskConditions { id: 0.into(), options, now: now(), links, commits, memory };
+        let mut pair = LinkedNodes { links: Links::default(), conditions, stamp: 0, echo: 0 };
         pair.links.connected(1.into(), true);
         pair.tick(true, true);
         pair
@@ -38,7 +38,7 @@ impl Pair {
     }
 
     /// Runs 200 ticks, and returns those on which `retry` is due.
-    fn repeats(&mut self, retry: &mut Retry, reaches_peer: bool, hears_peer: bool) -> Vec<u32> {
+    fn repeat_ticks(&mut self, retry: &mut Retry, reaches_peer: bool, hears_peer: bool) -> Vec<u32> {
         let is_due = |_: &u32| {
             self.tick(reaches_peer, hears_peer);
             retry.is_due(&self.conditions, 0, Duration::ZERO)
@@ -49,24 +49,24 @@ impl Pair {
 
 #[test]
 fn delay_causes_no_repeat_and_a_new_connection_causes_one() {
-    let mut pair = Pair::new();
+    let mut pair = LinkedNodes::new();
     let mut retry = Retry::new(1.into(), &pair.conditions);
-    assert!(pair.repeats(&mut retry, false, true).is_empty());
-    assert!(pair.repeats(&mut retry, true, false).is_empty());
+    assert!(pair.repeat_ticks(&mut retry, false, true).is_empty());
+    assert!(pair.repeat_ticks(&mut retry, true, false).is_empty());
     pair.links.connected(1.into(), true);
-    assert_eq!(pair.repeats(&mut retry, false, true), [1]);
+    assert_eq!(pair.repeat_ticks(&mut retry, false, true), [1]);
 }
 
 #[test]
 fn an_ignored_message_is_repeated_forever_with_a_growing_backoff() {
-    let mut pair = Pair::new();
+    let mut pair = LinkedNodes::new();
     let mut retry = Retry::new(1.into(), &pair.conditions);
-    assert_eq!(pair.repeats(&mut retry, true, true), [3, 7, 13, 23, 41, 75, 118, 161]);
+    assert_eq!(pair.repeat_ticks(&mut retry, true, true), [3, 7, 13, 23, 41, 75, 118, 161]);
 }
 
 #[test]
 fn no_datagram_overtakes_a_large_message() {
-    let mut pair = Pair::new();
+    let mut pair = LinkedNodes::new();
     assert_eq!(
         [true, false, true].map(|fits| pair.links.should_send_as_datagram(1.into(), fits)),
         [true, false, false]
@@ -79,7 +79,7 @@ fn no_datagram_overtakes_a_large_message() {
 
 #[test]
 fn extreme_values_in_a_probe_cause_no_overflow() {
-    let mut pair = Pair::new();
+    let mut pair = LinkedNodes::new();
     let longest = Micros::saturating(Duration::MAX);
     let load = NodeLoad { sync: longest, round: longest, backlog: longest, budget: u32::MAX, ..NodeLoad::default() };
     for (stamp, echo, bandwidth) in [(0, u64::MAX, 0), (u64::MAX, 0, u32::MAX), (u64::MAX, pair.stamp, 0)] {
@@ -88,14 +88,14 @@ fn extreme_values_in_a_probe_cause_no_overflow() {
         assert!(!pair.links.take_probe(1.into(), &probe[..probe.len() - 1], pair.conditions.now));
         assert!(pair.links.take_probe(1.into(), &probe, pair.conditions.now));
         pair.tick(false, false);
-        assert!(Capacity::for_follower(1.into(), 1 << 30, &pair.conditions).bandwidth > 0);
+        assert!(WriteCapacity::for_follower(1.into(), 1 << 30, &pair.conditions).bandwidth > 0);
     }
 }
 
 #[test]
 fn a_disk_with_a_high_latency_gets_many_bytes_and_one_with_a_low_bandwidth_few() {
     let target = |latency_ms, bandwidth| {
-        let Pair { mut conditions, .. } = Pair::new();
+        let LinkedNodes { mut conditions, .. } = LinkedNodes::new();
         for _ in 0..200 {
             let bytes = conditions.disk_budget_bytes(0.into()).min(32 << 20) / 3;
             conditions.commits.waiting_bytes = bytes;

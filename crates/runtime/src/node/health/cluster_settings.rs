@@ -45,7 +45,7 @@ impl DifferenceLog {
     }
 
     /// Compares the replicated settings with the file, and logs any new difference.
-    pub(crate) fn check(&mut self, common: &Settings, is_embedded: bool) {
+    pub(crate) fn log_if_changed(&mut self, common: &Settings, is_embedded: bool) {
         let differ = differences(common, &self.file);
         if differ == self.logged {
             return;
@@ -96,7 +96,8 @@ pub fn parse(
         if matches!(change, Change::RepliesMax(count) if count < current.latest().replies_max) {
             let current_value = current.latest().replies_max;
             return Err(format!(
-                "{wanted} is {current_value}, and can only be raised: clients may still ask for that many results"
+                "{wanted} is {current_value}, and can only be raised: clients rely on their sessions keeping that \
+                many results for retries"
             ));
         }
         Ok(change)
@@ -134,8 +135,8 @@ mod tests {
             ("replies_max", 5, "only be raised"),
             ("pipeline", 1, "there is no setting"),
         ] {
-            let refused =
-                parse(&BTreeMap::from([(setting.to_owned(), value)]), &settings, 1024).expect_err("it is refused");
+            let refused = parse(&BTreeMap::from([(setting.to_owned(), value)]), &settings, 1024)
+                .expect_err("the setting is invalid");
             assert!(refused.contains(why), "{refused}");
         }
         assert!(parse(&BTreeMap::new(), &settings, 1024).is_err());

@@ -14,15 +14,16 @@ use paxos_model::replica::{Role, State};
 use std::io::{ErrorKind, Write};
 use std::path::Path;
 
-/// The marker file in the data directory. A replaced node has a new directory.
+/// The name of the file in the data directory that marks the node's state as differing from the
+/// majority's. It is never removed: the node's replacement gets a new directory.
 const MARKER_FILE: &str = "state_differs";
 
 /// Returns the error message for a node whose state differs from the majority's at `slot`.
 pub(crate) fn failure_message(slot: Slot) -> String {
     format!(
-        "its state at slot {slot} is not that of a majority, as after a fault of its memory or disk. Replace the \
-         node as one that lost its disk, but keep its data directory: if another member was started from an old copy \
-         of its own, only this node may have some acknowledged writes"
+        "its state at slot {slot} is not that of a majority of the nodes; faulty memory or a faulty disk can cause \
+         this. Replace the node as if it had lost its disk. Keep its data directory, though: if another member was \
+         started from an old copy of that member's data directory, some acknowledged writes may exist only here"
     )
 }
 
@@ -40,23 +41,25 @@ pub(crate) fn write_marker(directory: &Path, slot: Slot) {
 /// Fails if `directory` contains the marker file, because the node must then be replaced.
 pub(crate) fn check(directory: &Path) -> Result<(), Failure> {
     match std::fs::read_to_string(directory.join(MARKER_FILE)) {
-        Ok(why) => Err(Failure::Lost(format!("this node stopped before, because {}", why.trim_end()))),
+        Ok(why) => {
+            Err(Failure::Lost(format!("this node stopped before and must not start again, because {}", why.trim_end())))
+        }
         // Whether there is a data directory at all is checked elsewhere.
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(()),
         Err(error) => Err(Failure::unreadable(format!("{MARKER_FILE} in its data directory"), &error, Failure::Lost)),
     }
 }
 
-/// Tracks, at the leader, a state comparison in which no quorum agreed: its slot, and the key after
-/// which the compared range begins. It is kept until a quorum agrees on that range, or another node
-/// leads.
+/// Tracks, at the leader, a comparison of the nodes' states in which no quorum agreed. Holds the
+/// slot of the comparison, and the key after which the compared range begins. The record is kept
+/// until a quorum agrees on that range, or this node stops leading.
 #[derive(Default)]
 pub(crate) struct Disagreement<M: Hosted>(Option<(Slot, Option<SnapshotKeyOf<M>>)>);
 
 impl<M: Hosted> Disagreement<M> {
     /// Updates the record from the leader's latest comparison. Returns the slot of the
     /// disagreement, if any.
-    pub(crate) fn follow(&mut self, state: &State<M>) -> Option<Slot> {
+    pub(crate) fn update(&mut self, state: &State<M>) -> Option<Slot> {
         if !matches!(state.role, Role::Leading(_)) {
             self.0 = None;
             return None;
@@ -66,7 +69,8 @@ impl<M: Hosted> Disagreement<M> {
             Some(true) => _ = self.0.take_if(|(_, after)| *after == comparison.after),
             Some(false) if self.0.as_ref().is_none_or(|(slot, _)| *slot != comparison.slot) => {
                 self.0 = Some((comparison.slot, comparison.after.clone()));
-                let why = "no majority agrees, so no node stops. The state machine may not be deterministic";
+                let why = "no majority has the same state, so no node can be identified as wrong and stopped. \
+                    The state machine may not be deterministic";
                 log_throttle::warn("the states of the nodes differ", "states", why);
             }
             _ => {}

@@ -35,7 +35,7 @@ enum LossReason {
     /// This node was the leader, and did not hear from a quorum for an election timeout.
     NoQuorum,
     /// Another node, or the leader itself, began this higher ballot.
-    Outbid(Ballot),
+    Preempted(Ballot),
     /// This node's store was full, and the replica restarted from it.
     Restarted,
 }
@@ -61,7 +61,8 @@ enum LeadershipEvent {
     Lost(Ballot, LossReason),
     /// There has been no leader for this time, which is longer than an election takes.
     QuorumLost(Duration),
-    /// A leader is found after a quorum was lost this long ago.
+    /// There is a leader again after the quorum was lost. Holds the leader's ballot, and the time
+    /// without a leader.
     QuorumRegained(Ballot, Duration),
     /// The rate limit kept some changes of leadership out of the log. Holds their number, and the
     /// ballot of the current leader if there is one.
@@ -102,13 +103,13 @@ impl LeadershipLog {
     }
 
     /// Records that the replica has restarted from its store.
-    pub(crate) fn restarted(&mut self) {
+    pub(crate) fn record_restart(&mut self) {
         self.restarted = true;
     }
 
     /// Records that this node is fenced at `now`. Time spent fenced does not count as time without
     /// a leader.
-    pub(crate) fn pause(&mut self, now: Instant) {
+    pub(crate) fn record_fenced(&mut self, now: Instant) {
         self.since = now;
     }
 
@@ -124,11 +125,11 @@ impl LeadershipLog {
             self.timeouts = vitals.timeouts();
         }
         if let Some(event) = self.detect_change(view, now) {
-            self.record(event, vitals);
+            self.record_for_console(event, vitals);
             if self.limit.admits(now) {
                 self.log(event);
             }
-        } else if let Some(left_out) = self.limit.left_out(now) {
+        } else if let Some(left_out) = self.limit.take_suppressed_count(now) {
             self.log(LeadershipEvent::Suppressed(left_out, self.following));
         }
         self.restarted = false;
@@ -162,7 +163,7 @@ impl LeadershipLog {
                 let why = if self.restarted {
                     LossReason::Restarted
                 } else if view.promised > before {
-                    self.unlogged_loss = Some(LossReason::Outbid(view.promised));
+                    self.unlogged_loss = Some(LossReason::Preempted(view.promised));
                     return None;
                 } else if before.node == self.id {
                     self.quorum_lost = true;
@@ -195,13 +196,13 @@ impl LeadershipLog {
     }
 
     /// Returns the name of the ballot's owner, for log messages.
-    fn name(&self, ballot: Ballot) -> String {
+    fn owner_name(&self, ballot: Ballot) -> String {
         let node = usize::from(ballot.node);
         if ballot.node == self.id { format!("node {node} (this one)") } else { format!("node {node}") }
     }
 
     /// Records the event for the console's list of recent events.
-    fn record(&self, event: LeadershipEvent, vitals: &Vitals) {
+    fn record_for_console(&self, event: LeadershipEvent, vitals: &Vitals) {
         let elected = |ballot: Ballot| {
             let text = format!("node {} was elected with ballot {ballot}", usize::from(ballot.node));
             vitals.note_event(EventKind::Elected, text);
@@ -227,7 +228,7 @@ impl LeadershipLog {
         match event {
             LeadershipEvent::LeaderFound(ballot, how) => {
                 let leader = usize::from(ballot.node);
-                let name = self.name(ballot);
+                let name = self.owner_name(ballot);
                 let how = match how {
                     LeaderDiscovery::Elected => "leader elected",
                     LeaderDiscovery::Found => "leader found",
@@ -237,8 +238,8 @@ impl LeadershipLog {
             }
             LeadershipEvent::Moved(from, ballot) => {
                 let leader = usize::from(ballot.node);
-                let to = self.name(ballot);
-                let from = self.name(from);
+                let to = self.owner_name(ballot);
+                let from = self.owner_name(from);
                 tracing::info!(
                     this_node,
                     leader,
@@ -253,12 +254,14 @@ impl LeadershipLog {
             ),
             LeadershipEvent::Lost(ballot, why) => {
                 let leader = usize::from(ballot.node);
-                let name = self.name(ballot);
+                let name = self.owner_name(ballot);
                 let reason = match why {
                     LossReason::Silent | LossReason::NoQuorum => {
                         format!("{name} was not heard for an election timeout")
                     }
-                    LossReason::Outbid(higher) => format!("{} began the higher ballot {higher}", self.name(higher)),
+                    LossReason::Preempted(higher) => {
+                        format!("{} began the higher ballot {higher}", self.owner_name(higher))
+                    }
                     LossReason::Restarted => {
                         "this node's store is full, and its replica restarted from its saved state".to_owned()
                     }
@@ -274,16 +277,16 @@ impl LeadershipLog {
             ),
             LeadershipEvent::QuorumRegained(ballot, time) => {
                 let leader = usize::from(ballot.node);
-                let name = self.name(ballot);
+                let name = self.owner_name(ballot);
                 let seconds = time.as_secs();
                 tracing::info!(this_node, leader, %ballot, seconds, "quorum regained after {seconds} s: {name} leads");
             }
             LeadershipEvent::Suppressed(left_out, ballot) => {
-                let leader_name = ballot.map_or("no node".into(), |ballot| self.name(ballot));
+                let leader_name = ballot.map_or("no node".into(), |ballot| self.owner_name(ballot));
                 tracing::warn!(
                     this_node,
                     left_out,
-                    "{left_out} more changes of the leader within a minute: {leader_name} leads"
+                    "{left_out} more changes of the leader in the last minute were not logged; now {leader_name} leads"
                 );
             }
         }
@@ -346,7 +349,7 @@ mod tests {
             events(&failed),
             [
                 LeadershipEvent::LeaderFound(old, LeaderDiscovery::Found),
-                LeadershipEvent::Lost(old, LossReason::Outbid(new))
+                LeadershipEvent::Lost(old, LossReason::Preempted(new))
             ]
         );
     }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 /// The minimum time without a message after which a peer counts as silent. Long election timeouts
 /// raise it.
-const SILENT_TIME: Duration = Duration::from_secs(3);
+const SILENT_TIME_MIN: Duration = Duration::from_secs(3);
 /// How often to check for silent peers.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -29,7 +29,7 @@ pub(crate) struct PeerContact {
 struct PeerActivity {
     heard: Option<Instant>,
     /// When the peer became a member, if that was after this node's start.
-    added: Option<Instant>,
+    added_at: Option<Instant>,
     /// When the peer fell silent, if it has been logged as silent.
     silent: Option<Instant>,
     limit: ChangeLimit,
@@ -42,18 +42,18 @@ impl PeerContact {
         PeerContact {
             node,
             peers: peers.filter(|peer| *peer != node).map(|peer| (peer, PeerActivity::default())).collect(),
-            silent_time: SILENT_TIME.max(2 * election),
+            silent_time: SILENT_TIME_MIN.max(2 * election),
             expects_all_peers_since: None,
             next_check: now,
         }
     }
 
-    /// Watches these peers from now on. A new peer does not count as silent at once, because it may
-    /// not have started yet.
-    pub(crate) fn follow(&mut self, peers: impl Iterator<Item = Id>, now: Instant) {
+    /// Replaces the set of watched peers with `peers`. A new peer does not count as silent
+    /// immediately, because it may not have started yet.
+    pub(crate) fn set_peers(&mut self, peers: impl Iterator<Item = Id>, now: Instant) {
         let mut known = std::mem::take(&mut self.peers);
         let peers = peers.filter(|peer| *peer != self.node);
-        let new = || PeerActivity { added: Some(now), ..PeerActivity::default() };
+        let new = || PeerActivity { added_at: Some(now), ..PeerActivity::default() };
         self.peers = peers.map(|peer| (peer, known.remove(&peer).unwrap_or_else(new))).collect();
     }
 
@@ -63,12 +63,12 @@ impl PeerContact {
     }
 
     /// Returns the peers that are silent although this node expects messages from them.
-    pub(crate) fn missed(&self) -> Vec<Id> {
+    pub(crate) fn silent_peers(&self) -> Vec<Id> {
         self.peers.iter().filter_map(|(id, peer)| peer.silent.map(|_| *id)).collect()
     }
 
     /// Records that a message from `peer` has arrived.
-    pub(crate) fn heard(&mut self, peer: Id, now: Instant) {
+    pub(crate) fn record_message(&mut self, peer: Id, now: Instant) {
         let Some(known) = self.peers.get_mut(&peer) else { return };
         known.heard = Some(now);
         if let Some(since) = known.silent.take()
@@ -81,9 +81,9 @@ impl PeerContact {
         }
     }
 
-    /// Logs the peers that have fallen silent. `expects_all_peers` says whether this node expects messages
-    /// from every live peer; a follower does not, and so cannot detect silence.
-    pub(crate) fn check(&mut self, expects_all_peers: bool, now: Instant) {
+    /// Logs the peers that have fallen silent. `expects_all_peers` says whether this node expects
+    /// messages from every live peer; a follower does not, and so cannot detect silence.
+    pub(crate) fn log_silent_peers(&mut self, expects_all_peers: bool, now: Instant) {
         if !expects_all_peers {
             // A node that does not hear all peers cannot tell which of them are silent.
             if self.expects_all_peers_since.take().is_some() {
@@ -99,7 +99,7 @@ impl PeerContact {
         let this_node = usize::from(self.node);
         for (id, peer) in &mut self.peers {
             let number = usize::from(*id);
-            let heard = peer.heard.or(peer.added).map_or(since, |heard| heard.max(since));
+            let heard = peer.heard.or(peer.added_at).map_or(since, |heard| heard.max(since));
             let silence = now.saturating_duration_since(heard);
             if peer.silent.is_none() && silence >= self.silent_time {
                 peer.silent = Some(heard);
@@ -113,13 +113,14 @@ impl PeerContact {
                     );
                 }
             }
-            if let Some(left_out) = peer.limit.left_out(now) {
+            if let Some(left_out) = peer.limit.take_suppressed_count(now) {
                 let state = if peer.silent.is_some() { "silent" } else { "reachable" };
                 tracing::warn!(
                     this_node,
                     peer = number,
                     left_out,
-                    "node {number} is {state}, after {left_out} more changes of its state within a minute"
+                    "node {number} is {state}; {left_out} more changes between silent and reachable in the last \
+                    minute were not logged"
                 );
             }
         }
@@ -139,24 +140,24 @@ mod tests {
         let silent = |contact: &PeerContact| -> Vec<usize> {
             contact.peers.iter().filter(|(_, peer)| peer.silent.is_some()).map(|(id, _)| usize::from(*id)).collect()
         };
-        contact.check(false, start + 60 * second);
-        assert!(silent(&contact).is_empty(), "a follower cannot tell");
+        contact.log_silent_peers(false, start + 60 * second);
+        assert!(silent(&contact).is_empty(), "a follower cannot detect silent peers");
         let elected_at = start + 100 * second;
-        contact.check(true, elected_at);
-        contact.heard(Id::from(1), elected_at + second);
-        contact.check(true, elected_at + 3 * second);
+        contact.log_silent_peers(true, elected_at);
+        contact.record_message(Id::from(1), elected_at + second);
+        contact.log_silent_peers(true, elected_at + 3 * second);
         assert_eq!(silent(&contact), [2_usize]);
-        contact.heard(Id::from(2), elected_at + 4 * second);
-        contact.heard(Id::from(7), elected_at + 4 * second);
+        contact.record_message(Id::from(2), elected_at + 4 * second);
+        contact.record_message(Id::from(7), elected_at + 4 * second);
         assert!(silent(&contact).is_empty());
-        contact.check(true, elected_at + 5 * second);
+        contact.log_silent_peers(true, elected_at + 5 * second);
         assert_eq!(silent(&contact), [1_usize]);
-        contact.follow([0, 1, 3].map(Id::from).into_iter(), elected_at + 5 * second);
-        contact.check(true, elected_at + 7 * second);
+        contact.set_peers([0, 1, 3].map(Id::from).into_iter(), elected_at + 5 * second);
+        contact.log_silent_peers(true, elected_at + 7 * second);
         assert_eq!(silent(&contact), [1_usize], "node 3 is new");
-        contact.check(true, elected_at + 8 * second);
+        contact.log_silent_peers(true, elected_at + 8 * second);
         assert_eq!(silent(&contact), [1_usize, 3]);
-        contact.check(false, elected_at + 9 * second);
+        contact.log_silent_peers(false, elected_at + 9 * second);
         assert!(silent(&contact).is_empty());
     }
 }

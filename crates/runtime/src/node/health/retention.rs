@@ -5,9 +5,9 @@ use crate::telemetry::log_throttle;
 use serde::{Deserialize, Serialize};
 use std::time::{Duration, Instant};
 
-/// A loss is reported until the dropped revisions are older than the retention, but at most for
-/// this time.
-const REPORT_TIME: Duration = Duration::from_secs(86_400);
+/// A compaction that violated the retention is reported until the dropped revisions would have
+/// expired anyway, but at most for this time.
+const LOSS_REPORT_TIME_MAX: Duration = Duration::from_secs(86_400);
 
 /// A compaction that dropped revisions which the retention should have kept.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,6 +27,7 @@ impl RetentionLoss {
     }
 }
 
+/// Detects compactions that drop revisions which the operator has asked to keep.
 #[derive(Default)]
 pub(crate) struct RetentionMonitor {
     /// The oldest revision that is to stay readable. `None` if no retention is set.
@@ -35,21 +36,24 @@ pub(crate) struct RetentionMonitor {
 }
 
 impl RetentionMonitor {
-    fn covers(&self, revision: i64) -> bool {
+    fn should_keep(&self, revision: i64) -> bool {
         self.oldest.is_some_and(|oldest| oldest <= revision)
     }
 
     /// Records a compaction forced by lack of memory or space. It is a loss if it dropped a
     /// revision that the retention covers.
-    pub(crate) fn note_trim(&mut self, trim: RetentionLoss, now: Instant) {
-        if self.covers(trim.revision) {
+    pub(crate) fn record_forced_compaction(&mut self, trim: RetentionLoss, now: Instant) {
+        if self.should_keep(trim.revision) {
             self.loss = Some((now, trim));
             log_throttle::warn("the retention is not kept", "retention", trim.describe());
         }
     }
 
+    /// Returns the latest compaction that violated the retention, if it is still to be reported.
     pub(crate) fn loss(&self, now: Instant) -> Option<RetentionLoss> {
-        self.loss.filter(|(at, loss)| now < *at + REPORT_TIME && self.covers(loss.revision)).map(|(_, loss)| loss)
+        self.loss
+            .filter(|(at, loss)| now < *at + LOSS_REPORT_TIME_MAX && self.should_keep(loss.revision))
+            .map(|(_, loss)| loss)
     }
 }
 
@@ -65,9 +69,9 @@ mod tests {
             [(None, 5, None), (Some(6), 5, None), (Some(5), 5, Some(trim)), (Some(5), 6, None)]
         {
             let mut retention = RetentionMonitor { oldest: oldest_at_trim, loss: None };
-            retention.note_trim(trim, now);
+            retention.record_forced_compaction(trim, now);
             retention.oldest = Some(oldest_later);
-            assert_eq!([now, now + REPORT_TIME].map(|at| retention.loss(at)), [expected, None]);
+            assert_eq!([now, now + LOSS_REPORT_TIME_MAX].map(|at| retention.loss(at)), [expected, None]);
         }
     }
 }

@@ -43,7 +43,7 @@ impl RoundTrips {
 
     /// Starts a measurement if `message`, which is being sent to `peer`, is a proposal or a
     /// heartbeat.
-    pub(crate) fn sent<M: Hosted>(&self, peer: Id, message: &MessageOf<M>, now: Instant) {
+    pub(crate) fn record_sent<M: Hosted>(&self, peer: Id, message: &MessageOf<M>, now: Instant) {
         let (Message::Accept { ballot, .. } | Message::Heartbeat { ballot, .. }) = *message else { return };
         let mut peers = self.peers.lock();
         let measured = peers.entry(peer).or_default();
@@ -64,7 +64,7 @@ impl RoundTrips {
     }
 
     /// Ends the measurement if `message`, which came from `peer`, is the awaited answer.
-    pub(crate) fn received<M: Hosted>(&self, peer: Id, message: &MessageOf<M>, now: Instant) {
+    pub(crate) fn record_received<M: Hosted>(&self, peer: Id, message: &MessageOf<M>, now: Instant) {
         let (Message::Accepted { ballot, .. } | Message::HeartbeatAck { ballot, .. }) = *message else { return };
         let mut peers = self.peers.lock();
         let Some(measured) = peers.get_mut(&peer) else { return };
@@ -104,13 +104,13 @@ mod tests {
         let ballot = Ballot { round: 1, node: Id::from(0) };
         let awaited = || trips.peers.lock()[&peer].awaited.map(|(_, slot, _)| slot);
         for slot in [5, 6] {
-            trips.sent::<Kv>(peer, &Message::Accept { ballot, slot, entry: Entry::Noop }, now());
+            trips.record_sent::<Kv>(peer, &Message::Accept { ballot, slot, entry: Entry::Noop }, now());
             assert_eq!(awaited(), Some(5));
         }
-        trips.received::<Kv>(peer, &Message::Accepted { ballot, slot: 6 }, now());
+        trips.record_received::<Kv>(peer, &Message::Accepted { ballot, slot: 6 }, now());
         assert_eq!(awaited(), Some(5));
-        trips.received::<Kv>(peer, &Message::Accepted { ballot, slot: 5 }, now());
+        trips.record_received::<Kv>(peer, &Message::Accepted { ballot, slot: 5 }, now());
         assert_eq!(awaited(), None);
-        trips.received::<Kv>(Id::from(2), &Message::Accepted { ballot, slot: 5 }, now());
+        trips.record_received::<Kv>(Id::from(2), &Message::Accepted { ballot, slot: 5 }, now());
     }
 }

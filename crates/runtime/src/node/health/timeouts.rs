@@ -7,18 +7,18 @@ use std::time::Duration;
 
 /// The bandwidth that is assumed until one is measured, in bytes per second: 10 Mbit/s.
 pub(crate) const ASSUMED_BANDWIDTH: u64 = 1_250_000;
-/// The rounds allowed for a request. A write at a follower takes five steps, each of which may wait
-/// for two syncs.
+/// The time allowed for a request, in rounds of one round trip plus one sync. A write at a follower
+/// takes five steps, each of which may wait for two syncs.
 const ROUNDS_PER_REQUEST: u32 = 10;
-/// The writes that a node may have in flight for each second that a round takes, between
-/// `WRITES_MIN` and `WRITES_MAX`. A write takes up to five rounds, so this allows 10,000 writes per
-/// second.
+/// A node's limit on writes in flight is this number times [`Timeouts::round`] in seconds, but
+/// between `WRITES_IN_FLIGHT_MIN` and `WRITES_IN_FLIGHT_MAX`. A write takes up to five rounds, so
+/// this allows 10,000 writes per second.
 const WRITES_PER_ROUND_SECOND: f64 = 50_000.0;
-pub(crate) const WRITES_MIN: usize = 1024;
-const WRITES_MAX: usize = 14 * 1024;
-/// A deadline is extended only if the backlog is at least this long. A shorter backlog cannot be
-/// why a request is late.
-const EXTENSION_MIN: Duration = Duration::from_secs(1);
+pub(crate) const WRITES_IN_FLIGHT_MIN: usize = 1024;
+const WRITES_IN_FLIGHT_MAX: usize = 14 * 1024;
+/// A request's deadline is extended only if the values in flight need at least this long to
+/// transfer. A shorter backlog cannot be why the request is late.
+const BACKLOG_FOR_EXTENSION_MIN: Duration = Duration::from_secs(1);
 
 /// How long a node currently expects its cluster to take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,24 +49,27 @@ impl Timeouts {
         Timeouts { election: options.election.end, round, backlog, bandwidth: ASSUMED_BANDWIDTH, read_spacing: None }
     }
 
-    /// Returns the time that a request of `bytes` bytes may take while there is a leader. Add it to
-    /// a timeout that suits fast links and disks. On those, it is close to zero for a small
-    /// request.
+    /// Returns the time that a request of `bytes` bytes may take while there is a leader. On fast
+    /// links and disks this is close to zero for a small request, so callers add it to a fixed
+    /// minimum timeout.
     pub fn request(&self, bytes: usize) -> Duration {
         // A value travels to the leader, and from there to the followers.
         ROUNDS_PER_REQUEST * self.round + self.backlog + 2 * transfer_time(bytes, self.bandwidth)
     }
 
-    /// Returns the extension for a default deadline that expires now, if any. The request may have
-    /// been ordered behind large values that its node did not know about when the request arrived.
+    /// Returns by how much to extend a request's default deadline that expires now, if at all. The
+    /// request may have been ordered behind large values that its node did not know about when it
+    /// set the deadline.
     pub fn extension(&self) -> Option<Duration> {
-        (self.backlog >= EXTENSION_MIN).then(|| self.request(0).min(Duration::from_millis(TIMEOUT_MS_MAX.into())))
+        (self.backlog >= BACKLOG_FOR_EXTENSION_MIN)
+            .then(|| self.request(0).min(Duration::from_millis(TIMEOUT_MS_MAX.into())))
     }
 
     /// Returns how many writes one node needs in flight to keep the cluster busy. More would only
     /// delay urgent requests.
     pub fn writes_in_flight_max(&self) -> usize {
-        ((self.round.as_secs_f64() * WRITES_PER_ROUND_SECOND) as usize).clamp(WRITES_MIN, WRITES_MAX)
+        ((self.round.as_secs_f64() * WRITES_PER_ROUND_SECOND) as usize)
+            .clamp(WRITES_IN_FLIGHT_MIN, WRITES_IN_FLIGHT_MAX)
     }
 }
 

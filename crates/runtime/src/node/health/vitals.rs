@@ -1,12 +1,12 @@
-//! A node's health measurements for operators: sync times, contact with peers, and recent events.
-//! No guarantee depends on them. They can be read even while the loop or the disk hangs.
+//! A node's health samples, for operators: sync times, contact with peers, and recent events. No
+//! guarantee depends on them. They can be read even while the node loop or the disk hangs.
 
 pub use super::retention::RetentionLoss;
 use super::retention::RetentionMonitor;
 use super::timeouts::Timeouts;
 use crate::machine::{OperationCounts, RequestConstraints};
 use crate::node::driver::timers::now;
-use crate::node::kept_log::NoSnapshot;
+use crate::node::kept_log::SnapshotFailure;
 use crate::node::requests::waiter::WriteQueues;
 use crate::storage::Usage;
 use crate::util::mutex::Mutex;
@@ -35,18 +35,20 @@ const PROBE_HANG_TIME: Duration = Duration::from_millis(800);
 /// A commit that has run for this long is reported as a slow sync before it ends. The limit is
 /// higher than for a probe, because a commit may write a whole snapshot.
 const COMMIT_HANG_TIME: Duration = Duration::from_secs(5);
-/// A disk that has had too few syncs in this time is probed.
-const PROBE_AFTER: Duration = Duration::from_secs(2);
-/// The highest utilization at which a round trip shows the distance rather than the queues.
-const UTILIZATION_MAX: f64 = 0.5;
+/// If a disk has had too few syncs for a median within this time, test writes measure its sync
+/// time.
+const DISK_PROBE_IDLE_TIME: Duration = Duration::from_secs(2);
+/// A link's round trip is reported as the distance to the peer only up to this utilization. On a
+/// busier link, the round trip mostly shows queueing delay.
+const UNCONGESTED_UTILIZATION_MAX: f64 = 0.5;
 const EVENTS_MAX: usize = 32;
 
-/// The health measurements of one node.
+/// The health samples of one node, and other state that its threads publish to each other.
 #[derive(Default)]
 pub struct Vitals {
     measured: Mutex<LockedMeasurements>,
-    /// Every request reads this field and the next several times, so reading them must not take a
-    /// lock.
+    /// The limits that the applied state puts on client requests. Every request reads this field
+    /// and `timeouts` several times, so reading them must not take a lock.
     request_constraints: AtomicCell<RequestConstraints>,
     timeouts: AtomicCell<Timeouts>,
     /// When the node last knew a leader.
@@ -55,7 +57,7 @@ pub struct Vitals {
     /// wake that task on every request.
     pub leader_changed: tokio::sync::Notify,
     /// Why the node cannot take a snapshot, if it cannot.
-    pub no_snapshot: watch::Sender<Option<NoSnapshot>>,
+    pub no_snapshot: watch::Sender<Option<SnapshotFailure>>,
     /// The slot at which this node, as the leader, has found that no quorum has the same state.
     pub disagreement: AtomicCell<Option<Slot>>,
     /// The peers that are silent although this node expects messages from them.
@@ -69,7 +71,7 @@ pub struct Vitals {
 /// The measurements that [`Vitals`] keeps behind its lock.
 #[derive(Default)]
 struct LockedMeasurements {
-    syncs: Samples,
+    syncs: DurationSamples,
     committing_since: Option<Instant>,
     /// When the running disk probe began, and how many syncs it has started.
     probing: Option<(Instant, u32)>,
@@ -83,9 +85,9 @@ struct LockedMeasurements {
     is_too_full_to_vote: bool,
     full_learners: Vec<Id>,
     space: Option<(Usage, Option<Room>)>,
-    round_trips: BTreeMap<(Id, RoundTripKind), Samples>,
+    round_trips: BTreeMap<(Id, RoundTripKind), DurationSamples>,
     loop_sample: LoopSample,
-    /// Samples of the first undecided slot, from [`LAG_TIME`] ago up to now.
+    /// Samples of the first undecided slot, each with its time, from [`LAG_TIME`] ago up to now.
     decided: VecDeque<(Instant, Slot)>,
     events: VecDeque<(Instant, EventKind, String)>,
 }
@@ -109,9 +111,9 @@ pub(crate) struct LoopSample {
 
 /// The latest durations, each with its end time, newest first.
 #[derive(Default)]
-struct Samples(VecDeque<(Instant, Duration)>);
+struct DurationSamples(VecDeque<(Instant, Duration)>);
 
-impl Samples {
+impl DurationSamples {
     fn add(&mut self, begin: Instant, end: Instant) {
         self.0.truncate(SAMPLES_MAX - 1);
         self.0.push_front((end, end.saturating_duration_since(begin)));
@@ -153,7 +155,8 @@ pub struct Contact {
     pub silent: bool,
     pub round_trip_ms: Option<f64>,
     pub heartbeat_ms: Option<f64>,
-    /// `None` for a peer of release 0.3.0 or earlier.
+    /// The measured link to the peer. `None` for a peer of release 0.3.0 or earlier, which sends no
+    /// probes.
     pub link: Option<LinkReading>,
 }
 
@@ -212,18 +215,19 @@ impl Vitals {
         let start = now();
         {
             let mut measured = self.measured.lock();
-            let has_just_failed = measured.failed_probe.as_ref().is_some_and(|(at, _)| *at + PROBE_AFTER > start);
+            let has_just_failed =
+                measured.failed_probe.as_ref().is_some_and(|(at, _)| *at + DISK_PROBE_IDLE_TIME > start);
             if measured.probing.is_some() || has_just_failed {
                 return;
             }
-            if measured.syncs.median(PROBE_AFTER, start).is_some() {
+            if measured.syncs.median(DISK_PROBE_IDLE_TIME, start).is_some() {
                 measured.failed_probe = None;
                 return;
             }
             measured.probing = Some((start, 1));
         }
         let probed = tempfile::tempfile_in(directory).and_then(|file| {
-            let mut syncs = Samples::default();
+            let mut syncs = DurationSamples::default();
             for count in 1..=SAMPLES_MIN as u32 {
                 self.measured.lock().probing = Some((start, count));
                 let begin = now();
@@ -243,7 +247,8 @@ impl Vitals {
         self.request_constraints.store(request_constraints);
     }
 
-    /// Returns the request constraints. They are at least as recent as every answer that was sent.
+    /// Returns the limits that the applied state puts on client requests. They come from a state
+    /// that is at least as recent as every answer that this node has sent.
     pub fn request_constraints(&self) -> RequestConstraints {
         self.request_constraints.load()
     }
@@ -267,7 +272,8 @@ impl Vitals {
         self.measured.lock().is_too_full_to_vote = is_too_full;
     }
 
-    /// Whether the last probe found that the node's unsaved state does not fit on its disk.
+    /// Whether the last check for free space found that the node's unsaved state does not fit on
+    /// its disk.
     pub fn is_too_full_to_vote(&self) -> bool {
         self.measured.lock().is_too_full_to_vote
     }
@@ -303,14 +309,17 @@ impl Vitals {
 
     /// Notes that this node has dropped the history up to `revision` for lack of memory or space.
     pub(crate) fn note_forced_trim(&self, revision: i64, lacked_memory: bool) {
-        self.measured.lock().retention.note_trim(RetentionLoss { revision, lacked_memory }, now());
+        self.measured.lock().retention.record_forced_compaction(RetentionLoss { revision, lacked_memory }, now());
     }
 
+    /// Records whether the data directory has the subdirectory `damaged`, into which a repair moves
+    /// damaged files.
     pub(crate) fn set_files_aside(&self, exist: bool) {
         self.measured.lock().has_files_aside = exist;
     }
 
-    /// Records the result of a scrub, and returns the result of the previous scrub.
+    /// Records the `damage`, if any, that a scrub (a background read of the node's files) has
+    /// found. Returns what the previous scrub found.
     pub(crate) fn set_damage(&self, damage: Option<String>) -> Option<String> {
         std::mem::replace(&mut self.measured.lock().damage, damage)
     }
@@ -339,7 +348,8 @@ impl Vitals {
         events.push_front((now(), kind, text));
     }
 
-    pub(crate) fn publish(&self, loop_sample: LoopSample, now: Instant) {
+    /// Records the node loop's latest measurements.
+    pub(crate) fn record_loop_sample(&self, loop_sample: LoopSample, now: Instant) {
         let mut measured = self.measured.lock();
         measured.decided.push_back((now, loop_sample.decided));
         while measured.decided.get(1).is_some_and(|(at, _)| *at + LAG_TIME <= now) {
@@ -363,8 +373,10 @@ impl Vitals {
             heartbeat_ms: trip_ms((*peer, RoundTripKind::Heartbeat)),
             link: measured.links.get(peer).copied(),
         };
-        let uncongested_links =
-            measured.links.iter().filter(|(_, it)| it.round_trip_ms > 0.0 && it.utilization <= UTILIZATION_MAX);
+        let uncongested_links = measured
+            .links
+            .iter()
+            .filter(|(_, it)| it.round_trip_ms > 0.0 && it.utilization <= UNCONGESTED_UTILIZATION_MAX);
         let earlier = measured.decided.front().filter(|(at, _)| *at + LAG_TIME <= now);
         HealthReading {
             sync_ms: measured.syncs.median(SAMPLE_AGE_MAX, now).max(measured.hung_sync_time(now)).map(in_ms),
@@ -413,7 +425,7 @@ mod tests {
 
     #[test]
     fn one_long_sync_does_not_move_the_median_and_old_ones_do_not_count() {
-        let mut samples = Samples::default();
+        let mut samples = DurationSamples::default();
         let start = now();
         let ms = Duration::from_millis;
         let medians = [900, 1, 2, 200, 200].map(|time| {

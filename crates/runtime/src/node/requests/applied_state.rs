@@ -23,7 +23,7 @@ use paxos_model::replica::executor::Executor;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-enum Published<M: Hosted> {
+enum PublishedState<M: Hosted> {
     /// No state is published. A subscriber must wake the loop to get one.
     Nothing,
     State(Arc<Executor<M>>),
@@ -34,8 +34,9 @@ enum Published<M: Hosted> {
 /// The channel between the loop and the subscribers.
 #[derive(Clone)]
 pub(crate) struct StateChannel<M: Hosted> {
-    published: watch::Sender<Published<M>>,
-    /// Wakes the loop, even if it takes no other input.
+    published: watch::Sender<PublishedState<M>>,
+    /// Wakes the node loop so that it publishes a state, even while the loop accepts no other
+    /// input.
     wake: Notifier,
 }
 
@@ -50,7 +51,7 @@ impl<M: Hosted> StateChannel<M> {
 /// A subscription to the applied state. It slows writes down, so drop it when it is not needed.
 #[doc(hidden)]
 pub struct AppliedStates<M: Hosted> {
-    published: watch::Receiver<Published<M>>,
+    published: watch::Receiver<PublishedState<M>>,
     wake: Notifier,
 }
 
@@ -58,11 +59,11 @@ impl<M: Hosted> AppliedStates<M> {
     /// Returns the current state on the first call. Each later call waits for a change, and returns
     /// the latest state. Fails once the loop has ended. No state is lost if the future is dropped.
     pub async fn next(&mut self) -> Result<Arc<Executor<M>>, Overloaded> {
-        while !matches!(*self.published.borrow(), Published::Closed) && self.published.changed().await.is_ok() {
+        while !matches!(*self.published.borrow(), PublishedState::Closed) && self.published.changed().await.is_ok() {
             match &*self.published.borrow_and_update() {
-                Published::State(state) => return Ok(state.clone()),
-                Published::Nothing => self.wake.ring(),
-                Published::Closed => {}
+                PublishedState::State(state) => return Ok(state.clone()),
+                PublishedState::Nothing => self.wake.ring(),
+                PublishedState::Closed => {}
             }
         }
         Err(Overloaded)
@@ -72,13 +73,14 @@ impl<M: Hosted> AppliedStates<M> {
 /// The loop's end of the channel. Dropping it closes the channel.
 pub(crate) struct StatePublisher<M: Hosted> {
     pub(crate) channel: StateChannel<M>,
-    /// The first unapplied slot of the published state. Two states with the same slot are equal.
+    /// The first unapplied slot of the published state, if there is one. Two states with the same
+    /// slot are equal, so this shows whether the published state is current.
     slot: Option<Slot>,
 }
 
 impl<M: Hosted> StatePublisher<M> {
     pub(crate) fn new(wake: Notifier) -> Self {
-        let channel = StateChannel { published: watch::Sender::new(Published::Nothing), wake };
+        let channel = StateChannel { published: watch::Sender::new(PublishedState::Nothing), wake };
         StatePublisher { channel, slot: None }
     }
 
@@ -93,19 +95,19 @@ impl<M: Hosted> StatePublisher<M> {
             let settings = state.settings.clone();
             self.publish(Executor { applied: state.applied, machine, sessions, settings });
         } else if self.slot.take().is_some() {
-            self.channel.published.send_replace(Published::Nothing);
+            self.channel.published.send_replace(PublishedState::Nothing);
         }
     }
 
     pub(crate) fn publish(&mut self, state: Executor<M>) {
         self.slot = Some(state.applied);
-        self.channel.published.send_replace(Published::State(Arc::new(state)));
+        self.channel.published.send_replace(PublishedState::State(Arc::new(state)));
     }
 }
 
 impl<M: Hosted> Drop for StatePublisher<M> {
     fn drop(&mut self) {
-        self.channel.published.send_replace(Published::Closed);
+        self.channel.published.send_replace(PublishedState::Closed);
     }
 }
 
@@ -115,7 +117,7 @@ mod tests {
     use futures_util::FutureExt;
     use paxos_model::mvcc::Mvcc;
 
-    fn at(applied: Slot) -> Executor<Mvcc> {
+    fn state_at(applied: Slot) -> Executor<Mvcc> {
         Executor { applied, ..Executor::default() }
     }
 
@@ -127,18 +129,18 @@ mod tests {
     #[test]
     fn a_state_is_published_only_for_a_subscriber_and_kept_only_while_it_is_current() {
         let mut publisher = StatePublisher::new(Notifier::default());
-        publisher.update(&at(1));
+        publisher.update(&state_at(1));
         let mut states = publisher.channel.subscribe();
         assert!(next(&mut states).is_none(), "nothing was published without a subscriber");
         assert!(publisher.channel.wake.take(), "the subscriber wakes the loop");
-        publisher.update(&at(1));
+        publisher.update(&state_at(1));
         let first = Arc::downgrade(&next(&mut states).expect("it is published"));
         drop(states);
-        publisher.update(&at(1));
+        publisher.update(&state_at(1));
         let again = next(&mut publisher.channel.subscribe()).map(|state| Arc::as_ptr(&state));
         assert_eq!(again, Some(first.as_ptr()));
         assert!(!publisher.channel.wake.take(), "a current state is read without the loop");
-        publisher.update(&at(2));
+        publisher.update(&state_at(2));
         assert!(first.upgrade().is_none(), "the state that is out of date is freed");
         assert!(next(&mut publisher.channel.subscribe()).is_none());
     }
@@ -148,7 +150,7 @@ mod tests {
         let mut publisher = StatePublisher::new(Notifier::default());
         let mut states = publisher.channel.subscribe();
         for (slots, expected) in [(&[3][..], Some(3)), (&[3], None), (&[4, 900], Some(900)), (&[2], Some(2))] {
-            slots.iter().for_each(|slot| publisher.update(&at(*slot)));
+            slots.iter().for_each(|slot| publisher.update(&state_at(*slot)));
             assert_eq!(next(&mut states).map(|state| state.applied), expected);
         }
         let channel = publisher.channel.clone();

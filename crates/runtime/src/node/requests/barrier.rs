@@ -25,7 +25,7 @@ pub enum Consistency {
     Local,
 }
 
-/// Why a barrier has not passed. A barrier changes nothing, so it may be repeated.
+/// Why a read barrier has failed. A barrier changes nothing, so it may be retried.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BarrierError {
@@ -37,7 +37,8 @@ pub enum BarrierError {
 }
 
 impl<M: Hosted> NodeHandle<M> {
-    /// Starts a read barrier.
+    /// Starts a read barrier. The future completes once this node has applied everything that a
+    /// read with this `consistency` must see, and returns the first unapplied slot at that moment.
     #[doc(hidden)]
     pub fn queue_barrier(
         &self,
@@ -48,7 +49,7 @@ impl<M: Hosted> NodeHandle<M> {
             Consistency::Linearizable => Request::Read(M::probe()),
             Consistency::Local => Request::LocalRead(M::probe()),
         };
-        let answer = self.queue_for((super::waiter::Waiter::Detached, true), request, timeout_ms)?;
+        let answer = self.queue_for(super::waiter::Waiter::Detached, true, request, timeout_ms)?;
         Ok(async move {
             match answer.await {
                 Ok(ClientAnswer::Outcome(Outcome::Answer { applied, .. })) => Ok(applied),
@@ -82,8 +83,8 @@ mod tests {
             (Consistency::Linearizable, ClientAnswer::Full, Err(BarrierError::Full)),
             (Consistency::Local, ClientAnswer::Interrupted, Err(BarrierError::Interrupted)),
         ] {
-            let barrier = node.handle.queue_barrier(consistency, 1000).expect("there is room");
-            let (number, request) = node.asked.try_recv().expect("it is queued");
+            let barrier = node.handle.queue_barrier(consistency, 1000).expect("the queue has space");
+            let (number, request) = node.asked.try_recv().expect("the barrier's read is queued");
             assert_eq!(matches!(request, Request::Read(_)), consistency == Consistency::Linearizable);
             node.answer(number, answer);
             assert_eq!(barrier.now_or_never(), Some(expected));

@@ -1,4 +1,5 @@
-//! Sends delegated lease renewals to the leader, and returns their outcomes. The rules are in
+//! Sends lease renewals directly to the leader, which submits them on this node's behalf, and
+//! returns their outcomes. This is called *delegation*. The rules are in
 //! [`paxos_model::mvcc::delegation`].
 //!
 //! The request and the outcome both overtake the messages queued for the peer, because that queue
@@ -19,16 +20,17 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// The timeout of a delegation on fast links and disks.
-const TIMEOUT_MS: u32 = 3000;
+/// The timeout of a lease renewal that is delegated to the leader, on fast links and disks.
+const DELEGATION_TIMEOUT_MS: u32 = 3000;
 
 /// An operation's ID in its client's session, and the sequence number below which the client has
 /// acknowledged all replies.
-type InSession = Option<(OperationId, u64)>;
+type SessionPosition = Option<(OperationId, u64)>;
 
 type PendingDelegations<R> = Delegations<oneshot::Sender<Option<R>>>;
 
-/// Sends delegations, and tracks those that await an outcome.
+/// Sends the lease renewals that this node delegates to the leader, and tracks those that await an
+/// outcome.
 pub(crate) struct Delegator<M: Hosted> {
     /// A weak reference, because a handle may outlive its node, whose connections must then close.
     peers: Weak<dyn Peers<M>>,
@@ -38,9 +40,9 @@ pub(crate) struct Delegator<M: Hosted> {
 }
 
 /// Removes a pending delegation when its future completes or is dropped.
-struct EndOnDrop<'a, M: Hosted>(&'a Delegator<M>, Ticket);
+struct PendingDelegationGuard<'a, M: Hosted>(&'a Delegator<M>, Ticket);
 
-impl<M: Hosted> Drop for EndOnDrop<'_, M> {
+impl<M: Hosted> Drop for PendingDelegationGuard<'_, M> {
     fn drop(&mut self) {
         self.0.waiting.lock().end(self.1);
     }
@@ -59,7 +61,8 @@ impl<M: Hosted> Delegator<M> {
 }
 
 impl<M: Hosted> NodeHandle<M> {
-    /// Whether this node has applied less than its leader had when it sent the latest outcome.
+    /// Whether this node has applied fewer slots than the leader had when it last answered a
+    /// delegated lease renewal.
     #[doc(hidden)]
     pub fn is_behind_leader(&self) -> bool {
         self.status.borrow().applied < self.delegator.leader_applied.load(Relaxed)
@@ -71,21 +74,22 @@ impl<M: Hosted> NodeHandle<M> {
     pub fn delegate(
         &self,
         leader: Id,
-        session: InSession,
+        session: SessionPosition,
         command: M::Command,
     ) -> Option<impl Future<Output = Option<M::Reply>> + Send> {
         let (waiter, reply) = oneshot::channel();
         let delegator = &*self.delegator;
         let ticket = delegator.waiting.lock().begin(waiter);
-        let end = EndOnDrop(delegator, ticket);
+        let end = PendingDelegationGuard(delegator, ticket);
         delegator.send(leader, Delegation::Request { ticket, session, command }).then_some(async move {
             let _end = end;
-            let time = Duration::from_millis(self.timeouts().extend_ms(TIMEOUT_MS).into());
+            let time = Duration::from_millis(self.timeouts().extend_ms(DELEGATION_TIMEOUT_MS).into());
             tokio::time::timeout(time, reply).await.ok()?.ok()?
         })
     }
 
-    /// Handles the request or the outcome of a delegation from node `src`.
+    /// Handles a message from node `src` about a delegated lease renewal: either a request to
+    /// submit the renewal here, or the outcome of a renewal that this node has delegated.
     pub(crate) fn take_delegation(&self, src: Id, delegation: Delegation<M::Command, M::Reply>) {
         match delegation {
             Delegation::Request { ticket, session, command } => {
@@ -102,8 +106,9 @@ impl<M: Hosted> NodeHandle<M> {
 
     /// Submits a delegated `request` at this node, and sends the outcome to `origin`.
     fn submit_for_origin(&self, origin: Id, ticket: Ticket, request: crate::RequestOf<M>) {
-        // The loop's queues bound the number of tasks.
-        let Ok(answer) = self.request(request, self.timeouts().extend_ms(TIMEOUT_MS)) else {
+        // Each accepted request spawns a task below. Their number is bounded, because the loop
+        // refuses requests when its queues are full.
+        let Ok(answer) = self.request(request, self.timeouts().extend_ms(DELEGATION_TIMEOUT_MS)) else {
             return count_dropped("inputs_full");
         };
         let delegator = self.delegator.clone();

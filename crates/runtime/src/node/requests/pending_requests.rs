@@ -34,25 +34,26 @@ const QUEUED_BYTES_MAX: usize = 64 << 20;
 /// Admission pauses while admitted, unanswered writes take at least this many bytes, however fast
 /// the links are. Further writes stay queued.
 const ADMITTED_BYTES_MAX: usize = 32 << 20;
-/// The node counts as overloaded while its recent refusals exceed its admissions by at least this
-/// number.
-const OVERLOAD_REFUSALS: usize = 16;
-/// How long a write may wait for admission while the node is overloaded.
-const OVERLOAD_TIME: Duration = Duration::from_secs(2);
-/// The node also counts as overloaded if writes wait this long in a growing queue. Large writes
-/// have long deadlines, so by the time they were refused, the queue would last far longer than the
-/// overload.
+/// The node counts as overloaded while the writes that it has recently refused outnumber those that
+/// it has passed to the replica by at least this many.
+const OVERLOAD_REFUSALS_MIN: usize = 16;
+/// While the node is overloaded, a write is refused if it has waited this long in the queue.
+const OVERLOAD_WAIT_MAX: Duration = Duration::from_secs(2);
+/// The node also counts as overloaded if writes wait this long in a growing queue. Counting
+/// refusals alone would be too slow for large writes: they have long deadlines, so before the first
+/// is refused, the queue would grow so long that it outlasts the overload by far.
 const LONG_WAIT_TIME: Duration = Duration::from_secs(8);
 /// A write whose client has given up is admitted only if it has been queued for less than this
 /// time.
-const ABANDONED_TIME: Duration = Duration::from_millis(500);
-/// The maximum size of an urgent request.
+const ABANDONED_WAIT_MAX: Duration = Duration::from_millis(500);
+/// The maximum size of an urgent request: a read, lease renewal or administrative operation, which
+/// bypasses the queue of ordinary writes.
 const URGENT_BYTES_MAX: usize = 64 << 10;
 
 /// Returns how many refusals or admissions a write of `bytes` bytes counts as. Large writes are
 /// few, so counting each only once would detect the start and the end of an overload too late.
-fn weight(bytes: usize) -> usize {
-    (bytes / URGENT_BYTES_MAX).clamp(1, OVERLOAD_REFUSALS / 2)
+fn overload_weight(bytes: usize) -> usize {
+    (bytes / URGENT_BYTES_MAX).clamp(1, OVERLOAD_REFUSALS_MIN / 2)
 }
 
 /// Whether `request` is admitted even under overload: a read, a lease renewal, or an administrative
@@ -78,12 +79,14 @@ pub enum ClientAnswer<M: Hosted = Kv> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Overloaded;
 
-/// The admitted, unanswered writes that are not urgent.
+/// Totals of the ordinary writes that were passed to the replica and are not answered yet. Urgent
+/// requests, such as lease renewals, do not count.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct AdmittedWrites {
     pub(crate) writes: usize,
     pub(crate) bytes: usize,
-    /// The size of the largest write admitted since the previous largest one ended.
+    /// The size of one large write among them, in bytes: the largest that was passed to the replica
+    /// since the previously recorded one was answered.
     pub(crate) largest: usize,
 }
 
@@ -92,11 +95,12 @@ pub(crate) struct AdmittedWrites {
 struct PendingRequest<M: Hosted> {
     client: oneshot::Sender<ClientAnswer<M>>,
     deadline: Instant,
-    /// When the request began to wait. `None` for an urgent request.
+    /// When an ordinary write began to wait in the queues. `None` for an urgent request, such as a
+    /// read.
     queued_at: Option<Instant>,
     bytes: usize,
     waiter: Waiter,
-    /// Whether the request waited at least [`ABANDONED_TIME`] for its admission.
+    /// Whether the request waited at least [`ABANDONED_WAIT_MAX`] for its admission.
     has_waited_long: bool,
     /// When the request was passed to the replica. If `None`, it was certainly not executed.
     admitted_at: Option<Instant>,
@@ -115,7 +119,8 @@ impl<M: Hosted> Default for PendingRequests<M> {
     }
 }
 
-/// An admitted write. Writes are ordered by size, and then by number.
+/// Identifies the largest write that was passed to the replica. Values compare by size, and then by
+/// request number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct LargestWrite {
     bytes: usize,
@@ -125,7 +130,7 @@ struct LargestWrite {
 #[derive(Debug, Default)]
 struct RequestTable<M: Hosted> {
     /// The number of the latest request.
-    latest: u64,
+    latest_number: u64,
     waiting: BTreeMap<u64, PendingRequest<M>>,
     /// When this table must answer each request itself, if the replica has not.
     due: BTreeSet<(Instant, u64)>,
@@ -133,24 +138,26 @@ struct RequestTable<M: Hosted> {
     /// memory until the loop takes them out.
     answered_in_queue: BTreeMap<u64, usize>,
     queued_bytes: usize,
-    /// The size of the admitted, unanswered writes. This field and the next exclude urgent
-    /// requests.
+    /// The size of the ordinary writes that were passed to the replica and are not answered yet.
+    /// Urgent requests count neither here nor in `admitted_writes`.
     admitted_bytes: usize,
     admitted_writes: usize,
-    /// The largest write admitted since the previous largest one ended.
+    /// The largest write that was passed to the replica since the previously recorded one was
+    /// answered.
     largest: LargestWrite,
     /// Recent writes that timed out in the queue, minus those admitted.
     refusals: usize,
-    /// The size of the queue when writes began to wait for longer than [`OVERLOAD_TIME`].
+    /// The size of the queue when writes began to wait for longer than [`OVERLOAD_WAIT_MAX`].
     bytes_at_first_long_wait: Option<usize>,
-    /// The peak size of the queue since then, and when it was reached.
+    /// The peak size of the queue, in bytes, since writes began to wait for longer than
+    /// [`OVERLOAD_WAIT_MAX`], and when that peak was reached.
     queue_peak: Option<(usize, Instant)>,
     /// The expected duration of a request when the cluster has no backlog.
     request_time: Duration,
     /// Whether a non-urgent write has completed since the last tick.
     has_written: bool,
-    /// When this node's requests last advanced: see
-    /// [`SlidingDeadline`](super::waiter::SlidingDeadline).
+    /// When this node last completed a write or received entries. Each
+    /// [`SlidingDeadline`](super::waiter::SlidingDeadline) counts from this time.
     advanced_at: Option<Instant>,
     /// The bytes in the [`WriteQueues`] at the last tick.
     api_queue_bytes: usize,
@@ -167,36 +174,39 @@ impl<M: Hosted> PendingRequest<M> {
         self.waiter != Waiter::Detached && self.client.is_closed()
     }
 
-    /// Returns the bytes that the request counts against the budget while it is admitted.
-    fn cost(&self) -> usize {
+    /// Returns how many bytes the request adds to `admitted_bytes` while the replica has it. An
+    /// urgent request adds none.
+    fn budgeted_bytes(&self) -> usize {
         self.queued_at.map_or(0, |_| self.bytes)
     }
 }
 
 impl<M: Hosted> RequestTable<M> {
     fn count_refusals(&mut self, count: usize) {
-        // Writes are admitted in bursts, and one burst must not end the overload.
-        self.refusals = (self.refusals + count).min(2 * (OVERLOAD_REFUSALS + self.admitted_writes));
+        // Each admitted write lowers this count, and writes are admitted in bursts. So the cap is
+        // high enough that one burst does not end the overload.
+        self.refusals = (self.refusals + count).min(2 * (OVERLOAD_REFUSALS_MIN + self.admitted_writes));
     }
 
-    /// Detects an overload from the time that a newly admitted write has `waited`. After a burst,
-    /// the queue shrinks. With clients that wait for each answer, it keeps its size. Only under
-    /// overload does it double and keep growing.
-    fn note_wait(&mut self, waited: Duration, queued_bytes: usize, now: Instant) {
-        self.queue_peak.take_if(|(bytes, _)| queued_bytes >= *bytes || waited <= OVERLOAD_TIME);
+    /// Checks for an overload, given how long a newly admitted write has `waited`. A long wait
+    /// alone is no proof: after a burst the queue shrinks, and with clients that wait for each
+    /// answer it keeps its size. Only under overload does the queue double and keep growing.
+    fn detect_overload(&mut self, waited: Duration, queued_bytes: usize, now: Instant) {
+        self.queue_peak.take_if(|(bytes, _)| queued_bytes >= *bytes || waited <= OVERLOAD_WAIT_MAX);
         let (_, peak_at) = *self.queue_peak.get_or_insert((queued_bytes, now));
-        let is_growing = now < peak_at + OVERLOAD_TIME;
+        let is_growing = now < peak_at + OVERLOAD_WAIT_MAX;
         self.bytes_at_first_long_wait =
-            self.bytes_at_first_long_wait.or(Some(queued_bytes)).filter(|_| waited > OVERLOAD_TIME);
+            self.bytes_at_first_long_wait.or(Some(queued_bytes)).filter(|_| waited > OVERLOAD_WAIT_MAX);
         if is_growing
             && waited > LONG_WAIT_TIME.max(self.request_time)
             && self.bytes_at_first_long_wait.is_some_and(|before| queued_bytes > 2 * before)
         {
-            self.count_refusals(OVERLOAD_REFUSALS);
+            self.count_refusals(OVERLOAD_REFUSALS_MIN);
         }
     }
 
-    /// See [`PendingRequests::extend`].
+    /// Extends the expired deadline of request `number` if that is allowed, and returns the time
+    /// until the new deadline. See [`PendingRequests::extend`].
     fn extend(&mut self, number: u64, now: Instant, extension: Option<Duration>) -> Option<Duration> {
         let waiting = self.waiting.get_mut(&number).filter(|it| !it.is_abandoned())?;
         let (deadline, waiter) = match waiting.waiter {
@@ -215,8 +225,8 @@ impl<M: Hosted> RequestTable<M> {
         Some(left)
     }
 
-    /// Whether `write`, which was queued at `since`, would use up capacity and still miss its
-    /// deadline.
+    /// Whether `write`, which was queued at `since`, has waited so long that it would probably miss
+    /// its deadline. Executing it would then waste capacity.
     fn is_too_late(&self, write: &PendingRequest<M>, since: Instant, now: Instant) -> bool {
         let is_half_over = |end: Instant| since + (end - since) / 2 <= now;
         let Waiter::Sliding(sliding) = write.waiter else { return is_half_over(write.deadline) };
@@ -229,7 +239,7 @@ impl<M: Hosted> RequestTable<M> {
         let waiting = self.waiting.remove(&number)?;
         self.due.remove(&(waiting.due(), number));
         if waiting.admitted_at.is_some() {
-            self.admitted_bytes -= waiting.cost();
+            self.admitted_bytes -= waiting.budgeted_bytes();
             if self.largest.number == number {
                 self.largest = LargestWrite::default();
             }
@@ -249,6 +259,7 @@ impl<M: Hosted> RequestTable<M> {
         self.queued_bytes -= self.answered_in_queue.remove(&number).unwrap_or(0);
     }
 
+    /// Answers each request for which `is_selected` holds with "outcome unknown".
     fn interrupt(&mut self, is_selected: impl Fn(&PendingRequest<M>) -> bool) {
         let numbers: Vec<u64> =
             self.waiting.iter().filter(|(_, waiting)| is_selected(waiting)).map(|(n, _)| *n).collect();
@@ -276,7 +287,8 @@ impl<M: Hosted> PendingRequests<M> {
         self.begin_for(Waiter::Detached, request, timeout_ms, now)
     }
 
-    /// Like [`PendingRequests::begin`], for any kind of `waiter`.
+    /// Like [`PendingRequests::begin`], but `waiter` says whether the request's deadline may move,
+    /// and whether its client can give up.
     #[doc(hidden)]
     pub fn begin_for(
         &self,
@@ -310,8 +322,8 @@ impl<M: Hosted> PendingRequests<M> {
             table.refusals = 0;
         }
         let (client, answer) = oneshot::channel();
-        table.latest += 1;
-        let number = table.latest;
+        table.latest_number += 1;
+        let number = table.latest_number;
         table.queued_bytes += bytes;
         table.due.insert((deadline, number));
         table.waiting.insert(
@@ -332,8 +344,8 @@ impl<M: Hosted> PendingRequests<M> {
     /// tick. `is_receiving` says whether entries are arriving.
     pub(crate) fn tick(&self, timeouts: Timeouts, queues: &WriteQueues, is_receiving: bool, now: Instant) {
         let mut table = self.table.lock();
-        // Exclude the backlog. An overload lengthens it, and so would raise its own detection
-        // threshold.
+        // Exclude the transfer time of the values in flight. An overload lengthens that time, and
+        // so would raise the threshold for its own detection.
         table.request_time = timeouts.request(0) - timeouts.backlog;
         if std::mem::take(&mut table.has_written) || is_receiving {
             table.advanced_at = Some(now);
@@ -355,14 +367,17 @@ impl<M: Hosted> PendingRequests<M> {
         AdmittedWrites { writes: table.admitted_writes, bytes: table.admitted_bytes, largest: table.largest.bytes }
     }
 
-    /// Whether another write may be admitted, given whether the links and disks allow it.
+    /// Whether another write may be passed to the replica. The unanswered writes must fit in their
+    /// share of the memory, and `flow_admits` must confirm that the links and disks can handle
+    /// more.
     pub(crate) fn admits(&self, flow_admits: impl FnOnce(AdmittedWrites) -> bool) -> bool {
         let admitted = self.admitted();
         admitted.bytes < self.memory.share(shares::ADMITTED_WRITES, ADMITTED_BYTES_MAX) && flow_admits(admitted)
     }
 
     /// Extends the expired deadline of request `number`, if its [`Waiter`] allows that. `extension`
-    /// is the one-time [extension](Timeouts::extension). Returns the time until the new deadline.
+    /// is the time by which a default deadline may be moved once: see [`Timeouts::extension`].
+    /// Returns the time until the new deadline.
     pub(crate) fn extend(&self, number: u64, now: Instant, extension: Option<Duration>) -> Option<Duration> {
         self.table.lock().extend(number, now, extension)
     }
@@ -376,16 +391,16 @@ impl<M: Hosted> PendingRequests<M> {
             table.extend(number, now, None);
         }
         // Under overload, keep the queue short, so that it drains soon after the overload ends.
-        let wait_max = if table.refusals >= OVERLOAD_REFUSALS { OVERLOAD_TIME } else { Duration::MAX };
+        let wait_max = if table.refusals >= OVERLOAD_REFUSALS_MIN { OVERLOAD_WAIT_MAX } else { Duration::MAX };
         let Some(waiting) = table.waiting.get(&number) else {
             table.record_dequeued(number);
             return None;
         };
-        let wait_max = if waiting.is_abandoned() { ABANDONED_TIME } else { wait_max };
+        let wait_max = if waiting.is_abandoned() { ABANDONED_WAIT_MAX } else { wait_max };
         let has_waited_too_long = |since| now - since >= wait_max || table.is_too_late(waiting, since, now);
         if waiting.deadline <= now || waiting.queued_at.is_some_and(has_waited_too_long) {
             let waiting = table.remove(number)?;
-            table.count_refusals(weight(waiting.bytes));
+            table.count_refusals(overload_weight(waiting.bytes));
             table.record_dequeued(number);
             drop(table);
             let refusal = if waiting.deadline <= now { Refusal::Deadline } else { Refusal::Busy };
@@ -398,17 +413,17 @@ impl<M: Hosted> PendingRequests<M> {
         let previous_due = waiting.due();
         waiting.admitted_at = Some(now);
         let waited = waiting.queued_at.map_or(Duration::ZERO, |at| now.saturating_duration_since(at));
-        waiting.has_waited_long = waited >= ABANDONED_TIME;
+        waiting.has_waited_long = waited >= ABANDONED_WAIT_MAX;
         let due = waiting.due();
-        let cost = waiting.cost();
+        let budgeted_bytes = waiting.budgeted_bytes();
         let queued_bytes = table.queued_bytes + table.api_queue_bytes;
         table.queued_bytes -= bytes;
-        table.admitted_bytes += cost;
-        if cost > 0 {
+        table.admitted_bytes += budgeted_bytes;
+        if budgeted_bytes > 0 {
             table.admitted_writes += 1;
-            table.largest = table.largest.max(LargestWrite { bytes: cost, number });
-            table.refusals = table.refusals.saturating_sub(weight(cost));
-            table.note_wait(waited, queued_bytes, now);
+            table.largest = table.largest.max(LargestWrite { bytes: budgeted_bytes, number });
+            table.refusals = table.refusals.saturating_sub(overload_weight(budgeted_bytes));
+            table.detect_overload(waited, queued_bytes, now);
         }
         table.due.remove(&(previous_due, number));
         table.due.insert((due, number));

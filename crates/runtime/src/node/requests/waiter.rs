@@ -8,15 +8,15 @@ use std::time::{Duration, Instant};
 /// How the sender of a request waits for its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Waiter {
-    /// The sender may drop the receiver and still want the request executed.
+    /// The sender may drop the receiver of the answer, and still want the request executed.
     Detached,
-    /// The sender drops the receiver only if it gives up. The deadline never moves.
+    /// The sender drops the receiver of the answer only if it gives up. The deadline never moves.
     FixedDeadline,
     /// Like `FixedDeadline`, but the deadline is a default, and may get one
     /// [extension](crate::node::Timeouts::extension).
     ExtendableDeadline,
-    /// Like `ExtendableDeadline`, but the deadline also moves forward while the node's requests
-    /// advance.
+    /// Like `ExtendableDeadline`, but the deadline also moves forward while the node completes
+    /// writes or receives entries.
     Sliding(SlidingDeadline),
 }
 
@@ -24,7 +24,8 @@ pub enum Waiter {
 /// one of its clients completed, or entries arrived that it must apply before it can answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SlidingDeadline {
-    /// The time from the last advance to the deadline.
+    /// The time from the node's last progress (a completed write, or arriving entries) to the
+    /// deadline.
     pub timeout: Duration,
     /// The deadline never moves beyond this.
     pub limit: Instant,
@@ -33,14 +34,16 @@ pub struct SlidingDeadline {
 }
 
 impl SlidingDeadline {
-    /// Returns the deadline, given that the last advance was at time `at`.
+    /// Returns the deadline, given that the node last completed a write or received entries at time
+    /// `at`.
     pub fn after_advance(&self, at: Instant) -> Instant {
         self.limit.min(at + self.timeout)
     }
 }
 
-/// Statistics about the writes that wait in the API's queues, outside the loop. The loop's own
-/// queue is bounded, so without them it could not distinguish an overload from a burst.
+/// Statistics about the writes that wait in the API's queues, before they reach the node loop. The
+/// loop needs these to distinguish an overload from a burst, because its own queue is bounded and
+/// looks full in both cases.
 #[derive(Default)]
 pub struct WriteQueues {
     pub(super) bytes: AtomicUsize,
@@ -68,7 +71,7 @@ impl WriteQueues {
         self.refusals.fetch_add(1, Relaxed);
     }
 
-    /// Returns when the node's requests last advanced. See [`SlidingDeadline`].
+    /// Returns when the node last completed a write or received entries. See [`SlidingDeadline`].
     pub fn advanced_at(&self) -> Option<Instant> {
         self.advanced_at.load()
     }

@@ -9,8 +9,8 @@ use std::path::Path;
 /// Whether a write to a file that was opened with `O_DSYNC` survives a power cut.
 pub(crate) const DSYNC_IS_DURABLE: bool = true;
 
-/// The magic numbers that `statfs` gives for file systems on other hosts, or shared with them.
-const NETWORK: [(u32, &str); 17] = [
+/// The `statfs` magic numbers and the names of network and cluster file systems.
+const NETWORK_FILE_SYSTEMS: [(u32, &str); 17] = [
     (0x6969, "NFS"),
     (0x517B, "SMB"),
     (0xFF53_4D42, "SMB"),
@@ -29,34 +29,34 @@ const NETWORK: [(u32, &str); 17] = [
     (0x0116_1970, "GFS2"),
     (0x786F_4256, "vboxsf"),
 ];
-const FUSE: u32 = 0x6573_5546;
+const FUSE_MAGIC: u32 = 0x6573_5546;
 /// The FUSE file system types that keep their data in files or disks of this host. Any other FUSE
 /// type may be a network file system.
-const LOCAL_FUSE: [&str; 6] =
+const LOCAL_FUSE_TYPES: [&str; 6] =
     ["fuseblk", "fuse.fuse-overlayfs", "fuse.mergerfs", "fuse.bindfs", "fuse.gocryptfs", "fuse.encfs"];
-/// Btrfs and bcachefs.
-const COPY_ON_WRITE: [u32; 2] = [0x9123_683E, 0xCA45_1A4E];
+/// The `statfs` magic numbers of the copy-on-write file systems Btrfs and bcachefs.
+const COPY_ON_WRITE_MAGICS: [u32; 2] = [0x9123_683E, 0xCA45_1A4E];
 
 /// Returns the magic number of the file system that contains `path`.
-fn magic(path: &Path) -> Option<u32> {
+fn file_system_magic(path: &Path) -> Option<u32> {
     // The type of `f_type` differs between platforms, but all magic numbers fit in 32 bits.
     rustix::fs::statfs(path).ok().map(|status| status.f_type as u32)
 }
 
 /// Whether `path` is on a copy-on-write file system.
 pub(crate) fn copies_on_write(path: &Path) -> bool {
-    magic(path).is_some_and(|magic| COPY_ON_WRITE.contains(&magic))
+    file_system_magic(path).is_some_and(|magic| COPY_ON_WRITE_MAGICS.contains(&magic))
 }
 
 /// Returns the name of the network file system that contains `path`, or `None` if it is local.
 pub(crate) fn network_file_system(path: &Path) -> Option<String> {
-    let magic = magic(path)?;
-    if magic == FUSE {
+    let magic = file_system_magic(path)?;
+    if magic == FUSE_MAGIC {
         let device = fs::metadata(path).ok()?.dev();
         let kind = file_system_type(&fs::read_to_string("/proc/self/mountinfo").ok()?, device);
-        return kind.filter(|kind| !LOCAL_FUSE.contains(&kind.as_str()));
+        return kind.filter(|kind| !LOCAL_FUSE_TYPES.contains(&kind.as_str()));
     }
-    NETWORK.iter().find(|(known, _)| *known == magic).map(|(_, name)| (*name).to_owned())
+    NETWORK_FILE_SYSTEMS.iter().find(|(known, _)| *known == magic).map(|(_, name)| (*name).to_owned())
 }
 
 /// Looks up in `mountinfo` the type of the file system with this `device` number.
@@ -82,8 +82,8 @@ pub(crate) fn open_uncached(path: &Path) -> io::Result<File> {
     File::options().read(true).custom_flags(libc::O_DIRECT).open(path)
 }
 
-/// Drops clean, unmapped pages from the page cache. If `bytes` is 0, the range extends to the end
-/// of the file.
+/// Drops `bytes` bytes of `file`, from the offset `at`, from the page cache. Modified or mapped
+/// pages stay cached. If `bytes` is 0, the range extends to the end of the file.
 pub(crate) fn evict(file: &File, at: u64, bytes: u64) -> io::Result<()> {
     Ok(rustix::fs::fadvise(file, at, bytes.try_into().ok(), Advice::DontNeed)?)
 }

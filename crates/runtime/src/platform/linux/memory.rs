@@ -4,7 +4,7 @@ use crate::platform::ProcessMemory;
 use std::path::{Path, PathBuf};
 
 /// Reads the memory limit from one file of a control group. `u64::MAX` means unlimited.
-fn limit_in(file: &Path) -> Option<u64> {
+fn read_cgroup_limit(file: &Path) -> Option<u64> {
     let text = std::fs::read_to_string(file).ok()?;
     let limit = if file.ends_with("memory.stat") {
         // In cgroups v1, this field has the limit of the parent groups, even if they are not
@@ -25,13 +25,14 @@ fn limits_of_cgroups(root: &Path, listed: &str) -> Vec<(PathBuf, Option<u64>)> {
     let groups = listed.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
     let groups = groups.filter(|(names, _)| names.is_empty() || names.split(',').any(|name| name == "memory"));
     let files = groups.flat_map(|(names, path)| {
-        // A container may see its own group as the root.
+        // Look in the group's folder and in every folder above it. A container may see its own
+        // group as the root folder.
         let folders = Path::new(path.trim_start_matches('/')).ancestors().map(move |it| root.join(names).join(it));
         folders.flat_map(|folder| {
             ["memory.max", "memory.high", "memory.limit_in_bytes", "memory.stat"].map(|name| folder.join(name))
         })
     });
-    files.map(|file| (file.clone(), limit_in(&file))).collect()
+    files.map(|file| (file.clone(), read_cgroup_limit(&file))).collect()
 }
 
 /// Returns the total memory of the machine, in bytes.
@@ -57,12 +58,14 @@ pub(crate) fn process_memory() -> Option<ProcessMemory> {
     Some(ProcessMemory { anonymous: resident.saturating_sub(of_files), data: bytes.nth(2)?, address_space })
 }
 
-/// Turns transparent huge pages off for this process. With them, the first byte of each thread's
-/// arena takes 2 MiB of the quota, and the kernel fills pages again that jemalloc has returned.
+/// Turns transparent huge pages off for this process. With huge pages, each thread's allocator
+/// arena uses 2 MiB of the memory quota as soon as one byte is touched. The kernel also repopulates
+/// pages that jemalloc has returned to the system.
 pub fn disable_huge_pages() {
-    let [yes, unused]: [libc::c_ulong; 2] = [1, 0];
+    let disable: libc::c_ulong = 1;
+    let unused: libc::c_ulong = 0;
     // SAFETY: this option takes no pointers.
-    unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, yes, unused, unused, unused) };
+    unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, disable, unused, unused, unused) };
 }
 
 /// Gives the free pages of the C library's heap back to the system. By itself, glibc gives back
@@ -80,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_least_limit_of_a_group_and_its_parents_counts_in_both_versions_of_cgroups() {
+    fn the_lowest_limit_of_a_group_and_its_parents_counts_in_both_versions_of_cgroups() {
         let root = tempfile::tempdir().unwrap();
         for (file, text) in [
             ("a/memory.max", "300\n"),
@@ -98,6 +101,10 @@ mod tests {
         assert_eq!(least("4:memory:/task\n"), Some(400));
         let found = ["0::/a/b\n", "0::/a/c\n", "0::/\n", "3:cpu:/\n2:memory:/docker/unseen\n", ""];
         assert_eq!(found.map(least), [Some(300), Some(200), None, Some(500), None]);
-        assert_eq!(limit_in(&root.path().join("a/b/memory.max")), Some(u64::MAX), "no limit is not unreadable");
+        assert_eq!(
+            read_cgroup_limit(&root.path().join("a/b/memory.max")),
+            Some(u64::MAX),
+            "\"max\" means unlimited, not unreadable"
+        );
     }
 }

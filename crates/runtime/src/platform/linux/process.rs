@@ -1,4 +1,4 @@
-//! This process, its children and its host.
+//! Queries and controls this process and its children, and identifies the host.
 
 use crate::platform::ProcessStatistics;
 use procfs::WithCurrentSystemInfo;
@@ -35,14 +35,15 @@ pub fn kill_with_parent(command: &mut Command) {
     }
 }
 
-/// Makes this process the parent of each descendant whose own parent ends. It must reap them.
+/// Makes this process the parent of each descendant whose own parent exits. This process must then
+/// reap those descendants.
 pub fn adopt_orphans() {
     // SAFETY: the call touches no memory.
     unsafe { libc::prctl(libc::PR_SET_CHILD_SUBREAPER, 1 as libc::c_ulong) };
 }
 
-/// Returns the IDs of this process's children that are in its session, but not in the process
-/// `group`.
+/// Returns the process IDs of this process's children that belong to its session, except those in
+/// the process group `group`.
 pub fn children(group: i32) -> Vec<i32> {
     let Ok(own) = procfs::process::Process::myself().and_then(|it| it.stat()) else { return Vec::new() };
     // If `/proc` belongs to another PID namespace, its IDs name other processes, so list none.

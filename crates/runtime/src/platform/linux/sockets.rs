@@ -27,9 +27,9 @@ pub fn unix_address(name: &OsStr) -> io::Result<SocketAddr> {
     }
 }
 
-/// Returns how long the remote host has not answered repeated attempts to send to it. The time is
-/// zero during a first attempt or while the host's window is full. Returns `None` if there is
-/// nothing to send.
+/// Returns how long the remote host has been silent although TCP has repeatedly retransmitted to it
+/// or probed it. Returns zero if TCP has not retried repeatedly yet, or if the host answers but its
+/// receive window is full. Returns `None` if no data is waiting to be sent or acknowledged.
 pub fn unanswered_time(socket: &impl AsFd) -> Option<Duration> {
     // SAFETY: the struct consists of integers.
     let mut info: libc::tcp_info = unsafe { std::mem::zeroed() };
@@ -41,8 +41,8 @@ pub fn unanswered_time(socket: &impl AsFd) -> Option<Duration> {
     if status != 0 || info.tcpi_unacked == 0 && info.tcpi_backoff == 0 && info.tcpi_probes == 0 {
         return None;
     }
-    // Probes of a full window are up to two minutes apart, so a single unanswered one proves
-    // nothing.
+    // While the remote host's receive window is full, TCP probes it at intervals of up to two
+    // minutes. So a single unanswered probe does not prove that the host is down.
     let is_repeated = info.tcpi_retransmits >= 2 || info.tcpi_probes >= 2;
     Some(Duration::from_millis(if is_repeated { info.tcpi_last_ack_recv.into() } else { 0 }))
 }

@@ -26,7 +26,8 @@ pub(crate) fn network_file_system(path: &Path) -> Option<String> {
         .map(|status| file_system_type(&status))
 }
 
-/// Allocates only beyond the end of the file. rustix's `fallocate` would truncate a longer file.
+/// Allocates disk blocks only for the part of the range that is beyond the end of the file. This
+/// does not use rustix's `fallocate`, which would truncate a file that is longer than the range.
 pub(crate) fn allocate(file: &File, at: u64, bytes: u64) -> rustix::io::Result<()> {
     let missing = (at + bytes) as i64 - rustix::fs::fstat(file)?.st_size;
     if missing <= 0 {
@@ -52,7 +53,8 @@ pub(crate) fn clone_file(from: &Path, to: &Path) -> io::Result<()> {
     Ok(rustix::fs::fclonefileat(File::open(from)?, CWD, to, CloneFlags::empty())?)
 }
 
-/// Pages that are already cached are still read from the cache.
+/// Opens a file with caching turned off. Unlike on Linux, pages that are already in the page cache
+/// are still read from there.
 pub(crate) fn open_uncached(path: &Path) -> io::Result<File> {
     let file = File::open(path)?;
     rustix::fs::fcntl_nocache(&file, true)?;

@@ -14,9 +14,11 @@ pub(crate) fn cgroup_limits() -> Vec<(PathBuf, Option<u64>)> {
     Vec::new()
 }
 
-/// Uses the physical footprint, which includes compressed pages and excludes clean mapped files.
+/// Returns the memory use of this process. Reports its physical footprint, as macOS calls it, which
+/// includes compressed pages and excludes unmodified pages of mapped files.
 pub(crate) fn process_memory() -> Option<ProcessMemory> {
-    // SAFETY: zeros are a valid value of the struct, and it is the one that this flavor fills in.
+    // SAFETY: all zeros are a valid `rusage_info_v0`, which is the struct that the call fills in
+    // for `RUSAGE_INFO_V0`.
     let anonymous = unsafe {
         let mut usage: libc::rusage_info_v0 = mem::zeroed();
         checked(libc::proc_pid_rusage(libc::getpid(), libc::RUSAGE_INFO_V0, (&raw mut usage).cast())).ok()?;

@@ -1,4 +1,4 @@
-//! This process, its children and its host.
+//! Queries and controls this process and its children, and identifies the host.
 
 use super::{checked, sysctl};
 use crate::platform::ProcessStatistics;
@@ -18,7 +18,8 @@ pub(super) fn task_info() -> io::Result<libc::proc_taskallinfo> {
 
 pub(crate) fn process_statistics() -> io::Result<ProcessStatistics> {
     let info = task_info()?;
-    // The CPU times in `info` have a unit that depends on the machine.
+    // Read the CPU time from a clock, because the unit of the CPU times in `info` depends on the
+    // machine.
     let mut cpu = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: the call writes one `timespec`.
     checked(unsafe { libc::clock_gettime(libc::CLOCK_PROCESS_CPUTIME_ID, &mut cpu) })?;
@@ -42,7 +43,8 @@ pub fn kill_with_parent(_command: &mut Command) {}
 /// Does nothing: on macOS, `launchd` adopts all orphans.
 pub fn adopt_orphans() {}
 
-/// Returns no IDs: callers look only for adopted children, and macOS has none.
+/// Returns an empty list. Callers look only for orphans that this process has adopted, and on macOS
+/// it never adopts any.
 pub fn children(_group: i32) -> Vec<i32> {
     Vec::new()
 }

@@ -7,7 +7,7 @@ use std::os::fd::{AsFd, AsRawFd};
 use std::os::unix::net::SocketAddr;
 use std::time::Duration;
 
-// Options of <netinet/tcp.h>. The first two take seconds.
+// TCP socket options from <netinet/tcp.h>. The values of the two timeouts are in seconds.
 const PERSIST_TIMEOUT: c_int = 0x40;
 const TCP_RXT_CONNDROPTIME: c_int = 0x80;
 const TCP_NOTSENT_LOWAT: c_int = 0x201;
@@ -17,7 +17,8 @@ fn set_tcp_option(socket: &impl AsFd, option: c_int, value: u32) -> io::Result<(
     let bytes = size_of_val(&value) as libc::socklen_t;
     // SAFETY: the call reads `bytes` bytes of `value`.
     match checked(unsafe { libc::setsockopt(socket, libc::IPPROTO_TCP, option, (&raw const value).cast(), bytes) }) {
-        // A connection that has ended refuses all options. Its next read or write reports the end.
+        // macOS refuses to set options on a closed connection. Ignore the error, because the next
+        // read or write reports that the connection is closed.
         Err(error) if matches!(error.raw_os_error(), Some(libc::EINVAL | libc::ECONNRESET)) => Ok(()),
         set => set,
     }
@@ -39,7 +40,8 @@ pub fn unix_address(name: &OsStr) -> io::Result<SocketAddr> {
     SocketAddr::from_pathname(name)
 }
 
-/// Returns `None`: macOS does not report this, so TCP's own limit on retransmissions applies.
+/// Returns `None`, because macOS does not report how long a remote host has been silent. A dead
+/// connection is detected only by TCP's own limit on retransmissions.
 pub fn unanswered_time(_: &impl AsFd) -> Option<Duration> {
     None
 }

@@ -29,8 +29,11 @@ pub(crate) struct StoreFiles<M: Hosted> {
     pub(crate) path: PathBuf,
     pub(crate) lmdb: LmdbStore<M>,
     pub(crate) journal: File,
+    /// The size threshold for writing a snapshot in several transactions. It is
+    /// [`gradual::GRADUAL_BYTES_MIN`], except in tests.
     pub(crate) gradual_bytes_min: u64,
-    /// See [`crate::storage::Store::set_granted_credit`].
+    /// The bytes of log entries that the node has promised the leader to accept. See
+    /// [`crate::storage::Store::set_granted_credit`].
     pub(crate) granted_credit: Credit,
     /// See [`crate::storage::Store::on_long_commit`].
     pub(crate) announce_long_commit: Box<dyn Fn() + Send + Sync>,
@@ -56,15 +59,19 @@ impl<M: Hosted> StoreFiles<M> {
         })
     }
 
-    /// The store's usage, including a journal of `records` records and `bytes` bytes. Their size in
-    /// LMDB is an estimate: pages are at least half full, and a long entry gets its own pages.
-    pub(crate) fn usage(&self, (records, bytes): (u64, usize)) -> Usage {
+    /// Returns the store's usage, including the journal records that are not yet in LMDB. `held` is
+    /// the number of those records and their total size in bytes.
+    ///
+    /// The space that they will take in LMDB is estimated: twice their size, because pages may be
+    /// half empty, plus one page per record, because a long entry gets its own pages.
+    pub(crate) fn usage(&self, held: (u64, usize)) -> Usage {
+        let (records, bytes) = held;
         let Usage { used, limit } = self.lmdb.budget.usage();
         Usage { used: used + 2 * bytes as u64 + 4096 * records, limit }
     }
 
-    pub(crate) fn room(&self, held: (u64, usize)) -> Room {
-        self.lmdb.budget.room(self.usage(held))
+    pub(crate) fn space_status(&self, held: (u64, usize)) -> Room {
+        self.lmdb.budget.space_status(self.usage(held))
     }
 
     /// Converts the result of a journal operation. `verb` names the operation in the error message.
@@ -106,7 +113,7 @@ impl<M: Hosted> Disk<M> for StoreFiles<M> {
     }
 
     fn truncate(&mut self, bytes: usize) -> Result<(), Fault> {
-        self.journal_result("cut", self.journal.set_len(bytes as u64))
+        self.journal_result("truncated", self.journal.set_len(bytes as u64))
     }
 
     fn sync(&mut self) -> Result<(), Fault> {
@@ -140,7 +147,7 @@ impl<M: Hosted> Disk<M> for StoreFiles<M> {
         }
         let ended = self.lmdb.end_checkpoint();
         if let Err(Fault::Full(why)) = &ended {
-            tracing::warn!(why, "a checkpoint found no free space");
+            tracing::warn!(why, "a background checkpoint failed for lack of space");
         }
         self.lmdb_result(ended)
     }
@@ -205,11 +212,11 @@ impl<M: Hosted> Disk<M> for StoreFiles<M> {
     }
 
     fn low_space_step(&self) -> Option<u64> {
-        self.lmdb.budget.is_tight().then(|| self.lmdb.budget.step())
+        self.lmdb.budget.is_tight().then(|| self.lmdb.budget.compaction_step_bytes())
     }
 
     fn gradual_step(&self, stored: &Durable<M>, value: &Durable<M>) -> Option<u64> {
-        gradual::step(stored, value, self.gradual_bytes_min)
+        gradual::log_bytes_per_part(stored, value, self.gradual_bytes_min)
     }
 
     fn note(&mut self, event: Event) {
@@ -223,7 +230,7 @@ impl<M: Hosted> Disk<M> for StoreFiles<M> {
                 "dropped a journal record that a crash left incomplete: its commit was never acknowledged"
             ),
             Event::DeadSector => tracing::warn!(
-                "an unreadable sector of the journal is written again: no record needs it. Check this disk"
+                "overwriting an unreadable sector of the journal: it held no needed record, so no data is lost. Check this disk"
             ),
             Event::Settled => {
                 tracing::info!(

@@ -4,11 +4,12 @@ use crate::machine::Hosted;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::operation::entry_bytes;
 
-/// A snapshot that covers fewer bytes of new log entries is written in one transaction.
+/// The size threshold for writing a snapshot in parts. If the log entries since the stored snapshot
+/// have fewer bytes than this, the new snapshot is written in one transaction.
 pub(crate) const GRADUAL_BYTES_MIN: u64 = 16 << 20;
-/// The number of LMDB transactions over which a large snapshot is spread. A full journal forces a
-/// transaction, and the journal fills up more than `PARTS` times between two large snapshots. So
-/// each snapshot is fully written before the next.
+/// The number of LMDB transactions over which a large snapshot is spread. One part is written each
+/// time the journal is full. The journal fills up more often than this between two large snapshots,
+/// so each snapshot is fully written before the next is taken.
 const PARTS: u64 = 8;
 /// A snapshot is written in parts only if the operations in the log average at least
 /// 16 KiB each. That threshold is [`GRADUAL_BYTES_MIN`] divided by this constant.
@@ -17,10 +18,11 @@ const PARTS: u64 = 8;
 /// operations.
 const OPERATION_BYTES_DIVISOR: u64 = 1024;
 
-/// Returns how many bytes of the log each part of the snapshot covers, or `None` to write it at
-/// once. See [`paxos_model::storage::Disk::gradual_step`]. Outside tests, `bytes_min` is
-/// [`GRADUAL_BYTES_MIN`].
-pub(crate) fn step<M: Hosted>(stored: &Durable<M>, value: &Durable<M>, bytes_min: u64) -> Option<u64> {
+/// Decides whether the snapshot of `value` is written in parts, on top of the older one in
+/// `stored`. Returns how many bytes of log entries each part applies, or `None` to write the
+/// snapshot at once. See [`paxos_model::storage::Disk::gradual_step`]. Outside tests, `bytes_min`
+/// is [`GRADUAL_BYTES_MIN`].
+pub(crate) fn log_bytes_per_part<M: Hosted>(stored: &Durable<M>, value: &Durable<M>, bytes_min: u64) -> Option<u64> {
     let stored_slot = stored.snapshot.applied;
     let new_slot = value.snapshot.applied;
     let mut operations = 0;

@@ -26,13 +26,14 @@ use std::path::Path;
 pub(super) const SINCE_FORMAT: u32 = 3;
 /// The name of the journal's file in the data directory.
 pub(super) const FILE: &str = "journal";
-/// The length of a new file, in bytes. The whole file is written at its creation, so that appends
-/// still succeed on a full disk. This does not help on copy-on-write file systems, which need free
-/// space to overwrite a block.
+/// The size of a new journal file, in bytes. The whole file is written at its creation, so that
+/// appends still succeed on a full disk. This does not help on copy-on-write file systems, which
+/// need free space to overwrite a block.
 pub(super) const BYTES: usize = Limits::PRODUCTION.linear;
 pub(super) const SECTOR_BYTES: usize = Limits::PRODUCTION.sector;
 pub(super) const SECTORS: usize = BYTES / SECTOR_BYTES;
-/// Buffer capacity for a record in addition to its entries. Most records then need no reallocation.
+/// The extra capacity, beyond the size of its log entries, of the buffer in which a record is
+/// encoded. With it, most records need no reallocation.
 const RECORD_OVERHEAD_BYTES: usize = 8 << 10;
 
 /// The journal format that goes with the disk format `format`.
@@ -69,8 +70,9 @@ pub(super) fn create(directory: &Path) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Writes new parts of the file page by page. The kernel caches the file in units as large as these
-/// writes, and scans a whole unit whenever a later record touches it.
+/// Extends the journal file by writing `bytes` at `offset`, one page at a time. One large write
+/// would slow down later appends: the kernel caches the file in units as large as the writes that
+/// created it, and scans a whole unit whenever an append touches it.
 pub(super) fn extend(file: &File, offset: usize, bytes: &[u8]) -> io::Result<()> {
     const PAGE: usize = 4096;
     (offset as u64..)
@@ -79,8 +81,8 @@ pub(super) fn extend(file: &File, offset: usize, bytes: &[u8]) -> io::Result<()>
         .try_for_each(|(offset, page)| file.write_all_at(page, offset))
 }
 
-/// Whether the journal in `directory` is missing or was never opened. If so, it holds no commits,
-/// and a new journal may replace it.
+/// Whether the journal in `directory` is missing or contains only zeros, as it does until its store
+/// is first opened. Such a journal holds no commits, so a new one may replace it.
 pub(super) fn is_unused(directory: &Path) -> io::Result<bool> {
     match std::fs::read(directory.join(FILE)) {
         Ok(bytes) => Ok(bytes.iter().all(|byte| *byte == 0)),

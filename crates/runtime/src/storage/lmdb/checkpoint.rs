@@ -5,11 +5,13 @@ use crate::telemetry::group;
 use std::io;
 use std::thread::JoinHandle;
 
+/// A checkpoint in progress: an LMDB transaction that saves the changes in the journal.
 pub(crate) enum Checkpoint<T> {
-    /// Runs on its own thread. Dropping it joins the thread, which must not outlive the store's
-    /// lock.
+    /// The checkpoint runs on its own thread. Dropping this value joins the thread, so that it
+    /// cannot write after the data directory is unlocked.
     Thread(Option<JoinHandle<T>>),
-    /// For simulations: runs when it is awaited, and never runs if it is dropped.
+    /// For simulations: the checkpoint runs only when `wait` is called. If this value is dropped
+    /// first, it never runs.
     Deferred(Option<Box<dyn FnOnce() -> T + Send + Sync>>),
 }
 
@@ -42,7 +44,8 @@ impl<T: Send + 'static> Checkpoint<T> {
 
 impl<T> Drop for Checkpoint<T> {
     fn drop(&mut self) {
-        // Ignore the result. The next start reads from the files whether the checkpoint succeeded.
+        // Ignore the checkpoint's result. When the store is next opened, its files show whether the
+        // checkpoint succeeded.
         if let Checkpoint::Thread(thread) = self {
             drop(thread.take().map(JoinHandle::join));
         }

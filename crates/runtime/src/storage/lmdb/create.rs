@@ -42,7 +42,7 @@ pub(crate) fn create_unchecked(path: &Path, identity: &Identity, bytes_max: usiz
     let build_directory =
         tempfile::Builder::new().prefix(BUILD_DIRECTORY).rand_bytes(0).tempdir_in(path).map_err(unusable)?;
     allocate_reader_table(build_directory.path()).map_err(unusable)?;
-    build(build_directory.path(), identity, bytes_max).map_err(|error| match error {
+    build_data_file(build_directory.path(), identity, bytes_max).map_err(|error| match error {
         heed::Error::Io(error) => unusable(error),
         error => OpenError::Directory(path.into(), error.to_string()),
     })?;
@@ -65,7 +65,8 @@ pub(crate) fn check_no_leftover_files(path: &Path) -> Result<(), OpenError> {
     for entry in fs::read_dir(path).map_err(unusable)? {
         let entry = entry.map_err(unusable)?;
         let name = entry.file_name();
-        // The journal of a store is created before its data file.
+        // An empty journal may be left from an interrupted creation of a store, because the journal
+        // is created before the data file.
         let is_expected = name == LOCK
             || name == NEW_TOKEN_FILE
             || name == BOOTSTRAP_FILE
@@ -73,8 +74,8 @@ pub(crate) fn check_no_leftover_files(path: &Path) -> Result<(), OpenError> {
             || name == journal::FILE && journal::is_unused(path).map_err(unusable)?;
         if entry.file_type().map_err(unusable)?.is_file() && !is_expected {
             let why = format!(
-                "{} is there without the store that belongs to it ({FILE}). A node that lost its votes must not take part under its \
-                 old number: bring the store back, or move the directory aside and replace the node",
+                "{} is there without the store that belongs to it ({FILE}). A node that lost its votes must not rejoin with its \
+                 old node ID: put {FILE} back, or move the directory aside and replace the node",
                 name.display()
             );
             return Err(OpenError::Damaged(path.into(), why));
@@ -84,8 +85,9 @@ pub(crate) fn check_no_leftover_files(path: &Path) -> Result<(), OpenError> {
 }
 
 /// Builds the data file in the directory `build_directory`.
-fn build(build_directory: &Path, identity: &Identity, bytes_max: usize) -> heed::Result<()> {
-    // LMDB gives a new file the page size of the kernel, but keeps that of an existing file.
+fn build_data_file(build_directory: &Path, identity: &Identity, bytes_max: usize) -> heed::Result<()> {
+    // LMDB gives a new file the kernel's page size, but keeps the page size of an existing file. So
+    // write an empty file with `PAGE`-byte pages first if the kernel's size differs.
     if rustix::param::page_size() != PAGE {
         let mut file =
             private_files::open(fs::File::options().create_new(true).write(true), &build_directory.join(FILE))?;
@@ -96,8 +98,8 @@ fn build(build_directory: &Path, identity: &Identity, bytes_max: usize) -> heed:
     let tables = Tables::create(&env, &mut txn, identity.format)?;
     tables.write_identity(&mut txn, identity)?;
     commit_durably(&env, txn)?;
-    // LMDB alternates between two meta pages. Commit twice, so that the commit behind each page has
-    // a `stamp` record.
+    // LMDB alternates between two meta pages. Verification expects the commit of each meta page to
+    // have a `stamp` record with its transaction number, so commit a second time.
     let mut txn = env.write_txn()?;
     tables.write_stamp(&mut txn)?;
     commit_durably(&env, txn)?;

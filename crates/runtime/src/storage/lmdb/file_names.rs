@@ -2,5 +2,5 @@
 
 /// LMDB's data file.
 pub(crate) const FILE: &str = "data.mdb";
-/// LMDB's reader table, which it calls its lock file.
+/// The file of LMDB's reader table. LMDB calls it the lock file.
 pub(crate) const READERS: &str = "lock.mdb";

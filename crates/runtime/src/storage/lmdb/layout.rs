@@ -19,8 +19,8 @@ pub(crate) const PAGE_HEADER: usize = 16;
 const NODE_HEADER: usize = 8;
 const META_BYTES: usize = 152;
 const TREE_BYTES: usize = 48;
-/// The offset, within a meta page's body, of the last used page number. The transaction number
-/// follows it.
+/// The byte offset, within a meta page's body, of the field with the number of the last used page.
+/// The next field is the transaction number.
 pub(crate) const LAST_PAGE: usize = 120;
 /// The size in bytes of the memory map for the largest configurable store.
 const MAP_MAX: u64 = ((MAP_SIZE_FACTOR * STORE_MIB_MAX) << 20) as u64;
@@ -83,13 +83,27 @@ pub(crate) fn empty_file() -> Vec<u8> {
     file
 }
 
-/// The file offsets of both meta pages, and the number of bytes to read at each.
-pub(crate) fn meta_page_offsets(file: &dyn Source) -> Checked<([u64; 2], usize)> {
-    Ok(([0, MetaPage::page_size(file)? as u64], PAGE_HEADER + META_BYTES))
+/// The positions of the two meta pages in the data file.
+pub(crate) struct MetaPageLocations {
+    /// The file offset of each meta page.
+    pub(crate) offsets: [u64; 2],
+    /// How many bytes at the start of a meta page are in use.
+    pub(crate) bytes: usize,
 }
 
-/// Reads both meta pages, the newest first.
-pub(crate) fn meta_pages(file: &dyn Source) -> Checked<[MetaPage; 2]> {
+/// Returns where the two meta pages are in `file`.
+pub(crate) fn locate_meta_pages(file: &dyn Source) -> Checked<MetaPageLocations> {
+    Ok(MetaPageLocations { offsets: [0, MetaPage::page_size(file)? as u64], bytes: PAGE_HEADER + META_BYTES })
+}
+
+/// The meta pages of the last two commits.
+pub(crate) struct MetaPages {
+    pub(crate) newest: MetaPage,
+    pub(crate) older: MetaPage,
+}
+
+/// Reads and checks both meta pages.
+pub(crate) fn meta_pages(file: &dyn Source) -> Checked<MetaPages> {
     let first = MetaPage::read(file, 0, None)?;
     let second = MetaPage::read(file, 1, Some(MetaPage::page_size(file)?))?;
     if second.page_size != first.page_size {
@@ -110,12 +124,14 @@ pub(crate) fn meta_pages(file: &dyn Source) -> Checked<[MetaPage; 2]> {
             older.transaction, newest.transaction
         ));
     }
-    Ok([newest, older])
+    Ok(MetaPages { newest, older })
 }
 
 /// The header of a B-tree: its root page, and its counts of pages and records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TreeInfo {
+    /// LMDB's field `md_pad`. It holds the page size in the tree of free pages, and 0 in other
+    /// trees.
     pub(crate) pad: u32,
     pub(crate) flags: u16,
     pub(crate) depth: u16,
@@ -144,7 +160,8 @@ impl TreeInfo {
     }
 }
 
-/// One of the two pages at the start of the file. Each describes one commit.
+/// One of the two pages at the start of LMDB's data file. Each holds the tree roots and the
+/// transaction number of one of the last two commits.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MetaPage {
     pub(crate) page_size: usize,
@@ -183,7 +200,9 @@ impl MetaPage {
             return Err(format!("meta page {page} is not LMDB's: magic {magic:08x}, version {version}"));
         }
         if u64_at(meta, 8) != 0 {
-            return Err(format!("meta page {page} asks for a fixed address"));
+            return Err(format!(
+                "meta page {page} requests a fixed address for the memory map, which this program never does"
+            ));
         }
         let free = TreeInfo::read(&meta[24..72])?;
         let tables = TreeInfo::read(&meta[72..120])?;
@@ -195,13 +214,15 @@ impl MetaPage {
         let last_page = u64_at(meta, LAST_PAGE);
         let transaction = u64_at(meta, LAST_PAGE + 8);
         if map_bytes > MAP_MAX || last_page < 1 || last_page >= map_bytes / page_size as u64 {
-            return Err(format!("meta page {page} has {last_page} as the last page of a map of {map_bytes} bytes"));
+            return Err(format!(
+                "meta page {page} has an invalid map size ({map_bytes} bytes) or last page number ({last_page})"
+            ));
         }
         Ok(MetaPage { page_size, free, tables, map_bytes, last_page, transaction })
     }
 }
 
-/// A key with its value or child page, which LMDB calls a node.
+/// One entry of a B-tree page, which LMDB calls a node: a key with its value or its child page.
 pub(crate) struct PageNode<'p> {
     pub(crate) key: &'p [u8],
     pub(crate) data: &'p [u8],

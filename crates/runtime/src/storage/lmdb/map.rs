@@ -30,8 +30,9 @@ pub(crate) const MAP_SIZE_FACTOR: usize = 4;
 const MAP_BYTES_MIN: usize = 2 << 20;
 /// The limit on tables that is passed to LMDB. No disk format has this many.
 const TABLES_MAX: u32 = 16;
-/// The number of readers that fits into the file of [`allocate_reader_table`] on every platform.
-/// With its default of 126, LMDB would extend the file by an unallocated block on Arm.
+/// The maximum number of concurrent readers. This many fit into the file that
+/// [`allocate_reader_table`] allocates, on every platform. With LMDB's default of 126, the file
+/// would grow on Arm by a block that has no disk space allocated.
 const READERS_MAX: u32 = 120;
 
 /// Opens the store in `path`. `bytes_max` is the store's size limit in bytes. If it is `None`, the
@@ -45,7 +46,8 @@ pub(crate) fn map(path: &Path, bytes_max: Option<usize>) -> heed::Result<Env<Wit
     map_with(path, bytes_max, !copies_on_write(path))
 }
 
-/// Opens the store in `path` for reading, and changes no file. The lock keeps writers out.
+/// Opens the store in `path` for reading, and changes no file. The caller's lock on the directory
+/// keeps writers out.
 pub(crate) fn map_locked(path: &Path, _lock: &Lock) -> Result<Env<WithoutTls>, OpenError> {
     map_with(path, None, false).map_err(|error| OpenError::from_lmdb(path, error))
 }
@@ -57,8 +59,8 @@ fn map_with(path: &Path, bytes_max: Option<usize>, has_reader_table: bool) -> he
     let mut flags = EnvFlags::empty();
     match bytes_max {
         Some(bytes_max) => {
-            // If the limit was lowered below the store's size, the map must still be large enough
-            // for deletes.
+            // The operator may have lowered the limit below the store's current size. The map must
+            // then still be larger than the file, so that deletes can be committed.
             let file = fs::metadata(path.join(FILE)).map_or(0, |file| file.len() as usize);
             let bytes_max = bytes_max.max(file / 2);
             options.map_size((MAP_SIZE_FACTOR * bytes_max).max(MAP_BYTES_MIN).next_multiple_of(MAP_BYTES_MIN));
@@ -81,8 +83,9 @@ fn map_with(path: &Path, bytes_max: Option<usize>, has_reader_table: bool) -> he
 
 /// Commits a write transaction so that it survives a power cut.
 ///
-/// LMDB syncs the data pages, on macOS with `F_FULLFSYNC`. But for the meta page, which completes
-/// the commit, it relies on `O_DSYNC`.
+/// LMDB syncs the data pages, on macOS with `F_FULLFSYNC`. But it writes the meta page, which
+/// completes the commit, only with `O_DSYNC`. On platforms where `O_DSYNC` does not survive a power
+/// cut, this function therefore syncs the file once more.
 pub(crate) fn commit_durably(env: &Env<WithoutTls>, txn: RwTxn) -> heed::Result<()> {
     txn.commit()?;
     if !platform::DSYNC_IS_DURABLE {
@@ -98,9 +101,9 @@ pub(crate) fn map_concurrently(path: &Path) -> Result<Env<WithoutTls>, OpenError
     if !copies_on_write(path) {
         return environment(path, None);
     }
-    match clone(path) {
-        // The clone's name is removed when this function returns, but the memory map keeps its data
-        // alive.
+    match clone_data_file(path) {
+        // The clone's temporary directory is deleted when this function returns, but the memory map
+        // keeps the data accessible.
         Ok(clone) => environment(clone.path(), None),
         // Cloning can fail, for example on a read-only file system. Without a writer, the original
         // is safe to read.
@@ -112,7 +115,7 @@ pub(crate) fn map_concurrently(path: &Path) -> Result<Env<WithoutTls>, OpenError
 /// Clones the data file of the store in `path` into a temporary subdirectory of `path`. The clone
 /// is a reflink: it holds the file as it is at one moment, and shares disk blocks with the
 /// original.
-fn clone(path: &Path) -> io::Result<tempfile::TempDir> {
+fn clone_data_file(path: &Path) -> io::Result<tempfile::TempDir> {
     let directory = tempfile::Builder::new().prefix(".read-").tempdir_in(path)?;
     platform::clone_file(&path.join(FILE), &directory.path().join(FILE))?;
     Ok(directory)
@@ -132,7 +135,9 @@ pub(crate) fn allocate_reader_table(path: &Path) -> io::Result<()> {
     let file = private_files::open(&mut options, &path.join(READERS))?;
     for at in (0..BYTES as u64).step_by(PAGE) {
         if file.read_at(&mut [0; PAGE], at).is_err_and(|error| error.raw_os_error() == Some(libc::EIO)) {
-            tracing::warn!("an unreadable page of {READERS} is written again: it holds no data. Check this disk");
+            tracing::warn!(
+                "an unreadable page of {READERS} is written again. No stored data is lost, but check this disk"
+            );
             file.write_all_at(&[0; PAGE], at)?;
         }
     }

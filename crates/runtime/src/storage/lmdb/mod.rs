@@ -1,4 +1,5 @@
-//! The LMDB half of a node's store. Each commit is one write transaction.
+//! The LMDB database of a node's store. (The store's other part is the journal.) Each commit to the
+//! database is one write transaction.
 //!
 //! The module [`schema`] describes the tables. A commit receives the replica's whole durable
 //! state (the *value*), but writes only the records that changed since the previous commit. These
@@ -37,7 +38,7 @@ use create::create;
 use file_names::FILE;
 use heed::{Env, MdbError, WithoutTls};
 use map::{allocate_reader_table, environment};
-use open_check::{complete, find_unnumbered, sync_before_use, verify};
+use open_check::{complete_unnumbered_commit, find_unnumbered, sync_before_use, verify};
 use paxos_model::kv::Kv;
 use paxos_model::replica::durable::Durable;
 use paxos_model::storage::Fault;
@@ -78,17 +79,18 @@ struct HandledFailure {
     has_deleted_reserve: bool,
 }
 
-/// The LMDB half of a node's store, open for writing.
+/// The LMDB database of a node's store, open for writing.
 pub(super) struct LmdbStore<M: Hosted = Kv> {
     pub(super) memory: Gauge,
     path: PathBuf,
     identity: Identity,
-    /// The checkpoint in progress, if any. It takes over `committed`, and no other transaction may
-    /// begin until it ends.
+    /// The background write to LMDB that is in progress, if any. While it runs, the field
+    /// `committed` is `None`, and no other transaction may begin.
     checkpoint: Option<Checkpoint<CheckpointResult<M>>>,
     /// Whether the last transaction has failed.
     has_failed: bool,
-    /// When the last large transaction ended. `None` once LMDB's page buffers are freed.
+    /// When the last large transaction ended. `None` if LMDB's page buffers for that transaction
+    /// have been freed since.
     last_large_commit: Option<Instant>,
     /// `None` if the environment was closed and could not be reopened yet.
     environment: Option<Environment>,
@@ -98,7 +100,8 @@ pub(super) struct LmdbStore<M: Hosted = Kv> {
     /// The journal position of the first record that is newer than the last transaction.
     journal_start: Start,
     pub(super) writer: WriterLock,
-    /// Whether the committed snapshot is stored in the second pair of state tables.
+    /// LMDB has two pairs of tables that can each hold a snapshot. This is true if the replica's
+    /// own snapshot is in the second pair.
     snapshot_in_second: bool,
     pub(super) budget: SpaceBudget,
     /// Keeps other processes from opening the store for writing.
@@ -156,7 +159,8 @@ impl<M: Hosted> LmdbStore<M> {
         let OpenedEnvironment { environment, journal_start, used } =
             Environment::open_tables(&self.path, env, &self.writer)?;
         self.environment = Some(environment);
-        // The failed commit may have raised the format.
+        // The failed commit may have taken effect and upgraded the disk format, which is part of
+        // the identity.
         self.identity = identity;
         self.journal_start = journal_start;
         self.budget.set_used(used);
@@ -203,7 +207,7 @@ impl<M: Hosted> LmdbStore<M> {
         tables.names_members(&txn).map_err(|why| OpenError::Damaged(self.path.clone(), why))
     }
 
-    /// The first undecided slot.
+    /// Returns the first slot that LMDB does not record as decided.
     pub(super) fn decided(&self) -> Result<u64, OpenError> {
         let Environment { env, tables } = self.environment()?;
         let txn = env.read_txn().map_err(|error| OpenError::from_lmdb(&self.path, error))?;
@@ -232,7 +236,7 @@ impl<M: Hosted> LmdbStore<M> {
     pub(super) fn load(&mut self) -> Result<Option<StoredOf<M>>, OpenError> {
         let Environment { env, tables } = self.environment()?;
         let txn = env.read_txn().map_err(|error| OpenError::from_lmdb(&self.path, error))?;
-        let loaded = tables.read::<M>(&txn, &mut self.memory.check_records());
+        let loaded = tables.read::<M>(&txn, &mut self.memory.record_load_checker());
         let error = if self.memory.has_refused_load() { OpenError::Directory } else { OpenError::Damaged };
         let loaded = loaded.map_err(|why| error(self.path.clone(), why))?;
         let (committed, in_second) = loaded.map(|loaded| (loaded.value, loaded.in_second)).unzip();
@@ -245,18 +249,21 @@ impl<M: Hosted> LmdbStore<M> {
         Ok(self.committed.clone())
     }
 
-    /// Whether a commit like the last one that ran out of space may succeed now.
-    pub(super) fn has_room(&mut self) -> bool {
+    /// Whether it is worth retrying after a commit has run out of space: returns true if a similar
+    /// commit may succeed now.
+    pub(super) fn can_retry_commit(&mut self) -> bool {
         self.budget.recreate_reserve();
         self.measure_disk();
         let free_in_file = self.free_in_file();
-        self.budget.has_room(free_in_file)
+        self.budget.can_retry_commit(free_in_file)
     }
 
-    /// Whether a commit of `value` would fit. Writes it in a transaction that is then aborted.
+    /// Whether a commit of `value` would fit. To find out, writes `value` in a transaction and then
+    /// aborts that transaction.
     pub(super) fn has_room_for(&mut self, class: SpaceClass, value: &StoredOf<M>) -> bool {
-        let trial =
-            self.transaction(class, value, JournalRetention::From(self.journal_start)).and_then(Transaction::dry_run);
+        let trial = self
+            .prepare_transaction(class, value, JournalRetention::From(self.journal_start))
+            .and_then(Transaction::dry_run);
         let free_in_file = self.free_in_file();
         trial.is_ok_and(|result| self.budget.has_room_for(result.used_bytes, result.written_bytes, free_in_file))
     }
@@ -266,22 +273,23 @@ impl<M: Hosted> LmdbStore<M> {
     /// `class` says what kind of data the commit adds. A nearly full store refuses some kinds, such
     /// as new client data, and still accepts others, such as deletes. The caller must derive the
     /// class only from data that is new to the store. Entries that merely move from the journal
-    /// (the write-ahead log) to LMDB do not count. If the journal is a ring buffer, it restarts
-    /// with `sectors` sectors.
+    /// (the write-ahead log) to LMDB do not count.
+    ///
+    /// The commit empties the journal. If the journal is a ring buffer, `sectors` is its new size.
     pub(super) fn commit_of_class(
         &mut self,
         class: SpaceClass,
         value: &StoredOf<M>,
         sectors: usize,
     ) -> Result<(), Fault> {
-        let transaction = self.transaction(class, value, JournalRetention::Empty(sectors));
+        let transaction = self.prepare_transaction(class, value, JournalRetention::Empty(sectors));
         match transaction.and_then(Transaction::commit).map_err(|failure| self.note_failure(failure)) {
             Ok(committed) => {
                 self.note_commit(committed);
                 Ok(())
             }
-            // The failure deleted the reserve file, so retry in the freed space. There is only one
-            // reserve, so this recursion ends.
+            // Handling the failure has deleted the reserve file, so retry in the freed space. The
+            // reserve can be deleted only once, so this recursion ends.
             Err(HandledFailure { has_deleted_reserve: true, .. })
                 if class < SpaceClass::Values && !self.is_unusable() =>
             {
@@ -294,15 +302,19 @@ impl<M: Hosted> LmdbStore<M> {
     /// Starts writing `value` to LMDB in the background. `value` must include the changes of all
     /// journal records before `next`. Returns whether the checkpoint has started.
     pub(super) fn begin_checkpoint(&mut self, value: &StoredOf<M>, next: Start, is_deferred: bool) -> bool {
-        let transaction = self.transaction(SpaceClass::Snapshot, value, JournalRetention::From(next));
+        let transaction = self.prepare_transaction(SpaceClass::Snapshot, value, JournalRetention::From(next));
         self.checkpoint = transaction.ok().and_then(|transaction| {
             let before = transaction.before.clone();
             let begun =
                 Checkpoint::begin(move || transaction.commit().map_err(|failure| (failure, before)), is_deferred);
-            begun.inspect_err(|error| tracing::warn!(%error, "cannot start the checkpoint thread: a later commit will write the checkpoint")).ok()
+            if let Err(error) = &begun {
+                tracing::warn!(%error, "cannot start the checkpoint thread: a later commit will write the checkpoint");
+            }
+            begun.ok()
         });
         match self.checkpoint {
-            // Freeing the old durable state takes time, so let the checkpoint thread do it.
+            // Drop this reference to the old durable state, so that the checkpoint thread does the
+            // slow work of freeing it.
             Some(_) => self.committed = None,
             None => self.has_failed = true,
         }
@@ -332,6 +344,7 @@ impl<M: Hosted> LmdbStore<M> {
         self.has_failed
     }
 
+    /// Updates this struct and the space budget after a successful transaction.
     fn note_commit(&mut self, Committed { value, in_second, format, journal, used }: Committed<M>) {
         self.budget.set_history(value.snapshot.machine.history_bytes());
         self.committed = Some(value);
@@ -406,29 +419,32 @@ impl<M: Hosted> LmdbStore<M> {
     pub(super) fn free_buffers(&mut self) {
         if self.checkpoint.is_none() && self.last_large_commit.take_if(|at| at.elapsed() >= BUFFER_RETENTION).is_some()
         {
-            // Reopening reads the transaction number from the file. Keep the old number, so that
-            // the next transaction still detects an outside change to the file.
+            // Reopening replaces the remembered number of the last transaction with the one in the
+            // file. Restore the remembered number, so that the next transaction still notices if
+            // something else has changed the file.
             let last = *self.writer.lock();
             self.reopen_descriptors();
             *self.writer.lock() = last;
         }
     }
 
-    fn transaction(
+    /// Prepares a transaction that saves `value`, with the size limit for commits of `class`.
+    /// Writes nothing yet.
+    fn prepare_transaction(
         &mut self,
         class: SpaceClass,
         value: &StoredOf<M>,
         journal: JournalRetention,
     ) -> Result<Transaction<M>, TransactionFailure> {
-        assert!(self.checkpoint.is_none(), "LMDB has one writer");
+        assert!(self.checkpoint.is_none(), "no transaction may begin while a checkpoint is running");
         self.measure_disk();
-        // `Storage` handles `Fault::Full` by reopening the environment. Any other fault would stop
-        // the node.
+        // Report a closed environment as `Fault::Full`, because `Storage` handles that fault by
+        // reopening the environment. Any other fault would stop the node.
         let closed = || TransactionFailure::Other(Fault::Full(CLOSED_MESSAGE.into()));
         let Environment { env, tables } = self.environment.as_ref().ok_or_else(closed)?;
         let before = self.committed.clone().unwrap_or_default();
         let format = self.format_with(value);
-        let mut limit = self.budget.limit(class, value.snapshot.machine.history_bytes());
+        let mut limit = self.budget.limit_for_class(class, value.snapshot.machine.history_bytes());
         if value.arriving.is_some() && changes_arriving(&before, value) {
             limit = limit.min(self.budget.limit_for_incoming_snapshot());
         }
@@ -515,7 +531,7 @@ fn verify_or_complete(path: &Path, cluster: &str, node: u64) -> Result<(Identity
     verify(path).or_else(|error| {
         let (commit, owner) = find_unnumbered(path).ok_or(error)?;
         owner.check(path, cluster, node)?;
-        complete(path, &commit).map_err(|error| OpenError::from_io(path, &error))?;
+        complete_unnumbered_commit(path, &commit).map_err(|error| OpenError::from_io(path, &error))?;
         verify(path)
     })
 }

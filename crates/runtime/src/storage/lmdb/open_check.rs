@@ -5,7 +5,7 @@
 
 use super::codec::decode;
 use super::file_names::FILE;
-use super::layout::{self, Checked, Source};
+use super::layout::{self, Checked, MetaPageLocations, Source};
 use super::schema::{self, IDENTITY, JOURNAL, MARKS, SETTINGS, STAMP};
 use super::verify::{self, CommitSummary, LastCommits, UnnumberedCommit};
 use crate::machine::Hosted;
@@ -67,11 +67,15 @@ pub(crate) fn verify_concurrently(path: &Path) -> Result<Option<(Identity, u64)>
 /// do not match its format version.
 fn checked_identity(path: &Path, summary: &CommitSummary) -> Result<Identity, OpenError> {
     let damaged = |why: String| OpenError::Damaged(path.into(), format!("{FILE}: {why}"));
-    let record = summary.meta.get(STAMP).ok_or_else(|| damaged("a commit lacks its commit record".into()))?;
-    let stamp: u64 = decode(STAMP, record).map_err(|why| damaged(format!("a commit record: {why}")))?;
+    let record = summary
+        .meta
+        .get(STAMP)
+        .ok_or_else(|| damaged("a commit lacks the record with its transaction number".into()))?;
+    let stamp: u64 = decode(STAMP, record)
+        .map_err(|why| damaged(format!("the record with a commit's transaction number: {why}")))?;
     if stamp != summary.transaction {
         return Err(damaged(format!(
-            "a meta page has transaction number {}, but its commit record has {stamp}",
+            "a meta page has transaction number {}, but the data of its commit has number {stamp}",
             summary.transaction
         )));
     }
@@ -100,7 +104,7 @@ pub(crate) fn find_unnumbered(path: &Path) -> Option<(UnnumberedCommit, Identity
 /// That is safe although the writer saw the commit fail. The writer made no further commits, so
 /// nothing depends on the failure. The result is the same as a successful commit whose
 /// acknowledgement was lost.
-pub(crate) fn complete(path: &Path, commit: &UnnumberedCommit) -> std::io::Result<()> {
+pub(crate) fn complete_unnumbered_commit(path: &Path, commit: &UnnumberedCommit) -> std::io::Result<()> {
     let transaction = commit.summaries.newest.transaction;
     tracing::warn!(commit = transaction, "completing a commit whose meta page could not be written");
     let file = fs::File::options().write(true).open(path.join(FILE))?;
@@ -125,10 +129,10 @@ pub(crate) fn sync_before_use(path: &Path) -> Result<(), OpenError> {
     file.sync_all().map_err(unusable)
 }
 
-/// The two meta pages in `file`, each with its file offset. Empty if they cannot be located;
-/// [`verify`] then refuses the file.
+/// Reads the raw bytes of the two meta pages in `file`, each with its file offset. Returns an empty
+/// list if the pages cannot be located, in which case [`verify`] refuses the file.
 fn read_meta_pages(file: &fs::File) -> std::io::Result<Vec<(u64, Vec<u8>)>> {
-    let Ok((offsets, bytes)) = layout::meta_page_offsets(file) else { return Ok(Vec::new()) };
+    let Ok(MetaPageLocations { offsets, bytes }) = layout::locate_meta_pages(file) else { return Ok(Vec::new()) };
     let read = |offset| {
         let mut meta = vec![0; bytes];
         let read = file.read_at(&mut meta, offset)?;
@@ -160,7 +164,8 @@ impl Identity {
             return Err(OpenError::Newer { path: path.into(), found: self.format });
         }
         if self.format == FORMAT_UNRELEASED {
-            let why = "a version between two releases wrote it, and no other version reads it".into();
+            let why =
+                "a development version between two releases wrote it, in a format that no release can read".into();
             return Err(OpenError::Foreign { path: path.into(), why });
         }
         if self.cluster != cluster {

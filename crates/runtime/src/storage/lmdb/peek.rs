@@ -35,7 +35,7 @@ pub(crate) fn peek<M: Hosted, T>(
     lock: Option<&Lock>,
     mut read_journal: impl FnMut(&Identity, Start, bool) -> Result<T, OpenError>,
 ) -> Result<Peeked<M, T>, OpenError> {
-    const TRIES: u32 = 100;
+    const ATTEMPTS_MAX: u32 = 100;
     if !path.join(FILE).is_file() {
         return Err(OpenError::Directory(path.into(), "there is no store in it".into()));
     }
@@ -53,7 +53,7 @@ pub(crate) fn peek<M: Hosted, T>(
         Err(error) if error.kind() == ErrorKind::ReadOnlyFilesystem => {}
         allocated => allocated.map_err(|error| OpenError::from_io(path, &error))?,
     }
-    for _ in 0..TRIES {
+    for _ in 0..ATTEMPTS_MAX {
         if let Some(read) = read_once(path, lock, &mut read_journal)? {
             return Ok(read);
         }

@@ -1,10 +1,9 @@
-//! The tables of a store in LMDB, and how they hold the *durable value*: the state that a replica
-//! keeps on disk.
+//! The LMDB tables of a store, and how they hold the durable state that a replica keeps on disk.
 //!
 //! | table | key | value |
 //! |---|---|---|
 //! | `meta` | `identity` | the [`Identity`] of the store |
-//! | `meta` | `marks` | the [`Marks`]: all fields of the durable value that are not maps |
+//! | `meta` | `marks` | the [`Marks`]: all fields of the durable state that are not maps |
 //! | `meta` | `stamp` | the number of the transaction |
 //! | `meta` | `settings` | from feature level 1 on, the settings of each snapshot below |
 //! | `meta` | `journal` | from format 7 on, the [`Start`] of the journal's records |
@@ -13,7 +12,7 @@
 //! | `items0`, `sessions0` | see [`super::state_tables`] | a snapshot |
 //! | `items1`, `sessions1` | see [`super::state_tables`] | another snapshot |
 //! | `log-rests` | as in `log` | the ends of its long records: see [`super::split_table`] |
-//! | `items0-rests`, `items1-rests` | as in `items0` and `items1` | the same for these tables |
+//! | `items0-rests`, `items1-rests` | as in `items0` and `items1` | the ends of their long records |
 //!
 //! Each snapshot has a pair of tables. One pair holds this replica's snapshot, and the `marks`
 //! record says which. The other pair collects the chunks of a snapshot that is arriving from a
@@ -56,24 +55,26 @@ pub(crate) const META: &str = "meta";
 const LOG: &str = "log";
 const VOTES: &str = "votes";
 const STATE_TABLES: [[&str; 2]; 2] = [["items0", "sessions0"], ["items1", "sessions1"]];
-/// Each table that splits long records, paired with the table for their *rests* (last bytes).
+/// Pairs each table that splits long records with a second table. The second table holds the last
+/// bytes of each split record, called its *rest*.
 const RESTS: [(&str, &str); 3] =
     [(LOG, "log-rests"), (STATE_TABLES[0][0], "items0-rests"), (STATE_TABLES[1][0], "items1-rests")];
 /// The first format that splits long records.
 const RESTS_SINCE: u32 = 4;
 
-/// The table that holds the rests of the long records in table `name`, if `format` has one.
+/// Returns the name of the table that holds the cut-off ends of the long records of table `name`.
+/// `None` if that table does not split records in the disk format `format`.
 pub(crate) fn rests_of(name: &str, format: u32) -> Option<&'static str> {
     let (_, rests) = RESTS.into_iter().find(|(table, _)| *table == name)?;
     (format >= RESTS_SINCE).then_some(rests)
 }
 
-/// Whether the table `name` holds the rests of another table's records.
+/// Whether the table `name` holds the cut-off ends of another table's long records.
 pub(crate) fn is_rests(name: &str) -> bool {
     RESTS.iter().any(|(_, rests)| *rests == name)
 }
 
-/// The stored form of a [`Start`].
+/// The stored form of a [`Start`]: the position of the first journal record that LMDB lacks.
 #[derive(Serialize, Deserialize)]
 struct StartRecord {
     base: u64,
@@ -83,8 +84,9 @@ struct StartRecord {
     sectors: Option<usize>,
 }
 
-/// Decodes the `journal` record of `transaction`: the position of the first journal record that is
-/// newer than that transaction.
+/// Returns the position of the first journal record that is newer than the LMDB transaction number
+/// `transaction`. `record` is the `journal` record of the `meta` table, which formats before 7
+/// lack.
 pub(crate) fn journal_start(record: Option<&[u8]>, transaction: u64) -> Result<Start, String> {
     let Some(record) = record else { return Ok(Start::after(transaction, journal::SECTORS)) };
     let StartRecord { base, record, sector, sectors } =
@@ -129,7 +131,9 @@ struct Marks<M: Hosted> {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(bound = "")]
 struct StateMarks<M: Hosted> {
-    /// Whether the replica's own snapshot is stored in the second pair.
+    /// Whether the replica's own snapshot is stored in the second pair of snapshot tables (`items1`
+    /// and `sessions1`).
+    #[serde(rename = "in_second")]
     in_second: bool,
     snapshot: StateHeader,
     /// The snapshot that is being received from a peer into the other pair of tables: its header,
@@ -137,7 +141,8 @@ struct StateMarks<M: Hosted> {
     arriving: Option<(StateHeader, Option<SnapshotKeyOf<M>>)>,
 }
 
-/// The `marks` record as disk format 1 stores it.
+/// The replica's metadata as disk format 1 stores it in the `marks` record. That format has no
+/// snapshots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MarksOfFormat1 {
     pub(crate) promised: Ballot,
@@ -155,24 +160,28 @@ impl<M: Hosted> From<MarksOfFormat1> for Marks<M> {
 /// The result of [`Tables::read`].
 pub(crate) struct Loaded<M: Hosted> {
     pub(crate) value: Durable<M>,
-    /// Whether the snapshot is stored in the second pair of state tables.
+    /// Whether the snapshot is stored in the second pair of snapshot tables (`items1` and
+    /// `sessions1`).
     pub(crate) in_second: bool,
 }
 
 /// The result of [`Tables::write`].
 pub(crate) struct Written {
-    /// Whether the snapshot is now stored in the second pair of state tables.
+    /// Whether the snapshot is now stored in the second pair of snapshot tables (`items1` and
+    /// `sessions1`).
     pub(crate) in_second: bool,
     /// The total size of the written keys and records.
     pub(crate) bytes: u64,
 }
 
+/// The handles of all LMDB tables of a store.
 #[derive(Clone, Copy)]
 pub(crate) struct Tables {
     meta: Table,
     log: SplitTable,
     votes: SplitTable,
-    /// `None` in format 1, which has no snapshots. A store of that format is never written.
+    /// The two pairs of snapshot tables. `None` in disk format 1, which has no snapshots. A store
+    /// of that format is upgraded before anything is written to it.
     states: Option<[StateTables; 2]>,
 }
 
@@ -186,7 +195,7 @@ pub(crate) struct TableSizes {
 impl Tables {
     /// Opens the tables of a store in `format`.
     pub(crate) fn open(env: &Env<WithoutTls>, txn: &RoTxn<'_, WithoutTls>, format: u32) -> Result<Tables, String> {
-        Tables::find(format, |name| match env.open_database(txn, Some(name)).map_err(error_text)? {
+        Tables::collect_handles(format, |name| match env.open_database(txn, Some(name)).map_err(error_text)? {
             Some(records) => Ok(records),
             None => Err(format!("it lacks the table {name}")),
         })
@@ -194,10 +203,12 @@ impl Tables {
 
     /// Opens the tables of a store in `format`, and creates the missing ones.
     pub(crate) fn create(env: &Env<WithoutTls>, txn: &mut RwTxn<'_>, format: u32) -> heed::Result<Tables> {
-        Tables::find(format, |name| env.create_database(txn, Some(name)))
+        Tables::collect_handles(format, |name| env.create_database(txn, Some(name)))
     }
 
-    fn find<E>(format: u32, mut find: impl FnMut(&'static str) -> Result<Table, E>) -> Result<Tables, E> {
+    /// Collects the handles of all tables of the disk format `format`. `find` opens one table by
+    /// its name.
+    fn collect_handles<E>(format: u32, mut find: impl FnMut(&'static str) -> Result<Table, E>) -> Result<Tables, E> {
         let mut table = |name| {
             let rests = rests_of(name, format).map(&mut find).transpose()?;
             Ok(SplitTable { records: find(name)?, rests })
@@ -261,12 +272,12 @@ impl Tables {
         };
         let log = self.log.parts().try_fold(0, add)?;
         let states = self.states.iter().flatten().flat_map(|state| [state.items, state.sessions]);
-        let changes_from_received =
-            [self.votes].into_iter().chain(states).flat_map(|table| table.parts()).chain([self.meta]);
-        Ok(TableSizes { all: changes_from_received.into_iter().try_fold(log, add)?, log })
+        let other_tables = [self.votes].into_iter().chain(states).flat_map(|table| table.parts()).chain([self.meta]);
+        Ok(TableSizes { all: other_tables.into_iter().try_fold(log, add)?, log })
     }
 
-    /// Whether anything was ever committed. Every commit writes the `marks` record.
+    /// Whether anything was ever committed. This checks for the metadata record (`marks`), which
+    /// every commit writes.
     pub(crate) fn has_marks(&self, txn: &RoTxn<'_, WithoutTls>) -> heed::Result<bool> {
         Ok(self.meta.get(txn, MARKS)?.is_some())
     }
@@ -280,7 +291,7 @@ impl Tables {
         marks.map(Some).map_err(|why| format!("its metadata record (marks): {why}"))
     }
 
-    /// The first undecided slot.
+    /// Returns the first slot that is not recorded as decided.
     pub(crate) fn decided<M: Hosted>(&self, txn: &RoTxn<'_, WithoutTls>) -> Result<Slot, String> {
         Ok(self.read_marks::<M>(txn)?.map_or(0, |marks| marks.decided))
     }
@@ -293,7 +304,8 @@ impl Tables {
         decode(SETTINGS, record).map_err(|why| format!("its settings: {why}"))
     }
 
-    /// Whether the snapshot has settings, which list the members of the cluster.
+    /// Whether the stored snapshot lists the members of the cluster. It does if it has cluster
+    /// settings.
     pub(crate) fn names_members(&self, txn: &RoTxn<'_, WithoutTls>) -> Result<bool, String> {
         self.read_settings(txn).map(|settings| settings.own.is_some())
     }
@@ -333,7 +345,7 @@ impl Tables {
         let (snapshot, arriving) = match &self.states {
             None => (Executor::default(), None),
             Some(states) => {
-                let [active, other] = snapshot_first(states, in_second);
+                let SnapshotTablesByRole { active, other } = tables_by_role(states, in_second);
                 let mut read = |state: &StateTables, header| state.read(txn, header, check_memory);
                 let snapshot = read(active, snapshot).map_err(|why| format!("its snapshot: {why}"))?;
                 let snapshot = Executor { settings, ..snapshot };
@@ -388,7 +400,7 @@ impl Tables {
         let mut bytes = write_changes(txn, self.log, &before.log, log, key, encode)?;
         bytes += write_changes(txn, self.votes, &before.accepted, accepted, key, encode)?;
         let states = self.states.as_ref().expect("a store is upgraded before it is written");
-        let [active, other] = snapshot_first(states, marks.states.in_second);
+        let SnapshotTablesByRole { active, other } = tables_by_role(states, marks.states.in_second);
         let arrived = before.arriving.as_ref().map(|arriving| &arriving.executor);
         let (in_active, in_other) = match arrived {
             Some(arrived) if swaps_pairs => (arrived, Some(&before.snapshot)),
@@ -425,9 +437,10 @@ fn settings_of<M: Hosted>(value: &Durable<M>) -> SettingsRecord {
     SettingsRecord { own: value.snapshot.settings.clone(), arriving }
 }
 
-/// The highest feature level of the data that a commit from `before` to `value` stores: the new log
-/// entries and both snapshots. The items of a snapshot are checked too, because they arrive from a
-/// peer before its settings do.
+/// Returns the highest feature level of the data that a commit from `before` to `value` stores: the
+/// new log entries, the replica's snapshot, and any snapshot arriving from a peer. A snapshot's
+/// level is normally in its settings. Its items are checked too, because a peer sends the items
+/// before the settings.
 pub(crate) fn level_of_change<M: Hosted>(before: &Durable<M>, value: &Durable<M>) -> u32 {
     let snapshots = [&value.snapshot].into_iter().chain(value.arriving.as_ref().map(|arriving| &arriving.executor));
     let levels = snapshots.map(|snapshot| snapshot.level().max(snapshot.machine.level()));
@@ -440,10 +453,23 @@ pub(crate) fn level_of<'a, M: Hosted>(entries: impl Iterator<Item = &'a Entry<M:
     entries.map(entry_level::<M>).max().unwrap_or(0).min(M::highest_level())
 }
 
-/// Orders the two pairs of state tables so that the pair with the replica's snapshot comes first.
-fn snapshot_first(states: &[StateTables; 2], in_second: bool) -> [&StateTables; 2] {
+/// The two pairs of snapshot tables, named by what they currently hold.
+struct SnapshotTablesByRole<'a> {
+    /// The tables with the replica's own snapshot.
+    active: &'a StateTables,
+    /// The tables for a snapshot that is arriving from a peer.
+    other: &'a StateTables,
+}
+
+/// Returns the two pairs of snapshot tables by their roles. `in_second` says whether the second
+/// pair holds the replica's own snapshot.
+fn tables_by_role(states: &[StateTables; 2], in_second: bool) -> SnapshotTablesByRole<'_> {
     let [first, last] = states;
-    if in_second { [last, first] } else { [first, last] }
+    if in_second {
+        SnapshotTablesByRole { active: last, other: first }
+    } else {
+        SnapshotTablesByRole { active: first, other: last }
+    }
 }
 
 /// Chooses the cheaper place to write the new snapshot, that of `value`. One pair of tables holds

@@ -17,13 +17,13 @@ use imbl::ordmap::DiffItem;
 use std::borrow::Cow;
 
 pub(crate) type Table = Database<Bytes, Bytes>;
-/// A key and its record, with both parts joined.
+/// A key and its whole record. A record that was split has been joined again.
 type KeyAndRecord<'t> = (&'t [u8], Cow<'t, [u8]>);
 
 #[derive(Clone, Copy)]
 pub(crate) struct SplitTable {
     pub(crate) records: Table,
-    /// The table for the rests of long records. `None` if this table does not split records.
+    /// The table for the cut-off ends of long records. `None` if this table does not split records.
     pub(crate) rests: Option<Table>,
 }
 
@@ -33,19 +33,29 @@ fn bytes_on_last_page(bytes: usize) -> Option<usize> {
     (bytes + PAGE_HEADER >= PAGE).then_some((bytes + PAGE_HEADER) % PAGE)
 }
 
-/// Whether a stored record may have been split. After a split, it fills its last page exactly.
+/// Whether `record` may be only the main part of a split record. A main part always fills its last
+/// page exactly.
 pub(crate) fn may_have_rest(record: &[u8]) -> bool {
     bytes_on_last_page(record.len()) == Some(0)
 }
 
-/// Splits a record into its main part and its rest. The rest is empty if no split is needed.
-fn split(record: &[u8]) -> (&[u8], &[u8]) {
+/// The two parts in which a record is stored.
+struct SplitRecord<'r> {
+    main_part: &'r [u8],
+    /// The bytes that were cut off the end. Empty if the record needs no split.
+    rest: &'r [u8],
+}
+
+/// Splits off the last bytes of `record` if they would leave their page mostly empty.
+fn split(record: &[u8]) -> SplitRecord<'_> {
     let rest = bytes_on_last_page(record.len()).filter(|bytes| *bytes <= PAGE / 4);
-    record.split_at(record.len() - rest.unwrap_or(0))
+    let (main_part, rest) = record.split_at(record.len() - rest.unwrap_or(0));
+    SplitRecord { main_part, rest }
 }
 
 impl SplitTable {
-    /// The underlying LMDB tables: one for the records, and possibly one for their rests.
+    /// Returns the underlying LMDB tables: the main table and, if records are split, the table for
+    /// their cut-off ends.
     pub(crate) fn parts(self) -> impl Iterator<Item = Table> {
         [Some(self.records), self.rests].into_iter().flatten()
     }
@@ -60,7 +70,8 @@ impl SplitTable {
 
     /// Writes a record. Returns the total size of the key and the record in bytes.
     pub(crate) fn put(&self, txn: &mut RwTxn<'_>, key: &[u8], record: &[u8]) -> heed::Result<u64> {
-        let (main_part, rest) = if self.rests.is_some() { split(record) } else { (record, &[][..]) };
+        let SplitRecord { main_part, rest } =
+            if self.rests.is_some() { split(record) } else { SplitRecord { main_part: record, rest: &[] } };
         self.records.put(txn, key, main_part)?;
         match self.rests {
             Some(rests) if rest.is_empty() => drop(rests.delete(txn, key)?),

@@ -34,6 +34,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StateHeader {
     pub(crate) applied: Slot,
+    /// The version that the key-value store reports for keys that do not exist.
     floor: u64,
 }
 
@@ -43,6 +44,7 @@ impl StateHeader {
     }
 }
 
+/// The pair of tables that holds one snapshot.
 #[derive(Clone, Copy)]
 pub(crate) struct StateTables {
     pub(crate) items: SplitTable,
@@ -90,7 +92,7 @@ impl StateTables {
                     return Err(format!("{place:?}: it belongs to no session"));
                 }
                 (SnapshotKey::Item(_) | SnapshotKey::Session(_) | SnapshotKey::Done(_) | SnapshotKey::Settings, _) => {
-                    return Err(format!("{place:?}: its record is of another kind"));
+                    return Err(format!("{place:?}: its record is of another kind than its key indicates"));
                 }
             }
             state.put(place, item);
@@ -162,7 +164,9 @@ fn session_item<M: Hosted>(session: &Session<M>) -> SnapshotItemOf<M> {
     SnapshotItem::Session { owner: *owner, used: *used, acknowledged_below: *acknowledged_below }
 }
 
+/// The length of a session's key: its slot and its position in that slot's entry.
 const SESSION_BYTES: usize = 12;
+/// The length of the key of an operation's result: the session's key and a sequence number.
 const DONE_BYTES: usize = 20;
 
 fn session_key(SessionId { slot, position }: SessionId) -> [u8; SESSION_BYTES] {

@@ -16,8 +16,8 @@ use paxos_model::storage::{Format, Start};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The mutex that each write transaction holds. It contains the number of the last transaction, or
-/// `None` if a write to the file has failed since.
+/// The mutex that is held during each LMDB write transaction. Its value is the number of the last
+/// committed transaction, or `None` if a write to the file has failed since.
 pub(crate) type WriterLock = Arc<Mutex<Option<u64>>>;
 
 /// A transaction that changes the stored durable state from `before` to `value`.
@@ -26,10 +26,11 @@ pub(crate) struct Transaction<M: Hosted> {
     pub(crate) env: Env<WithoutTls>,
     pub(crate) tables: Tables,
     pub(crate) before: StoredOf<M>,
-    /// Whether the snapshot of `before` is in the second pair of state tables.
+    /// Whether the snapshot of `before` is in the second pair of snapshot tables (`items1` and
+    /// `sessions1`).
     pub(crate) in_second: bool,
     pub(crate) value: StoredOf<M>,
-    /// The store's new identity, if this transaction raises the disk format.
+    /// The store's new identity, if this transaction upgrades the disk format.
     pub(crate) raised_identity: Option<Identity>,
     /// The disk format after the transaction.
     pub(crate) format: u32,
@@ -70,7 +71,8 @@ pub(crate) struct DryRun {
 
 /// Why a transaction was not committed.
 pub(crate) enum TransactionFailure {
-    /// The store would have exceeded its size limit for this class of commit.
+    /// The store would have exceeded the size limit for this class of commit. The string is the
+    /// error message.
     Limit(SpaceClass, String),
     /// An I/O error, with the number of bytes that the transaction wrote.
     Disk(Fault, u64),
@@ -119,13 +121,14 @@ impl<M: Hosted> Transaction<M> {
         // whose process has died, so that their pages can be reused.
         env.clear_stale_readers().map_err(failed)?;
         let mut txn = env.write_txn().map_err(failed)?;
-        // LMDB does not check its file, so compare it with the last commit. Corrupt page counts
+        // LMDB does not detect corruption of its file. So check that the table sizes and the
+        // transaction number are still those of the last commit. Otherwise corrupt page counts
         // would look like a full store, and a corrupt transaction number would lose a commit.
         let number = txn.id() as u64;
         if tables.used(&txn).map_err(failed)?.all != self.used
             || last_number.is_some_and(|last_number| last_number + 1 != number)
         {
-            let why = format!("{FILE}: its last commit has changed since it was written");
+            let why = format!("{FILE}: the file no longer matches the last commit that this process wrote");
             return Err(TransactionFailure::Other(Fault::Damaged(why)));
         }
         if let Some(identity) = &raised_identity {

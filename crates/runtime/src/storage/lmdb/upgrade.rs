@@ -35,9 +35,9 @@ pub(crate) fn upgrade<M: Hosted>(
     let damaged = |why| OpenError::Damaged(path.into(), why);
     let mut txn = env.write_txn().map_err(failed)?;
     if from >= journal::SINCE_FORMAT {
-        // The journal's records continue transaction `newest`, and will be ignored once the upgrade
-        // has committed a newer transaction. So write their changes into LMDB as part of the
-        // upgrade.
+        // The journal's records are valid only on top of transaction `newest`. They will be ignored
+        // once the upgrade has committed a newer transaction. So write their changes into LMDB as
+        // part of the upgrade.
         let tables = Tables::open(env, &txn, from).map_err(damaged)?;
         let loaded = tables.read::<M>(&txn, &mut |_| Ok(())).map_err(damaged)?;
         let (stored, in_second) = loaded.map(|loaded| (loaded.value, loaded.in_second)).unzip();
@@ -52,11 +52,13 @@ pub(crate) fn upgrade<M: Hosted>(
     commit_durably(env, txn).map_err(failed)
 }
 
-/// Creates the journal for a store whose format had none. Call this before raising the format.
+/// Creates the journal for a store whose disk format had none. Call this before the new format is
+/// recorded in LMDB.
 fn create_journal(path: &Path) -> Result<(), OpenError> {
     // An interrupted upgrade may have left a journal, but only an empty one.
     if !journal::is_unused(path).map_err(|error| OpenError::from_io(path, &error))? {
-        let why = format!("it has a {}, which belongs to a later store", journal::FILE);
+        let why =
+            format!("its format has no {}, so the one in its directory must belong to a later store", journal::FILE);
         return Err(OpenError::Damaged(path.into(), why));
     }
     journal::create(path).and_then(|()| sync(path)).map_err(|error| {

@@ -22,8 +22,8 @@
 //! The checksums of all other records are verified later, when the replica's state is loaded.
 
 use super::layout::{
-    Checked, LAST_PAGE, MetaPage, NO_PAGE, NODE_IS_TREE, NODE_ON_OVERFLOW, PAGE_HEADER, PAGE_IS_BRANCH, PAGE_IS_LEAF,
-    PAGE_IS_OVERFLOW, Page, Source, TreeInfo, meta_pages, read, u16_at, u32_at, u64_at,
+    Checked, LAST_PAGE, MetaPage, MetaPages, NO_PAGE, NODE_IS_TREE, NODE_ON_OVERFLOW, PAGE_HEADER, PAGE_IS_BRANCH,
+    PAGE_IS_LEAF, PAGE_IS_OVERFLOW, Page, Source, TreeInfo, meta_pages, read, u16_at, u32_at, u64_at,
 };
 use super::schema::META;
 use std::cmp::Ordering;
@@ -37,9 +37,9 @@ const DEPTH_MAX: u16 = 32;
 pub(crate) struct CommitSummary {
     /// The commit's transaction number.
     pub(crate) transaction: u64,
-    /// The names of its tables, in order. LMDB keeps each table as a tree.
+    /// The names of the commit's tables, sorted. LMDB keeps each table as a B-tree.
     pub(crate) trees: Vec<String>,
-    /// The records of its `meta` table.
+    /// The records of the commit's `meta` table, by key.
     pub(crate) meta: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
@@ -52,23 +52,27 @@ pub(crate) struct LastCommits {
 
 /// Verifies all pages of the newest commit. Returns the summaries of the last two commits.
 pub(crate) fn verify(file: &dyn Source) -> Checked<LastCommits> {
-    let [newest, older] = meta_pages(file)?;
+    let MetaPages { newest, older } = meta_pages(file)?;
     let mut walk = TreeWalk::new(file, &newest)?;
-    let verified = walk.summary(&newest, true)?;
+    let verified = walk.verify_commit(&newest, true)?;
     walk.check_disjoint(&newest)?;
-    let before = TreeWalk::new(file, &older)?.summary(&older, false)?;
+    let before = TreeWalk::new(file, &older)?.verify_commit(&older, false)?;
     Ok(LastCommits { newest: verified, previous: before })
 }
 
 /// Like [`verify`], but reads only the list of tables and the table `meta` of both commits.
 pub(crate) fn commit_headers(file: &dyn Source) -> Checked<LastCommits> {
-    let [newest, older] = meta_pages(file)?.map(|meta| TreeWalk::new(file, &meta)?.summary(&meta, false));
+    let pages = meta_pages(file)?;
+    let summarize = |meta: &MetaPage| TreeWalk::new(file, meta)?.verify_commit(meta, false);
+    let newest = summarize(&pages.newest);
+    let older = summarize(&pages.older);
     Ok(LastCommits { newest: newest?, previous: older? })
 }
 
-/// Verifies the free lists of the newest commit. They take eight bytes for each free page.
+/// Verifies the newest commit's lists of free pages. This reads little, because the lists take only
+/// eight bytes per free page.
 pub(crate) fn verify_free_lists(file: &dyn Source) -> Checked<()> {
-    let [newest, _] = meta_pages(file)?;
+    let newest = meta_pages(file)?.newest;
     TreeWalk::new(file, &newest)?.check_disjoint(&newest)
 }
 
@@ -78,26 +82,28 @@ type RecordVisitor<'r> = &'r mut dyn FnMut(&[u8], Vec<u8>) -> Checked<bool>;
 /// Passes the records of `table` in the newest commit to `reader`, starting at the key `from`.
 /// Verifies each page that it reads.
 pub(crate) fn records_from(file: &dyn Source, table: &str, from: &[u8], reader: RecordVisitor<'_>) -> Checked<()> {
-    let [newest, _] = meta_pages(file)?;
+    let newest = meta_pages(file)?.newest;
     let mut walk = TreeWalk::new(file, &newest)?;
     let mut is_stopped = false;
-    let tree = walk.tables(&newest)?.remove(table).ok_or_else(|| format!("it lacks the table {table}"))?;
+    let tree = walk.read_table_headers(&newest)?.remove(table).ok_or_else(|| format!("it lacks the table {table}"))?;
     walk.from = from;
-    let walked = walk.tree(table, &tree, Ord::cmp, &mut |key, value| {
-        is_stopped = !reader(key, value.bytes(file, newest.page_size)?)?;
+    let walked = walk.walk_tree(table, &tree, Ord::cmp, &mut |key, value| {
+        is_stopped = !reader(key, value.read_record(file, newest.page_size)?)?;
         if is_stopped { Err(String::new()) } else { Ok(()) }
     });
     if is_stopped { Ok(()) } else { walked }
 }
 
-/// A commit that is complete except for its transaction number.
+/// An LMDB commit whose data is fully on disk, but whose meta page still has an old transaction
+/// number.
 #[derive(Debug)]
 pub(crate) struct UnnumberedCommit {
     /// The summaries of this commit, with its repaired number, and of the previous one.
     pub(crate) summaries: LastCommits,
-    /// The file offset at which to write `bytes` to repair the meta page. `bytes` holds two fields
-    /// of that page: the number of the data file's last used page, then the transaction number.
+    /// The file offset at which to write `bytes` to repair the meta page.
     pub(crate) at: u64,
+    /// The repaired values of two fields of the meta page: the number of the last used page, then
+    /// the transaction number.
     pub(crate) bytes: [u8; 16],
 }
 
@@ -115,22 +121,23 @@ pub(crate) struct UnnumberedCommit {
 /// The caller must check that the commit's stamp record holds the repaired transaction number. That
 /// shows that the trees were written by this transaction and not by an older one.
 pub(crate) fn find_unnumbered(file: &dyn Source) -> Checked<UnnumberedCommit> {
-    let [newest, older] = meta_pages(file)?;
+    let MetaPages { newest, older } = meta_pages(file)?;
     if older.last_page > newest.last_page {
-        return Err("its older commit has more pages than the one after it".into());
+        return Err("the older of its two commits has more pages than the newer one".into());
     }
-    // The commit's last page is unknown, so start with an upper bound: the end of the map.
+    // The number of the commit's last used page is unknown, so start with an upper bound: the last
+    // page of the memory map.
     let mut repaired = MetaPage {
         transaction: newest.transaction + 1,
         last_page: older.map_bytes / older.page_size as u64 - 1,
         ..older
     };
     let mut walk = TreeWalk::new(file, &repaired)?;
-    let verified = walk.summary(&repaired, true)?;
+    let verified = walk.verify_commit(&repaired, true)?;
     walk.check_disjoint(&repaired)?;
     let end = walk.page_ranges.last().map_or(0, |(first, count)| first + count);
     repaired.last_page = newest.last_page.max(end.saturating_sub(1));
-    let before = TreeWalk::new(file, &newest)?.summary(&newest, false)?;
+    let before = TreeWalk::new(file, &newest)?.verify_commit(&newest, false)?;
     let mut bytes = [0; 16];
     bytes[..8].copy_from_slice(&repaired.last_page.to_ne_bytes());
     bytes[8..].copy_from_slice(&repaired.transaction.to_ne_bytes());
@@ -151,7 +158,7 @@ enum LeafValue<'a> {
 
 impl LeafValue<'_> {
     /// Reads the record's bytes. LMDB may put any record on overflow pages, in any table.
-    fn bytes(self, file: &dyn Source, page_size: usize) -> Checked<Vec<u8>> {
+    fn read_record(self, file: &dyn Source, page_size: usize) -> Checked<Vec<u8>> {
         match self {
             LeafValue::Inline(bytes) => Ok(bytes.to_vec()),
             LeafValue::Overflow { page, length } => {
@@ -193,9 +200,10 @@ impl<'f> TreeWalk<'f> {
         })
     }
 
-    fn tables(&mut self, from: &MetaPage) -> Checked<BTreeMap<String, TreeInfo>> {
+    /// Reads the names and tree headers of all tables of the commit in the meta page `from`.
+    fn read_table_headers(&mut self, from: &MetaPage) -> Checked<BTreeMap<String, TreeInfo>> {
         let mut trees = BTreeMap::new();
-        self.tree("main", &from.tables, Ord::cmp, &mut |key, value| match value {
+        self.walk_tree("main", &from.tables, Ord::cmp, &mut |key, value| match value {
             LeafValue::Tree(tree) => {
                 trees.insert(String::from_utf8_lossy(key).into_owned(), tree);
                 Ok(())
@@ -207,10 +215,10 @@ impl<'f> TreeWalk<'f> {
         Ok(trees)
     }
 
-    /// Walks the trees of the commit in meta page `from`. Unless `all_tables` is set, it walks only the
-    /// list of tables and the table named `meta`.
-    fn summary(&mut self, from: &MetaPage, all_tables: bool) -> Checked<CommitSummary> {
-        let trees = self.tables(from)?;
+    /// Verifies the tables of the commit in the meta page `from`, and returns its summary. Unless
+    /// `all_tables` is set, verifies only the list of tables and the table named `meta`.
+    fn verify_commit(&mut self, from: &MetaPage, all_tables: bool) -> Checked<CommitSummary> {
+        let trees = self.read_table_headers(from)?;
         let mut meta = BTreeMap::new();
         let file = self.file;
         let page_size = self.page_size;
@@ -219,16 +227,16 @@ impl<'f> TreeWalk<'f> {
                 return Err(format!("table {name} has unknown flags"));
             }
             if name == META {
-                self.tree(name, tree, Ord::cmp, &mut |key, value| {
-                    meta.insert(key.to_vec(), value.bytes(file, page_size)?);
+                self.walk_tree(name, tree, Ord::cmp, &mut |key, value| {
+                    meta.insert(key.to_vec(), value.read_record(file, page_size)?);
                     Ok(())
                 })?;
             } else if all_tables {
-                self.tree(name, tree, Ord::cmp, &mut |_, value| match value {
+                self.walk_tree(name, tree, Ord::cmp, &mut |_, value| match value {
                     LeafValue::Inline(_) => Ok(()),
                     // Read every overflow page now, because an unreadable one would cause SIGBUS in
                     // LMDB's memory map.
-                    LeafValue::Overflow { .. } | LeafValue::Tree(_) => value.bytes(file, page_size).map(drop),
+                    LeafValue::Overflow { .. } | LeafValue::Tree(_) => value.read_record(file, page_size).map(drop),
                 })?;
             }
         }
@@ -240,11 +248,11 @@ impl<'f> TreeWalk<'f> {
         let mut lists = Vec::new();
         let file = self.file;
         let page_size = self.page_size;
-        self.tree("free", &meta.free, compare_as_integers, &mut |key, value| {
+        self.walk_tree("free", &meta.free, compare_as_integers, &mut |key, value| {
             if key.len() != 8 || !(1..=meta.transaction).contains(&u64_at(key, 0)) {
-                return Err("a list of free pages belongs to no transaction".into());
+                return Err("a list of free pages has an invalid transaction number".into());
             }
-            lists.push(value.bytes(file, page_size)?);
+            lists.push(value.read_record(file, page_size)?);
             Ok(())
         })?;
         for list in lists {
@@ -263,20 +271,22 @@ impl<'f> TreeWalk<'f> {
         let mut next = 2;
         for (first, count) in &self.page_ranges {
             if *first < next {
-                return Err(format!("page {first} is used twice, or used and free"));
+                return Err(format!("page {first} is used twice, or is both in use and listed as free"));
             }
             next = first + count;
         }
         Ok(())
     }
 
-    fn tree(&mut self, name: &str, tree: &TreeInfo, order: KeyOrder, visit: LeafVisitor<'_>) -> Checked<()> {
+    /// Verifies the B-tree `tree`, and passes each of its records to `visit`. `name` is for error
+    /// messages.
+    fn walk_tree(&mut self, name: &str, tree: &TreeInfo, order: KeyOrder, visit: LeafVisitor<'_>) -> Checked<()> {
         let mut counted = TreeInfo { branches: 0, leaves: 0, overflows: 0, entries: 0, ..*tree };
         let walked = match (tree.root, tree.depth) {
             (NO_PAGE, 0) => Ok(()),
             (NO_PAGE, _) | (_, 0) => Err("its root and its depth do not agree".into()),
             (root, depth) if depth <= DEPTH_MAX => self
-                .page(root, depth, KeyBounds { low: None, high: None }, order, &mut counted, visit)
+                .walk_page(root, depth, KeyBounds { low: None, high: None }, order, &mut counted, visit)
                 .map_err(|why| format!("{why}, below page {root}")),
             (_, depth) => Err(format!("a depth of {depth} is impossible")),
         };
@@ -315,7 +325,7 @@ impl<'f> TreeWalk<'f> {
     /// There may be more pages than the record needs: LMDB keeps them all if a transaction writes a
     /// record and then a shorter one under the same key, as it does itself with free lists. The
     /// tree's count of overflow pages confirms the count in the page header.
-    fn overflow_pages(&mut self, first: u64, length: usize, leaf: u64) -> Checked<u64> {
+    fn mark_overflow_pages_used(&mut self, first: u64, length: usize, leaf: u64) -> Checked<u64> {
         let needed = (PAGE_HEADER + length).div_ceil(self.page_size) as u64;
         self.mark_used(first, needed)?;
         let mut header = [0; PAGE_HEADER];
@@ -330,8 +340,9 @@ impl<'f> TreeWalk<'f> {
         Ok(count)
     }
 
-    /// Walks one page and all pages below it. Each key must be within `bounds`.
-    fn page(
+    /// Verifies the page `number` and all pages below it in the tree. Each key must be within
+    /// `bounds`.
+    fn walk_page(
         &mut self,
         number: u64,
         depth: u16,
@@ -365,7 +376,7 @@ impl<'f> TreeWalk<'f> {
                 let low = if at == 0 { bounds.low } else { Some(node.key) };
                 let high = page.nodes.get(at + 1).map(|next| next.key).or(bounds.high);
                 if high.is_none_or(|high| high >= self.from) {
-                    self.page(node.child(), depth - 1, KeyBounds { low, high }, order, counted, visit)?;
+                    self.walk_page(node.child(), depth - 1, KeyBounds { low, high }, order, counted, visit)?;
                 }
             }
             return Ok(());
@@ -380,7 +391,7 @@ impl<'f> TreeWalk<'f> {
                 NODE_ON_OVERFLOW => {
                     let page = u64_at(node.data, 0);
                     let length = node.length;
-                    counted.overflows += self.overflow_pages(page, length, number)?;
+                    counted.overflows += self.mark_overflow_pages_used(page, length, number)?;
                     LeafValue::Overflow { page, length }
                 }
                 _ => return page_error("a record has unknown flags"),

@@ -4,30 +4,31 @@
 //! entries that write values, such as puts, are refused first. In this table, the *limit* is the
 //! configured maximum size of the store:
 //!
-//! | a commit brings | it fails if the store would then hold more than |
+//! | what a commit adds | the commit fails if the store would then hold more than |
 //! |---|---|
-//! | values beyond its credit | 95 % of its limit, or nearly the whole *capacity* of its disk |
-//! | a part of a peer's snapshot | the capacity of its disk, less the margin |
-//! | a snapshot, or other entries | twice its limit, or twice what it held at its start |
-//! | only ballots, slot numbers and counters | the map of LMDB, which is four times the limit |
+//! | client data beyond the credit | 95 % of the limit, or nearly the disk's whole *capacity* |
+//! | a part of a peer's snapshot | the disk's capacity minus the *margin* |
+//! | a snapshot, or other entries | twice the limit, or twice its size when it was opened |
+//! | only ballots, slot numbers and counters | LMDB's memory map: four times the limit |
 //!
-//! The history of old revisions and the log are *reclaimable*: the node frees them by itself. They
-//! only delay writes, by lowering the node's [credit](paxos_model::replica::room), and never cause
-//! a write to be refused. The exception is the log of an embedded node, because such a node retries
-//! a refused write by itself.
+//! The history of old revisions and the log are *reclaimable*: the node frees them by itself. So
+//! they never cause a write to be refused. They only delay writes, by lowering the node's
+//! [credit](paxos_model::replica::room): the bytes of log entries that it promises the leader to
+//! accept. The exception is the log of an embedded node, because such a node retries a refused
+//! write by itself.
 //!
 //! A disk's *capacity* is the size of the data file plus the free space. It is measured before each
 //! LMDB transaction, which is cheap because most commits go to the journal.
 //!
 //! The *margin* is disk space that new writes may not use: a tenth of the capacity, at most 64 MiB.
-//! When only the margin is left, the node refuses values. When half of the margin is used, it also
-//! stops granting credit. Values that the leader proposed on the credit of other nodes may use
-//! seven eighths of the margin.
+//! When only the margin is left, the node refuses client writes that add data. When half of the
+//! margin is used, it also stops granting credit. The leader may still propose entries that other
+//! nodes have granted credit for. Those entries may use seven eighths of the margin.
 //!
 //! Other programs may still fill the disk. When a commit then runs out of space, the store deletes
 //! its *reserve*, a file that only occupies space, so that smaller commits and the values in flight
-//! still succeed. The node calls [`SpaceBudget::has_room`] from time to time to decide whether to
-//! try larger commits again.
+//! still succeed. The node calls [`SpaceBudget::can_retry_commit`] from time to time to decide
+//! whether to try larger commits again.
 
 use super::full_disk::{self, probe};
 use super::reserve::{self, CREDIT_MIN, SMALL_COMMIT_BYTES};
@@ -41,14 +42,16 @@ use std::path::{Path, PathBuf};
 const FACTOR_WITHOUT_VALUES: u64 = 2;
 /// The number of commits after which the store tries to recreate a missing reserve file.
 const COMMITS_UNTIL_RESERVE: u32 = 1024;
-/// The maximum size of the margin in bytes: the disk space that new writes may not use.
+/// The maximum size in bytes of the safety margin: the disk space that new writes may not use.
 pub(super) const MARGIN_MAX: u64 = 64 << 20;
-/// Writes that are already in flight may use the margin, except for the margin divided by this
-/// number.
+/// The safety margin is disk space that new writes may not use. Writes that are already in flight
+/// may use all of it except this fraction (one eighth).
 const IN_FLIGHT_MARGIN_DIVISOR: u64 = 8;
-/// A disk is *tight* (low on space) when its free space is less than this many margins.
+/// A disk counts as low on space when its free space is less than this multiple of the safety
+/// margin (see [`SpaceBudget::margin`]).
 const TIGHT_MARGINS: u64 = 4;
-/// A disk with less capacity, in bytes, always counts as tight, because one snapshot could fill it.
+/// A disk whose capacity is below this many bytes always counts as low on space, because one
+/// snapshot could fill it.
 const SMALL_DISK_BYTES: u64 = 512 << 20;
 /// The smallest compaction step, in bytes of log. When disk space is low, each LMDB transaction
 /// applies one step of log entries to the stored snapshot.
@@ -67,36 +70,43 @@ pub(crate) struct SpaceBudget {
     log: u64,
     /// The configured limit for `used`.
     limit: u64,
-    /// Whether a write is refused until it fits in addition to the log. Compaction may turn out to
-    /// free nothing, and a write that was admitted before then would wait until its deadline.
+    /// Whether the log counts as used space when deciding if a client write fits. This is set for
+    /// embedded nodes, which retry a refused write. If the log were ignored and compacting it then
+    /// freed nothing, an admitted write would wait until its deadline.
     counts_log: bool,
-    /// The higher size limit for commits that add no client data, and must not fail.
+    /// The size limit in bytes for commits that add no client data, such as deletes and snapshots.
+    /// It is higher than `limit`, so that a full store can still free space.
     limit_without_values: u64,
     /// The free space on the disk, in bytes.
     free: u64,
     unused: UnusedPages,
     /// The size of the data file plus the free disk space that it may use, in bytes.
     capacity: u64,
-    /// The capacity below which the disk always counts as tight. Only tests change it.
+    /// The capacity in bytes below which the disk always counts as low on space. Only tests change
+    /// it.
     small_disk: u64,
     /// Why the last commit ran out of space. `None` once there is space again.
     shortage: Option<Shortage>,
+    /// Whether the reserve file exists. It holds disk space that the store frees when the disk is
+    /// full.
     has_reserve: bool,
-    /// The largest journal size, in bytes, for which the reserve file is known to suffice.
+    /// The largest journal size, in bytes, whose records are known to fit into the space that the
+    /// reserve file holds.
     reserved_journal: usize,
     /// The size of the largest expected entry, in bytes.
     entry_bytes: usize,
     commits_without_reserve: u32,
 }
 
-/// The pages of the data file that hold no record. A large value needs adjacent pages, so scattered
-/// ones may be useless.
+/// Tracks the pages of the data file that hold no record. A large value needs adjacent pages, so
+/// scattered free pages may be unusable.
 #[derive(Default)]
 struct UnusedPages {
     bytes: u64,
-    /// The unused bytes at the time when LMDB last extended the file. LMDB could not use them.
+    /// How many unused bytes the file had when LMDB last extended it. LMDB would not have extended
+    /// the file if it could use them, so they count as fragmented.
     fragmented: u64,
-    /// The size of the file after that extension, in bytes.
+    /// The size of the file in bytes after LMDB last extended it.
     file: u64,
 }
 
@@ -115,7 +125,7 @@ impl UnusedPages {
 
 /// Why a commit ran out of space.
 pub(crate) enum Shortage {
-    /// The store would have exceeded the limit for commits with values.
+    /// The store would have exceeded its size limit for commits that add client data.
     Values,
     /// LMDB's memory map is full, or the store would have exceeded even the higher size limit that
     /// applies to commits without new values. The next commit is tried in any case, because it may
@@ -132,13 +142,14 @@ pub(crate) enum Shortage {
 
 /// The result of [`SpaceBudget::assess`].
 struct Assessment {
-    room: Room,
+    space: Room,
     /// Whether a large value would be refused for lack of space.
     refuses_large: bool,
 }
 
 impl SpaceBudget {
-    /// The budget of the store in `path`, which holds `used` bytes and is limited to `limit`.
+    /// Creates the budget of the store in `path`, whose tables have the sizes `used`. `limit` is
+    /// the configured size limit in bytes.
     pub(crate) fn new(path: &Path, used: TableSizes, limit: u64, counts_log: bool) -> SpaceBudget {
         SpaceBudget {
             path: path.into(),
@@ -173,51 +184,55 @@ impl SpaceBudget {
         Usage { used: self.used, limit: self.limit.min((without_margin / 9).saturating_mul(10)) }
     }
 
-    /// The free and the reserved space, from which the node grants credit. `usage` includes the
-    /// journal.
-    pub(crate) fn room(&self, usage: Usage) -> Room {
-        self.assess(usage).room
+    /// Returns the store's free and reserved space. From these the node computes how many bytes of
+    /// log entries it promises the leader to accept. `usage` must include the journal.
+    pub(crate) fn space_status(&self, usage: Usage) -> Room {
+        self.assess(usage).space
     }
 
-    /// Whether each commit must compact the log. Deletes free space only after compaction, so this
-    /// stays true for as long as large values are refused.
+    /// Whether each commit must compact the log. This is so while space is low, or while large
+    /// writes are refused, because a delete frees its space only when the log is compacted.
     pub(crate) fn compacts(&self, usage: Usage) -> bool {
-        let Assessment { room, refuses_large } = self.assess(usage);
-        room.is_tight || refuses_large
+        let Assessment { space, refuses_large } = self.assess(usage);
+        space.is_tight || refuses_large
     }
 
-    /// Computes the results of [`Self::room`] and [`Self::compacts`].
+    /// Computes the results of [`Self::space_status`] and [`Self::compacts`].
     fn assess(&self, usage: Usage) -> Assessment {
         let guaranteed_bytes = self.guaranteed_bytes();
         let live = Usage { used: self.used.saturating_sub(self.history + self.log), ..usage };
-        let below_quota = (self.limit + self.limit / 5 * 2).saturating_sub(usage.used);
-        // Cap the size of a value, so that one that could never get credit is refused instead of
-        // waiting.
-        let largest =
-            if guaranteed_bytes < self.entry_bytes as u64 { guaranteed_bytes } else { below_quota.max(self.limit / 2) };
+        let below_hard_limit = (self.limit + self.limit / 5 * 2).saturating_sub(usage.used);
+        // Limit the size of a single value to what the node could ever promise the leader to store.
+        // A larger value is then refused at once, instead of waiting for ever.
+        let largest = if guaranteed_bytes < self.entry_bytes as u64 {
+            guaranteed_bytes
+        } else {
+            below_hard_limit.max(self.limit / 2)
+        };
         let below_limit = live.limit_of_values().saturating_sub(live.used);
         let fits = below_limit.min(largest);
-        let beside_log = usage.limit_of_values().saturating_sub(usage.used.saturating_sub(self.history));
+        let free_with_log = usage.limit_of_values().saturating_sub(usage.used.saturating_sub(self.history));
         // Report at least 1 byte, because 0 means that the store is full.
-        let fits_now = if self.counts_log { fits.min(beside_log.max(1)) } else { fits };
+        let fits_now = if self.counts_log { fits.min(free_with_log.max(1)) } else { fits };
         let free = if live.is_nearly_full() { 0 } else { fits_now };
-        // Keep granting credit a little beyond the point of refusal, for writes that were admitted
-        // just before it.
+        // New writes are refused once only the safety margin is free. Keep offering space to the
+        // leader until half of the margin is used, so that writes admitted just before the refusals
+        // began can finish.
         let has_disk_space = usage.used < self.capacity - self.margin() / 2;
         let is_tight = usage.is_nearly_full() || guaranteed_bytes < CREDIT_MIN as u64;
         let refuses_large = below_limit < (self.entry_bytes as u64).min(usage.limit / 4);
-        let room = Room {
-            held: if has_disk_space { guaranteed_bytes.min(fits).min(below_quota) } else { 0 },
+        let space = Room {
+            held: if has_disk_space { guaranteed_bytes.min(fits).min(below_hard_limit) } else { 0 },
             held_max: self.limit.min(reserve::credit(Limits::PRODUCTION.ring_max) as u64),
             free,
             is_tight,
         };
         let is_limited_by_log = fits_now < fits.min(self.entry_bytes as u64);
-        Assessment { room, refuses_large: refuses_large || is_limited_by_log }
+        Assessment { space, refuses_large: refuses_large || is_limited_by_log }
     }
 
-    /// How many bytes of entries the disk is sure to hold without using the space reserved for
-    /// deletes.
+    /// Returns how many bytes of new log entries are sure to fit on the disk, without using the
+    /// space that is reserved for deletes.
     fn guaranteed_bytes(&self) -> u64 {
         if self.has_reserve {
             return reserve::credit(self.reserved_journal) as u64;
@@ -235,8 +250,8 @@ impl SpaceBudget {
         let before = self.has_reached_margin();
         let reserve = if self.has_reserve { 0 } else { reserve::BYTES as u64 };
         self.free = full_disk::free_bytes(&self.path);
-        // Leave space for recreating a missing reserve. The data file's own pages are usable in any
-        // case.
+        // If the reserve file is missing, subtract the space needed to recreate it. Subtract it
+        // only from the free space, because the data file's own pages stay usable.
         self.capacity = self.free.saturating_sub(reserve).saturating_add(file);
         self.unused.measure(file, self.used);
         if self.has_reached_margin() && !before {
@@ -246,12 +261,12 @@ impl SpaceBudget {
         }
     }
 
-    /// The margin in bytes: the disk space that new writes may not use.
+    /// Returns the safety margin in bytes: the disk space that new writes may not use.
     fn margin(&self) -> u64 {
         (self.capacity / 10).min(MARGIN_MAX)
     }
 
-    /// Whether the store has used all of the disk except for the margin.
+    /// Whether the store has filled the disk up to the safety margin, which new writes may not use.
     fn has_reached_margin(&self) -> bool {
         self.used >= self.capacity - self.margin()
     }
@@ -263,7 +278,8 @@ impl SpaceBudget {
             || self.compacts(self.usage())
     }
 
-    /// Treats the disk as tight or not, whatever its capacity is.
+    /// For tests: if `is_tight`, the disk always counts as low on space. Otherwise a small capacity
+    /// alone no longer makes it count as low.
     #[cfg(test)]
     pub(crate) fn set_tight(&mut self, is_tight: bool) {
         self.small_disk = if is_tight { u64::MAX } else { 0 };
@@ -279,14 +295,15 @@ impl SpaceBudget {
         self.capacity.saturating_sub(self.used)
     }
 
-    /// On a tight disk, how many bytes of the log the next transaction moves into the snapshot.
-    pub(crate) fn step(&self) -> u64 {
+    /// Returns how many bytes of log entries the next transaction applies to the stored snapshot
+    /// while disk space is low.
+    pub(crate) fn compaction_step_bytes(&self) -> u64 {
         (self.remaining_capacity() / 8).clamp(STEP_BYTES_MIN, STEP_BYTES_MAX)
     }
 
     /// The maximum size of the store after a commit of `class`, in bytes. `history` is the size of
     /// the old revisions.
-    pub(crate) fn limit(&self, class: SpaceClass, history: u64) -> u64 {
+    pub(crate) fn limit_for_class(&self, class: SpaceClass, history: u64) -> u64 {
         match class {
             SpaceClass::Values => {
                 let configured = Usage { used: self.used, limit: self.limit }.limit_of_values();
@@ -299,23 +316,24 @@ impl SpaceBudget {
         }
     }
 
-    /// The maximum size of the store while it receives a peer's snapshot, in bytes. The margin
-    /// stays free for deletes.
+    /// Returns the maximum size of the store, in bytes, while it receives a peer's snapshot. The
+    /// disk's safety margin is excluded, so that deletes still fit.
     pub(crate) fn limit_for_incoming_snapshot(&self) -> u64 {
         self.used.max(self.capacity - self.margin())
     }
 
-    /// The maximum size of the store after a commit of values. `bytes` is the limit without the
-    /// `history`.
+    /// Returns the maximum size of the store after a commit that adds client data. `bytes` is the
+    /// limit for current data. `history` is the size of the old revisions, which is allowed on top
+    /// of that.
     fn limit_for_values(&self, bytes: u64, history: u64) -> u64 {
-        // History adds at most half of the limit. So half of the extra space for commits without
-        // values stays free.
+        // Allow at most half of the configured limit for history. Commits without client data may
+        // use twice the limit, so they always have another half to themselves.
         let on_disk =
             if self.guaranteed_bytes() == 0 { 0 } else { self.capacity - self.margin() / IN_FLIGHT_MARGIN_DIVISOR };
         (bytes + history.min(self.limit / 2)).min(on_disk)
     }
 
-    /// Records the size of the history in the stored snapshot.
+    /// Records how many bytes of the stored snapshot are old revisions of keys.
     pub(crate) fn set_history(&mut self, bytes: u64) {
         self.history = bytes;
     }
@@ -338,8 +356,8 @@ impl SpaceBudget {
         }
     }
 
-    /// Extends the reserve file, if necessary, to cover a full journal of `bytes` bytes. Returns
-    /// whether the reserve covers it.
+    /// Extends the reserve file, if necessary, so that deleting it frees enough space to move a
+    /// full journal of `bytes` bytes into LMDB. Returns whether the reserve is now that large.
     pub(crate) fn reserve_for_journal(&mut self, bytes: usize) -> bool {
         if self.has_reserve && self.reserved_journal < bytes && reserve::extend(&self.path, bytes).unwrap_or(false) {
             self.reserved_journal = bytes;
@@ -347,8 +365,8 @@ impl SpaceBudget {
         self.reserved_journal >= bytes
     }
 
-    /// Extends the reserve file to cover entries of `bytes` bytes, if the disk has ample free
-    /// space.
+    /// Records that log entries of up to `bytes` bytes are expected. Extends the reserve file to
+    /// hold space for such an entry, if the disk has ample free space.
     pub(crate) fn expect_entries(&mut self, bytes: usize) {
         self.entry_bytes = bytes.max(CREDIT_MIN);
         if bytes > CREDIT_MIN {
@@ -371,8 +389,8 @@ impl SpaceBudget {
     /// free space for smaller commits. Returns whether a reserve was deleted.
     pub(crate) fn record_shortage(&mut self, shortage: Shortage) -> bool {
         let is_disk_full = matches!(shortage, Shortage::Disk { .. });
-        // A commit may hit the size limit while the disk is also full. Keep the record of the full
-        // disk then.
+        // A commit may hit the size limit while the disk is also full. In that case keep
+        // `Shortage::Disk`, and do not replace it with the new cause.
         if is_disk_full || !matches!(self.shortage, Some(Shortage::Disk { .. })) {
             self.shortage = Some(shortage);
         }
@@ -384,13 +402,16 @@ impl SpaceBudget {
         is_disk_full && reserve::delete(&self.path)
     }
 
-    /// Whether a commit may succeed that writes `bytes` bytes and leaves the store with `used`
-    /// bytes. A commit cannot reuse the pages that it frees itself. If it frees at least as much
-    /// space as it needs, the reserve file is deleted for it.
+    /// Whether the disk has space for a commit that writes `bytes` bytes and leaves the store with
+    /// `used` bytes. The commit needs this space even if it shrinks the store, because LMDB cannot
+    /// reuse pages in the transaction that frees them.
+    ///
+    /// If the commit fits only without the reserve file, and will free at least as much space as it
+    /// needs, this function deletes the reserve file.
     pub(crate) fn has_room_for(&mut self, used: u64, bytes: u64, free_in_file: u64) -> bool {
         let on_disk = (2 * bytes + SMALL_COMMIT_BYTES as u64).saturating_sub(free_in_file);
-        let with_reserve = self.free.saturating_add(reserve::bytes(&self.path));
-        if on_disk > self.free && on_disk <= with_reserve && used + on_disk <= self.used {
+        let free_with_reserve = self.free.saturating_add(reserve::bytes(&self.path));
+        if on_disk > self.free && on_disk <= free_with_reserve && used + on_disk <= self.used {
             reserve::delete(&self.path);
             self.has_reserve = false;
             self.reserved_journal = 0;
@@ -398,18 +419,20 @@ impl SpaceBudget {
         let fits_on_disk = || {
             on_disk <= full_disk::free_bytes(&self.path) && probe(&self.path, on_disk.min(CREDIT_MIN as u64)).is_ok()
         };
-        let has_room = used <= self.limit_for_incoming_snapshot() && (on_disk == 0 || fits_on_disk());
-        self.shortage.take_if(|_| has_room);
-        has_room
+        let has_space = used <= self.limit_for_incoming_snapshot() && (on_disk == 0 || fits_on_disk());
+        self.shortage.take_if(|_| has_space);
+        has_space
     }
 
-    /// Whether a commit like the last one that ran out of space may succeed now. `free_in_file` is
-    /// the number of bytes in the data file that hold no record.
-    pub(crate) fn has_room(&mut self, free_in_file: u64) -> bool {
-        let has_room = match &self.shortage {
+    /// Whether it is worth retrying after a commit has run out of space: returns true if a similar
+    /// commit may succeed now. `free_in_file` is the number of bytes in the data file that hold no
+    /// record.
+    pub(crate) fn can_retry_commit(&mut self, free_in_file: u64) -> bool {
+        let has_space = match &self.shortage {
             None | Some(Shortage::Other) => true,
-            // Return true as soon as a little space is free. A commit with values may then fail
-            // again, but waiting for more would also delay the commits that free space.
+            // Return true as soon as a little space is free. A commit that adds client data may
+            // then fail again, but waiting for more space would also delay the commits that free
+            // space.
             Some(Shortage::Values) => {
                 let min_free = (SMALL_COMMIT_BYTES as u64).min(self.limit / 40);
                 self.used + min_free <= self.limit_for_values(self.limit, self.history)
@@ -420,9 +443,9 @@ impl SpaceBudget {
                 free_in_file >= before + needed || probe(&self.path, *needed).is_ok()
             }
         };
-        if has_room {
+        if has_space {
             self.shortage = None;
         }
-        has_room
+        has_space
     }
 }

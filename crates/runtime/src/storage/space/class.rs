@@ -11,13 +11,15 @@ use paxos_model::replica::room::Credit;
 use paxos_model::storage::SpaceClass;
 use paxos_model::storage::delta::changes_arriving;
 
-/// Classifies a commit of `value` to a store that holds `before`. Values within `owed`, the credit
-/// that the node has granted, count as `Entries`. They must not be refused, because deletes may be
-/// waiting behind them in the log.
+/// Classifies a commit of the durable state `value` by what it adds to `before`, the stored state.
 ///
-/// After compaction, `value` may have log entries that the store has
-/// already dropped, and an older snapshot than the stored one. The store writes neither, so
-/// these differences do not affect the class.
+/// `owed` gives the bytes of log entries that the node has promised the leader to accept. Entries
+/// within that promise count as `Entries` even if they add client data. They must not be refused,
+/// because deletes may be waiting behind them in the log.
+///
+/// If the store has compacted its log, `value` may have log entries that the store has already
+/// dropped, and an older snapshot than the stored one. The store writes neither of these, so they
+/// do not affect the class.
 pub(crate) fn space_class<M: Hosted>(before: &Durable<M>, value: &Durable<M>, owed: Credit) -> SpaceClass {
     let first = before.first();
     let entries = || {
@@ -40,7 +42,7 @@ pub(crate) fn space_class<M: Hosted>(before: &Durable<M>, value: &Durable<M>, ow
     }
 }
 
-/// Whether an operation writes values.
+/// Whether the operation `act` adds client data to the store, as a put does and a delete does not.
 fn brings_values<M: Hosted>(act: &Act<M::Command>) -> bool {
     match act {
         Act::Apply(command) => M::brings_values(command),

@@ -11,9 +11,9 @@ const RECORD_OVERHEAD_MIN: usize = 32;
 /// The maximum overhead of a record in bytes.
 const RECORD_OVERHEAD_MAX: usize = 64;
 
-/// The range of disk space for a key and a value that have `bytes` bytes together. A record of more
-/// than half a page takes whole pages. Smaller ones share pages, which a page split leaves half
-/// empty.
+/// Estimates the least and the most disk space that a key and its value take, if they have `bytes`
+/// bytes together. A record of more than half a page takes whole pages. Smaller records share
+/// pages, which may be half empty after a B-tree page split.
 pub fn bytes_on_disk(bytes: usize) -> RangeInclusive<u64> {
     let least = bytes + RECORD_OVERHEAD_MIN;
     let most = bytes + RECORD_OVERHEAD_MAX;

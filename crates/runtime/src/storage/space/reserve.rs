@@ -1,10 +1,10 @@
 //! The reserve: a file that occupies disk space, and is deleted when the disk is full.
 //!
 //! Deleting it frees enough space for small commits: changes of ballots and counters, log entries
-//! that write no values (such as deletes), and moving an entry from the log into the snapshot
-//! (compaction). The last kind frees space for further commits. So the node still accepts deletes
-//! on a disk that other programs have filled. The reserve also covers the values that the leader
-//! has already proposed, because the deletes wait behind them in the log.
+//! that add no client data (such as deletes), and moving an entry from the log into the snapshot
+//! (compaction). Compaction in turn frees space for further commits. So the node still accepts
+//! deletes on a disk that other programs have filled. The reserve also holds space for the writes
+//! that the leader has already proposed, because the deletes wait behind them in the log.
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
@@ -32,15 +32,18 @@ const WRITTEN_BYTES: usize = 2 * journal::BYTES + SMALL_COMMIT_BYTES;
 /// its own. Each entry takes 1 MiB in the snapshot, and another 1 MiB for its result, which the
 /// client's session caches.
 const ENTRIES_BYTES: usize = 4 << 20;
-/// The part of the reserve that is kept for deletes. Values may not use it.
+/// The bytes of the reserve file that are kept for deletes. Writes that add client data may not use
+/// them.
 pub(crate) const BYTES_FOR_DELETES: usize = WRITTEN_BYTES + ENTRIES_BYTES;
-/// The minimum credit, in bytes, that the reserve covers: enough for the largest entry with the
-/// default limits.
+/// The reserve file holds space for at least this many bytes of log entries that are in flight from
+/// the leader. That is enough for the largest entry under the default limits.
 pub(crate) const CREDIT_MIN: usize = 2 << 20;
+/// The initial size of the reserve file.
 pub(crate) const BYTES: usize = BYTES_FOR_DELETES + 2 * CREDIT_MIN;
 
-/// How many bytes of in-flight entries the reserve covers if the journal has `journal_bytes` bytes.
-/// The journal grows under heavy writes, which also need more credit.
+/// Returns for how many bytes of in-flight log entries the reserve file holds space, if the journal
+/// has `journal_bytes` bytes. The amount grows with the journal, because a large journal indicates
+/// heavy writes, with more entries in flight.
 pub(crate) fn credit(journal_bytes: usize) -> usize {
     (journal_bytes / 2).max(CREDIT_MIN)
 }
@@ -67,8 +70,9 @@ pub(crate) fn create(path: &Path) -> io::Result<()> {
     result
 }
 
-/// Extends the reserve to cover a journal that has grown to `journal_bytes`, unless free space is
-/// scarce. Returns whether the reserve is now large enough.
+/// Extends the reserve file to hold space for the records of a journal that has grown to
+/// `journal_bytes`. Does nothing if free space is scarce. Returns whether the reserve is now large
+/// enough.
 pub(crate) fn extend(path: &Path, journal_bytes: usize) -> io::Result<bool> {
     let wanted =
         (BYTES_FOR_DELETES + 2 * (journal_bytes.saturating_sub(journal::BYTES) + credit(journal_bytes))) as u64;

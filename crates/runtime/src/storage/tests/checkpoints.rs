@@ -52,7 +52,8 @@ impl CheckpointFixture {
         fixture
     }
 
-    /// Decides the last vote, and commits one for the next slot.
+    /// Marks the previous slot as decided, and commits a vote for a put of `bytes` bytes in the
+    /// next slot.
     fn vote(&mut self, bytes: usize) {
         let slot = self.sizes.len();
         self.sizes.push(bytes);
@@ -77,8 +78,8 @@ impl CheckpointFixture {
         FileCopies { lmdb: read(LMDB), journal: read(journal::FILE) }
     }
 
-    /// Checks that a store opened from `files` holds the first `votes` votes. Returns the slot of
-    /// its snapshot.
+    /// Checks that a store opened from `files` holds the entries of the first `votes` slots, in its
+    /// snapshot or its log. Returns the slot of its snapshot.
     fn assert_holds(&self, files: &FileCopies, votes: usize) -> u64 {
         let loaded = load_from_copies(files).expect("the files are intact");
         assert_eq!(loaded.accepted.keys().collect::<Vec<_>>(), [&(votes as u64 - 1)]);

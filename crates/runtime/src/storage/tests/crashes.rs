@@ -20,7 +20,8 @@ use std::sync::Arc;
 
 pub(super) const LMDB: &str = "data.mdb";
 
-/// Adds a vote with a value of `length` bytes: for the next slot, or for a slot that has a vote.
+/// Returns a copy of `value` with a new vote for a put of `length` bytes. Successive calls cycle
+/// through the first three undecided slots, so some votes replace earlier ones.
 pub(super) fn vote(value: &Durable<Kv>, length: usize) -> Durable<Kv> {
     let mut value = value.clone();
     let slot = value.decided + value.incarnation % 3;
@@ -65,8 +66,8 @@ pub(super) enum CrashStep {
     /// Commits a vote, and simulates a crash that lets only some sectors reach the disk. The first
     /// field is the size of the vote's value in bytes. The bits of the second select the sectors.
     Torn(usize, u64),
-    /// Like `Torn`. The store is then opened, and a second crash lets only some of the sectors
-    /// written during opening reach the disk. The bits of the third field select those sectors.
+    /// Like `Torn`, followed by a second crash while the store is being reopened. The bits of the
+    /// third field select which of the sectors written during that reopening reach the disk.
     TornAgain(usize, u64, u64),
 }
 
@@ -268,7 +269,7 @@ struct FailedMetaWrite {
 
 #[test]
 fn a_commit_whose_meta_page_could_not_be_written_is_completed() {
-    // The first commit fits into the file as it is, and the second makes the file longer.
+    // The 1-byte entry fits into the file's free pages. The 100,000-byte entry makes the file grow.
     for (bytes, grows) in [(1, false), (100_000, true)] {
         let FailedMetaWrite { mut fixture, acknowledged, before, after } = with_an_unnumbered_commit(bytes);
         assert_eq!(after.len() > before.len(), grows, "{} and {} bytes", before.len(), after.len());
@@ -316,7 +317,8 @@ fn a_store_whose_last_commit_was_completed_is_refused_while_another_process_read
     fixture.assert_committed();
 }
 
-/// Whether `work` writes the journal of the store in `path`. If it does, it must write all of it.
+/// Whether `work` writes to the journal of the store in `path`. Panics if `work` writes only a part
+/// of the file.
 fn writes_the_journal(path: &Path, work: impl FnOnce()) -> bool {
     let file = path.join(journal::FILE);
     let bytes = fs::read(&file).unwrap();

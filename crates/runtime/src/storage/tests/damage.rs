@@ -113,7 +113,7 @@ fn a_flipped_bit_anywhere_is_found_or_does_no_harm() {
     assert!(pages > 20 && fixture.loads_committed_state("untouched"));
     let mut found = 0;
     for page in 0..pages {
-        // Tests every byte that LMDB reads first in a page, and a sample of the rest.
+        // Test every byte of the page's header, and a sample of the remaining bytes.
         let dense = if page < 2 { 168 } else { 24 };
         let step = if page < 2 { 501 } else { 131 };
         for at in (0..dense).chain((dense..PAGE).step_by(step)) {
@@ -141,8 +141,8 @@ fn damage_is_found_while_a_node_starts() {
     let refused = peek::<Kv, _>(fixture.path(), None, |_, _, _| Ok(())).err();
     assert!(matches!(refused, Some(OpenError::Damaged(..))), "{refused:?}");
     fs::write(fixture.path().join("data.mdb"), &fixture.bytes).unwrap();
-    // While there is a writer, a wrong checksum may be a sector that is being written. Without one,
-    // it must be reported as damage.
+    // While a writer holds the lock, a wrong checksum may only mean that the sector is being
+    // written. Without a writer, a wrong checksum must be reported as damage.
     let journal = fixture.path().join("journal");
     let mut bytes = fs::read(&journal).unwrap();
     bytes[0] ^= 1;
@@ -332,7 +332,7 @@ fn a_value_that_no_replica_saves_is_refused() {
         ("snapshot is of slot 90", |value| value.snapshot.applied = 90),
         ("slot 80", |value| value.log.remove(&80).map(drop).unwrap()),
         ("slot 79", |value| value.accepted.insert(79, value.promised).map_or((), drop)),
-        ("slot 80 arrives", |value| value.arriving.as_mut().unwrap().executor.applied = 80),
+        ("partly received snapshot of slot 80", |value| value.arriving.as_mut().unwrap().executor.applied = 80),
     ];
     for (expected, change) in changes {
         let directory = tempfile::tempdir().unwrap();

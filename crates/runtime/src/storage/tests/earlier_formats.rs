@@ -38,7 +38,8 @@ fn create_format_1(path: &Path, identity: &Identity, value: Option<&Durable<Kv>>
             votes.put(txn, &slot.to_be_bytes(), &encode(&slot.to_be_bytes(), ballot)).unwrap();
         }
     });
-    // After a second commit both meta pages have a stamp, as in every store.
+    // Commit a second time, so that the commits of both meta pages have a `stamp` record with their
+    // transaction number, as in a real store.
     change_tables(path, |_, _| {});
 }
 

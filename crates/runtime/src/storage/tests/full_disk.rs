@@ -84,7 +84,7 @@ impl MountedDisk {
     }
 
     /// Mounts a small copy-on-write file system (Btrfs).
-    fn copy_on_write() -> Option<MountedDisk> {
+    fn mount_copy_on_write() -> Option<MountedDisk> {
         const BYTES: u64 = 160 << 20;
         let disk = MountedDisk {
             mount_point: tempfile::tempdir().unwrap(),
@@ -122,17 +122,17 @@ impl MountedDisk {
         let mut file =
             fs::OpenOptions::new().create(true).append(true).open(self.mount_point.path().join("filler")).unwrap();
         while file.write_all(&filler).is_ok() {}
-        release(&spare);
+        truncate_and_remove(&spare);
     }
 
     pub(super) fn free(&self) {
-        release(&self.mount_point.path().join("filler"));
+        truncate_and_remove(&self.mount_point.path().join("filler"));
     }
 }
 
 /// Truncates and removes a file. Removing alone might free nothing, because a child process that
 /// another test is starting may still have the file open.
-fn release(file: &Path) {
+fn truncate_and_remove(file: &Path) {
     fs::File::create(file).unwrap();
     fs::remove_file(file).unwrap();
 }
@@ -187,7 +187,7 @@ fn on_a_full_disk_large_commits_fail_and_nothing_is_lost() {
 /// On a full copy-on-write file system, a write to a memory map would kill the process.
 #[test]
 fn a_full_copy_on_write_disk_does_not_kill_the_process() {
-    let Some(disk) = MountedDisk::copy_on_write() else { return };
+    let Some(disk) = MountedDisk::mount_copy_on_write() else { return };
     let path = disk.path().join("node");
     let mut store = open(&path);
     store.load().unwrap();
@@ -197,7 +197,8 @@ fn a_full_copy_on_write_disk_does_not_kill_the_process() {
     large.log.insert(11, entry(11, 4 << 20));
     disk.fill(0);
     for file in fs::read_dir(&path).unwrap() {
-        // Sync every file, because only pages that are already on the disk are copied on write.
+        // Sync every file first, because overwriting a page needs new space only if that page is
+        // already on the disk.
         fs::File::open(file.unwrap().path()).unwrap().sync_all().unwrap();
     }
     for round in 0..2 {

@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 /// Writes `bytes` over a file of the store. The store must then be refused, whether it is opened or
 /// only read. Returns the reason.
-fn refused(fixture: &CrashFixture, file: &str, bytes: &[u8], what: &str) -> String {
+fn assert_refused_after_overwrite(fixture: &CrashFixture, file: &str, bytes: &[u8], what: &str) -> String {
     fs::write(fixture.path().join(file), bytes).unwrap();
     assert_refused(fixture, what)
 }
@@ -43,23 +43,23 @@ fn damage_to_the_journal_is_found() {
         for at in [0, 5, 13, 17, 21, 25, 28, 100, SECTOR_BYTES - 1] {
             let mut bytes = intact.clone();
             bytes[sector * SECTOR_BYTES + at] ^= 1 << (sector % 8);
-            refused(&fixture, journal::FILE, &bytes, &format!("byte {at} of sector {sector}"));
+            assert_refused_after_overwrite(&fixture, journal::FILE, &bytes, &format!("byte {at} of sector {sector}"));
         }
     }
     // These are the sectors of all records except the last one, which has one sector.
     for sector in 0..12 {
         let mut bytes = intact.clone();
         bytes[sector * SECTOR_BYTES..(sector + 1) * SECTOR_BYTES].fill(0);
-        let why = refused(&fixture, journal::FILE, &bytes, &format!("sector {sector} is lost"));
+        let why = assert_refused_after_overwrite(&fixture, journal::FILE, &bytes, &format!("sector {sector} is lost"));
         assert!(why.contains("not whole"), "{why}");
     }
     let mut swapped = intact.clone();
     swapped[..2 * SECTOR_BYTES].rotate_left(SECTOR_BYTES);
-    refused(&fixture, journal::FILE, &swapped, "two sectors in each other's place");
+    assert_refused_after_overwrite(&fixture, journal::FILE, &swapped, "two sectors in each other's place");
     for length in [0, SECTOR_BYTES, intact.len() - 1] {
-        refused(&fixture, journal::FILE, &intact[..length], "truncated");
+        assert_refused_after_overwrite(&fixture, journal::FILE, &intact[..length], "truncated");
     }
-    refused(&fixture, journal::FILE, &[intact.clone(), vec![0]].concat(), "too long");
+    assert_refused_after_overwrite(&fixture, journal::FILE, &[intact.clone(), vec![0]].concat(), "too long");
     fs::remove_file(fixture.path().join(journal::FILE)).unwrap();
     assert!(assert_refused(&fixture, "removed").contains("missing"));
     let mut with_unused_sectors_damaged = intact;
@@ -75,15 +75,20 @@ fn a_journal_of_another_store_or_of_a_later_commit_is_found() {
     let mut fixture = with_records();
     let [lmdb, intact] = [LMDB, journal::FILE].map(|file| read(fixture.path(), file));
     let other = with_records();
-    refused(&fixture, journal::FILE, &read(other.path(), journal::FILE), "the journal of another store");
+    assert_refused_after_overwrite(
+        &fixture,
+        journal::FILE,
+        &read(other.path(), journal::FILE),
+        "the journal of another store",
+    );
     fs::write(fixture.path().join(journal::FILE), &intact).unwrap();
     fixture.reopen();
     fixture.assert_committed();
     fixture.step(&CrashStep::Snapshot);
     fixture.commit(vote(&fixture.committed, 10));
     fixture.store = None;
-    let why = refused(&fixture, LMDB, &lmdb, "an earlier store under a later journal");
-    assert!(why.contains("continues commit"), "{why}");
+    let why = assert_refused_after_overwrite(&fixture, LMDB, &lmdb, "an earlier store under a later journal");
+    assert!(why.contains("newer than the database"), "{why}");
 }
 
 #[test]
@@ -100,7 +105,8 @@ fn votes_go_to_the_journal_until_it_is_full() {
         journal = now;
     }
     assert!((13..18).contains(&commits), "{commits}");
-    // The journal reserves space for records without entries, because LMDB may be full.
+    // The journal keeps its last sectors for records without log entries, such as promises, because
+    // LMDB may be too full to take them.
     let mut fixture = CrashFixture::new();
     let lmdb = read(fixture.path(), LMDB);
     (0..commits - 1).for_each(|_| fixture.commit(vote(&fixture.committed, 60_000)));
@@ -219,8 +225,8 @@ fn a_store_is_created_beside_an_unused_journal_and_not_beside_a_used_one() {
     let directory = tempfile::tempdir().unwrap();
     journal::create(directory.path()).unwrap();
     drop(open(directory.path()));
-    let with_records = with_records();
-    fs::copy(with_records.path().join(journal::FILE), directory.path().join(journal::FILE)).unwrap();
+    let fixture = with_records();
+    fs::copy(fixture.path().join(journal::FILE), directory.path().join(journal::FILE)).unwrap();
     fs::remove_file(directory.path().join(LMDB)).unwrap();
     let refused = DiskStore::open(directory.path(), "c", 1, STORE_LIMIT).err();
     assert!(matches!(&refused, Some(OpenError::Damaged(_, why)) if why.contains("without the store")), "{refused:?}");

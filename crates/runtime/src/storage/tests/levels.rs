@@ -41,7 +41,8 @@ fn an_entry_that_raises_the_level_raises_the_format_before_it_is_stored() {
     let path = directory.path();
     let mut value = value(3, 1);
     assert_eq!(format_after(path, &Arc::new(value.clone())), FORMAT_AT_LEVEL_0);
-    // This entry is small enough for the journal, but must still raise the format in LMDB.
+    // This entry is small enough for the journal, but its commit must still record the newer disk
+    // format in LMDB.
     value.log.insert(4, raise_level_entry());
     value.accepted.insert(4, value.promised);
     assert_eq!(format_after(path, &Arc::new(value.clone())), format_at(1));

@@ -52,7 +52,8 @@ impl StateGenerator {
         StateGenerator { value, random: StdRng::seed_from_u64(seed) }
     }
 
-    /// Applies a request that must succeed. Also stores it as a vote, and its reply in a session.
+    /// Applies a request, and asserts that it succeeds. Also stores the request as an accepted log
+    /// entry, and its reply in a client session.
     fn call(&mut self, request: Request) {
         let idempotency_key = Some(IdempotencyKey { name: self.random.random(), checksum: self.random.random() });
         let command = Command::from(Call { idempotency_key, ..Call::new(Caller::Token("hash".into()), request) });
@@ -107,8 +108,8 @@ impl StateGenerator {
         }
     }
 
-    /// Sets the maximum number of members, and adds a peer's snapshot that has arrived up to its
-    /// longest key.
+    /// Sets the maximum number of members. Also adds a partly received snapshot from a peer, whose
+    /// last received item is its largest one.
     fn most_members(&mut self) {
         let mut peer = StateGenerator::new(0);
         peer.largest_request();
@@ -165,7 +166,7 @@ fn every_commit_opens_again_and_passes_the_scrub() {
             StateGenerator::most_members,
         ]);
         steps.shuffle(&mut generator.random);
-        // The leases come last, since they make each later step slow.
+        // Run the step that grants leases last, because many leases make every later step slow.
         steps.push(StateGenerator::most_leases);
         for (number, step) in steps.iter().enumerate() {
             let value = &mut generator.value;

@@ -59,12 +59,13 @@ pub(super) fn open(path: &Path) -> DiskStore {
     DiskStore::open(path, "c", 1, STORE_LIMIT).expect("the store opens")
 }
 
-/// Opens only the LMDB half of a store, without its journal.
+/// Opens only the LMDB database of a store, without its journal.
 pub(super) fn open_lmdb(path: &Path) -> LmdbStore {
     LmdbStore::open(path, "c", 1, STORE_LIMIT, Default::default()).expect("the store opens")
 }
 
-/// Treats every commit as one that adds client data.
+/// Lets tests use LMDB as a store without a journal. Every commit gets the size limit for commits
+/// that add client data.
 impl Store for LmdbStore {
     fn identity(&self) -> Identity {
         self.identity()
@@ -84,7 +85,7 @@ impl Store for LmdbStore {
     }
 
     fn has_room(&mut self) -> bool {
-        self.has_room()
+        self.can_retry_commit()
     }
 }
 

@@ -23,7 +23,7 @@ pub(super) fn entry(act: Act<Command>) -> Entry<Command> {
     Entry::Batch([Operation::InSession { id, by_node: true, acknowledged_below: 1, act }].into())
 }
 
-fn raise(level: u32) -> Entry<Command> {
+fn raise_level_entry(level: u32) -> Entry<Command> {
     let file = Settings::of_file(&Configuration::of_voters(3), &Options::default());
     entry(Act::RaiseLevel(Arc::new(Settings { level, ..file })))
 }
@@ -57,7 +57,7 @@ fn format_after(path: &Path, value: &Durable<Mvcc>) -> u32 {
 
 #[test]
 fn the_format_is_that_of_the_last_release_until_an_entry_of_level_2_is_stored() {
-    for level_2_entry in [raise(2), entry(Act::Apply(put(b"k", b"v")))] {
+    for level_2_entry in [raise_level_entry(2), entry(Act::Apply(put(b"k", b"v")))] {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path();
         let mut value = Durable::<Mvcc>::default();
@@ -68,7 +68,7 @@ fn the_format_is_that_of_the_last_release_until_an_entry_of_level_2_is_stored() 
             format_after(path, &value)
         };
         assert_eq!(vote(entry(Act::Apply(legacy_put("k", "v").into()))), 4);
-        assert_eq!(vote(raise(1)), 6);
+        assert_eq!(vote(raise_level_entry(1)), 6);
         assert!(disk::peek(path).is_ok());
         assert_eq!(vote(level_2_entry), 7);
         let refused = OpenError::Newer { path: path.into(), found: 7 };
@@ -127,7 +127,8 @@ fn the_votes_of_the_largest_promise_fit_a_store() {
     assert_eq!(format_after(tempfile::tempdir().unwrap().path(), &value), 7);
 }
 
-/// Only a later entry can free the history. So the history must not block the entries before it.
+/// Old revisions (the history) are freed only by a later log entry. So the space that they take
+/// must not keep the store from accepting the entries before that one.
 #[test]
 fn a_store_filled_by_history_accepts_values_in_flight() {
     for (keys, fits) in [(1, true), (15, false)] {
@@ -138,7 +139,8 @@ fn a_store_filled_by_history_accepts_values_in_flight() {
         let mib = vec![0; 1 << 20];
         value.snapshot.machine.raise_level(2);
         (0..15).for_each(|turn| drop(value.snapshot.machine.apply(&put(&[turn % keys], &mib))));
-        (value.snapshot.applied, value.decided) = (1, 1);
+        value.snapshot.applied = 1;
+        value.decided = 1;
         store.commit(&Arc::new(value.clone())).expect("the commit fits");
         value.log.insert(1, entry(Act::Apply(put(b"k", &mib))));
         value.accepted.insert(1, value.promised);

@@ -30,7 +30,7 @@ fn open(path: &Path) -> Result<DiskStore<Mvcc>, OpenError> {
 
 /// Writes `keys` keys to LMDB, and a vote to the journal. Some of the records are long enough for
 /// overflow pages, and are split.
-fn write(store: &mut DiskStore<Mvcc>, value: &mut Durable<Mvcc>, keys: u8) -> Result<(), CommitError> {
+fn write_keys_and_vote(store: &mut DiskStore<Mvcc>, value: &mut Durable<Mvcc>, keys: u8) -> Result<(), CommitError> {
     for key in 0..keys {
         value.snapshot.machine.apply(&put(&[key], &vec![1; [300, 700, 900, 4200][usize::from(key) % 4]]));
     }
@@ -47,7 +47,7 @@ fn filled_store(path: &Path) -> (DiskStore<Mvcc>, Durable<Mvcc>) {
     let mut store = open(path).unwrap();
     let mut value = Durable::<Mvcc>::default();
     value.snapshot.machine.raise_level(NEWEST_LEVEL);
-    (0..4).for_each(|_| write(&mut store, &mut value, 20).unwrap());
+    (0..4).for_each(|_| write_keys_and_vote(&mut store, &mut value, 20).unwrap());
     (store, value)
 }
 
@@ -118,7 +118,7 @@ fn concurrent_commits_cause_no_false_alarm_and_hide_no_damage() {
     let file = directory.path().join(LMDB);
     for is_damaged in [false, true] {
         std::thread::scope(|scope| {
-            let writer = scope.spawn(|| (0..150).for_each(|_| write(&mut store, &mut value, 4).unwrap()));
+            let writer = scope.spawn(|| (0..150).for_each(|_| write_keys_and_vote(&mut store, &mut value, 4).unwrap()));
             while !writer.is_finished() {
                 let scrubbed = scrub.pass(&|_| true);
                 assert_eq!(scrubbed.is_err(), is_damaged, "{scrubbed:?}");
@@ -135,7 +135,7 @@ fn damaged_free_lists_are_found_despite_constant_commits() {
     let (store, _) = filled_store(directory.path());
     let scrub = store.scrub().unwrap();
     let file = directory.path().join(LMDB);
-    let [newest, _] = meta_pages(&fs::File::open(&file).unwrap()).unwrap();
+    let newest = meta_pages(&fs::File::open(&file).unwrap()).unwrap().newest;
     overwrite(&file, (newest.free.root as usize + 1) * PAGE - 1800, &[0; 1800]);
     let scrubbed = scrub.pass(&|_| scrub.writer.lock().as_mut().map(|commit| *commit += 1).is_some());
     assert!(matches!(&scrubbed, Err(ScrubError::Damaged(why)) if why.contains("tree free")), "{scrubbed:?}");
@@ -170,7 +170,7 @@ fn corrupt_page_numbers_are_not_mistaken_for_a_full_disk() {
         let (mut store, mut value) = filled_store(directory.path());
         let file = directory.path().join(LMDB);
         find_offsets(&fs::read(&file).unwrap()).into_iter().for_each(|at| overwrite(&file, at, &[0x40]));
-        let written = write(&mut store, &mut value, 200);
+        let written = write_keys_and_vote(&mut store, &mut value, 200);
         assert!(matches!(&written, Err(CommitError::Failed(why)) if why.contains("is damaged")), "{written:?}");
     }
 }

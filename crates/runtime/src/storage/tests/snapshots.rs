@@ -20,7 +20,7 @@ use std::sync::Arc;
 pub(super) enum SnapshotStep {
     /// This many slots are decided. Each of them writes a key, and every third deletes it.
     Decide(u64),
-    /// A command that forgets the tombstones of deleted keys is decided.
+    /// A `Collect` command is decided, which removes the tombstones of deleted keys.
     Collect,
     /// The replica votes in the first slot that is not decided.
     Vote,
@@ -42,8 +42,8 @@ pub(super) enum SnapshotStep {
     Reopen,
 }
 
-/// A replica's durable state, with the applied states from which its own and a peer's snapshots are
-/// taken.
+/// Simulates a replica: holds its durable state, its state machine, and a snapshot that a peer is
+/// sending to it.
 #[derive(Default)]
 pub(super) struct ReplicaFixture {
     pub(super) value: Durable<Kv>,
@@ -51,8 +51,8 @@ pub(super) struct ReplicaFixture {
     pub(super) peer_snapshot: Executor<Kv>,
 }
 
-/// The entry that is decided in `slot`. The entries open sessions, use and acknowledge them, and
-/// end them.
+/// Returns the entry that these tests decide in `slot`. Over a run of slots, the entries open
+/// client sessions, write and delete keys, acknowledge results, and expire sessions.
 fn entry_for_slot(slot: Slot) -> Entry<Command> {
     let session = |slot| SessionId { slot, position: 0 };
     let id = OperationId { session: session(slot / 20 * 20), sequence: slot % 20 };
@@ -187,8 +187,8 @@ fn conforms_on_disk<S: Store>(open: fn(&Path) -> S, steps: &[SnapshotStep]) {
     conforms(open(directory.path()), reopen, steps);
 }
 
-/// Scenarios that cover the whole life cycle of a snapshot. The step `end` follows each group of
-/// steps.
+/// Returns scenarios that together take, receive, install and discard snapshots. The step `end` is
+/// inserted after each group of steps.
 pub(super) fn scenarios(end: &SnapshotStep) -> Vec<Vec<SnapshotStep>> {
     use SnapshotStep::{Collect, Decide, Drop, Part, PeerSnapshot, Snapshot, Vote};
     let many = 10_000;
@@ -305,7 +305,8 @@ fn only_the_changes_of_a_snapshot_are_written() {
     let mut replica = ReplicaFixture::default();
     replica.decide_some(1);
     replica.peer_snapshot = replica.executor.clone();
-    // The second command acknowledges the first one, whose result is as large as its keys.
+    // The first command has a large result, which the session caches. The second command
+    // acknowledges that result, so that the snapshot does not contain it.
     [write_keys(1, 0..10_000), write_keys(2, 0..1)].iter().for_each(|entry| apply(&mut replica.peer_snapshot, entry));
     let mut parts = Vec::new();
     while replica.value.snapshot.applied == 0 {

@@ -1,7 +1,7 @@
 //! Rotates the files of a trace. All files are stored in one directory, and each has a bounded
 //! length. The oldest files are deleted when the total size exceeds the limit.
 
-#![allow(clippy::disallowed_types, reason = "a trace is files")]
+#![allow(clippy::disallowed_types, reason = "a trace is stored in files")]
 
 use crate::util::private_files;
 use paxos_model::trace::file::FileName;
@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 
 /// The approximate number of files into which the trace's size limit is divided.
 const TARGET_FILE_COUNT: u64 = 16;
-/// The minimum length at which a file is rotated, in bytes. A restart of the replica begins a new
-/// file regardless.
+/// A file is not rotated for its size until it has at least this many bytes. A restart of the
+/// replica begins a new file at any size.
 const FILE_BYTES_MIN: u64 = 1 << 20;
 
 /// A trace file that is no longer written.
@@ -20,6 +20,22 @@ const FILE_BYTES_MIN: u64 = 1 << 20;
 struct ClosedFile {
     path: PathBuf,
     length: u64,
+}
+
+/// Identifies one of a node's trace files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct FileNumber {
+    /// The run of the replica, from one start to the next, that wrote the file.
+    pub(super) incarnation: u64,
+    /// The position of the file among the files of that run.
+    pub(super) sequence: u64,
+}
+
+/// Converts to the form that a trace's header uses.
+impl From<FileNumber> for (u64, u64) {
+    fn from(number: FileNumber) -> Self {
+        (number.incarnation, number.sequence)
+    }
 }
 
 /// The trace files of one node.
@@ -32,8 +48,8 @@ pub(super) struct TraceFiles {
     /// The file that is being written. `None` before the first file, and after an error.
     file: Option<File>,
     path: PathBuf,
-    /// The incarnation and the sequence number of the newest file.
-    latest: Option<(u64, u64)>,
+    /// Identifies the newest file. `None` if the node has no trace file yet.
+    latest: Option<FileNumber>,
     /// The length of the current file, in bytes.
     length: u64,
     /// The length at which the current file is full.
@@ -63,7 +79,7 @@ impl TraceFiles {
             next_incarnation: found.last().map_or(0, |((incarnation, _), ..)| incarnation + 1),
             file: None,
             path: PathBuf::new(),
-            latest: found.last().map(|(numbers, ..)| *numbers),
+            latest: found.last().map(|&((incarnation, sequence), ..)| FileNumber { incarnation, sequence }),
             length: 0,
             full_at: 0,
             closed_files: found.into_iter().map(|(_, path, length)| ClosedFile { path, length }).collect(),
@@ -74,12 +90,12 @@ impl TraceFiles {
         &self.directory
     }
 
-    /// Returns the incarnation and the sequence number of the newest file, if there is one.
-    pub(super) fn latest(&self) -> Option<(u64, u64)> {
+    /// Returns the number of the newest file, if there is a file.
+    pub(super) fn latest(&self) -> Option<FileNumber> {
         self.latest
     }
 
-    /// Allocates the number of a new incarnation of the replica.
+    /// Returns an unused incarnation number. Each start of the replica begins a new incarnation.
     pub(super) fn next_incarnation(&mut self) -> u64 {
         self.next_incarnation += 1;
         self.next_incarnation - 1
@@ -91,7 +107,8 @@ impl TraceFiles {
             self.closed_files.push(ClosedFile { path: std::mem::take(&mut self.path), length: self.length });
         }
         let mut total: u64 = self.closed_files.iter().map(|closed| closed.length).sum();
-        // The file before the new one always stays, because the new one refers to it.
+        // Never delete the most recent file, because the new file's header names it as its
+        // predecessor.
         while total + self.bytes_max / TARGET_FILE_COUNT > self.bytes_max && self.closed_files.len() > 1 {
             let ClosedFile { path, length } = self.closed_files.remove(0);
             // Tracing continues even if the file is already gone or cannot be deleted.
@@ -105,7 +122,7 @@ impl TraceFiles {
                 self.path = path;
                 self.length = 0;
                 self.file = Some(opened);
-                self.latest = Some((incarnation, file));
+                self.latest = Some(FileNumber { incarnation, sequence: file });
                 Ok(())
             }
             Err(error) => {
@@ -161,7 +178,8 @@ fn mark_incomplete(path: &Path) -> PathBuf {
     let name = path.file_name().and_then(|name| name.to_str()).and_then(FileName::parse);
     let Some(name) = name.filter(|name| !name.cut) else { return path.into() };
     let to = path.with_file_name(FileName { cut: true, ..name }.to_string());
-    // If the rename fails too, a replay still detects the gap before the replica's next start.
+    // If the rename fails, the file stays unmarked. `check replay` still detects that events are
+    // missing before the replica's next start.
     if fs::rename(path, &to).is_ok() { to } else { path.into() }
 }
 
@@ -169,7 +187,7 @@ fn mark_incomplete(path: &Path) -> PathBuf {
 mod tests {
     use super::*;
 
-    fn names(directory: &Path) -> Vec<String> {
+    fn sorted_file_names(directory: &Path) -> Vec<String> {
         let entries = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
         let mut names: Vec<String> = entries.collect();
         names.sort();
@@ -177,32 +195,40 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_marked_once_if_the_next_one_cannot_be_created() {
+    fn a_file_is_marked_incomplete_once_if_the_next_one_cannot_be_created() {
         let directory = tempfile::tempdir().unwrap();
         let mut files = TraceFiles::open(directory.path(), 0, 16 << 20).unwrap();
         files.start_file(0, 0).unwrap();
         files.append(b"{}\n").unwrap();
-        for life in [1, 2] {
-            let name = FileName { node: 0, number: (life, 0), cut: false };
+        for incarnation in [1, 2] {
+            let name = FileName { node: 0, number: (incarnation, 0), cut: false };
             fs::create_dir(directory.path().join(name.to_string())).unwrap();
-            assert!(files.start_file(life, 0).is_err(), "something is in the way");
+            assert!(files.start_file(incarnation, 0).is_err(), "a directory already has the name of the file");
         }
-        assert_eq!(names(directory.path())[0], "node0-life000000-file0000-cut.ndjson");
-        assert_eq!(files.latest(), Some((0, 0)), "the next file will name this one as its predecessor");
+        assert_eq!(sorted_file_names(directory.path())[0], "node0-life000000-file0000-cut.ndjson");
+        assert_eq!(
+            files.latest(),
+            Some(FileNumber { incarnation: 0, sequence: 0 }),
+            "the next file will name this one as its predecessor"
+        );
         files.start_file(3, 0).unwrap();
         files.append(b"{}\n").unwrap();
         files.start_file(4, 0).unwrap();
         files.mark_incomplete();
-        assert_eq!(files.latest(), Some((4, 0)), "even though the file was empty and has been deleted");
+        assert_eq!(
+            files.latest(),
+            Some(FileNumber { incarnation: 4, sequence: 0 }),
+            "even though the file was empty and has been deleted"
+        );
         files.start_file(5, 0).unwrap();
         files.append(b"{}\n").unwrap();
         files.mark_incomplete();
         files.start_file(6, 0).unwrap();
         files.mark_incomplete();
-        let names = names(directory.path());
+        let names = sorted_file_names(directory.path());
         assert!(names.iter().all(|name| !name.contains("-cut-cut") && !name.contains("life000004")), "{names:?}");
-        for life in [3, 5] {
-            assert!(names.contains(&format!("node0-life00000{life}-file0000-cut.ndjson")), "{names:?}");
+        for incarnation in [3, 5] {
+            assert!(names.contains(&format!("node0-life00000{incarnation}-file0000-cut.ndjson")), "{names:?}");
         }
         assert_eq!(TraceFiles::open(directory.path(), 0, 16 << 20).unwrap().next_incarnation(), 6);
     }

@@ -1,6 +1,6 @@
-//! Writes the trace of a node (`--trace`) for `check replay`: every step of its replica, every
-//! commit, and every release of messages. The module [`paxos_model::trace::line`] describes the
-//! lines.
+//! Writes the trace of a node (`--trace`), which `check replay` runs through the model. The trace
+//! records every step of the replica, every commit to disk, and every release of messages to the
+//! network. The module [`paxos_model::trace::line`] describes the lines.
 //!
 //! Each event is written to the trace before its effects become visible. A step is written before
 //! the state that it saved goes to disk. A commit, and the release of the messages that waited for
@@ -8,7 +8,7 @@
 //! that others observed. The trace is not synced, so a power failure may lose more.
 //!
 //! The node blocks until a line is written. If the trace cannot be written, the node continues
-//! without one.
+//! without tracing.
 
 mod files;
 
@@ -43,7 +43,7 @@ struct TraceWriter<M: Hosted> {
     /// The header line of the current trace file. In the file the header also holds the replica's
     /// state, which this copy leaves out. Each incarnation of the replica begins a new file. `None`
     /// before the first start, and after an error.
-    begin: Option<Begin<M>>,
+    header: Option<Begin<M>>,
     /// When the trace was opened.
     opened_at: Instant,
     /// When the trace was opened, by the wall clock, in microseconds since 1970.
@@ -51,13 +51,13 @@ struct TraceWriter<M: Hosted> {
     buffer: Vec<u8>,
     /// The number of the next step.
     step: u64,
-    /// How many messages the replica has sent in this incarnation.
+    /// How many messages the replica has produced since its last start.
     sent: u64,
-    /// How many of these messages have left the node.
+    /// How many of the `sent` messages have left the node. The others still wait for a commit.
     released: u64,
-    /// The value that the replica saved last.
+    /// The durable state that the replica most recently asked to save.
     saved: Option<StoredOf<M>>,
-    /// The last step whose save was submitted to the disk.
+    /// The number of the last step whose durable state was handed to the disk for writing.
     last_submitted_step: u64,
 }
 
@@ -78,7 +78,7 @@ impl<M: Hosted> Trace<M> {
         Ok(Trace(Mutex::new(TraceWriter {
             files,
             cluster: cluster.into(),
-            begin: None,
+            header: None,
             opened_at: now(),
             opened_at_us: unix_time_us(),
             buffer: Vec::new(),
@@ -92,18 +92,18 @@ impl<M: Hosted> Trace<M> {
 
     /// Records that the replica starts, or restarts, from the durable state `stored`. The caller
     /// then passes the outputs of this start to [`Trace::step`].
-    pub(crate) fn begin(&self, id: Id, replica: &Replica<M>, stored: &Option<StoredOf<M>>) {
+    pub(crate) fn record_start(&self, id: Id, replica: &Replica<M>, stored: &Option<StoredOf<M>>) {
         let mut writer = self.0.lock();
         writer.flush();
-        let life = writer.files.next_incarnation();
+        let incarnation = writer.files.next_incarnation();
         let begin = Begin {
             format: format_of::<M>(),
             protocol: env!("PAXOS_PROTOCOL_DIGEST").into(),
             cluster: writer.cluster.clone(),
             node: id,
-            life,
+            life: incarnation,
             file: 0,
-            after: writer.files.latest(),
+            after: writer.files.latest().map(Into::into),
             configuration: first_configuration(replica),
             options: replica.options.clone(),
             at: At::Start(stored.clone()),
@@ -113,7 +113,7 @@ impl<M: Hosted> Trace<M> {
         writer.released = 0;
         writer.last_submitted_step = 0;
         writer.saved = stored.clone();
-        writer.open(begin);
+        writer.start_file(begin);
     }
 
     /// Records a step of the replica. `state` is the state after the step.
@@ -135,26 +135,27 @@ impl<M: Hosted> Trace<M> {
         writer.continue_in_new_file(options, state);
     }
 
-    /// Records that all saves so far are being submitted to the disk.
+    /// Records that the durable state of all steps so far is being handed to the disk for writing.
     pub(crate) fn mark_saves_submitted(&self) {
         let mut writer = self.0.lock();
         writer.last_submitted_step = writer.step.saturating_sub(1);
         writer.flush();
     }
 
-    /// Records that the submitted saves are durable.
-    pub(crate) fn committed(&self) {
+    /// Records that the state handed to the disk at the last [`Trace::mark_saves_submitted`] is now
+    /// durable.
+    pub(crate) fn record_commit(&self) {
         let mut writer = self.0.lock();
         let line = Line::Committed { step: writer.last_submitted_step, us: writer.elapsed_us() };
-        writer.line(&line);
+        writer.write_if_tracing(&line);
     }
 
     /// Records that `count` more messages are about to leave the node.
-    pub(crate) fn releases(&self, count: usize) {
+    pub(crate) fn record_release(&self, count: usize) {
         let mut writer = self.0.lock();
         writer.released += count as u64;
         let line = Line::Released { messages: writer.released, us: writer.elapsed_us() };
-        writer.line(&line);
+        writer.write_if_tracing(&line);
         writer.flush();
     }
 }
@@ -165,18 +166,18 @@ impl<M: Hosted> Drop for Trace<M> {
     }
 }
 
-/// Returns the configuration that decides slot 0.
+/// Returns the cluster's initial membership, which votes on the first log slot.
 fn first_configuration<M: Hosted>(replica: &Replica<M>) -> Configuration {
     replica.configurations.at(0).clone()
 }
 
-#[allow(clippy::disallowed_methods, reason = "the time is shown; nothing depends on it")]
+#[allow(clippy::disallowed_methods, reason = "the time is only written to the trace, and affects no behaviour")]
 fn now() -> Instant {
     Instant::now()
 }
 
 /// Returns the wall-clock time, in microseconds since 1970.
-#[allow(clippy::disallowed_methods, reason = "the time is shown; nothing depends on it")]
+#[allow(clippy::disallowed_methods, reason = "the time is only written to the trace, and affects no behaviour")]
 fn unix_time_us() -> u64 {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since_epoch.as_micros()).unwrap_or(u64::MAX)
@@ -198,12 +199,12 @@ impl<M: Hosted> TraceWriter<M> {
     }
 
     /// Starts a new file with the header `begin`.
-    fn open(&mut self, begin: Begin<M>) {
+    fn start_file(&mut self, begin: Begin<M>) {
         let opened = self.files.start_file(begin.life, begin.file);
         self.write(&BTreeMap::from([("begin", DatedHeader { begin: &begin, began: self.opened_at_us })]));
         // Keep the header as a template for the next file, but without the state, which is already
         // written.
-        self.begin = Some(Begin { at: At::Start(None), ..begin });
+        self.header = Some(Begin { at: At::Start(None), ..begin });
         self.stop_on_error(opened);
         let length = self.buffer.len() as u64;
         self.flush();
@@ -218,7 +219,7 @@ impl<M: Hosted> TraceWriter<M> {
         outputs: &[OutputOf<Replica<M>>],
         state: &State<M>,
     ) {
-        if self.begin.is_none() {
+        if self.header.is_none() {
             return;
         }
         let out = Outputs::of(outputs, self.saved.as_deref());
@@ -230,7 +231,8 @@ impl<M: Hosted> TraceWriter<M> {
         self.step += 1;
         let mut mode = replica.mode();
         let measured = replica.measured();
-        // In trace format 4, this flag alone says whether the step saves.
+        // A replica whose disk is full does not save permission changes at once. Trace format 4
+        // expresses this through `saves_permissions` alone, so clear that flag.
         mode.saves_permissions &= !measured.is_full;
         self.write(&StepLine { step: WithInputs { taken, mode, measured } });
         if self.buffer.len() >= BUFFER_BYTES || self.files.is_full() {
@@ -242,15 +244,15 @@ impl<M: Hosted> TraceWriter<M> {
     }
 
     fn continue_in_new_file(&mut self, options: &Options, state: &State<M>) {
-        let Some(begin) = &self.begin else { return };
-        let after = self.files.latest();
+        let Some(begin) = &self.header else { return };
+        let after = self.files.latest().map(Into::into);
         let at =
             At::Middle { step: self.step, sent: self.sent, saved: self.saved.clone(), state: Box::new(state.clone()) };
-        self.open(Begin { file: begin.file + 1, after, options: options.clone(), at, ..begin.clone() });
+        self.start_file(Begin { file: begin.file + 1, after, options: options.clone(), at, ..begin.clone() });
     }
 
-    fn line(&mut self, line: &Line<M>) {
-        if self.begin.is_some() {
+    fn write_if_tracing(&mut self, line: &Line<M>) {
+        if self.header.is_some() {
             self.write(line);
         }
     }
@@ -273,13 +275,13 @@ impl<M: Hosted> TraceWriter<M> {
     /// as incomplete.
     fn stop_on_error(&mut self, result: io::Result<()>) {
         if let Err(error) = result
-            && self.begin.take().is_some()
+            && self.header.take().is_some()
         {
             self.buffer.clear();
             self.files.mark_incomplete();
             let directory = self.files.directory().display();
             tracing::error!(%directory, %error, "the trace cannot be written: the node continues \
-                                                 without one until its replica restarts");
+                                                 without tracing until its replica restarts");
         }
     }
 }

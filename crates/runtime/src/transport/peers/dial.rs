@@ -28,9 +28,10 @@ use tokio::net::TcpStream;
 use tokio::time::error::Elapsed;
 use tokio::time::{sleep, timeout};
 
-/// The connect timeout for each of several addresses. It allows for one lost SYN.
+/// The connect timeout for each address of a peer that has several. It is long enough for TCP to
+/// resend one lost SYN.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
-/// The handshake timeout of a restored node that has not voted yet.
+/// The handshake timeout of a node that has restored a snapshot and has not voted yet.
 const INITIAL_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A connection is closed if sent data stays unacknowledged, or the peer's receive window stays
 /// full, for this time plus [`STALL_ROUND_TRIPS`] round trips. TCP by itself would retry for a
@@ -38,7 +39,8 @@ const INITIAL_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const STALL_TIMEOUT: Duration = Duration::from_secs(3);
 const STALL_ROUND_TRIPS: u32 = 10;
 
-/// Returns a future that keeps the stall timeout of `socket` in line with the round trip to `peer`.
+/// Returns a future that keeps adjusting, to the measured round trip to `peer`, how long data sent
+/// on `socket` may stay unacknowledged: see [`STALL_TIMEOUT`]. The future never completes.
 pub(crate) fn limit_stalls(
     socket: &TcpStream,
     peer: Id,
@@ -65,7 +67,8 @@ pub(crate) struct DialTarget<'a> {
     pub(crate) node: u64,
     /// The peer's address, as `host:port`.
     pub(crate) address: &'a str,
-    /// Whether this node only checks who answers. Neither side then remembers the other.
+    /// Whether this node only checks which node answers at the address. After such a probe, neither
+    /// node records anything about the other.
     pub(crate) is_probe: bool,
 }
 
@@ -109,8 +112,9 @@ pub(crate) struct DialFailure {
     pub(crate) timed_out: bool,
 }
 
-/// Tries a peer's addresses in turn, starting with `last_address`, the one that worked last. Each
-/// has its own timeout, so a silent address cannot block the rest.
+/// Connects to a peer and performs the handshake. Tries the peer's addresses in turn, starting with
+/// `last_address`, the one that worked last. Each address has its own timeout, so a silent address
+/// cannot block the rest.
 pub(crate) async fn dial(
     call: DialTarget<'_>,
     name: &mut HostName,
@@ -123,8 +127,9 @@ pub(crate) async fn dial(
     let mut addresses = found.to_vec();
     addresses.sort_by_key(|address| Some(*address) != last_address);
     let connect_timeout = if addresses.len() > 1 { time_limit.min(CONNECT_TIMEOUT) } else { time_limit };
-    // A distant initial member may have restored the snapshot alone. This node must learn that
-    // before its listening period ends, so it uses longer timeouts.
+    // A restored node waits for a moment at startup before it votes. In that time it must learn
+    // whether another initial member has restored the snapshot alone. That member may be far away,
+    // so use longer timeouts.
     let is_listening =
         pins.is_restored && !call.is_probe && pins.admission.borrow().participation == Participation::Listening;
     let (connect_timeout, time_limit) =
@@ -203,26 +208,30 @@ async fn perform_handshake(
     if let Some(peer) = peer.as_ref().filter(|_| verdict.is_err() && !is_probe) {
         pins.note_if_foreign(peer);
         pins.apply(|identity, view| identity.heed_successor((id(node), address), &peer.predecessors, view));
-        // A recovered cluster never dials the members that it dropped, so this answer is the only
-        // evidence for such a member that returns with an empty disk. It must not fence a disk with
-        // data, because a recovery drill gives the same answer.
+        // A recovered cluster never dials the members that the recovery dropped. If such a member
+        // returns with an empty disk, only this answer tells it that the cluster already exists. A
+        // node with data is not fenced by the answer, because a trial recovery beside the real
+        // cluster gives the same answer.
         if !peer.predecessors.is_empty() && descends_from(&peer.hello.cluster, true, &book.me.cluster) {
             pins.apply_with_node_count(book.me.nodes, |identity, view| identity.overhear(&peer.greeting(), view));
         }
     }
     if let Some(peer) = peer.as_ref().filter(|peer| peer.hello.cluster == book.me.cluster && pins.is_restored) {
-        let founders = [pins.roster.founders(), peer.founders];
+        let own_digest = pins.roster.initial_members_digest();
         let has_voted = peer.identity_part.as_ref().is_some_and(|it| it.testimony.history != History::Blank);
-        pins.apply(|identity, view| identity.compare_initial_members((id(node), has_voted), founders, view));
+        pins.apply(|identity, view| {
+            identity.compare_initial_members(id(node), has_voted, own_digest, peer.initial_members_digest, view)
+        });
     }
     let is_of_other_cluster = matches!(verdict, Err(Rejection::Cluster(_)))
         || peer.as_ref().is_some_and(|peer| peer.hello.cluster != book.me.cluster);
-    // A container image erases the data directory after this is logged, so a node with data must
-    // not log it.
+    // If another cluster answers at the peers' addresses, the node logs that, and a container image
+    // then erases the data directory. So record it only if this node has no data to lose.
     if is_of_other_cluster && !is_probe && pins.apply(|_, view| Identity::has_nothing_to_lose(view)) {
         pins.refused.note_displaced(node);
     }
-    // A handshake that follows a rejection of the names only serves as the evidence above.
+    // If the peer has rejected this node for another reason than a disk ID, such as its cluster
+    // name, the peer's handshake was needed only for the checks above. Ignore it from here on.
     let peer =
         peer.filter(|peer| verdict.is_ok() || peer.identity_part.as_ref().is_some_and(|it| it.refusal.is_some()));
     if let Some(from) = peer.as_ref().map(|peer| peer.hello.from).filter(|from| *from != node) {
@@ -246,7 +255,8 @@ async fn perform_handshake(
     if !is_probe {
         let is_trusted = pins.apply(|identity, view| match &peer {
             Some(peer) => !identity.distrusts(&peer.greeting(), view),
-            // A release that refuses a disk without sending a handshake supports no level above 1.
+            // Only old releases refuse a disk without sending a handshake, and they support no
+            // feature level above 1. So trust such an answer only up to that level.
             None => view.settings.as_ref().is_none_or(|settings| settings.level <= 1),
         });
         let verdict = if is_trusted { verdict.clone() } else { Ok(()) };
@@ -267,8 +277,9 @@ async fn perform_handshake(
     Ok((stream, peer))
 }
 
-/// Records whether `node` has accepted this node (`verdict`). `own_verdict` says whether this node
-/// accepts `node`. An earlier release sends no handshake with a rejection.
+/// Records whether the peer `node` has accepted this node (`verdict`). `own_verdict` says whether
+/// this node accepts the peer. `has_handshake` is false if the peer sent no handshake with its
+/// rejection, as earlier releases do.
 fn note_verdict(
     node: u64,
     verdict: &Result<(), Rejection>,
@@ -277,8 +288,8 @@ fn note_verdict(
     pins: &Pins,
 ) {
     let refuses_store = matches!(verdict, Err(Rejection::Store(_)));
-    // Ignore a refusal by a node with a wrong disk. It may refuse every healthy node, and a load
-    // balancer would then drop them all.
+    // Ignore a refusal by a peer that itself has a wrong disk. Such a peer may refuse every healthy
+    // node. They would all report that in `/readyz`, and a load balancer would drop them all.
     pins.refused.record_answer(node, refuses_store && !own_verdict.as_ref().is_err_and(Refused::is_for_wrong_disk));
     if refuses_store && !has_handshake {
         let greeting = Greeting::new(id(node), 0, None, None);
@@ -324,7 +335,7 @@ mod tests {
         let call = DialTarget { node: 1, address: "test", is_probe: false };
         let mut last_address = None;
         for failed in [2, 0] {
-            let mut name = HostName::with(addresses.to_vec());
+            let mut name = HostName::resolving_to(addresses.to_vec());
             let reached = dial(call, &mut name, last_address, time_limit, &book, &pins).await;
             let reached = reached.unwrap_or_else(|not| panic!("{}", not.why));
             assert_eq!((reached.at, reached.failed.len()), (addresses[2], failed), "{:?}", reached.failed);
@@ -332,7 +343,8 @@ mod tests {
         }
         answering.await.unwrap();
         let none =
-            dial(call, &mut HostName::with(addresses[..2].to_vec()), last_address, time_limit, &book, &pins).await;
+            dial(call, &mut HostName::resolving_to(addresses[..2].to_vec()), last_address, time_limit, &book, &pins)
+                .await;
         let Err(DialFailure { why, timed_out: true }) = none else { panic!("nobody answers there") };
         assert!(why.contains(&format!("{}: ", addresses[0])) && why.contains("no answer in time"), "{why}");
     }

@@ -9,26 +9,29 @@ use crate::tls::WritingHalf;
 use crate::util::mutex::Mutex;
 use crate::wire::codec::{self, Encoded, Seal};
 
-/// Longer messages are left to the queue task, so that they do not hold up the sender.
+/// The maximum number of bytes that a sending thread writes to the connection itself. Longer
+/// messages are queued, so that they do not hold up that thread.
 const DIRECT_MAX: usize = 64 << 10;
 
 /// The present owner of the connection, which alone may write to it.
 #[derive(Debug, Default)]
 pub(crate) enum StreamOwner {
-    /// The queue task, if there is a connection at all.
+    /// The task that drains the peer's queue owns the connection, or there is no connection.
     #[default]
     Task,
-    /// The senders: any of them may write while it holds the lock.
+    /// The connection is lent to the threads that send messages. Any of them may write while it
+    /// holds the lock. The `Vec` is a reusable buffer.
     Senders(WritingHalf, Seal, Vec<u8>),
-    /// A sender has returned the connection, and the queue task has yet to pick it up. The task
-    /// must first write these leftover bytes.
+    /// A sending thread has given the connection back, and the task that drains the queue has yet
+    /// to pick it up. That task must first write the leftover bytes in the `Vec`.
     Returned(WritingHalf, Vec<u8>),
 }
 
-/// A connection that the queue task and the senders write to in turn.
+/// A connection to a peer, which is written to either by the task that drains the peer's queue, or
+/// directly by the threads that send messages.
 pub(crate) type DirectWriter = Mutex<StreamOwner>;
 
-/// How much of its messages a sender has written directly.
+/// How much of its messages a sending thread has written directly to the connection.
 pub(crate) enum Written {
     /// All messages are written.
     All,

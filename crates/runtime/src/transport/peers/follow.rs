@@ -1,4 +1,5 @@
-//! Background tasks that keep the transport and the identity rules up to date with the log.
+//! Background tasks that keep the peers' send queues and the identity checks up to date with the
+//! log.
 
 use super::peer_queue::PeerQueues;
 use crate::identity::address_book::AddressBook;
@@ -13,13 +14,16 @@ use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
-/// How long an empty node waits to be dialed before it bootstraps without `node init`. If it has
-/// lost its disk, the members dial its address once a second.
+/// How long a node with an empty store waits for peers to dial it, before it bootstraps a cluster
+/// without `node init`. If the node belongs to a cluster and has lost its disk, the members dial it
+/// once a second, so it finds that out in time.
 const LISTEN_TIME: Duration = Duration::from_secs(2);
-/// A pause ends after a period of this length in which the other cluster did not dial this node.
-/// The period allows for a handshake over a slow link.
+/// A node that seems to have bootstrapped a second cluster pauses while the other cluster keeps
+/// dialing it. The pause ends after a period of this length without such a connection. The period
+/// is long enough for a handshake over a slow link.
 const LISTENING_PERIOD: Duration = Duration::from_secs(4);
-/// How often the identity rules check the replica's state while the settings stay the same.
+/// How often the node updates its identity record from the replica's state, and saves it, while the
+/// cluster settings stay the same.
 const INTERVAL: Duration = Duration::from_millis(250);
 
 /// Watches the cluster settings that `node` has applied. When they change, updates the peers' send
@@ -40,10 +44,12 @@ pub(crate) async fn follow_log<M: Hosted>(
     loop {
         let present = log.borrow_and_update().clone();
         if present.settings.as_ref().is_some_and(|settings| pins.versions.set_level(settings.level)) {
-            // A peer that lacks the new level may still be connected.
+            // Make the connections check their peers again: a peer that does not support the new
+            // feature level may still be connected.
             pins.admission.send_modify(|_| ());
         }
-        // An empty rule still lets the identity observe the new state of the replica.
+        // The closure does nothing, but `apply` first updates the identity from the replica's new
+        // state.
         pins.apply(|_, _| ());
         if present.settings.is_some() && !std::mem::replace(&mut has_cluster_id, true) {
             pins.refused.forget_removed();
@@ -84,8 +90,8 @@ fn init_dialing(book: &AddressBook, named: Addresses, pins: &Pins, stored: &Comm
     let replica = (pins.apply(|_, view| view.history), stored.settings.as_deref());
     let saved = pins.save_with(|content| {
         let saved = (&mut content.addresses, &mut content.abandoned);
-        let (mut calling, have_all_moved) = Calling::start((book.me.from, file), saved, replica);
-        pins.roster.prepare(&mut calling, stored);
+        let (mut dialing, have_all_moved) = Calling::start((book.me.from, file), saved, replica);
+        pins.roster.wait_for_dial_if_moved(&mut dialing, stored);
         if have_all_moved {
             let is_embedded = pins.refused.setup_of(book.me.from).is_embedded;
             let joined = if is_embedded { "" } else { ". Start a node that has joined with --peer" };
@@ -94,26 +100,31 @@ fn init_dialing(book: &AddressBook, named: Addresses, pins: &Pins, stored: &Comm
                  move one node at a time, keep the present addresses of the others in its configuration{joined}"
             );
         }
-        pins.roster.known.send_modify(|known| (known.calling, known.named) = (calling, named));
+        pins.roster.known.send_modify(|known| {
+            known.dialing = dialing;
+            known.named = named;
+        });
     });
     warn_if_not_saved(saved);
 }
 
-/// Ends the initial wait to be dialed, or warns if this node must keep waiting.
+/// Ends the period at startup in which a node with a new address waits for a peer to dial it. Logs
+/// a warning if the node must keep waiting.
 fn end_wait_for_dial(pins: &Pins) {
     let known = &pins.roster.known;
-    known.send_if_modified(|known| known.calling.listened());
-    if known.borrow().calling.awaits_call() {
+    known.send_if_modified(|known| known.dialing.listened());
+    if known.borrow().dialing.awaits_call() {
         tracing::warn!(
             "this member has a new address, and may be a copy, so it waits for a peer to connect. To move it, run \
-             `etcdctl member update`. If there is no quorum for that, first restart it with the old names and the \
+             `etcdctl member update`. If that command has no quorum, first restart it with the old names and the \
              present addresses of all members in --initial-cluster"
         );
     }
 }
 
-/// Reports the end of each listening period to the identity rules, lets them observe the replica's
-/// state, and saves the changes that were not urgent. Runs until the task is aborted.
+/// Keeps this node's identity record up to date. Periodically updates it from the replica's state,
+/// tells it when the waiting times [`LISTEN_TIME`] and [`LISTENING_PERIOD`] have passed, and saves
+/// any unsaved changes. Runs until the task is aborted.
 pub(crate) async fn follow_store(pins: Arc<Pins>) {
     pins.roster.until_started().await;
     // Count intervals instead of reading the clock, so that time in which the process is suspended
@@ -137,8 +148,8 @@ pub(crate) async fn follow_store(pins: Arc<Pins>) {
             }
         }
         let task_pins = pins.clone();
-        // Save on a blocking thread, since the disk may hang. If it is full, the next interval
-        // retries.
+        // Save on a blocking thread, since the disk may hang. If the disk is full, the save is
+        // retried in the next interval.
         let saved = spawn_blocking(move || {
             if task_pins.apply(|identity, view| identity.owes_vote(view)) {
                 task_pins.wake_replacement_task.notify_one();

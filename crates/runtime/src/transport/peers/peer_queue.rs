@@ -23,7 +23,8 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use tokio::sync::mpsc::{self, error::TrySendError};
 
-/// At most this many bytes wait for one peer: the largest message and several small ones.
+/// The maximum total size of the messages that are queued for one peer, in bytes. It is enough for
+/// the largest message and several small ones.
 const QUEUED_BYTES: usize = MESSAGE_MAX + (8 << 20);
 
 /// The total size of the messages in one queue, and the gauge that reports it.
@@ -33,9 +34,9 @@ struct QueuedBytes {
 }
 
 impl QueuedBytes {
-    /// Adds `message` to the total if it fits, and returns whether it may be queued. `bytes_max`
-    /// applies to the total before the message, so a node with little memory can still queue one
-    /// large message.
+    /// Adds the size of `message` to the total if it fits, and returns whether the message may be
+    /// queued. `bytes_max` is compared with the total before the message is added, so that a node
+    /// with little memory can still queue one large message.
     fn add(&self, message: &Encoded, bytes_max: usize) -> bool {
         let before = self.bytes.load(Relaxed);
         let fits = before + message.len() <= QUEUED_BYTES && before <= bytes_max;
@@ -70,14 +71,16 @@ struct PeerQueue {
     urgent: UrgentQueue,
 }
 
-/// The queue for delegation frames. It is open only while connected to a peer that supports them.
+/// The queue for frames that overtake ordinary messages: those of `node/requests/delegation.rs`. It
+/// is `Some` only while this node is connected to a peer that supports them.
 type UrgentQueue = Arc<Mutex<Option<mpsc::Sender<Encoded>>>>;
 
 /// The address at which the peer is connected over TCP. UDP datagrams go to the same address,
 /// because UDP itself does not reveal which of the peer's addresses works.
 type ConnectedAddress = Arc<AtomicCell<Option<SocketAddr>>>;
 
-/// Starts the task that connects to the peer with this number and address, and sends its queue.
+/// A function that starts the task which connects to a peer and sends the queued messages. Its
+/// arguments are the peer's number, the peer's address, and the receiving end of the queue.
 type StartTask = dyn Fn(u64, String, PeerQueueEnd) + Send + Sync;
 
 /// The queues to all peers, for one transport. Clones share the queues.
@@ -147,8 +150,8 @@ impl PeerQueues {
         self.queues().get(&dst).is_some_and(|(_, queue)| {
             let urgent = queue.urgent.lock();
             urgent.as_ref().is_some_and(|it| {
-                // The fuller the queue, the smaller a frame must be. This bounds the total to a few
-                // MiB.
+                // The more frames are already queued, the smaller a new frame must be. This bounds
+                // the total size of the queue to a few MiB.
                 frame.len().saturating_mul(URGENT_MAX - it.capacity()) <= URGENT_BYTES && it.try_send(frame).is_ok()
             })
         })
@@ -159,7 +162,8 @@ impl PeerQueues {
         self.queues().get(&dst)?.1.connected_address.load()
     }
 
-    /// Sets the address at which `dst` is connected. UDP queues cannot find it out by themselves.
+    /// Tells the UDP queue of `dst` at which address that peer is connected over TCP. UDP by itself
+    /// does not reveal which of the peer's addresses works.
     pub(crate) fn set_connected_address(&self, dst: Id, address: Option<SocketAddr>) {
         if let Some((_, queue)) = self.queues().get(&dst) {
             queue.connected_address.store(address);
@@ -167,7 +171,8 @@ impl PeerQueues {
     }
 }
 
-/// The receiving end of a queue, which belongs to the queue task.
+/// The receiving end of the queue to one peer. It belongs to the task that sends the queued
+/// messages.
 pub(crate) struct PeerQueueEnd {
     pub(crate) receiver: mpsc::Receiver<Encoded>,
     writer: Arc<DirectWriter>,
@@ -218,31 +223,32 @@ impl PeerQueue {
     fn queue(&self, dst: Id, encoded: Encoded) {
         let bytes_max = self.memory.share(shares::PEER_QUEUE, QUEUED_BYTES);
         if !self.queued.add(&encoded, bytes_max) {
-            queue_full(dst, bytes_max);
+            log_queue_full(dst, bytes_max);
         } else if let Err(TrySendError::Full(message) | TrySendError::Closed(message)) = self.sender.try_send(encoded) {
             self.queued.subtract(&message);
-            queue_full(dst, bytes_max);
+            log_queue_full(dst, bytes_max);
         }
     }
 }
 
-fn queue_full(dst: Id, bytes: usize) {
+fn log_queue_full(dst: Id, bytes: usize) {
     let limit = format!("it holds {MESSAGES_MAX} messages or about {bytes} bytes at most");
     dropped("queue_full", format_args!("the queue to node {dst:?} is full: {limit}"));
 }
 
 impl PeerQueueEnd {
-    /// Opens the queue of urgent frames for a new connection. It stays empty unless the peer
-    /// supports them (`is_supported`).
+    /// Opens, for a new connection, the queue of frames that overtake ordinary messages. The queue
+    /// stays empty unless the peer supports such frames (`is_supported`).
     pub(crate) fn open_urgent(&self, is_supported: bool) -> mpsc::Receiver<Encoded> {
         let (sender, receiver) = mpsc::channel(URGENT_MAX);
         *self.urgent.lock() = is_supported.then_some(sender);
         receiver
     }
 
-    /// Lends `stream` to the senders, if nothing is queued.
+    /// If nothing is queued, lends `stream` to the threads that send messages, so that they can
+    /// write to it directly.
     pub(crate) fn lend(&self, stream: &mut Option<WritingHalf>, seal: Seal) {
-        // While this is locked, no sender can queue a message.
+        // While this lock is held, no other thread can queue a message.
         let mut owner = self.writer.lock();
         if self.receiver.is_empty()
             && let Some(stream) = stream.take()

@@ -19,7 +19,8 @@ use paxos_model::replica::room::Report;
 use paxos_model::replica::settings::WINDOW_MAX;
 use serde::{Deserialize, Serialize};
 
-/// An encoded message. Converting to an `Arc<[u8]>` instead would copy the bytes.
+/// An encoded message that is cheap to clone. This is `Bytes` and not `Arc<[u8]>`, because
+/// converting a `Vec` to an `Arc` would copy the message.
 pub(crate) type Encoded = bytes::Bytes;
 
 /// The protocol version that a node states in its handshake (`Hello`). It stays fixed, because
@@ -31,13 +32,15 @@ pub const PROTOCOL: u16 = 3;
 /// entries.
 pub const MESSAGE_MAX: usize = 104 << 20;
 const _: () = assert!(2 * WINDOW_MAX as usize * ((1 << 20) + 4096) + VOTES_BYTES_MAX + COMMAND_BYTES_MAX < MESSAGE_MAX);
-/// The maximum total size of the entries in a promise that consist of many small parts. If a
-/// request makes an entry larger than 1 MiB, each of its parts counts as 80 bytes.
+/// The maximum total size, in bytes, of those log entries in one promise that consist of many small
+/// parts, such as operations or writes. [`ELEMENTS_MAX`] is derived from this limit. If a single
+/// request makes an entry larger than 1 MiB, each part of the request counts as 80 bytes.
 const BATCHED_MAX: usize = 72 << 20;
-/// The most elements that all sequences in a message may have together. A valid message stays
-/// within this limit, because log entries are limited by their computed size, and each write in an
-/// entry (an element of a sequence) adds more than 16 bytes to that size. An element that is large
-/// in memory counts as several, so a decoded message takes a few hundred MiB at most.
+/// The maximum number of elements in all sequences of one message together. The decoder enforces
+/// this limit to bound its memory use. An element that is large in memory counts as several, so a
+/// decoded message takes a few hundred MiB at most. A valid message never reaches the limit,
+/// because log entries are limited in size, and each write in an entry adds more than 16 bytes to
+/// that size.
 pub const ELEMENTS_MAX: usize = BATCHED_MAX / 16;
 
 /// The size of a frame's header, in bytes. The header has the length of the body, a checksum of
@@ -50,19 +53,19 @@ pub const HEADER: usize = 12;
 pub struct Hello {
     /// The version of the protocol that the node speaks.
     pub protocol: u16,
-    /// The name of its cluster.
+    /// The name of the node's cluster.
     pub cluster: String,
     /// The number of nodes in the cluster.
     pub nodes: u64,
     /// The node's number.
     pub from: u64,
-    /// The number of the peer that it wants to talk to.
+    /// The number of the peer that the node wants to talk to.
     pub to: u64,
-    /// The disk ID of its data directory.
+    /// The disk ID, which identifies the node's data directory.
     pub store: StoreId,
 }
 
-/// Encodes `message`. Returns none if it takes more than [`MESSAGE_MAX`] bytes.
+/// Encodes `message`. Returns `None` if it takes more than [`MESSAGE_MAX`] bytes.
 #[inline]
 pub fn encode(message: &Msg) -> Option<Vec<u8>> {
     encode_for::<Kv>(message)
@@ -76,8 +79,8 @@ pub fn encode_for<M: Hosted>(message: &MessageOf<M>) -> Option<Vec<u8>> {
     (bytes.len() <= MESSAGE_MAX).then_some(bytes)
 }
 
-/// Decodes `bytes`, which must be exactly one message. Returns none for a message that nodes do not
-/// exchange, and for one with a key or a value that no client may write.
+/// Decodes `bytes`, which must be exactly one message. Returns `None` for a kind of message that
+/// nodes do not exchange, and for a message with a key or a value that no client may write.
 #[inline]
 pub fn decode(bytes: &[u8]) -> Option<Msg> {
     decode_for::<Kv>(bytes)
@@ -89,7 +92,7 @@ pub fn decode_for<M: Hosted>(bytes: &[u8]) -> Option<MessageOf<M>> {
     decode_envelope::<M>(bytes).filter(|(_, report)| report.is_none()).map(|(message, _)| message)
 }
 
-/// Appends `report` to an `encoded` message.
+/// Returns the `encoded` message followed by `report`, the sender's report of its free disk space.
 #[doc(hidden)]
 pub fn with_report(encoded: &[u8], report: &Report) -> Vec<u8> {
     postcard::to_extend(report, encoded.to_vec()).expect("a report can be encoded")
@@ -118,11 +121,11 @@ pub fn decode_envelope<M: Hosted>(bytes: &[u8]) -> Option<Envelope<M>> {
 pub struct Seal(u32);
 
 impl Seal {
-    /// The seal for handshakes, which come before any `Hello` is known, and for datagrams, each of
-    /// which contains its own `Hello`.
+    /// The checksum seed for handshake frames, which are sent before any `Hello` is known.
+    /// Datagrams also use it, because each datagram contains its own `Hello`.
     pub const NONE: Seal = Seal(0);
 
-    /// Returns the seal for the frames that follow `hello`.
+    /// Returns the checksum seed for the frames that follow `hello` on a connection.
     pub fn of(hello: &Hello) -> Seal {
         Seal(crc32fast::hash(&postcard::to_stdvec(hello).expect("a hello can be encoded")))
     }
@@ -136,7 +139,7 @@ impl Seal {
     }
 }
 
-/// Appends a frame with `body` to `to`.
+/// Appends a whole frame, its header and its `body`, to the buffer `to`.
 pub fn frame(to: &mut Vec<u8>, seal: Seal, body: &[u8]) {
     append_header(to, seal, body);
     to.extend_from_slice(body);
@@ -150,8 +153,8 @@ pub(crate) fn append_header(to: &mut Vec<u8>, seal: Seal, body: &[u8]) {
     to.extend_from_slice(&seal.checksum(body).to_le_bytes());
 }
 
-/// Reads a frame's header. Returns the length and the checksum of the body, or none if the length
-/// was altered.
+/// Parses a frame's header. Returns the length and the checksum of the body, or `None` if the
+/// length does not match its own checksum.
 pub fn header(seal: Seal, bytes: [u8; HEADER]) -> Option<(usize, u32)> {
     let [a, b, c, d, e, f, g, h, i, j, k, l] = bytes;
     let length = [a, b, c, d];

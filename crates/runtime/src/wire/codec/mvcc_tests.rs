@@ -12,7 +12,7 @@ use paxos_model::replica::ballot::Ballot;
 use paxos_model::replica::message::{Act, Entry, Message, Operation, OperationId, SessionId, Vote};
 use paxos_model::replica::settings::WINDOW_MAX;
 
-fn call(request: Request) -> Command {
+fn command_for(request: Request) -> Command {
     Call::new(Caller::Token("a".repeat(64).into()), request).into()
 }
 
@@ -25,13 +25,13 @@ fn promise(command: Command, count: u64) -> MessageOf<Mvcc> {
     Message::Promise { ballot, first: 0, votes }
 }
 
-fn nested(depth: usize) -> Command {
+fn nested_transaction(depth: usize) -> Command {
     let innermost = Txn::of(vec![TxnOperation::Delete(Delete { keys: KeyRange::all(), previous: true })]);
-    call(Request::Txn((1..depth).fold(innermost, |txn, _| Txn::of(vec![TxnOperation::Txn(txn.into())]))))
+    command_for(Request::Txn((1..depth).fold(innermost, |txn, _| Txn::of(vec![TxnOperation::Txn(txn.into())]))))
 }
 
 fn survives_round_trip(message: &MessageOf<Mvcc>) -> bool {
-    decode_for::<Mvcc>(&encode_for::<Mvcc>(message).expect("it fits")).as_ref() == Some(message)
+    decode_for::<Mvcc>(&encode_for::<Mvcc>(message).expect("the message fits")).as_ref() == Some(message)
 }
 
 #[test]
@@ -40,21 +40,22 @@ fn the_largest_promise_fits_a_message() {
         let put = Put { key: "k".into(), value: vec![0xff; bytes].into(), ..Put::default() };
         Request::Txn(Txn::of(vec![TxnOperation::Put(put)]))
     };
-    let largest = call(put(RequestLimits::CEILING.bytes + 7));
-    assert!(Mvcc::is_allowed(&largest) && !Mvcc::is_allowed(&call(put(RequestLimits::CEILING.bytes + 8))));
-    assert!(survives_round_trip(&promise(call(put(REQUEST_BYTES_MAX - put(0).size())), 2 * WINDOW_MAX)));
+    let largest = command_for(put(RequestLimits::CEILING.bytes + 7));
+    assert!(Mvcc::is_allowed(&largest) && !Mvcc::is_allowed(&command_for(put(RequestLimits::CEILING.bytes + 8))));
+    assert!(survives_round_trip(&promise(command_for(put(REQUEST_BYTES_MAX - put(0).size())), 2 * WINDOW_MAX)));
     assert!(survives_round_trip(&promise(largest, 1 + VOTES_BYTES_MAX.div_ceil(RequestLimits::CEILING.bytes) as u64)));
 }
 
 #[test]
 fn transactions_are_decoded_up_to_the_maximum_depth() {
-    assert!(survives_round_trip(&promise(nested(DEPTH_MAX), 1)));
-    assert!(!survives_round_trip(&promise(nested(DEPTH_MAX + 1), 1)));
+    assert!(survives_round_trip(&promise(nested_transaction(DEPTH_MAX), 1)));
+    assert!(!survives_round_trip(&promise(nested_transaction(DEPTH_MAX + 1), 1)));
 }
 
 #[test]
 fn endless_nesting_does_not_overflow_the_stack() {
-    let [two, three] = [2, 3].map(|depth| encode_for::<Mvcc>(&promise(nested(depth), 1)).expect("it fits"));
+    let [two, three] =
+        [2, 3].map(|depth| encode_for::<Mvcc>(&promise(nested_transaction(depth), 1)).expect("the message fits"));
     let common = two.iter().zip(&three).take_while(|(a, b)| a == b).count();
     // Each level of nesting begins with three bytes: the variant, the number of comparisons and the
     // number of operations.

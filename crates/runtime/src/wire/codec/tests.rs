@@ -108,12 +108,12 @@ fn entry() -> impl Strategy<Value = Entry<Command>> {
     prop_oneof![Just(Entry::Noop), vec(operation(), 0..4).prop_map(|operations| Entry::Batch(operations.into()))]
 }
 
-fn read() -> impl Strategy<Value = ReadId> {
+fn read_id() -> impl Strategy<Value = ReadId> {
     let parts = (id(), any::<u64>(), any::<u64>());
     parts.prop_map(|(origin, incarnation, number)| ReadId { origin, incarnation, number })
 }
 
-fn place() -> impl Strategy<Value = SnapshotKeyOf<Kv>> {
+fn snapshot_key() -> impl Strategy<Value = SnapshotKeyOf<Kv>> {
     prop_oneof![
         Just(SnapshotKey::Item(kv::StoreKey::Floor)),
         key().prop_map(|key| SnapshotKey::Item(kv::StoreKey::Key(key))),
@@ -127,7 +127,7 @@ fn stored_entry() -> impl Strategy<Value = kv::Entry> {
     (text(), text(), any::<u64>()).prop_map(|(key, val, ver)| kv::Entry { key, val, ver })
 }
 
-fn done() -> impl Strategy<Value = Done<Reply>> {
+fn operation_result() -> impl Strategy<Value = Done<Reply>> {
     let written = prop_oneof![stored_entry().prop_map(Written::Applied), stored_entry().prop_map(Written::Conflict)];
     prop_oneof![
         session().prop_map(Done::Opened),
@@ -138,23 +138,28 @@ fn done() -> impl Strategy<Value = Done<Reply>> {
     ]
 }
 
-fn piece() -> impl Strategy<Value = SnapshotItemOf<Kv>> {
+fn snapshot_item() -> impl Strategy<Value = SnapshotItemOf<Kv>> {
     let item = (text(), any::<u64>()).prop_map(|(val, ver)| SnapshotItem::Item(Versioned { val, ver }));
     let session = (option::of((id(), any::<u64>())), any::<u64>(), any::<u64>());
     let session =
         session.prop_map(|(owner, used, acknowledged_below)| SnapshotItem::Session { owner, used, acknowledged_below });
-    prop_oneof![item, session, done().prop_map(SnapshotItem::Done), settings().prop_map(SnapshotItem::Settings)]
+    prop_oneof![
+        item,
+        session,
+        operation_result().prop_map(SnapshotItem::Done),
+        settings().prop_map(SnapshotItem::Settings)
+    ]
 }
 
 /// Any message that nodes exchange.
 fn message() -> impl Strategy<Value = Msg> {
     let vote = (any::<u64>(), ballot(), entry()).prop_map(|(slot, ballot, entry)| Vote { slot, ballot, entry });
-    let arrived = (any::<u64>(), option::of(place())).prop_map(|(slot, after)| Arrived { slot, after });
+    let arrived = (any::<u64>(), option::of(snapshot_key())).prop_map(|(slot, after)| Arrived { slot, after });
     prop_oneof![
         (vec(operation(), 0..4), any::<bool>())
             .prop_map(|(operations, relayed)| Message::Forward { operations: operations.into(), relayed }),
-        (read(), any::<bool>()).prop_map(|(read, relayed)| Message::ReadIndex { read, relayed }),
-        (read(), any::<u64>()).prop_map(|(read, slot)| Message::ReadSlot { read, slot }),
+        (read_id(), any::<bool>()).prop_map(|(read, relayed)| Message::ReadIndex { read, relayed }),
+        (read_id(), any::<u64>()).prop_map(|(read, slot)| Message::ReadSlot { read, slot }),
         (ballot(), ballot()).prop_map(|(ballot, promised)| Message::PreVote { ballot, promised }),
         ballot().prop_map(|ballot| Message::PreVoted { ballot }),
         ballot().prop_map(|ballot| Message::Prepare { ballot }),
@@ -180,27 +185,26 @@ fn message() -> impl Strategy<Value = Msg> {
             decided
         }),
         (ballot(), any::<u64>()).prop_map(|(ballot, decided)| Message::TakeOver { ballot, decided }),
-        (any::<u64>(), option::of(place()), option::of(any::<u64>()))
+        (any::<u64>(), option::of(snapshot_key()), option::of(any::<u64>()))
             .prop_map(|(slot, after, agreed)| Message::Compare { slot, after, agreed }),
-        (any::<u64>(), option::of(place()), any::<u64>()).prop_map(|(slot, after, digest)| Message::Compared {
+        (any::<u64>(), option::of(snapshot_key()), any::<u64>()).prop_map(|(slot, after, digest)| Message::Compared {
             slot,
             after,
             digest
         }),
-        (any::<u64>(), option::of(place()), vec((place(), piece()), 0..4), any::<bool>()).prop_map(
-            |(slot, after, mut pieces, last)| {
+        (any::<u64>(), option::of(snapshot_key()), vec((snapshot_key(), snapshot_item()), 0..4), any::<bool>())
+            .prop_map(|(slot, after, mut pieces, last)| {
                 // An item of the state machine is valid only under a key of the state machine.
                 pieces.retain(|(place, piece)| {
                     matches!(place, SnapshotKey::Item(_)) || !matches!(piece, SnapshotItem::Item(_))
                 });
                 Message::Part { slot, after, pieces, last }
-            }
-        ),
+            }),
     ]
 }
 
 /// A request of a client or its reply, which nodes do not exchange.
-fn clients_message() -> impl Strategy<Value = Msg> {
+fn client_message() -> impl Strategy<Value = Msg> {
     let query = prop_oneof![
         text().prop_map(Query::Get),
         (text(), text(), any::<u64>()).prop_map(|(prefix, start, limit)| Query::Keys { prefix, start, limit }),
@@ -211,7 +215,7 @@ fn clients_message() -> impl Strategy<Value = Msg> {
         query.prop_map(Request::LocalRead),
     ];
     let outcome = prop_oneof![
-        done().prop_map(Outcome::Done),
+        operation_result().prop_map(Outcome::Done),
         (any::<u64>(), stored_entry())
             .prop_map(|(applied, entry)| Outcome::Answer { applied, answer: kv::Answer::Entry(entry) }),
         Just(Outcome::Refused(Refusal::Busy)),
@@ -234,26 +238,27 @@ fn hello(protocol: u16, from: u64) -> Hello {
 
 proptest! {
     #[test]
-    fn a_message_is_decoded_from_its_own_bytes_and_from_no_more_or_fewer(message in message(), cut in any::<prop::sample::Index>()) {
-        let bytes = codec::encode(&message).expect("it is small");
+    fn a_message_is_decoded_only_from_exactly_its_own_bytes(message in message(), cut in any::<prop::sample::Index>()) {
+        let bytes = codec::encode(&message).expect("the message fits");
         let decoded = codec::decode(&bytes);
         prop_assert_eq!(decoded.as_ref(), Some(&message));
         prop_assert_eq!(codec::decode(&[bytes.as_slice(), &[0]].concat()), None);
         prop_assert_ne!(codec::decode(&bytes[..cut.index(bytes.len())]), Some(message));
     }
 
-    /// The first release has the first 16 variants, and the first byte of a message is its variant.
+    /// The first release knows only the first 16 variants of `Message`. The first byte of an
+    /// encoded message is the index of its variant.
     #[test]
-    fn a_node_of_the_first_release_is_sent_exactly_the_messages_that_it_knows(message in prop_oneof![4 => message(), 1 => clients_message()]) {
+    fn a_node_of_the_first_release_is_sent_exactly_the_messages_that_it_knows(message in prop_oneof![4 => message(), 1 => client_message()]) {
         let versions = PeerVersions::default();
-        versions.admit(1, Versions::RELEASED).expect("it speaks protocol 3");
+        versions.admit(1, Versions::RELEASED).expect("the first release speaks protocol 3");
         prop_assert_eq!(versions.can_read(1.into(), &message), message.is_of_first_release());
-        let variant = postcard::to_stdvec(&message).expect("it has a form in bytes")[0];
+        let variant = postcard::to_stdvec(&message).expect("encoding succeeds")[0];
         prop_assert_eq!(message.properties().level == 0, variant < 16);
     }
 
     #[test]
-    fn a_message_has_the_name_of_its_variant(message in prop_oneof![4 => message(), 1 => clients_message()]) {
+    fn a_message_has_the_name_of_its_variant(message in prop_oneof![4 => message(), 1 => client_message()]) {
         let text = format!("{message:?}");
         prop_assert_eq!(text.split(' ').next(), Some(message.properties().name));
     }
@@ -262,19 +267,19 @@ proptest! {
     /// must never be less than the encoded size.
     #[test]
     fn an_encoded_operation_is_no_larger_than_its_estimate(operation in operation()) {
-        let bytes = postcard::to_stdvec(&operation).expect("it has a form in bytes");
+        let bytes = postcard::to_stdvec(&operation).expect("encoding succeeds");
         prop_assert!(bytes.len() <= operation_bytes::<Kv>(&operation), "{}", bytes.len());
     }
 
-    /// The estimated size of a snapshot item must never be less than its encoded size either.
+    /// The estimated size of a snapshot item must never be less than its encoded size.
     #[test]
-    fn an_encoded_snapshot_item_is_no_larger_than_its_estimate(key in text(), val in text(), ver: u64, reply in done()) {
+    fn an_encoded_snapshot_item_is_no_larger_than_its_estimate(key in text(), val in text(), ver: u64, reply in operation_result()) {
         let place = kv::StoreKey::Key(key);
         let item = Versioned { val, ver };
         let estimate = Kv::item_size(&place, &item);
         let place: SnapshotKeyOf<Kv> = SnapshotKey::Item(place);
         let piece: SnapshotItemOf<Kv> = SnapshotItem::Item(item);
-        let bytes = postcard::to_stdvec(&(place, piece)).expect("it has a form in bytes");
+        let bytes = postcard::to_stdvec(&(place, piece)).expect("encoding succeeds");
         prop_assert!(bytes.len() <= estimate, "{}", bytes.len());
         if let Done::Applied(reply) = &reply {
             let overhead = 64;
@@ -282,19 +287,19 @@ proptest! {
             let session = SessionId { slot: u64::MAX, position: u32::MAX };
             let place: SnapshotKeyOf<Kv> = SnapshotKey::Done(OperationId { session, sequence: u64::MAX });
             let bytes = postcard::to_stdvec(&(place, SnapshotItemOf::<Kv>::Done(Done::Applied(reply.clone()))));
-            prop_assert!(bytes.expect("it has a form in bytes").len() <= estimate);
+            prop_assert!(bytes.expect("encoding succeeds").len() <= estimate);
         }
     }
 
     #[test]
-    fn requests_and_replies_are_not_accepted_from_peers(message in clients_message()) {
-        prop_assert_eq!(codec::decode(&codec::encode(&message).expect("it is small")), None);
+    fn requests_and_replies_are_not_accepted_from_peers(message in client_message()) {
+        prop_assert_eq!(codec::decode(&codec::encode(&message).expect("the message fits")), None);
     }
 
     #[test]
     fn any_bytes_can_be_decoded_without_a_panic(bytes in vec(any::<u8>(), 0..300)) {
         if let Some(message) = codec::decode(&bytes) {
-            prop_assert_eq!(codec::decode(&codec::encode(&message).expect("it is small")), Some(message));
+            prop_assert_eq!(codec::decode(&codec::encode(&message).expect("the message fits")), Some(message));
         }
         let _ = postcard::from_bytes::<Hello>(&bytes);
     }
@@ -304,13 +309,13 @@ proptest! {
         message in message(),
         changes in vec((any::<prop::sample::Index>(), any::<u8>()), 1..4),
     ) {
-        let mut bytes = codec::encode(&message).expect("it is small");
+        let mut bytes = codec::encode(&message).expect("the message fits");
         for (at, with) in changes {
             let at = at.index(bytes.len());
             bytes[at] ^= with;
         }
         if let Some(message) = codec::decode(&bytes) {
-            prop_assert_eq!(codec::decode(&codec::encode(&message).expect("it is small")), Some(message));
+            prop_assert_eq!(codec::decode(&codec::encode(&message).expect("the message fits")), Some(message));
         }
     }
 
@@ -318,13 +323,13 @@ proptest! {
     fn an_altered_frame_is_noticed(message in message(), at in any::<prop::sample::Index>(), bit in 0..8u32) {
         let seal = Seal::of(&hello(PROTOCOL, 1));
         let mut framed = Vec::new();
-        codec::frame(&mut framed, seal, &codec::encode(&message).expect("it is small"));
+        codec::frame(&mut framed, seal, &codec::encode(&message).expect("the message fits"));
         let at = at.index(framed.len());
         framed[at] ^= 1 << bit;
-        let (head, body) = framed.split_first_chunk::<HEADER>().expect("it has a header");
+        let (head, body) = framed.split_first_chunk::<HEADER>().expect("the frame has a header");
         let header = codec::header(seal, *head);
         prop_assert!(header.is_none_or(|(length, checksum)| length != body.len() || seal.checksum(body) != checksum));
-        prop_assert!(at >= 4 || header.is_none(), "the header alone shows an altered length");
+        prop_assert!(at >= 4 || header.is_none(), "an altered length must be detected from the header");
     }
 }
 
@@ -353,7 +358,7 @@ fn the_largest_promise_fits_into_a_message() {
         act: Act::Apply(Command::Write { puts: vec![put(length)], atomic: true }),
     };
     let largest = operation(VALUE_MAX);
-    assert!(operation_bytes::<Kv>(&largest) > defaults.bytes_max, "a batch takes no more than the largest operation");
+    assert!(operation_bytes::<Kv>(&largest) > defaults.bytes_max, "no batch may be larger than the largest operation");
     let entry = Entry::Batch(vec![largest].into());
     let ballot = Ballot { round: u64::MAX, node: Id::from(usize::MAX) };
     let votes = (0..horizon).map(|slot| Vote { slot: u64::MAX - slot, ballot, entry: entry.clone() }).collect();
@@ -371,7 +376,7 @@ fn keys_and_values_that_no_client_may_write_are_not_accepted() {
         let ballot = Ballot { round: 1, node: Id::from(1) };
         let after = || Some(SnapshotKey::Item(kv::StoreKey::Key("k".repeat(key).into())));
         let item = SnapshotItem::Item(Versioned { val: "v".repeat(val).into(), ver: 1 });
-        let pieces = vec![(after().expect("a place"), item)];
+        let pieces = vec![(after().expect("the key is always set"), item)];
         let messages: [Msg; 5] = [
             Message::Forward { operations: [operation.clone()].into(), relayed: false },
             Message::Accept { ballot, slot: 1, entry: batch() },
@@ -379,7 +384,7 @@ fn keys_and_values_that_no_client_may_write_are_not_accepted() {
             Message::Decided { from: 1, entries: vec![Entry::Noop, batch()] },
             Message::Part { slot: 1, after: after(), pieces, last: true },
         ];
-        messages.map(|message| codec::decode(&codec::encode(&message).expect("it is small")).is_some())
+        messages.map(|message| codec::decode(&codec::encode(&message).expect("the message fits")).is_some())
     };
     assert_eq!(accept(1, 0), [true; 5]);
     assert_eq!(accept(KEY_MAX, VALUE_MAX), [true; 5]);
@@ -393,7 +398,7 @@ fn keys_and_values_that_no_client_may_write_are_not_accepted() {
 fn a_message_with_too_many_elements_is_not_accepted() {
     let decided = |count: usize| -> Msg { Message::Decided { from: 1, entries: vec![Entry::Noop; count] } };
     for (count, expected) in [(ELEMENTS_MAX, true), (ELEMENTS_MAX + 1, false)] {
-        let bytes = codec::encode(&decided(count)).expect("it is small");
+        let bytes = codec::encode(&decided(count)).expect("the message fits");
         assert_eq!(codec::decode(&bytes).is_some(), expected, "{count}");
     }
     // The elements of nested sequences count towards the limit, too: the operations of an entry,
@@ -409,7 +414,7 @@ fn a_message_with_too_many_elements_is_not_accepted() {
     for (count, expected) in [(half, true), (half + 1, false)] {
         let operations: Vec<_> = [operation(half - 1), operation(count - 1)].into();
         let entry = Entry::Batch(operations.into());
-        let bytes = codec::encode(&Message::Accept { ballot, slot: 1, entry }).expect("it is small");
+        let bytes = codec::encode(&Message::Accept { ballot, slot: 1, entry }).expect("the message fits");
         assert_eq!(codec::decode(&bytes).is_some(), expected, "{count}");
     }
     let write = operation_bytes::<Kv>(&operation(2)) - operation_bytes::<Kv>(&operation(1));

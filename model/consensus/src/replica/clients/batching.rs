@@ -42,8 +42,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     ///
     /// A batch that is not full waits while [`crate::replica::Options::pipeline`] entries are
     /// undecided, because a few large entries cost less than many small ones. J. Nagle proposed the
-    /// same for TCP segments (RFC 896). Over long links the [`Flow`] ends both waits early. Values
-    /// also wait for the [credit](crate::replica::room) of a quorum.
+    /// same for TCP segments (RFC 896). On high-latency links, flow control ([`Flow`]) lets a
+    /// partial batch or a round of reads start earlier. A write that adds data also waits until a
+    /// quorum has [reserved disk space](crate::replica::room) for it.
     pub(crate) fn flush_leader(&mut self) {
         let measured = self.replica.measured;
         let mut credit = if measured.lacks_memory { Some(0) } else { measured.credit };

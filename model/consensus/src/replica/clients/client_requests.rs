@@ -26,8 +26,9 @@ use stateright::actor::Id;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// An upper bound on the number of incarnations of one disk. A new disk skips this many, so that it
-/// reuses no incarnation number of the disk that it replaces.
+/// An upper bound on how many incarnation numbers a node uses with one disk; it takes a new one
+/// after each restart. After its disk is replaced, the node skips this many numbers, so that it
+/// reuses none from the old disk.
 const INCARNATIONS_MAX: u64 = 1 << 32;
 
 /// This node's own session, in which it performs the writes of clients that have no session.
@@ -38,7 +39,7 @@ pub enum NodeSession {
     None,
     /// The node is opening the session through the log.
     Opening,
-    /// The session is open. The number is that of its next operation.
+    /// The session is open. The fields are its ID and the sequence number of its next operation.
     Open(SessionId, u64),
 }
 
@@ -74,7 +75,7 @@ pub struct PendingWrite<S: StateMachine> {
 pub enum ReadStage {
     /// The leader has not been asked yet.
     Waiting,
-    /// The leader was asked, in the round of reads with this number.
+    /// The leader was asked for a read index, in the batch of reads (the *round*) with this number.
     Asked(u64),
     /// The leader has confirmed the read. The first field is the number of the round of reads in
     /// which the leader was asked, and the second is the read index. The read is served once every
@@ -122,7 +123,8 @@ pub struct ClientRequests<S: StateMachine> {
     pub named: BTreeMap<(OperationId, bool), u64>,
     /// The reads that are not answered yet, by their number at this node.
     pub reads: BTreeMap<u64, PendingRead<S>>,
-    /// How many rounds of reads this node has asked for since its start.
+    /// How many batches of reads (*rounds*) this node has requested a read index for since it
+    /// started.
     pub read_rounds: u64,
     /// Whether this node has served a linearizable read since it started. While this is false,
     /// local reads are handled as linearizable reads; afterwards they are answered at once. A
@@ -311,7 +313,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.serve_reads();
     }
 
-    /// Answers the confirmed reads whose slot has been reached.
+    /// Answers the reads for which the log has been applied up to their read index.
     pub(crate) fn serve_reads(&mut self) {
         let applied = self.state.executor.applied;
         let ready = |read: &PendingRead<S>| matches!(read.stage, ReadStage::From(_, slot) if slot <= applied);

@@ -43,16 +43,17 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.flow().filter(|_| !matches!(self.state.role, Role::Leading(_)))
     }
 
-    /// Whether a resend tick repeats the request with this local number.
+    /// Whether flow control allows the request with this local number to be forwarded again when
+    /// the resend timer fires.
     fn is_due(&self, number: u64) -> bool {
         LaterPoint::RequestNotDue.hit_if(self.forwarding_flow().is_some_and(|flow| number >= flow.requests_below));
         self.forwarding_flow().is_none_or(|flow| number < flow.requests_below)
     }
 
     /// Resends the unanswered requests of this node's clients. A leader puts them into its own
-    /// queue. Any other replica sends those that are due along the route of its [`Flow`]. Without
-    /// a flow, it sends the oldest [`crate::replica::Options::bytes_max`] bytes to all other
-    /// members.
+    /// queue. On any other replica, flow control ([`Flow`]) selects the requests to resend and the
+    /// peer that gets them. Without flow control, the oldest requests go to all other members, up
+    /// to [`crate::replica::Options::bytes_max`] bytes.
     ///
     /// A peer that relays is also sent a `Fetch` for decided entries, because this replica must
     /// apply the log before it can answer its clients. Asking only the leader would not be enough:
@@ -76,7 +77,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
         let leads = matches!(self.state.role, Role::Leading(_));
         let mut peers = self.members();
-        // This replica may lack the entry that added its leader.
+        // Include the leader explicitly: this replica may not have applied the entry that made the
+        // leader a member.
         peers.extend(self.state.following.map(|leader| leader.node));
         peers.remove(&self.id);
         if !leads && peers.is_empty() {
@@ -138,9 +140,10 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         {
             operations.push((None, Operation::Open { node: self.id, incarnation }));
         }
-        // The leader drops a raise of the level or a membership change until it has polled the
-        // members, and it soon forgets their answers. These operations are small, so every tick
-        // repeats them.
+        // The leader drops an operation that raises the feature level or changes the membership
+        // until the members have answered its `AskLevel`, and it forgets those answers at each
+        // election timeout. So these operations are repeated whenever the resend timer fires,
+        // regardless of flow control. They are small, so this is cheap.
         let needs_poll = |write: &PendingWrite<S>| matches!(write.act, Act::RaiseLevel(_) | Act::ChangeMembers { .. });
         let repeats = |number: u64, write: &PendingWrite<S>| again && (self.is_due(number) || needs_poll(write));
         for (number, write) in

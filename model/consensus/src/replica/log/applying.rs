@@ -42,9 +42,12 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.state.executor.machine.permissions_version()
     }
 
-    /// Saves the decided slots on a resend tick, if no vote will do so soon. A voter saves its
-    /// decisions with its next vote. A non-voter never votes, and would lose everything since its
-    /// start in a crash. A disk that is short of space cannot wait for a vote either.
+    /// Saves the decided slots, if they cannot wait to be saved with this node's next vote. Runs
+    /// when the resend timer fires.
+    ///
+    /// A non-voter never votes, so without this save a crash would lose everything that it has
+    /// learned since it started. A voter saves here only if [`Measurements::saves_decisions`] is
+    /// set, for example because disk space is low.
     pub(crate) fn save_decisions(&mut self) {
         let Measurements { saves_decisions, is_full, .. } = self.replica.measured;
         let casts_no_vote = self.state.durable.decided > 0 && !self.knows_as_voter(self.id);

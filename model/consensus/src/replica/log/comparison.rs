@@ -29,7 +29,8 @@ use std::io::{self, Write};
 /// digest in a fraction of a millisecond.
 const COMPARED_BYTES: usize = 64 << 10;
 
-/// The comparison that a leader began last.
+/// The leader's state of one consistency check, in which it compares the members' digests of one
+/// range of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(bound = "S: StateMachine")]
 pub struct Comparison<S: StateMachine> {
@@ -78,8 +79,9 @@ fn digest<S: StateMachine>(state: &Executor<S>, after: Option<&SnapshotKeyOf<S>>
     (hasher.0, None)
 }
 
-/// Like [`digest`], but neither the hash nor the end of the range depends on field names or on
-/// estimated sizes.
+/// Like [`digest`], but hashes an encoding without field names, and ends the range by the encoded
+/// size instead of an estimated size. So renaming a field or changing a size estimate does not
+/// change the digest.
 fn nameless_digest<S: StateMachine>(
     state: &Executor<S>,
     after: Option<&SnapshotKeyOf<S>>,
@@ -196,11 +198,15 @@ mod tests {
         let (first, up_to) = digest(&state, None);
         let (second, end) = digest(&state, up_to.as_ref());
         assert!(up_to.is_some() && end.is_none() && first != second);
-        assert_eq!(first, FIRST);
+        assert_eq!(first, FIRST_RANGE_DIGEST);
         state.machine.apply(&Command::Write { puts: vec![put(99)], atomic: false });
-        assert_eq!(digest(&state, None).0, first, "a later item has changed");
+        assert_eq!(
+            digest(&state, None).0,
+            first,
+            "changing an item outside the first range must not change its digest"
+        );
         assert_ne!(digest(&state, up_to.as_ref()).0, second);
     }
 
-    const FIRST: u64 = 10_699_510_821_021_986_947;
+    const FIRST_RANGE_DIGEST: u64 = 10_699_510_821_021_986_947;
 }

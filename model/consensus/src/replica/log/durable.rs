@@ -6,8 +6,9 @@
 //!
 //! `decided` and `snapshot` are saved lazily, together with whatever is saved next. A crash may
 //! take them back to an older value; no decision is lost, because it follows from the durable votes
-//! of a quorum. A replica that is no voter saves them on each resend tick. A voter does so if its
-//! own votes do not imply them, because a recovery has no quorum to ask.
+//! of a quorum. A non-voter saves both fields each time the resend timer fires. A voter does the
+//! same if it has learned entries that are not among its saved votes, because disaster recovery
+//! reads only one disk and cannot ask a quorum.
 //!
 //! Each chunk of another replica's snapshot is saved as it arrives.
 
@@ -26,8 +27,8 @@ use std::hash::{Hash, Hasher};
 ///
 /// - `accepted` holds votes only for slots from `decided` on, and `log` holds the entry of each of
 ///   these votes.
-/// - A vote in slot 0 at the default ballot is the bootstrap marker: see
-///   [`crate::replica::founding`].
+/// - A vote in slot 0 at the default ballot is not a real vote. It marks the disk of an initial
+///   member of a new cluster: see [`crate::replica::founding`].
 /// - `log` holds the decided entry of every slot in `snapshot.applied..decided`.
 /// - `log` may also hold entries that the snapshot already covers. They are kept for replicas that
 ///   are a little behind, and for members that are being sent an older snapshot and will need the
@@ -35,13 +36,14 @@ use std::hash::{Hash, Hasher};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(bound = "S: StateMachine")]
 pub struct Durable<S: StateMachine> {
-    /// The highest promised ballot. This acceptor promises and votes in no lower ballot. Saved
-    /// before the promise leaves.
+    /// The highest promised ballot. This acceptor promises and votes in no lower ballot. It is
+    /// saved before the `Promise` message is sent.
     pub promised: Ballot,
     /// The value of `decided` when the ballot in `promised` was promised. The votes that the
     /// promise reported begin at this slot.
     pub promised_at: Slot,
-    /// For each undecided slot, the ballot of the latest vote. Saved before the vote leaves.
+    /// For each undecided slot, the ballot of the latest vote. It is saved before the `Accepted`
+    /// message is sent.
     pub accepted: OrdMap<Slot, Ballot>,
     /// For each slot, the entry decided, or the entry voted for if the slot is not decided here.
     pub log: OrdMap<Slot, Entry<S::Command>>,
@@ -89,8 +91,8 @@ impl<S: StateMachine> Durable<S> {
     /// incarnation number, its new requests could be mistaken for duplicates of the old ones, and a
     /// late answer to an old read could confirm a new read.
     pub fn of_new_store(number: u64) -> Self {
-        // The shift leaves higher numbers free for later disks, which may have to exceed this
-        // incarnation.
+        // Start in the lowest quarter of the range. If this disk is replaced, the node must
+        // continue with a higher incarnation number, and that must not overflow.
         Durable { incarnation: number >> 2, ..Durable::default() }
     }
 

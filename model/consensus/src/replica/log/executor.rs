@@ -27,7 +27,8 @@ pub struct Session<S: StateMachine> {
     pub owner: Option<(stateright::actor::Id, u64)>,
     /// The slot of the latest operation in the session.
     pub used: Slot,
-    /// The client has the results of all operations below this number.
+    /// The client has received the results of all operations whose sequence numbers are below this
+    /// one.
     pub acknowledged_below: u64,
     /// The results of the applied operations that the client has not acknowledged, keyed by
     /// sequence number. Operations may be applied in any order.
@@ -63,7 +64,7 @@ pub struct Executor<S: StateMachine> {
     pub settings: Option<Arc<Settings>>,
 }
 
-/// `imbl` hashes the elements of a map without their number, so the lengths are hashed here too.
+/// Written by hand to hash the length of each map too, because `imbl` hashes only a map's elements.
 impl<S: StateMachine> Hash for Executor<S> {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.applied.hash(state);
@@ -84,8 +85,8 @@ impl<S: StateMachine> Hash for Executor<S> {
 impl<S: StateMachine> Executor<S> {
     /// Applies the entry of the next slot. Returns what became of each operation, in order.
     ///
-    /// `configuration` supplies the limits on sessions at feature level 0. At higher levels it is ignored,
-    /// and the limits come from the replicated settings as they were before this entry.
+    /// `configuration` supplies the limits on sessions at feature level 0. At higher levels it is
+    /// ignored, and the limits come from the replicated settings as they were before this entry.
     pub fn apply(
         &mut self,
         slot: Slot,
@@ -171,7 +172,8 @@ impl<S: StateMachine> Executor<S> {
         Verdict::Done(self.open(position_in_log, Some(owner), configuration))
     }
 
-    /// Opens a session. If as many are open as the limit allows, the least recently used one ends.
+    /// Opens a session. If `sessions_max` sessions are already open, the least recently used one
+    /// ends.
     fn open(
         &mut self,
         position_in_log: SessionId,

@@ -10,7 +10,7 @@ use crate::replica::{Handler, Role};
 use stateright::actor::Id;
 
 impl<S: StateMachine> Handler<'_, '_, S> {
-    /// Sends `dst` the decided entries from slot `from` on, as many as the window allows. If
+    /// Sends `dst` the decided entries from slot `from` on, as many as the send window allows. If
     /// this replica has truncated slot `from` from its log, or if `dst` joins the cluster, sends a
     /// chunk of a snapshot instead. `arriving` says how much of a snapshot `dst` has received.
     pub(crate) fn send_decided(&mut self, dst: Id, from: Slot, arriving: Option<Arrived<S::Place>>) {

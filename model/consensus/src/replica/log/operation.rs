@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 /// The content of one slot of the log.
 #[derive(Clone, Debug, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[allow(clippy::derived_hash_with_manual_eq, reason = "they are equal where they would be by derivation")]
+#[allow(clippy::derived_hash_with_manual_eq, reason = "the manual `eq` gives the same result as a derived one")]
 #[serde(bound = "C: Value")]
 pub enum Entry<C: Value> {
     /// No operation. A new leader proposes it in each hole: a slot for which phase 1 reported no
@@ -209,7 +209,8 @@ pub enum Act<C: Value> {
     /// Raises the feature level by one, and installs the replicated settings; see
     /// [`crate::replica::settings`].
     RaiseLevel(Arc<Settings>),
-    /// Changes these settings, from the next slot on: all of them, or none.
+    /// Changes the listed settings atomically, with effect from the next slot. If one change is
+    /// invalid, none is made.
     ChangeSettings(Vec<Change>),
     /// Changes the membership, with effect from a later slot; see [`crate::replica::members`].
     ChangeMembers {
@@ -257,7 +258,8 @@ pub enum Done<R: Value> {
     Set {
         /// Whether the change was allowed. If not, nothing has changed.
         allowed: bool,
-        /// The settings from now on; `None` at level 0.
+        /// The replicated settings after this operation. `None` at feature level 0, where the log
+        /// holds no settings.
         settings: Option<Arc<Settings>>,
     },
 }

@@ -1,16 +1,18 @@
 //! Keeps local reads available after a commit has failed for lack of disk space.
 //!
-//! The replica then restarts from its stored state, which may lack decisions that local reads have
-//! shown. So it would serve no local read until a quorum has confirmed one, and full disks may
-//! prevent that confirmation. But the process has not crashed, and still has the applied state.
-//! That state holds only decided entries, and a decision is never undone.
+//! After such a failure the replica restarts from its stored state, which may be older than what
+//! local reads have already returned. A restarted replica therefore serves no local read until a
+//! quorum has confirmed a linearizable read, and full disks may prevent that confirmation. But the
+//! process has not crashed, and still has the applied state in memory. Local reads can safely use
+//! that state: it holds only decided entries, and a decision is never undone.
 
 use super::executor::Executor;
 use crate::machine::StateMachine;
 use crate::replica::State;
 use crate::replica::message::{Outcome, OutcomeOf};
 
-/// The applied state from before the replica's restarts within one process.
+/// Holds the applied state in memory while the replica restarts after a failed commit, so that the
+/// node can keep serving local reads.
 #[derive(Clone, Debug, Default, Hash)]
 pub struct Retained<S: StateMachine> {
     /// Whether the replica has served local reads in this process.
@@ -20,7 +22,8 @@ pub struct Retained<S: StateMachine> {
 }
 
 impl<S: StateMachine> Retained<S> {
-    /// Call this before the replica in `state` restarts from its stored state.
+    /// Retains the newest applied state, if the replica has served local reads. Call this just
+    /// before the replica restarts from its stored state.
     pub fn keep(&mut self, state: &State<S>) {
         self.has_served |= state.gateway.current;
         self.ahead = self.has_served.then(|| self.latest_state(state).clone());
@@ -31,7 +34,7 @@ impl<S: StateMachine> Retained<S> {
         self.ahead.take_if(|ahead| ahead.applied <= state.executor.applied);
     }
 
-    /// The newest applied state that this process has.
+    /// Returns the retained state or the replica's current applied state, whichever is newer.
     pub fn latest_state<'a>(&'a self, state: &'a State<S>) -> &'a Executor<S> {
         self.ahead.as_ref().filter(|ahead| ahead.applied > state.executor.applied).unwrap_or(&state.executor)
     }

@@ -1,4 +1,5 @@
-//! Keeps full disks from blocking the log, by credit-based flow control.
+//! Keeps full disks from blocking the log. The leader proposes new data only if a quorum has
+//! reserved disk space for it (credit-based flow control).
 //!
 //! A leader cannot withdraw a proposal, and all later slots wait for it. So a value that no quorum
 //! can store would block the very deletes that free space. Three rules prevent that:
@@ -7,13 +8,15 @@
 //!    sends the credit in a [`Report`] with its votes and acknowledgements.
 //! 2. The leader proposes a value only within the credit of a quorum ([`Reports::credit`]). Entries
 //!    without values need none.
-//! 3. A node stores what it has granted credit for, even if its disk has filled up since
-//!    ([`Grant::owed`]).
+//! 3. A node stores every entry for which it has granted credit, even if its disk has filled up
+//!    since ([`Grant::owed`]).
 //!
-//! A credit states the slot from which it counts, and all entries from that slot on use it up. So a
-//! late report, or the report of a node that lags or has failed, expires without a clock.
+//! A credit states the slot from which it counts, and all entries from that slot on use it up. So
+//! an outdated report needs no timeout: if a node lags or has failed, new entries simply use up its
+//! last credit.
 //!
-//! Only progress depends on these rules. No vote or decision does.
+//! These rules are needed only for liveness. The safety of votes and decisions does not depend on
+//! them.
 
 use super::durable::Durable;
 use super::operation::{Act, Entry, Operation, entry_bytes, operation_bytes};
@@ -32,102 +35,121 @@ pub struct Room {
     /// The reserved space: this many bytes of entries can be stored even if another process fills
     /// the disk.
     pub held: u64,
-    /// An upper bound on the value that `held` had before a restart.
+    /// The most space that the node can have reserved (`held`) before its last restart. A restarted
+    /// node assumes that it had promised this much to the leader.
     pub held_max: u64,
-    /// The space for new values once the history and the log are dropped. 0 if the disk is full.
+    /// The space that would be available for new values after dropping the old revisions and
+    /// truncating the log. 0 if the disk is full.
     pub free: u64,
-    /// Whether space is so low that the history and the log must be dropped now.
+    /// Whether space is so low that the node must drop old revisions and truncate the log now.
     pub is_tight: bool,
 }
 
-/// A node can store `bytes` bytes of entries in the slots from `from` on.
+/// A node's promise to the leader that it has reserved disk space for `bytes` bytes of log entries,
+/// counted from slot `from` on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Credit {
-    /// The first slot that the node had not stored as decided.
+    /// The slot from which entries count against this credit: the first undecided slot on the
+    /// node's disk when the node granted the credit.
     pub from: Slot,
-    /// The size of the entries, as [`entry_bytes`] counts it.
+    /// The reserved space, in bytes. Entries are measured with [`entry_bytes`].
     pub bytes: u64,
 }
 
 impl Credit {
-    /// The bytes of this credit that remain after the entries that `value` has below slot `end`.
-    /// `None` if those entries exceed the credit.
+    /// Returns how many of the reserved bytes remain after subtracting the entries in the log of
+    /// `value`, from slot `self.from` up to but excluding `end`. Returns `None` if those entries
+    /// need more than was reserved.
     fn left<S: StateMachine>(self, value: &Durable<S>, end: Slot) -> Option<u64> {
-        // These are few slots, and a range of the map would allocate twice.
+        // Look up each slot on its own. There are only a few, and `OrdMap::range` would allocate
+        // twice.
         let end = end.min(value.log.get_max().map_or(0, |(last, _)| last + 1));
         let mut entries = (self.from.max(value.first())..end).filter_map(|slot| value.log.get_key_value(&slot));
         entries.try_fold(self.bytes, |left, (_, entry)| left.checked_sub(entry_bytes::<S>(entry) as u64))
     }
 
-    /// Whether a leader may have proposed the entry that `value` has in `slot` on this credit.
+    /// Whether the reserved space covers the entry in `slot` of the log of `value`, together with
+    /// all earlier entries from slot `self.from` on. If so, a leader may have proposed the entry in
+    /// reliance on this credit.
     pub fn covers<S: StateMachine>(self, value: &Durable<S>, slot: Slot) -> bool {
         slot >= self.from && self.left(value, slot + 1).is_some()
     }
 }
 
-/// A node's report of its free space to its peers. The encoding is append-only.
+/// A node's report of its free space to its peers. For compatibility between releases, new fields
+/// may only be added at the end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Report {
-    /// The node's current credit.
+    /// The disk space that the node has reserved for new entries.
     pub credit: Credit,
-    /// See [`Room::free`].
+    /// The node's space for new values, in bytes; see [`Room::free`].
     pub free: u64,
-    /// Set by a leader: the free space of its quorum ([`Reports::free`]).
+    /// The free space, in bytes, that every voter of some quorum has ([`Reports::free`]). Only a
+    /// leader sets this field.
     pub free_at_quorum: u64,
 }
 
 impl Report {
-    /// Stands in for the report of a node that sends none, such as one of an earlier release.
+    /// A report of unlimited space. It is assumed for a node that sends no reports, such as a node
+    /// that runs an earlier release.
     pub const UNLIMITED: Report =
         Report { credit: Credit { from: Slot::MAX, bytes: u64::MAX }, free: u64::MAX, free_at_quorum: u64::MAX };
 
-    /// Whether a report travels with `message`.
+    /// Whether the sender attaches its free-space report to this kind of message.
     pub fn goes_with<S: StateMachine>(message: &MessageOf<S>) -> bool {
         use Message::{Accepted, Heartbeat, HeartbeatAck, Promise};
         matches!(message, Promise { .. } | Accepted { .. } | Heartbeat { .. } | HeartbeatAck { .. })
     }
 }
 
-/// The credit that a node grants: its current report, and what its earlier reports oblige it to
-/// store.
+/// The disk space that this node has promised to the leader, in its current report and in earlier
+/// ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Grant {
     /// The report to attach to outgoing messages.
     pub report: Report,
-    /// The node must store the entries that this credit covers, in the space that it has reserved.
+    /// The space that the node has promised, including what remains of earlier promises. The node
+    /// must store the entries that fit within it, even if its disk has filled up since.
     pub owed: Credit,
 }
 
 impl Grant {
-    /// The grant of a node that starts with `stored`. It has forgotten what it granted before, so
-    /// it assumes the largest credit that it can have granted.
+    /// Returns the initial grant of a node that starts with the state `stored` on its disk. The
+    /// node does not remember how much space it promised before the restart, so it assumes the
+    /// largest amount possible.
     pub fn at_start<S: StateMachine>(stored: &Durable<S>, space: Room) -> Grant {
         let mut grant = Grant { owed: Credit { from: stored.decided, bytes: space.held_max }, ..Grant::default() };
         grant.offer(space);
         grant
     }
 
-    /// Refreshes the credit after a commit has replaced `before` with `stored`. Call this before
-    /// sending the messages that waited for the commit.
+    /// Recomputes the promised space after a commit has changed the state on disk from `before` to
+    /// `stored`. Call this before sending the messages that waited for the commit, because they
+    /// carry the new report.
     pub fn renew<S: StateMachine>(&mut self, before: &Durable<S>, stored: &Durable<S>, space: Room) {
         let from = stored.decided;
         let owed = self.owed;
-        // A leader may still use an earlier credit, even if a snapshot has replaced its slots here.
+        // The leader may still rely on an earlier, larger promise of space, so the unused part of
+        // that promise stays owed. This holds even if a snapshot has since replaced the slots that
+        // it covered.
         let may_be_more = owed.bytes > space.held;
         let left = may_be_more.then(|| owed.left(stored, from)?.checked_sub(replaced_votes(before, stored))).flatten();
         self.owed = Credit { from, bytes: left.unwrap_or(0) };
         self.offer(space);
     }
 
-    /// Updates the credit when the free space has changed without a commit.
+    /// Updates the report, and raises the promised space if more is now reserved. Call this when
+    /// the free space has changed without a commit.
     pub fn offer(&mut self, space: Room) {
         self.owed.bytes = self.owed.bytes.max(space.held);
         self.report = Report { credit: Credit { bytes: space.held, ..self.owed }, free: space.free, ..self.report };
     }
 }
 
-/// The size of the votes of `before` that the snapshot of `stored` has replaced. A vote of an
-/// earlier ballot does not count: the leader may have proposed a smaller entry instead.
+/// Returns the total size, in bytes, of the entries that this node had voted for in the old state
+/// `before`, and that the new state `stored` has replaced with a snapshot. Only votes in the
+/// promised ballot count: where the vote is from an earlier ballot, the current leader may have
+/// proposed a smaller entry.
 fn replaced_votes<S: StateMachine>(before: &Durable<S>, stored: &Durable<S>) -> u64 {
     let end = before.accepted.get_max().map_or(0, |(last, _)| stored.first().min(last + 1));
     let slots = (before.decided..end).filter(|slot| before.accepted.get(slot) == Some(&stored.promised));
@@ -143,12 +165,14 @@ pub struct Reports {
     /// A cache of the sizes of recent entries. Each size is needed many times, and possibly after
     /// the entry was truncated from the log.
     sizes: BTreeMap<Slot, u64>,
-    /// The ballot in which the replica led when it filled `sizes`.
+    /// The ballot in which this replica was the leader when it cached `sizes`. The cache is cleared
+    /// when the ballot changes.
     ballot: Ballot,
 }
 
 impl Reports {
-    /// Notes the report of `node`. Call this before the replica gets the message that brought it.
+    /// Records the latest free-space report of `node`. Call this before passing the message that
+    /// carried the report to the replica.
     pub fn note(&mut self, node: Id, report: Report) {
         self.latest.insert(node, report);
         self.heard.insert(node);
@@ -161,21 +185,23 @@ impl Reports {
         self.latest.retain(|node, _| heard.contains(node));
     }
 
-    /// Caches the sizes of the leader's proposals. Call this after each flush, because a snapshot
-    /// may replace a proposal as soon as it is decided.
+    /// Caches the sizes of the leader's proposals. Call this each time the flush timer has fired,
+    /// because a snapshot may replace a proposal as soon as it is decided.
     pub fn note_proposals<S: StateMachine>(&mut self, state: &State<S>) {
         let Role::Leading(leader) = &state.role else { return };
         self.sizes.extend(leader.proposals.iter().map(|(slot, proposal)| (*slot, proposal.bytes as u64)));
     }
 
-    /// The bytes of entries for which a quorum has credit left, if the replica leads.
+    /// Returns how many more bytes of entries the leader may propose without exceeding the disk
+    /// space that a quorum has reserved. Returns `None` if the replica does not lead.
     pub fn credit<S: StateMachine>(&mut self, replica: &Replica<S>, state: &State<S>) -> Option<u64> {
         let Role::Leading(leader) = &state.role else { return None };
         let Durable { decided, log, .. } = &*state.durable;
         if std::mem::replace(&mut self.ballot, leader.ballot) != leader.ballot {
             self.sizes.clear();
         }
-        // A node that is further behind cannot vote.
+        // A node whose report counts from a slot below `oldest` is too far behind to vote, so its
+        // reserved space counts as 0.
         let oldest = decided.saturating_sub(state.executor.horizon(&replica.options));
         self.sizes = self.sizes.split_off(&oldest);
         let undecided: u64 = leader.proposals.values().map(|proposal| proposal.bytes as u64).sum();
@@ -193,8 +219,9 @@ impl Reports {
         Some(quorum_amount(voters, |node| Some(left(latest.get(&node)?.credit))).unwrap_or(0))
     }
 
-    /// The largest value that a quorum has space for, as far as this node knows. The node refuses
-    /// larger ones at once, so that their clients know that they were not written.
+    /// Returns the size in bytes of the largest value that a quorum has disk space for, or
+    /// `u64::MAX` if that is unknown. The node refuses a larger value at once, so that the client
+    /// knows for certain that it was not written.
     pub fn free<S: StateMachine>(&self, replica: &Replica<S>, state: &State<S>) -> u64 {
         let known = match (&state.role, state.following) {
             (Role::Leading(leader), _) => {
@@ -207,8 +234,9 @@ impl Reports {
     }
 }
 
-/// The largest amount that every voter of some quorum has. `None` if the voters that have an
-/// `amount` are not a quorum.
+/// Returns the largest number `n` such that the voters with an `amount` of at least `n` form a
+/// quorum. For example, three voters with the amounts 1, 5 and 9 give 5. Returns `None` if the
+/// voters whose `amount` is known do not form a quorum.
 fn quorum_amount(voters: &Configuration, mut amount: impl FnMut(Id) -> Option<u64>) -> Option<u64> {
     let mut amounts: Vec<(u64, Id)> = voters.voters().filter_map(|node| Some((amount(node)?, node))).collect();
     amounts.sort_unstable();
@@ -224,11 +252,13 @@ fn adds_data<S: StateMachine>(operation: &Operation<S::Command>) -> bool {
 }
 
 impl<S: StateMachine> Handler<'_, '_, S> {
-    /// How many of the first `count` queued operations need no more than `credit`. `None` if the
-    /// first one needs more.
+    /// Returns how many of the first `count` queued operations fit into `credit`, the bytes of disk
+    /// space that a quorum has reserved. Operations always fit as long as none of them adds data.
+    /// Returns `None` if not even the first operation fits.
     pub(crate) fn within_credit(&self, count: usize, credit: Option<u64>) -> Option<usize> {
         let (Role::Leading(leader), Some(credit)) = (&self.state.role, credit) else { return Some(count) };
-        // A batch has at most `bytes_max` bytes, unless it is one operation.
+        // Fast path: a batch of several operations never exceeds `bytes_max` bytes, so it fits if
+        // at least that much space is reserved.
         if count > 1 && credit >= self.replica.options.bytes_max as u64 {
             return Some(count);
         }
@@ -242,16 +272,17 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         Some(leader.queue.iter().take(count).take_while(fits).count()).filter(|count| *count > 0)
     }
 
-    /// Asks the voters for new credit. Called when the first queued operation adds data for which
-    /// no quorum has credit.
+    /// Prompts the voters to report their reserved disk space (their credit) again. Called when the
+    /// first queued operation adds more data than a quorum has reserved space for.
     ///
-    /// Each vote brings a new credit. So the leader waits for the open proposals, and then proposes
-    /// a no-op. If the votes for the no-op bring too little credit, the leader drops the queued
-    /// writes that add data, so that deletes do not wait behind them. Their origins resend those
-    /// writes until their deadlines.
+    /// Each vote carries a new report. So the leader waits until its proposals are decided, and
+    /// then proposes a no-op. If the votes for the no-op still report too little space, the leader
+    /// drops the queued writes that add data, so that deletes do not wait behind them. The nodes
+    /// that took those writes from clients resend them until their deadlines pass.
     pub(crate) fn ask_for_credit(&mut self) {
         let Durable { log, decided, .. } = &*self.state.durable;
-        // A snapshot may have replaced the no-op.
+        // The voters have just been asked if the last decided entry is a no-op. If a snapshot has
+        // already replaced that entry, assume that it was a no-op.
         let has_asked = log.get(&decided.saturating_sub(1)).is_none_or(|last| *last == Entry::Noop);
         let leader = self.leader_mut();
         if !leader.proposals.is_empty() {

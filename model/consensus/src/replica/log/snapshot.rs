@@ -2,8 +2,8 @@
 //!
 //! A snapshot is the applied state at one slot. Each replica takes one at every multiple of
 //! [`Options::snapshot_every`], so all replicas take the same ones. A replica that is short of
-//! memory takes extra snapshots. A state machine may skip snapshots: most of them if its state is
-//! large, and all while its state cannot be stored.
+//! memory takes extra snapshots. A state machine with a large state may skip most snapshots. No
+//! snapshot is taken while the state cannot be stored.
 //!
 //! A replica that needs entries which the others have truncated receives a snapshot instead, and so
 //! does a node that joins the cluster:
@@ -55,7 +55,8 @@ pub struct OutgoingTransfer<S: StateMachine> {
     /// The number of resend ticks since the member last showed progress by asking for new data. A
     /// *resend tick* is one firing of the resend timer.
     pub silent: u32,
-    /// The last chunk is sent again only after `silent` has reached this number.
+    /// The backoff for resending: the most recently sent chunk is sent again only once the tick
+    /// count in `silent` has reached this number.
     pub again: u32,
     /// The bytes of log that the member will need after it has installed the snapshot. The sender
     /// does not truncate these entries.
@@ -73,7 +74,8 @@ pub struct OutgoingTransfer<S: StateMachine> {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(bound = "S: StateMachine")]
 pub enum Sent<S: StateMachine> {
-    /// A snapshot. The member has all items up to this key, or none yet.
+    /// A snapshot, and the key of the last item that the member has received (`None` if it has
+    /// received no item yet).
     Parts(Executor<S>, Option<SnapshotKeyOf<S>>),
     /// The log from this slot on.
     Entries(Slot),
@@ -90,7 +92,9 @@ fn bytes_between<S: StateMachine>(
     pieces.map(|(key, item)| Executor::<S>::piece_bytes(&key, &item)).fold(0, usize::saturating_add)
 }
 
-/// The chunks of `snapshot` that `window` allows, for a member that has the items up to `received`.
+/// Builds the next chunk messages of `snapshot` for a member that has received all items up to the
+/// key `received`. `window` limits the number and size of the chunks, and says how many items to
+/// skip because they are already in flight.
 fn chunks_of<S: StateMachine>(
     snapshot: &Executor<S>,
     received: Option<&SnapshotKeyOf<S>>,
@@ -121,7 +125,8 @@ fn chunks_of<S: StateMachine>(
     chunks
 }
 
-/// The pause before a chunk is sent again doubles up to this many resend ticks.
+/// The longest pause before an unacknowledged snapshot chunk is sent again, in firings of the
+/// resend timer. The pause doubles with each retry until it reaches this limit.
 const RESEND_PAUSE_MAX: u32 = 16;
 
 impl<S: StateMachine> OutgoingTransfer<S> {
@@ -144,8 +149,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         let every = self.state.executor.snapshot_every(&self.replica.options);
         let applied = self.state.executor.applied;
         if every != 0 && applied.is_multiple_of(every) {
-            // The longest interval that ends at this slot, among `every`, twice `every`, and so on.
-            // A large state takes snapshots only at the longer intervals.
+            // `slots` is the largest of `every`, 2 * `every`, 4 * `every`, ... that divides
+            // `applied`. The state machine decides whether a snapshot every `slots` slots is
+            // affordable, so a large state is snapshotted less often.
             let slots = every << (applied / every).trailing_zeros();
             if !self.state.executor.machine.affords_snapshot(slots) {
                 return;
@@ -154,9 +160,10 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// Takes an extra snapshot on a resend tick, if
-    /// [`crate::replica::inputs::Measurements::takes_snapshot`] asks for one. The save makes
-    /// storage release the old snapshot, too.
+    /// Takes an extra snapshot to free memory, if
+    /// [`crate::replica::inputs::Measurements::takes_snapshot`] asks for one. Runs when the resend
+    /// timer fires. The snapshot is saved at once, so that the storage layer also drops its
+    /// reference to the old one.
     pub(crate) fn take_early_snapshot(&mut self) {
         let Measurements { takes_snapshot, is_full, .. } = self.replica.measured;
         if takes_snapshot && !is_full && self.state.durable.snapshot.applied < self.state.executor.applied {
@@ -268,8 +275,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     ///
     /// If a snapshot is arriving from a node other than the leader, requests alternate between that
     /// sender and the leader with each resend tick. The sender is asked because it may be the only
-    /// node that still has this snapshot, and the leader because the sender may be down. After
-    /// `source_patience` ticks without a chunk, only the leader is asked.
+    /// node that still has this snapshot, and the leader because the sender may be down. Once no
+    /// chunk has arrived for the timeout `source_patience` (counted in resend ticks), only the
+    /// leader is asked.
     pub(crate) fn fetch_from_leader(&mut self, leader: Id) {
         let State { source, stalled, .. } = &**self.state;
         let waits = *stalled < self.replica.options.source_patience && !stalled.is_multiple_of(2);
@@ -281,8 +289,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     }
 
     /// Runs on each resend tick, and counts the tick for the incoming and all outgoing snapshot
-    /// transfers. Ends an outgoing transfer whose receiver has made no progress for more than
-    /// `patience` ticks. Also clears `fetching`, so that a lost `Fetch` can be repeated.
+    /// transfers. Ends an outgoing transfer whose receiver has made no progress for longer than its
+    /// timeout, [`Options::patience`] ticks. Also clears `fetching`, so that a lost `Fetch` can be
+    /// repeated.
     pub(crate) fn age_transfers(&mut self) {
         LaterPoint::ChunkAwaited
             .hit_if(!self.state.serving.is_empty() && self.replica.measured.flow.is_some_and(|flow| flow.awaits_chunk));
@@ -360,8 +369,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             Sent::Parts(snapshot, after) => Some((snapshot, after, transfer)),
             Sent::Entries(_) => None,
         });
-        // A node that joins may be sent the applied state, which has not passed `check_snapshot`
-        // yet.
+        // For a joining node, `latest` may be the current applied state instead of a stored
+        // snapshot. That state has not been validated yet, so check it before the transfer begins.
         if ongoing.is_none() && S::check_snapshot(latest, &self.state.durable.snapshot).is_err() {
             return;
         }
@@ -405,8 +414,10 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Ignores the chunk if this replica has already decided all slots that the snapshot covers, or
     /// if the chunk is not the next one expected.
     ///
-    /// A follower repeats a lost `Fetch` when it hears a heartbeat, but a leader hears none. Its
-    /// followers answer its heartbeats with the first chunk, so it asks for the rest then.
+    /// If the chunk is unexpected and this replica leads, it asks for the missing chunks. A
+    /// follower repeats a lost `Fetch` at the next heartbeat, but a leader receives no heartbeats.
+    /// Instead, followers that are ahead answer the leader's heartbeats with the first chunk, and
+    /// that chunk triggers the `Fetch`.
     pub(crate) fn on_snapshot_chunk(
         &mut self,
         src: Id,

@@ -42,7 +42,8 @@ pub enum SnapshotItem<I: Value, R: Value> {
         owner: Option<(Id, u64)>,
         /// The slot of the latest operation in the session.
         used: Slot,
-        /// The client has the results of all operations below this number.
+        /// The client has received the results of all operations whose sequence numbers are below
+        /// this one.
         acknowledged_below: u64,
     },
     /// The result of an operation.
@@ -75,7 +76,8 @@ impl<'de, S: StateMachine> Deserialize<'de> for Executor<S> {
     }
 }
 
-/// The approximate size of an item without the state machine's part of it, in bytes.
+/// The approximate fixed size of a snapshot item that holds a session, a result or the settings, in
+/// bytes. The size of a reply or of the settings is added to it.
 const OVERHEAD_BYTES: usize = 64;
 
 impl<S: StateMachine> Executor<S> {

@@ -1,12 +1,12 @@
-//! Decides when a voter saves decisions that its stored votes do not imply.
+//! Decides when a voter must save decided entries that are not among the votes on its disk.
 //!
 //! Disaster recovery uses only one disk, and treats the votes on it as decided. So an entry that
 //! the node has voted for needs no second save. A fetched entry must be saved, and so must a
 //! decided entry that differs from the node's vote. Otherwise a recovery would lose writes that the
 //! node has served.
 //!
-//! The next vote usually saves such an entry. If none comes, the second resend tick does, or the
-//! last tick before a clean stop.
+//! Such an entry is usually saved together with the node's next vote. If there is no further vote,
+//! the entry is saved at the second firing of the resend timer, or just before a clean shutdown.
 
 use super::durable::Durable;
 use crate::coverage::LaterPoint;
@@ -14,18 +14,22 @@ use crate::machine::StateMachine;
 use crate::replica::Mode;
 use crate::replica::ballot::Slot;
 
-/// Tracks unsaved decisions between resend ticks. It is reset at each start of the replica.
+/// Tracks whether there are decided entries that the disk lacks, from one firing of the resend
+/// timer to the next. It is reset whenever the replica starts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Unsaved {
     /// The decided entries below this slot match the stored log, so they are not compared again.
     implied: Slot,
-    /// The slots below this one were decided at the previous tick.
+    /// The first undecided slot when the resend timer last fired. The entries below it should be on
+    /// disk by now.
     due: Slot,
 }
 
 impl Unsaved {
-    /// Whether this tick must save `durable`, at a node whose disk has `stored`. The result goes
-    /// into [`Measurements::saves_decisions`](crate::replica::inputs::Measurements).
+    /// Returns whether the node must save now, because an entry that was already decided at the
+    /// previous call is still not on disk. Call this each time the resend timer fires. `stored` is
+    /// the state on disk, and `durable` is the state in memory. The result goes into
+    /// [`Measurements::saves_decisions`](crate::replica::inputs::Measurements).
     pub fn tick<S: StateMachine>(&mut self, mode: Mode, stored: &Durable<S>, durable: &Durable<S>) -> bool {
         let due = std::mem::replace(&mut self.due, durable.decided);
         let is_implied = |slot| stored.log.get(&slot).is_some_and(|voted| durable.log.get(&slot) == Some(voted));
@@ -35,7 +39,8 @@ impl Unsaved {
         saves
     }
 
-    /// Whether a node that is shutting down needs one more resend tick to save its decisions.
+    /// Returns whether a node that is shutting down has decided entries that are not on disk. If
+    /// so, the caller must fire the resend timer once more, so that the replica saves them.
     pub fn stop<S: StateMachine>(&mut self, mode: Mode, stored: &Durable<S>, durable: &Durable<S>) -> bool {
         self.due = durable.decided;
         self.tick(mode, stored, durable)

@@ -39,7 +39,7 @@ pub struct Configuration {
     pub replies_max: u64,
 }
 
-/// `imbl` hashes the elements of a map without their number, so the length is hashed here too.
+/// Written by hand to hash the length of the map too, because `imbl` hashes only a map's elements.
 impl Hash for Configuration {
     fn hash<H: Hasher>(&self, state: &mut H) {
         state.write_usize(self.members.len());
@@ -84,7 +84,7 @@ pub struct Configurations {
     from: OrdMap<Slot, Configuration>,
 }
 
-/// `imbl` hashes the elements of a map without their number, so the length is hashed here too.
+/// Written by hand to hash the length of the map too, because `imbl` hashes only a map's elements.
 impl Hash for Configurations {
     fn hash<H: Hasher>(&self, state: &mut H) {
         state.write_usize(self.from.len());
@@ -93,7 +93,7 @@ impl Hash for Configurations {
 }
 
 impl Configurations {
-    /// The same configuration for every slot.
+    /// Creates a schedule in which `initial` applies to every slot.
     pub fn new(initial: Configuration) -> Self {
         Configurations { from: OrdMap::unit(0, initial) }
     }
@@ -111,13 +111,13 @@ impl Configurations {
         configuration
     }
 
-    /// The latest configuration, and the first slot that has it.
+    /// Returns the slot at which the latest configuration takes effect, and that configuration.
     pub fn latest(&self) -> (Slot, &Configuration) {
         let (from, configuration) = self.from.get_max().expect("slot 0 has a configuration");
         (*from, configuration)
     }
 
-    /// The configurations with the first slot of each, in order.
+    /// Iterates over the configurations in order, each with the slot at which it takes effect.
     pub fn iter(&self) -> impl Iterator<Item = (Slot, &Configuration)> {
         self.from.iter().map(|(from, configuration)| (*from, configuration))
     }
@@ -135,8 +135,8 @@ impl Configurations {
         self.from = self.from.iter().map(|(from, configuration)| (*from, limited(configuration))).collect();
     }
 
-    /// Every configuration that a slot in `slots` has. An empty range counts as the single slot
-    /// `slots.start`.
+    /// Returns the configurations that apply to any slot in `slots`. An empty range counts as the
+    /// single slot `slots.start`.
     pub fn over(&self, slots: Range<Slot>) -> impl Iterator<Item = &Configuration> {
         std::iter::once(self.at(slots.start)).chain(
             self.from.range(slots.start + 1..slots.end.max(slots.start + 1)).map(|(_, configuration)| configuration),
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn every_two_quorums_intersect_and_a_majority_is_one() {
+    fn quorums_are_the_majorities_and_any_two_intersect() {
         for count in [1, 2, 3, 5, 7] {
             let configuration = Configuration::of_voters(count);
             let subsets: Vec<BTreeSet<Id>> = (0..1u32 << count)
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn phase_one_needs_a_quorum_in_every_configuration_of_the_open_slots() {
+    fn phase_one_needs_a_quorum_in_every_configuration_of_the_undecided_slots() {
         let mut configurations = Configurations::new(Configuration::of_voters(3));
         configurations.from.insert(5, Configuration::of_voters(5));
         assert_eq!(configurations.at(4).members.len(), 3);

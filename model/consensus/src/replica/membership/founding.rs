@@ -1,4 +1,5 @@
-//! Bootstrap: how a new cluster starts above feature level 0 as soon as a majority runs.
+//! Bootstraps a new cluster. As soon as a majority of its members runs, the cluster starts directly
+//! at a feature level (protocol version) above 0.
 //!
 //! An *initial member* is a node whose disk was created for a new cluster
 //! ([`Durable::of_founder`]). The disk begins with the *bootstrap marker*: a no-op in slot 0, at
@@ -10,19 +11,20 @@
 //!   members that never voted in slot 0. So nothing was ever applied, and the cluster is new. The
 //!   candidate proposes the *bootstrap entry* in slot 0, which raises the level. Every read and
 //!   write comes after that slot, so no client sees level 0.
-//! - If only some promises report the marker, the cluster has a disk that is older, or that was
-//!   told to start at level 0. The candidate proposes the no-op, which keeps the cluster at
-//!   level 0. A candidate of an earlier release takes the marker for a vote, and does the same.
+//! - If only some promises report the marker, some member's disk was created by an older release,
+//!   or was configured to start at level 0. The candidate proposes the no-op, which keeps the
+//!   cluster at level 0. A candidate of an earlier release takes the marker for a vote, and does
+//!   the same.
 //!
-//! A disk that asks for feature level 2 has an empty batch as its marker instead of the no-op. For
-//! each further level, the batch has one operation that changes nothing for clients, so release
-//! `d5599a87` reads every such marker as level 2. The bootstrap entry raises the level as far as
-//! all markers allow.
+//! The marker's entry also encodes the feature level at which the member wants to start. A no-op
+//! means level 1, and an empty batch means level 2. For each further level, the batch has one more
+//! operation that changes nothing for clients. Release `d5599a87` reads every batch as level 2. The
+//! bootstrap entry raises the cluster to the lowest level that any reported marker asks for.
 //!
-//! The quorum that bootstraps a cluster cannot see the other members. If one of them runs the first
-//! release, it is refused afterwards; it has applied nothing. An empty disk cannot tell a first
-//! start from a lost disk, so a majority that lost its disks bootstraps a second cluster if it
-//! hears no other member.
+//! The quorum that bootstraps a cluster knows nothing about the other members. If one of those runs
+//! the first release, its peers refuse it afterwards; that member has applied nothing. A node with
+//! an empty disk cannot tell whether it starts for the first time or has lost its data. So a
+//! majority that lost its disks bootstraps a second cluster if it hears no other member.
 
 use super::settings::Settings;
 use crate::machine::{StateMachine, Value};
@@ -33,12 +35,14 @@ use crate::replica::operation::{Act, Entry, Operation, OperationId, SessionId};
 use crate::replica::proposer::Proposer;
 use crate::replica::{Handler, Role};
 
-/// Whether a vote is the bootstrap marker.
+/// Whether `vote` is the bootstrap marker: the placeholder vote in slot 0, at the lowest ballot,
+/// with which the disk of a new cluster's initial member is created.
 fn is_bootstrap_marker<C: Value>(vote: &Vote<C>) -> bool {
     vote.slot == 0 && vote.ballot == Ballot::default()
 }
 
-/// The feature level that a bootstrap marker with this entry asks for.
+/// Decodes the feature level at which an initial member wants the new cluster to start. `entry` is
+/// the entry of that member's placeholder vote in slot 0 (the bootstrap marker).
 fn level_of_marker<C: Value>(entry: &Entry<C>) -> usize {
     if *entry == Entry::Noop { 1 } else { 2 + entry.operations().len() }
 }
@@ -67,7 +71,9 @@ impl<S: StateMachine> Durable<S> {
 }
 
 impl<C: Value> Proposer<C> {
-    /// Whether every promise so far has reported the bootstrap marker.
+    /// Whether this candidate is about to bootstrap a new cluster. That is the case if every
+    /// promise so far came from an initial member that has never voted in slot 0, and so reported
+    /// the bootstrap marker.
     fn is_bootstrapping(&self) -> bool {
         let raises = |entry: &Entry<C>| {
             entry.operations().iter().any(|operation| matches!(operation, Operation::InSession { .. }))
@@ -75,9 +81,10 @@ impl<C: Value> Proposer<C> {
         self.votes.get(&0).is_some_and(|(ballot, entry)| *ballot == Ballot::default() && raises(entry))
     }
 
-    /// Adjusts the bootstrap entry to a promise that reports `votes`. If the promise lacks the
-    /// bootstrap marker, a no-op replaces the entry. Otherwise the entry loses the raises above the
-    /// level that the marker asks for.
+    /// Updates the entry that this candidate will propose in slot 0 to bootstrap the cluster, given
+    /// the `votes` in one more promise. If the votes lack the bootstrap marker (the sign of an
+    /// initial member's unused disk), the entry becomes a no-op. Otherwise the entry is shortened,
+    /// so that it raises the feature level no higher than the marker asks for.
     pub(crate) fn apply_bootstrap_marker(&mut self, votes: &[Vote<C>]) {
         if self.is_bootstrapping() && !votes.iter().any(is_bootstrap_marker) {
             self.votes.insert(0, (Ballot::default(), Entry::Noop));
@@ -94,8 +101,9 @@ impl<C: Value> Proposer<C> {
 }
 
 impl<S: StateMachine> Handler<'_, '_, S> {
-    /// The votes with which this replica begins a candidacy: its own, with the bootstrap entry in
-    /// place of its bootstrap marker.
+    /// Returns this replica's own votes, for the start of its candidacy. On an initial member's
+    /// unused disk, slot 0 holds only a placeholder (the bootstrap marker). The result then has the
+    /// entry that bootstraps the cluster in its place.
     pub(crate) fn votes_of_candidate(&self) -> Vec<Vote<S::Command>> {
         let mut votes = self.votes();
         if let Some(marker) = votes.iter_mut().find(|vote| is_bootstrap_marker(vote)) {
@@ -104,12 +112,12 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         votes
     }
 
-    /// The entry that raises the level in slot 0, with the settings of this node's configuration
-    /// file.
+    /// Builds the first entry of a new cluster. The entry raises the feature level to `level`, and
+    /// installs the settings from this node's configuration file.
     ///
-    /// Raising the level needs a session, so the entry opens one for this node. Its incarnation is
-    /// 0, which no running node has: the node's first write replaces it. The cluster ID is this
-    /// node's incarnation number, which is random on a new disk.
+    /// Raising the level needs a session, so the entry opens one for this node. The session has
+    /// incarnation 0, which no running node uses, so the node opens a new session for its first
+    /// write. The cluster ID is this node's incarnation number, which is random on a new disk.
     fn bootstrap_entry(&self, level: u32) -> Entry<S::Command> {
         let file = Settings::of_file(self.replica.configurations.at(0), &self.replica.options);
         let settings = Settings { cluster_id: self.state.durable.incarnation.max(1), ..file };
@@ -123,8 +131,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     }
 
     /// Whether this candidate would bootstrap a cluster although some voter has not promised yet.
-    /// It then leads only at its next resend tick, so that a running member without the bootstrap
-    /// marker has time to answer.
+    /// The candidate then waits for the resend timer before it leads. That gives a running member
+    /// whose disk was not created for a new cluster time to answer, and so to prevent the
+    /// bootstrap.
     pub(crate) fn awaits_initial_members(&self) -> bool {
         let Role::Preparing(proposer) = &self.state.role else { return false };
         proposer.is_bootstrapping()

@@ -1,4 +1,6 @@
-//! Lets a node that joined the cluster work with a node that knows only its configuration file.
+//! Lets two kinds of node work together: a node that joined later and so has no configuration file
+//! with the initial members, and a replica at feature level 0, which knows only the members in that
+//! file.
 //!
 //! Feature level 0 has no members and no limits in the log, so each side lacks something:
 //!
@@ -8,8 +10,9 @@
 //!   settings.
 //! - A replica at level 0 may have missed that the level was raised, or may have forgotten it in a
 //!   crash. The only other voters that are left may then be nodes that its file does not list as
-//!   voters. It promises them nothing, but asks them for the log. It accepts from them only the
-//!   entries or snapshot that bring it to level 1, and knows the members from then on.
+//!   voters. The replica promises those nodes nothing, but asks them for the log. It accepts from
+//!   them only the entries or snapshot that bring it to level 1, and knows the members from then
+//!   on.
 
 use super::level::raises_above;
 use crate::machine::StateMachine;
@@ -20,8 +23,9 @@ use crate::replica::message::{Message, MessageOf};
 use crate::replica::snapshot_items::SnapshotKey;
 use stateright::actor::Id;
 
-/// Whether a message can bring a replica at level 0 to level 1. The settings are the last item of a
-/// snapshot, so only the last chunk tells.
+/// Whether `message` may contain the replicated settings, which raise a replica from feature level
+/// 0 to level 1. The settings are the last item of a snapshot, so every chunk before the last one
+/// is assumed to lead to them.
 pub(crate) fn may_bring_settings<S: StateMachine>(message: &MessageOf<S>) -> bool {
     match message {
         Message::Decided { entries, .. } => entries.iter().any(|entry| raises_above(0, entry)),
@@ -37,15 +41,18 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.state.executor.level() > 0 && !self.replica.configurations.at(0).members.contains_key(&node)
     }
 
-    /// The first slot whose entry `dst` may be sent. Below it, `dst` is sent a snapshot.
+    /// Returns the first slot whose log entry can be sent to `dst`. If `dst` needs an earlier slot,
+    /// it must be sent a snapshot. A node that joined later cannot replay the log from slot 0, so
+    /// it always begins with a snapshot.
     pub(crate) fn first_sendable_slot(&self, dst: Id) -> Slot {
         let durable = &self.state.durable;
         let first = durable.first();
         if first == 0 && durable.decided > 0 && self.has_joined(dst) { 1 } else { first }
     }
 
-    /// The snapshot with which a new transfer to `dst` begins: the latest one. If that would leave
-    /// a node that joins without settings, it is the applied state.
+    /// Returns the state to send in a new snapshot transfer to `dst`. That is normally the latest
+    /// snapshot. But a node that joined later needs the replicated settings, so it is sent the
+    /// current applied state if the snapshot does not contain them yet.
     pub(crate) fn snapshot_for(&self, dst: Id) -> &Executor<S> {
         let snapshot = &self.state.durable.snapshot;
         let has_settings = snapshot.applied > 0 && snapshot.settings.is_some();

@@ -60,9 +60,11 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// Whether every member has reported that it supports the level of `settings`. Polls the
-    /// members that have not. Above level 1, the members are those that `settings` name: the
-    /// executor refuses the raise if there are others by then.
+    /// Whether every member has reported that it supports the feature level `settings.level`. Sends
+    /// an `AskLevel` to each member that has not.
+    ///
+    /// For a level above 1, the members to ask are those listed in `settings`. If another node has
+    /// joined by the time the operation is applied, the executor refuses to raise the level.
     fn is_supported_by_all(&mut self, settings: &Settings) -> bool {
         let Role::Leading(leader) = &self.state.role else { return false };
         let level = settings.level;

@@ -68,7 +68,7 @@ impl Settings {
     pub(crate) fn with_members(&self, slot: Slot, based_on: Slot, members: &[(Id, MemberRole)]) -> Option<Settings> {
         let latest = self.latest();
         let is_new = |node: &Id| !latest.members.contains_key(node);
-        // A node begins as a learner, under a number that no other had.
+        // A new member must be a learner, and must have a node number that was never used before.
         let is_valid_member =
             |(node, role): &(Id, MemberRole)| !is_new(node) || *role == MemberRole::Learner && !self.has_had(*node);
         let configuration = Configuration { members: members.iter().copied().collect(), ..latest.clone() };
@@ -107,12 +107,14 @@ impl<S: StateMachine> State<S> {
 }
 
 impl<S: StateMachine> Handler<'_, '_, S> {
-    /// Whether this replica may lead: it is a voter, at present or in a coming slot.
+    /// Whether this replica is a voter, and so may lead. That includes a configuration that is
+    /// decided but has not taken effect yet.
     pub(crate) fn is_voter(&self) -> bool {
         self.knows_as_voter(self.id)
     }
 
-    /// Whether `node` is a voter of some undecided slot, by the entries that this replica has.
+    /// Whether `node` is a voter in the configuration of any undecided slot, according to the
+    /// entries that this replica has applied.
     pub(crate) fn knows_as_voter(&self, node: Id) -> bool {
         let slots = self.open_slots();
         self.all_configurations().over(slots).any(|configuration| configuration.is_voter(node))
@@ -154,10 +156,11 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// leader. Sends an `AskLevel` to each one that has not yet reported so, to ask for its
     /// progress.
     ///
-    /// A node that is not a learner in this leader's settings may be one by a change that the
-    /// leader has not applied yet. That is safe, because the leader drops its queue when it applies
-    /// a change. So it can propose the promotion only within one window of slots after the change.
-    /// The change is not complete there, so the promotion is refused.
+    /// Only the nodes that this leader knows as learners are checked. A node may also become a
+    /// learner through an earlier membership change that the leader has not applied yet. Skipping
+    /// that node is safe. The leader drops its queue when it applies the earlier change, so it can
+    /// propose the promotion at most `window` slots after that change. The earlier change is not
+    /// complete by then, so the executor refuses the promotion.
     pub(crate) fn have_caught_up(&mut self, members: &[(Id, MemberRole)]) -> bool {
         let Role::Leading(leader) = &self.state.role else { return false };
         let present = self.all_configurations().latest().1.clone();
@@ -199,9 +202,10 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         Some((proposer.ballot, self.all_configurations().latest().0))
     }
 
-    /// Runs after entries or a snapshot were applied. `before` is the earlier result of
-    /// `candidacy`. If the membership has changed since then, the collected promises are void, and
-    /// a replica that is still a voter begins a new ballot.
+    /// Restarts phase 1 if the membership changed while this replica was a candidate. Call this
+    /// after applying entries or a snapshot; `before` is what `candidacy` returned before they were
+    /// applied. A membership change voids the promises collected so far. The replica then begins a
+    /// new ballot if it is still a voter, and otherwise gives up.
     pub(crate) fn renew_candidacy(&mut self, before: Option<(Ballot, Slot)>) {
         if before.is_none() || before == self.candidacy() {
             return;
@@ -236,8 +240,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// Runs on each resend tick. If a handover is due, the leader asks the chosen voter to take
-    /// over.
+    /// Asks another voter to take over the leadership, if the runtime has chosen a successor or
+    /// this leader is being removed or demoted. Runs when the resend timer fires.
     pub(crate) fn hand_over_if_due(&mut self) {
         match self.replica.measured.flow.unwrap_or_default().successor {
             Successor::Unmeasured => self.hand_over_if_removed(),
@@ -293,9 +297,13 @@ mod tests {
         assert_eq!((count(effective_from - 1), count(effective_from)), (2, 3));
         let complete = changed.complete_at();
         assert_eq!(complete, effective_from + settings.horizon);
-        assert_eq!(changed.with_members(complete - 1, 11, &members_with(&[(2, Voter)])), None, "it is not complete");
-        let voting = changed.with_members(complete, 11, &members_with(&[(2, Voter)])).expect("the learner votes");
-        let gone = voting.with_members(2 * complete, complete + 1, &members_with(&[])).expect("it is removed");
+        assert_eq!(
+            changed.with_members(complete - 1, 11, &members_with(&[(2, Voter)])),
+            None,
+            "the previous change is not complete"
+        );
+        let voting = changed.with_members(complete, 11, &members_with(&[(2, Voter)])).expect("the learner is promoted");
+        let gone = voting.with_members(2 * complete, complete + 1, &members_with(&[])).expect("node 2 is removed");
         let mut refused = vec![
             settings.with_members(10, 0, &members_with(&[(2, Voter)])),
             settings.with_members(10, 1, &members_with(&[(2, Learner)])),

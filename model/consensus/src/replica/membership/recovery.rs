@@ -54,8 +54,10 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// The applied state that a cluster reaches if it is recovered from `stored`, before its own
-    /// first write. A node saves its decisions lazily, so its votes may hold answered writes.
+    /// Returns the applied state that results from applying all decided entries in `stored`, and
+    /// then all entries that the node has only voted for. A cluster that is recovered from `stored`
+    /// has this state before its first write. The votes matter because a node saves its decisions
+    /// lazily, so a vote may hold a write that was already acknowledged to a client.
     #[doc(hidden)]
     pub fn state_after_votes(&self, id: Id, stored: Arc<Durable<S>>) -> Executor<S> {
         let State { durable, mut executor, .. } = self.on_start(id, &Some(stored), &mut Out::new());
@@ -67,8 +69,9 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Returns `stored` with all its votes decided and applied. Nodes pass the result to
-    /// [`Replica::recover`]. If a vote were applied after the recovery, it would see other members
-    /// and revisions than when its client was answered.
+    /// [`Replica::recover`]. The entries must be applied first, because recovery changes the
+    /// members and revisions. An entry that was applied afterwards could have a different result
+    /// than its client was given.
     #[doc(hidden)]
     pub fn decide_votes(&self, id: Id, stored: Arc<Durable<S>>) -> Durable<S> {
         let snapshot = self.state_after_votes(id, stored.clone());
@@ -101,19 +104,20 @@ mod tests {
     use super::*;
     use crate::kv::{Command, Kv, Put};
     use crate::replica::message::{Message, Operation};
-    use crate::replica::{Options, Role as Part, Timer};
+    use crate::replica::{Options, Role as ElectionRole, Timer};
     use stateright::actor::Command as Output;
     use std::borrow::Cow;
 
     #[test]
     fn the_node_leads_alone_and_proposes_what_it_voted_for() {
-        // Without its configuration file, nothing is known of the other members.
+        // The case of 0 members stands for a node that has no configuration file, and so knows no
+        // other member.
         for members in [0, 3] {
-            leads_alone(&Replica::new(Configuration::of_voters(members), Options::default()));
+            assert_recovered_node_leads_alone(&Replica::new(Configuration::of_voters(members), Options::default()));
         }
     }
 
-    fn leads_alone(replica: &Replica<Kv>) {
+    fn assert_recovered_node_leads_alone(replica: &Replica<Kv>) {
         let id = Id::from(1);
         let mut stored = Durable::<Kv>::default();
         let put = Put { key: "k".into(), val: "v".into(), ver: None };
@@ -122,7 +126,8 @@ mod tests {
         stored.log = (3u64..8).map(|slot| (slot, Entry::Noop)).collect();
         let open = Entry::Batch([Operation::Open { node: id, incarnation: 1 }].into());
         stored.log.insert(7, open.clone());
-        (stored.decided, stored.promised.round) = (6, 5);
+        stored.decided = 6;
+        stored.promised.round = 5;
         stored.accepted = [(6u64, stored.promised), (7, stored.promised)].into_iter().collect();
         let new = replica.recover(id, stored);
         assert_eq!((new.first(), new.snapshot.applied, new.log.len(), new.snapshot.level()), (6, 6, 2, 1));
@@ -132,9 +137,9 @@ mod tests {
         let state = replica.on_start(id, &Some(Arc::new(new)), &mut out);
         let mut state = Cow::Owned(state);
         replica.on_timeout(id, &mut state, &Timer::Election, &mut out);
-        assert!(matches!(state.role, Part::Leading(_)));
+        assert!(matches!(state.role, ElectionRole::Leading(_)));
         let settings = state.executor.settings.as_ref().expect("a new cluster has settings");
-        assert!(settings.are_valid(), "others can join it");
+        assert!(settings.are_valid(), "the settings must be valid, so that other nodes can join");
         let proposed: Vec<_> = out
             .into_iter()
             .filter_map(|output| match output {

@@ -91,15 +91,15 @@ mod tests {
         let at = |rpc: &str| Registration { rpc: rpc.into(), ..Registration::default() };
         let [first, second, stranger] = [0, 1, 2].map(Id::from);
         let both = settings.with_registration(3, 0, second, &at("b:1")).expect("node 1 is a member");
-        let both = both.with_registration(4, 4, first, &at("a:1")).expect("node 0, too");
-        let both = both.with_registration(5, 5, second, &at("b:2")).expect("it has moved");
+        let both = both.with_registration(4, 4, first, &at("a:1")).expect("node 0 is a member");
+        let both = both.with_registration(5, 5, second, &at("b:2")).expect("node 1 may register a new address");
         assert_eq!(both.registered, [(first, at("a:1")), (second, at("b:2"))]);
         assert_eq!(both.registration(second), Some(&at("b:2")));
         for (based_on, node, rpc) in [(5, second, "c:1"), (6, stranger, "c:1"), (6, second, &"c".repeat(261))] {
             assert_eq!(both.with_registration(6, based_on, node, &at(rpc)), None, "{node:?} {rpc}");
         }
         let alone = both.with_members(6, 6, &[(first, Role::Voter)]).expect("node 1 is removed");
-        assert_eq!(alone.registered.len(), 2, "node 1 still rules");
+        assert_eq!(alone.registered.len(), 2, "node 1 stays registered until its removal takes effect");
         let later = alone.complete_at();
         let alone = alone.with_members(later, 7, &[(first, Role::Voter)]).expect("the change is complete");
         assert_eq!(alone.registered, [(first, at("a:1"))]);

@@ -5,8 +5,8 @@
 //! - *Level 1*: the settings that decide how entries are applied are part of the applied state. An
 //!   operation raises the level and sets their initial values, and further operations change them.
 //!   So nodes with different files still have one state. The settings travel in snapshots.
-//! - *Higher levels* belong to the state machine, such as `Mvcc`. Raising the level to one
-//!   of them changes no other setting.
+//! - *Higher levels* are defined by the state machine, for example by the key-value store `Mvcc`.
+//!   Raising the level to one of them changes no other setting.
 //!
 //! The cluster's level is never lowered. A leader proposes to raise it only once every member has
 //! reported that it supports the next level ([`super::level`]). Until the level is raised, each
@@ -70,7 +70,8 @@ pub enum Change {
     Window(u64),
     /// Sets [`Settings::snapshot_every`].
     SnapshotEvery(u64),
-    /// Sets [`Configuration::sessions_max`]. The least recently used sessions above it end.
+    /// Sets [`Configuration::sessions_max`]. If more sessions are open than the new limit allows,
+    /// the least recently used ones end.
     SessionsMax(u64),
     /// Raises [`Configuration::replies_max`]. It is never lowered, since a session must not forget
     /// a result that its client may still ask for.
@@ -78,7 +79,7 @@ pub enum Change {
 }
 
 impl Change {
-    /// The values that a setting may have.
+    /// Returns the range of allowed values for the setting that this change sets.
     pub fn range(self) -> RangeInclusive<u64> {
         match self {
             Change::Window(_) => 1..=WINDOW_MAX,
@@ -87,7 +88,7 @@ impl Change {
         }
     }
 
-    /// A change of the same setting to `value`.
+    /// Returns a change that sets the same setting as `self`, but to `value`.
     pub fn to(self, value: u64) -> Change {
         match self {
             Change::Window(_) => Change::Window(value),
@@ -108,7 +109,8 @@ impl Change {
 }
 
 impl Settings {
-    /// The settings of level 1 that are equal to those of a node's configuration file.
+    /// Builds the replicated settings for feature level 1 from the members and options in a node's
+    /// configuration file.
     pub fn of_file(configuration: &Configuration, options: &Options) -> Settings {
         let next_number = configuration.members.get_max().map_or(0, |(node, _)| usize::from(*node) + 1);
         Settings {
@@ -124,7 +126,8 @@ impl Settings {
         }
     }
 
-    /// The configuration after every change so far. It may take effect only at a later slot.
+    /// Returns the newest configuration. It includes all decided membership changes, even one that
+    /// has not taken effect yet.
     pub fn latest(&self) -> &Configuration {
         self.configurations.latest().1
     }
@@ -179,7 +182,8 @@ impl Settings {
     }
 }
 
-/// Writes the configurations as sequences, because messages between nodes hold no maps.
+/// Serializes [`Configurations`] as lists instead of maps, because messages between nodes must not
+/// contain maps.
 mod listed {
     use super::{Configuration, Configurations, Id, Role, Slot};
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -201,7 +205,8 @@ mod listed {
         let configuration = |(from, members, sessions_max, replies_max): Listed| {
             (from, Configuration { members: members.into_iter().collect(), sessions_max, replies_max })
         };
-        Configurations::of(listed.into_iter().map(configuration)).ok_or_else(|| serde::de::Error::custom("no members"))
+        Configurations::of(listed.into_iter().map(configuration))
+            .ok_or_else(|| serde::de::Error::custom("the settings list no members for slot 0"))
     }
 }
 
@@ -211,8 +216,9 @@ impl<S: StateMachine> Executor<S> {
         self.settings.as_ref().map_or(0, |settings| settings.level)
     }
 
-    /// The configurations in effect: those of the log, or at level 0 those of the configuration
-    /// `file`.
+    /// Returns the configurations from the replicated settings. At feature level 0 there are no
+    /// such settings, so this returns `file`, the configurations from the node's configuration
+    /// file.
     pub fn configurations<'a>(&'a self, file: &'a Configurations) -> &'a Configurations {
         self.settings.as_ref().map_or(file, |settings| &settings.configurations)
     }
@@ -236,8 +242,9 @@ impl<S: StateMachine> Executor<S> {
     /// on, and returns true. Returns false and changes nothing if the settings are invalid, or if
     /// their level is not exactly one above the current level.
     ///
-    /// Above level 1, only the level changes. `settings` then name the members that were asked
-    /// whether they support it, so the raise is refused if another node has become a member since.
+    /// When the new level is above 1, only the level changes, and the other settings are kept. In
+    /// that case `settings` lists the members that confirmed their support for the level. The
+    /// operation is refused if another node has become a member since.
     pub(crate) fn raise_level(&mut self, since: Slot, settings: &Settings) -> bool {
         if let Some(present) = self.settings.clone() {
             let asked = settings.members_from(0);
@@ -258,7 +265,8 @@ impl<S: StateMachine> Executor<S> {
         is_next
     }
 
-    /// Changes some settings from slot `since` on: all of them, or none. Returns whether it did.
+    /// Applies `changes` atomically, with effect from slot `since`. Returns false and changes
+    /// nothing if any of them is not allowed.
     pub(crate) fn change_settings(&mut self, since: Slot, changes: &[Change]) -> bool {
         let changed = self.settings.as_ref().and_then(|settings| settings.changed(changes));
         let is_allowed = changed.is_some();
@@ -318,11 +326,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_limit_holds_for_the_coming_members_too() {
+    fn a_changed_session_limit_also_applies_to_a_pending_configuration() {
         let settings = Settings::of_file(&Configuration::of_voters(3), &Options::default());
         let two: Vec<_> = (0..2).map(|node| (Id::from(node), Role::Voter)).collect();
-        let named = settings.with_members(9, 0, &two).expect("it is allowed");
-        let changed = named.changed(&[Change::SessionsMax(7)]).expect("it is allowed");
+        let named = settings.with_members(9, 0, &two).expect("the change is allowed");
+        let changed = named.changed(&[Change::SessionsMax(7)]).expect("the change is allowed");
         let limits: Vec<usize> = changed.configurations.iter().map(|(_, all)| all.sessions_max).collect();
         assert_eq!(limits, [7, 7]);
     }
@@ -331,7 +339,7 @@ mod tests {
     fn a_change_is_made_as_a_whole_or_not_at_all() {
         let settings = Settings::of_file(&Configuration::of_voters(3), &Options::default());
         assert!(settings.are_valid());
-        let changed = settings.changed(&[Change::Window(5), Change::SessionsMax(7)]).expect("it is allowed");
+        let changed = settings.changed(&[Change::Window(5), Change::SessionsMax(7)]).expect("the change is allowed");
         assert_eq!((changed.window, changed.latest().sessions_max), (5, 7));
         for refused in
             [Change::Window(0), Change::Window(WINDOW_MAX + 1), Change::SessionsMax(0), Change::RepliesMax(5)]

@@ -1,22 +1,22 @@
-//! The properties of each kind of message, stated once: its name, the feature level that has it,
-//! who exchanges it, and what it carries.
+//! One table with the properties of each kind of message: its name, the feature level (protocol
+//! version) that introduced it, whether nodes exchange it, and its payload.
 //!
-//! Traces, the choice of the peers that may be sent a message, the estimate of its size, and the
-//! checks of what a peer sends all follow from this table.
+//! Other code uses this table to name messages in traces, to decide which peers support a message,
+//! to estimate a message's size, and to validate what a peer sends.
 
 use super::{Entry, Message, Operation, Request, Vote};
 use crate::machine::Value;
 use crate::replica::snapshot_items::{SnapshotItem, SnapshotKey};
 use std::slice;
 
-/// A message's row of the table.
+/// The properties of a message, as [`Message::properties`] returns them.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Properties<'a, C: Value, R: Value, Q: Value, P: Value, I: Value> {
     /// The name of the message's kind, as it appears in traces.
     pub name: &'static str,
-    /// The lowest feature level that a node must support to read a message of this kind. See
-    /// [`Message::level`] for a message with its content.
+    /// The lowest feature level that a node must support to read a message of this kind. The
+    /// contents of a particular message may need a higher level: see [`Message::level`].
     pub level: u32,
     /// Whether nodes send the message to each other. Messages of clients and operators stay within
     /// a node.
@@ -51,7 +51,8 @@ const NODES: bool = true;
 const LOCAL: bool = false;
 
 impl<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value> Message<C, R, Q, A, P, I> {
-    /// This message's row of the table.
+    /// Returns this message's name, required feature level and payload, and whether it travels
+    /// between nodes.
     #[inline]
     pub fn properties(&self) -> Properties<'_, C, R, Q, P, I> {
         use Payload::{Chunk, Entries, Key, Numbers, Operations, Votes};
@@ -95,7 +96,8 @@ impl<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value> Message<C, R, Q
         }
     }
 
-    /// Whether nodes of the first release know this message, with all that it holds.
+    /// Whether a node that runs the first release (feature level 0) can decode this message and its
+    /// contents.
     pub fn is_of_first_release(&self) -> bool {
         self.level() == 0
     }

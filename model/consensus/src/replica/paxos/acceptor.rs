@@ -16,8 +16,8 @@ use crate::replica::operation::{Entry, entry_bytes};
 use stateright::actor::Id;
 
 /// The limit on the total size of an acceptor's undecided votes, in bytes. It ensures that a
-/// promise, which reports all these votes, fits in one message. The limit applies only to entries
-/// that are larger than a batch, and never in the first undecided slot.
+/// promise, which reports all these votes, fits in one message. The limit is checked only for an
+/// entry that exceeds the batch size limit `bytes_max`, and never in the first undecided slot.
 #[doc(hidden)]
 pub const VOTES_BYTES_MAX: usize = 24 << 20;
 
@@ -78,7 +78,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.out.send(src, Message::Accepted { ballot, slot });
     }
 
-    /// Saves a vote. It is a promise of its ballot, too.
+    /// Records and saves a vote for `entry` in `slot`. Voting in a ballot also promises that
+    /// ballot.
     fn vote(&mut self, ballot: Ballot, slot: Slot, entry: Entry<S::Command>) {
         let durable = &self.state.durable;
         if durable.accepted.contains_key(&slot) {
@@ -94,14 +95,15 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.save();
     }
 
-    /// An acceptor may always ignore a proposal. This one does so in three cases:
+    /// Returns whether this acceptor votes for a proposal. Ignoring a proposal is always safe, and
+    /// the acceptor does so in three cases:
     ///
     /// - The slot is already decided here. If the leader does not know that yet, its next heartbeat
     ///   is answered with the decided entries.
     /// - The slot is beyond the horizon: too far ahead of this replica's first undecided slot. This
     ///   replica must catch up first, and the leader sends the `Accept` again.
     /// - The entry is large, and the undecided votes would exceed [`VOTES_BYTES_MAX`]. The leader
-    ///   sends it again, too.
+    ///   sends this `Accept` again later, too.
     fn may_vote(&self, slot: Slot, entry: &Entry<S::Command>, is_repeated: bool) -> bool {
         let durable = &self.state.durable;
         if slot < durable.decided {
@@ -116,7 +118,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         is_repeated || is_first_undecided || !self.overfills_promise(entry)
     }
 
-    /// Whether `entry` is larger than a batch, and a vote for it would exceed [`VOTES_BYTES_MAX`].
+    /// Whether `entry` exceeds the batch size limit `bytes_max`, and voting for it would bring the
+    /// total size of the undecided votes above [`VOTES_BYTES_MAX`].
     fn overfills_promise(&self, entry: &Entry<S::Command>) -> bool {
         let durable = &self.state.durable;
         let bytes = entry_bytes::<S>(entry);

@@ -2,8 +2,8 @@
 //!
 //! If a round of messages takes longer than the timeout, every ballot is abandoned before it can
 //! succeed. So the timeout doubles whenever it makes a replica give up a ballot: as its candidate,
-//! as its leader, as a follower, or as an acceptor that has promised it. Unanswered pre-votes give
-//! up nothing, so a long partition does not leave a long timeout.
+//! as its leader, as a follower, or as an acceptor that has promised it. A replica whose pre-vote
+//! requests go unanswered abandons no ballot, so a long partition does not make the timeout grow.
 //!
 //! A [`Backoff`] is not part of the replica's state. The code that runs the replica's timers owns
 //! it.
@@ -24,7 +24,8 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// Call this when the election timer of node `id` fires, with the state before that step.
+    /// Doubles the election timeout if the timer's expiry makes the replica abandon a ballot. Call
+    /// this when the election timer of node `id` fires, before the replica handles the timer.
     pub fn on_timeout<S: StateMachine>(&mut self, replica: &Replica<S>, id: Id, state: &State<S>) {
         let gives_up = match &state.role {
             Role::Leading(leader) => !leader.heard_quorum(id, state.executor.configurations(&replica.configurations)),
@@ -35,7 +36,8 @@ impl Backoff {
         self.doublings = self.doublings.saturating_add(u32::from(gives_up));
     }
 
-    /// Call this when the replica has had the same leader for several timeouts.
+    /// Shortens the election timeout, by halving the number of doublings. Call this when the
+    /// replica has had the same leader for several timeouts.
     pub fn on_stable(&mut self) {
         LaterPoint::TimeoutShortened.hit_if(self.doublings > 0);
         self.doublings /= 2;

@@ -115,8 +115,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// one. Called when this replica refuses it a pre-vote because its ballot is too low.
     ///
     /// Sends nothing if this replica knows both itself and the candidate as voters: its election
-    /// timer then makes it ask the candidate for a pre-vote. Otherwise that may never happen,
-    /// although both may be voters by entries that this replica lacks.
+    /// timer then makes it ask the candidate for a pre-vote. That request carries the promise. In
+    /// other cases no such request may ever be sent, although entries that this replica lacks may
+    /// have made both nodes voters.
     fn report_promise(&mut self, candidate: Id) {
         if !(self.is_voter() && self.knows_as_voter(candidate)) {
             CoveragePoint::PromiseTold.hit();

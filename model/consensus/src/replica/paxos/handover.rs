@@ -30,7 +30,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         let configurations = self.all_configurations();
         let (_, configuration) = configurations.latest();
         let others = configuration.voters().filter(|voter| *voter != self.id && to.is_none_or(|to| to == *voter));
-        // A voter that is heard, and has voted for the latest proposals, needs to fetch the least.
+        // Prefer a voter that was heard recently and has voted for the most undecided proposals,
+        // because it has the fewest entries to fetch.
         let preference = |voter: &Id| {
             let voted = leader.proposals.values().filter(|proposal| proposal.votes.contains(voter)).count();
             (leader.contacts.contains(voter), voted, Reverse(*voter))

@@ -41,11 +41,14 @@ pub struct Leader<C: Value> {
     pub known: BTreeSet<OperationKey>,
     /// The members that this leader has heard since its election timer last fired.
     pub contacts: BTreeSet<Id>,
-    /// The number of the latest round of reads.
+    /// The number of the latest read round: a round of heartbeats that confirms the leadership for
+    /// a batch of linearizable reads.
     pub round: u64,
-    /// For each member, the latest round that it has acknowledged.
+    /// For each member, the number of the latest read round whose heartbeat the member has
+    /// acknowledged.
     pub acknowledged: BTreeMap<Id, u64>,
-    /// The reads that wait for the next round, each with the node that asked.
+    /// The read requests that wait for the next round of heartbeats, each with the node that sent
+    /// it.
     pub reads: Vec<(Id, ReadId)>,
     /// The read rounds in progress, keyed by their numbers. The value is the round's read index
     /// and its reads, each with the node that asked.
@@ -175,7 +178,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
 
     /// Returns the leader's state for modification. Panics if the replica does not lead.
     pub(crate) fn leader_mut(&mut self) -> &mut Leader<S::Command> {
-        let Role::Leading(leader) = &mut self.state.to_mut().role else { unreachable!("asked of a leader only") };
+        let Role::Leading(leader) = &mut self.state.to_mut().role else {
+            unreachable!("the replica is not the leader")
+        };
         leader
     }
 }

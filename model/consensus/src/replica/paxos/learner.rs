@@ -75,7 +75,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// be saved, because it can be recovered from the votes that a quorum has saved.
     pub(crate) fn learn(&mut self, slot: Slot, entry: Entry<S::Command>) {
         assert_eq!(slot, self.state.durable.decided, "slots are decided in order");
-        assert_eq!(slot, self.state.executor.applied, "whatever is decided is applied");
+        assert_eq!(slot, self.state.executor.applied, "every decided slot has been applied");
         let durable = self.durable_mut();
         durable.accepted.remove(&slot);
         durable.log.insert(slot, entry.clone());
@@ -83,9 +83,12 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.apply_decided(slot, entry);
     }
 
-    /// Follows the leader that sends a heartbeat, and acknowledges it, unless a higher ballot is
-    /// promised. The sender must then hear of that promise, but this replica reports promises only
-    /// to the voters that it knows. So it fetches the entries that made the sender a voter.
+    /// Handles a heartbeat: follows its sender as the leader, and acknowledges it.
+    ///
+    /// If this replica has promised a higher ballot, it does neither, and the sender needs to learn
+    /// of that promise. But this replica reports its promise only to nodes that it knows as voters.
+    /// So if it does not know the sender as a voter, it fetches the entries that made the sender
+    /// one.
     ///
     /// All slots below `decided` are decided. If this replica voted in such a slot **in the
     /// leader's ballot**, the entry that it voted for is the decided one. A vote in another ballot

@@ -38,8 +38,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.out.set_timer(Timer::Flush, crate::replica::IMMEDIATELY);
     }
 
-    /// Begins a round of heartbeats for the waiting reads. If an earlier round is in flight and
-    /// flow control asks for a delay (`wait`), returns that delay instead.
+    /// Sends a round of heartbeats to confirm this replica's leadership for the waiting reads. If
+    /// an earlier round is still in flight, the new round begins only if `wait` is zero. Otherwise
+    /// this returns `wait`, the delay after which the caller should try again.
     pub(crate) fn begin_round(&mut self, wait: Option<Duration>) -> Option<Duration> {
         let Role::Leading(leader) = &self.state.role else { return None };
         LaterPoint::RoundsFull.hit_if(leader.rounds.len() as u64 >= self.state.executor.window(&self.replica.options));
@@ -60,7 +61,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         None
     }
 
-    /// Notes that a member has heard this leader and has promised no higher ballot.
+    /// Handles a member's acknowledgement of a heartbeat, which shows that the member has promised
+    /// no higher ballot. Answers the reads that a quorum has now confirmed.
     pub(crate) fn on_heartbeat_ack(&mut self, src: Id, ballot: Ballot, round: u64) {
         let Role::Leading(leader) = &self.state.role else {
             return;

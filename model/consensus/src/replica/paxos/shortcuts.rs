@@ -1,19 +1,22 @@
-//! Two shortcuts by which a follower answers in one round trip. Both need the follower and its
-//! leader to be a quorum, as they are among three voters.
+//! Two optimisations that let a follower answer its clients after a single round trip to the
+//! leader. Both apply only if the follower and its leader form a quorum, as they do in a cluster of
+//! three voters.
 //!
 //! **A write.** The leader sends the follower its own vote. With the follower's vote in the same
 //! ballot that makes a quorum, so the follower decides without waiting for a heartbeat.
 //!
-//! - The proposal is no evidence of the leader's vote: it leaves before that vote is synced.
+//! - The proposal is no evidence of the leader's vote: the leader sends its proposal before its own
+//!   vote is synced.
 //! - The follower's vote may not be synced either, and a node shows applied state without waiting
 //!   for its disk. So the follower passes the leader's vote on to itself, and decides when that
 //!   message returns. No message leaves before the saves that precede it are synced.
 //!
 //! **A read.** A round of heartbeats shows that a quorum had promised no higher ballot when the
-//! read began. A follower says that of itself with its request: it *vouches* for the leader. It
-//! follows a ballot of the receiver, so it has promised no higher one. The receiver's ballots only
-//! rise, so the request need not name the ballot. Only the leader checks whether the two are a
-//! quorum, because the follower may have missed a change of the members.
+//! read began. A follower can give its own part of that confirmation in its `ReadIndex` request;
+//! this is called *vouching* for the leader. The follower follows a ballot of the receiver, so it
+//! has promised no higher one. The receiver's ballots only rise, so the request need not name the
+//! ballot. Only the leader checks whether the two are a quorum, because the follower may have
+//! missed a change of the members.
 //!
 //! A follower can thus be ahead of its leader. So every read waits for all that the leader has
 //! proposed, not only for what it has decided.
@@ -70,13 +73,16 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// Whether this node vouches for `peer` with the reads that it sends there.
+    /// Whether this node's `ReadIndex` requests to `peer` also confirm the leadership of `peer`.
+    /// That is the case if this node follows `peer` and the mode enables this optimisation.
     pub(crate) fn vouches(&self, peer: Id) -> bool {
         self.replica.mode.takes_shortcuts && self.state.following.is_some_and(|leader| leader.node == peer)
     }
 
-    /// Answers `read` with a read index at once, if `src` vouches for this leader and the two form
-    /// a quorum. Returns false if the read needs a round of heartbeats instead.
+    /// Answers `read` with a read index at once, without a round of heartbeats. Call this only if
+    /// `src` has stated in its request that it follows this leader. That statement confirms the
+    /// leadership if the reads come from the clients of `src`, and the two nodes form a quorum.
+    /// Returns false if the read needs a round of heartbeats after all.
     pub(crate) fn answers_at_once(&mut self, src: Id, read: ReadId) -> bool {
         let Some(slot) = self.steady_leader().map(|leader| leader.next) else { return false };
         let is_confirmed = src == read.origin && self.is_quorum_with(src, slot);
@@ -93,8 +99,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.all_configurations().at(slot).is_quorum(&[self.id, peer].into())
     }
 
-    /// The leader's state, if this replica leads and may take shortcuts. It takes none while the
-    /// members change: a node that learns of a removal before the leader does would stop listening
+    /// Returns the leader's state, if this replica leads and may let a follower answer after a
+    /// single round trip. Returns `None` while a membership change is proposed or incomplete. A
+    /// follower could otherwise learn of a removal before the leader does, and then stop listening
     /// to the leader, or be switched off.
     fn steady_leader(&self) -> Option<&Leader<S::Command>> {
         let Role::Leading(leader) = &self.state.role else { return None };

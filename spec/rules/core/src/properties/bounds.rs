@@ -136,7 +136,7 @@ fn bytes<S: Judged>(operation: &Operation<S::Command>) -> usize {
 }
 
 /// A lower bound on the size of a snapshot item: the bytes of its key and value.
-fn piece_bytes<S: Judged>((place, piece): &(SnapshotKeyOf<S>, SnapshotItemOf<S>)) -> usize {
+fn piece_bytes<S: Judged>(place: &SnapshotKeyOf<S>, piece: &SnapshotItemOf<S>) -> usize {
     match (place, piece) {
         (SnapshotKey::Item(place), SnapshotItem::Item(item)) => S::item_text(place, item),
         (_, SnapshotItem::Done(Done::Applied(reply))) => S::reply_text(reply),
@@ -153,7 +153,9 @@ fn message_too_large<S: Judged>(options: &Options, window: Option<Window>, messa
         Payload::Decisions(entries) => {
             (entries.len(), entries.iter().map(|entry| size_of_batch(entry.operations())).sum())
         }
-        Payload::Chunk(pieces) => (pieces.len(), pieces.iter().map(piece_bytes::<S>).sum()),
+        Payload::Chunk(pieces) => {
+            (pieces.len(), pieces.iter().map(|(place, piece)| piece_bytes::<S>(place, piece)).sum())
+        }
         Payload::Nothing | Payload::Votes(_) => return None,
     };
     let window = window.filter(|_| matches!(message, Message::Decided { .. } | Message::Part { .. }));

@@ -60,6 +60,12 @@ pub struct Judge<M: Specified = Kv> {
     pub collapse: bool,
 }
 
+/// Identifies a request by its client and the number that the client gave it.
+struct ClientRequest {
+    client: Id,
+    number: u64,
+}
+
 impl<M: Specified> Judge<M> {
     /// Adds the effect of a step to a copy of `record`, and checks the rules that depend on the
     /// history. Returns the new record and the violated rules, each with an explanation.
@@ -357,14 +363,15 @@ impl<M: Specified> Judge<M> {
             if let Some(why) = answers::misfit(rules, seen, states, (*client, *number), item, outcome) {
                 broken.push((Rule::AnswersFit, format!("node {} {why}", usize::from(seen.node))));
             }
-            self.observe_reply(record, (*client, *number), item, outcome, seen, broken);
+            let request = ClientRequest { client: *client, number: *number };
+            self.observe_reply(record, request, item, outcome, seen, broken);
         }
     }
 
     fn observe_reply(
         &self,
         record: &mut RecordOf<M>,
-        (client, number): (Id, u64),
+        ClientRequest { client, number }: ClientRequest,
         item: &ItemOf<M>,
         outcome: &OutcomeOf<AuditOf<M>>,
         seen: &Seen<'_, AuditOf<M>>,

@@ -105,6 +105,16 @@ struct SearchState<W: Coarse> {
     path: Vec<W::Action>,
 }
 
+/// An action that the search may take next.
+#[doc(hidden)]
+#[derive(Clone)]
+pub struct BudgetedAction<A> {
+    /// The index of the set in [`CoarseScope::moves`] whose budget of steps the action uses. `None`
+    /// if the action uses no budget.
+    pub set: Option<usize>,
+    pub action: A,
+}
+
 struct CoarseSpace<W: Coarse> {
     scope: CoarseScope<W>,
     /// Boxes a world so that threads can share it, or returns `None`. [`Coarse`] does not require
@@ -130,8 +140,7 @@ impl<W: Coarse> CoarseSpace<W> {
 
 impl<W: Coarse> Space for CoarseSpace<W> {
     type State = SearchState<W>;
-    /// An action, with the index of the set whose budget it uses.
-    type Action = (Option<usize>, W::Action);
+    type Action = BudgetedAction<W::Action>;
 
     fn actions(&self, visit: &SearchState<W>) -> Vec<Self::Action> {
         if self.has_begun() { self.scope.actions(&self.world(visit)) } else { Vec::new() }
@@ -140,7 +149,7 @@ impl<W: Coarse> Space for CoarseSpace<W> {
     fn take(
         &self,
         visit: &SearchState<W>,
-        (set, action): &Self::Action,
+        BudgetedAction { set, action }: &Self::Action,
         findings: &mut Findings,
     ) -> Check<Next<SearchState<W>>> {
         if set.is_some_and(|set| visit.left[set] == 0) {
@@ -170,8 +179,8 @@ impl<W: Coarse> Space for CoarseSpace<W> {
         visit.left.clone()
     }
 
-    fn describe(&self, (_, action): &Self::Action) -> String {
-        action.to_string()
+    fn describe(&self, next: &Self::Action) -> String {
+        next.action.to_string()
     }
 
     fn show(&self, visit: &SearchState<W>) -> String {
@@ -235,13 +244,11 @@ impl<W: Coarse> CoarseScope<W> {
 
     /// All actions in the order of both pages of the Explorer, each with the number of its set.
     #[doc(hidden)]
-    pub fn actions(&self, world: &W) -> Vec<(Option<usize>, W::Action)> {
-        let counted = self
-            .moves
-            .iter()
-            .enumerate()
-            .flat_map(|(set, (_, all))| all.iter().map(move |action| (Some(set), action.clone())));
-        counted.chain(world.free_steps().into_iter().map(|action| (None, action))).collect()
+    pub fn actions(&self, world: &W) -> Vec<BudgetedAction<W::Action>> {
+        let counted = self.moves.iter().enumerate().flat_map(|(set, (_, all))| {
+            all.iter().map(move |action| BudgetedAction { set: Some(set), action: action.clone() })
+        });
+        counted.chain(world.free_steps().into_iter().map(|action| BudgetedAction { set: None, action })).collect()
     }
 
     fn model_with(&self, share: fn(W) -> Option<Shared>) -> SpaceModel {
@@ -262,7 +269,8 @@ impl<W: Coarse> CoarseScope<W> {
         };
         let mut model =
             SpaceModel::new(worlds, NO_PANIC, vec![(self.script.iter().map(ToString::to_string).collect(), Ok(start))]);
-        (model.properties, model.witnesses) = (self.properties(), self.witnesses.clone());
+        model.properties = self.properties();
+        model.witnesses = self.witnesses.clone();
         model
     }
 

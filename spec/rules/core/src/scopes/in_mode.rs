@@ -101,7 +101,7 @@ impl<M: Specified> ScopeInMode<M> {
         let nodes = self.nodes();
         let differing = self.differing.iter().map(|(node, _)| node).chain(&self.joining).copied();
         let differing = differing.chain((0..self.replicas).filter(|node| self.modes[*node] != self.modes[0]));
-        let mut judge = Judge {
+        let mut checker = Judge {
             replica: self.replica(0),
             configuration: self.configuration(),
             everybody: self.everybody(),
@@ -117,21 +117,21 @@ impl<M: Specified> ScopeInMode<M> {
         for (client, index) in self.clients.iter().zip(self.replicas..) {
             match client {
                 ClientOf::Script(items) => {
-                    judge.scripts.insert(Id::from(index), items.clone());
+                    checker.scripts.insert(Id::from(index), items.clone());
                 }
-                ClientOf::Source(messages) => {
-                    judge.operations.extend(messages.iter().flat_map(|(_, message)| row(message).forwarded()).cloned())
-                }
+                ClientOf::Source(messages) => checker
+                    .operations
+                    .extend(messages.iter().flat_map(|(_, message)| row(message).forwarded()).cloned()),
             }
         }
         let initial_members = self.prefix.iter().filter_map(Play::initial_member);
-        judge.operations.extend(initial_members.map(|(node, first)| founding::operation_of(&nodes[node], &first)));
+        checker.operations.extend(initial_members.map(|(node, first)| founding::operation_of(&nodes[node], &first)));
         let names = |operation: &Operation<Tagged<M::Command>>| {
             matches!(operation, Operation::InSession { act: Act::ChangeMembers { .. }, .. })
         };
         let wants = self.items().any(|item| matches!(item.want, WantOf::Members(..)));
-        judge.names_members = wants || judge.operations.iter().any(names);
-        judge
+        checker.names_members = wants || checker.operations.iter().any(names);
+        checker
     }
 
     pub fn begin(&self, sought: Option<&str>) -> Result<Beginning<M>, Box<Broken<M>>> {
@@ -143,13 +143,13 @@ impl<M: Specified> ScopeInMode<M> {
         let beginning = self.begin(variation.sought)?;
         let mut nodes = self.nodes();
         self.downgraded.iter().for_each(|node| nodes[*node].level = 0);
-        let mut judge = self.judge();
+        let mut checker = self.judge();
         for node in &self.downgraded {
-            judge.differing.insert(Id::from(*node), nodes[*node].clone());
+            checker.differing.insert(Id::from(*node), nodes[*node].clone());
         }
         for (node, measured) in self.measured.iter().enumerate() {
             nodes[node].measure(measured[0]);
-            judge.differing.insert(Id::from(node), nodes[node].clone());
+            checker.differing.insert(Id::from(node), nodes[node].clone());
         }
         let parties = self.parties_of(nodes);
         let mut restarts = vec![false; parties.len()];
@@ -157,7 +157,7 @@ impl<M: Specified> ScopeInMode<M> {
             restarts[*node] = true;
         }
         let falls_behind = self.options.horizon < self.slots;
-        let hears_unlisted_candidate = self.hears_unlisted_candidate(&judge, &beginning);
+        let hears_unlisted_candidate = self.hears_unlisted_candidate(&checker, &beginning);
         let settings = Settings {
             salt: variation.salt,
             reduce: variation.reduce,
@@ -169,7 +169,7 @@ impl<M: Specified> ScopeInMode<M> {
             lost: self.losses.lost::<M>(),
             timers: |_, _| true,
         };
-        Ok(System::new(parties, Referee::of(self.clone(), judge), settings).beginning(beginning.into_engine()))
+        Ok(System::new(parties, Referee::of(self.clone(), checker), settings).beginning(beginning.into_engine()))
     }
 
     /// Whether a replica at feature level 0 may get a `Prepare` from a node that is no voter in its

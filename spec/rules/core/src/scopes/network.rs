@@ -57,7 +57,8 @@ pub(super) fn reducible<M: Specified>(
 /// that it remains so.
 pub(super) fn may_remove<M: Specified>(
     scope: &ScopeInMode<M>,
-    (node, state): (usize, &State<AuditOf<M>>),
+    node: usize,
+    state: &State<AuditOf<M>>,
     message: &MsgOf<M>,
     by_kind: bool,
 ) -> bool {

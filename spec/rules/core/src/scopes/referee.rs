@@ -53,7 +53,7 @@ enum StateProperty {
     TimersSet,
     Progress,
     Successors,
-    Founding,
+    Bootstrap,
     Recovery,
     Invariant,
 }
@@ -65,7 +65,7 @@ impl StateProperty {
             StateProperty::TimersSet => ("timers-set", Depends::Each),
             StateProperty::Progress => ("progress", Depends::Locals),
             StateProperty::Successors => (SUCCESSORS, Depends::Locals),
-            StateProperty::Founding => (FOUNDED_IF_NEW, Depends::Both),
+            StateProperty::Bootstrap => (FOUNDED_IF_NEW, Depends::Both),
             StateProperty::Recovery => (RECOVERY, Depends::Each),
             StateProperty::Invariant => (INDUCTIVE_INVARIANT, Depends::Facts),
         }
@@ -75,7 +75,7 @@ impl StateProperty {
 /// The checker for the steps and states of one scope, in the form that the search engine needs.
 pub struct Referee<M: Specified = Kv> {
     scope: ScopeInMode<M>,
-    judge: Judge<M>,
+    step_checker: Judge<M>,
     /// For each replica, one copy for each of its alternative measurements except the first.
     variants: Vec<Vec<ParticipantOf<M>>>,
     witnesses: Vec<WitnessRule<Referee<M>, M>>,
@@ -91,34 +91,34 @@ pub struct Referee<M: Specified = Kv> {
 impl<M: Specified> Referee<M> {
     const WITNESSES: [WitnessRule<Referee<M>, M>; 17] = witness::rules();
 
-    /// Creates the checker for `scope`. `judge` checks the single steps.
-    pub fn new(scope: ScopeOf<M>, judge: Judge<M>) -> Self {
-        Referee::of(scope.bare(), judge)
+    /// Creates the checker for `scope`. `step_checker` checks the single steps.
+    pub fn new(scope: ScopeOf<M>, step_checker: Judge<M>) -> Self {
+        Referee::of(scope.bare(), step_checker)
     }
 
     #[doc(hidden)]
-    pub fn of(scope: ScopeInMode<M>, judge: Judge<M>) -> Self {
+    pub fn of(scope: ScopeInMode<M>, step_checker: Judge<M>) -> Self {
         let mut variants = vec![Vec::new(); scope.measured.len()];
         for (node, all) in scope.measured.iter().enumerate() {
             for measured in &all[1..] {
-                let mut replica = judge.replica_of(node.into()).clone();
+                let mut replica = step_checker.replica_of(node.into()).clone();
                 replica.measure(*measured);
                 variants[node].push(ParticipantOf::Replica(replica));
             }
         }
         let schedules = Memo::of(scope.nodes());
         let progress = (!scope.progress.is_empty()).then_some(StateProperty::Progress);
-        let successors = judge.names_members.then_some(StateProperty::Successors);
-        let founding = (!scope.initial_members().is_empty()).then_some(StateProperty::Founding);
+        let successors = step_checker.names_members.then_some(StateProperty::Successors);
+        let bootstrap = (!scope.initial_members().is_empty()).then_some(StateProperty::Bootstrap);
         let recovery = scope.recovers.then_some(StateProperty::Recovery);
         let asked =
-            [Some(StateProperty::TimersSet), progress, successors, founding, recovery, Some(StateProperty::Invariant)];
+            [Some(StateProperty::TimersSet), progress, successors, bootstrap, recovery, Some(StateProperty::Invariant)];
         let state_properties = asked.into_iter().flatten().collect();
         let common = scope.witnesses.iter().map(|witness| Self::WITNESSES[*witness as usize]);
         let witnesses = common.chain(scope.machine_witnesses.iter().copied()).collect();
         Referee {
             scope,
-            judge,
+            step_checker,
             variants,
             witnesses,
             state_properties,
@@ -137,9 +137,9 @@ impl<M: Specified> Referee<M> {
     fn broken_anyway(&self, variant: Option<usize>, seen: &Seen<'_, AuditOf<M>>) -> Vec<(Rule, String)> {
         let replica = match variant.map(|variant| &self.variants[usize::from(seen.node)][variant]) {
             Some(ParticipantOf::Replica(replica)) => replica,
-            _ => self.judge.replica_of(seen.node),
+            _ => self.step_checker.replica_of(seen.node),
         };
-        self.judge.broken_by(
+        self.step_checker.broken_by(
             replica,
             self.scope.measured.iter().flatten().any(|measured| measured.takes_snapshot),
             seen,
@@ -188,7 +188,7 @@ impl<M: Specified> Referee<M> {
         let sends: Vec<_> = step.sends.iter().map(|(dst, message, _)| (*dst, message.clone())).collect();
         let Some(seen) = Self::seen_of_path(step, &sends) else { return Vec::new() };
         let mut reasons = self.broken_anyway(step.action.variant(), &seen);
-        reasons.extend(self.judge.observe(record, &Effect::of(&seen)).1);
+        reasons.extend(self.step_checker.observe(record, &Effect::of(&seen)).1);
         reasons
     }
 
@@ -198,7 +198,7 @@ impl<M: Specified> Referee<M> {
         let beginning = self.scope.begin(Some(BEGINNING)).ok()?;
         let played = beginning.steps.iter().filter_map(Played::effect);
         let taken = steps.iter().filter_map(|step| Some(Effect::of(&Self::seen_of_path(step, &[])?)));
-        self.judge.disagreement(played.chain(taken))
+        self.step_checker.disagreement(played.chain(taken))
     }
 
     /// Explains why the replicas in `view` would not make progress once faults end: no leader
@@ -271,7 +271,7 @@ impl<M: Specified> Referee<M> {
     /// Reports a cluster that is bootstrapped at the wrong feature level.
     pub fn founded_wrongly(&self, view: &View<'_, ParticipantOf<M>, Referee<M>>) -> Option<String> {
         let replicas: Vec<_> = view.locals().filter_map(|local| local.state.replica()).collect();
-        founding::broken(&self.judge, &self.scope.initial_members(), view.record(), &replicas)
+        founding::broken(&self.step_checker, &self.scope.initial_members(), view.record(), &replicas)
     }
 
     /// Recovers a cluster from this node's storage, and describes how that cluster fails, if it
@@ -286,7 +286,7 @@ impl<M: Specified> Referee<M> {
 
     /// The first clause of the proved invariant that fails for these facts on `topic`.
     pub fn clause_broken<'a>(&self, topic: Topic, facts: impl Iterator<Item = &'a Facts>) -> Option<&'static str> {
-        invariant::broken(&self.judge.configuration, self.judge.collapse, topic, facts)
+        invariant::broken(&self.step_checker.configuration, self.step_checker.collapse, topic, facts)
     }
 
     fn frozen(&self, view: &View<'_, ParticipantOf<M>, Referee<M>>) -> BTreeMap<Id, Frozen> {
@@ -317,7 +317,7 @@ impl<M: Specified> Ghost<ParticipantOf<M>> for Referee<M> {
     type Facts = Facts;
 
     fn initial(&self) -> RecordOf<M> {
-        RecordOf::new(self.judge.collapse)
+        RecordOf::new(self.step_checker.collapse)
     }
 
     #[inline(never)]
@@ -334,7 +334,7 @@ impl<M: Specified> Ghost<ParticipantOf<M>> for Referee<M> {
 
     #[inline(never)]
     fn observe(&self, record: &RecordOf<M>, effect: &Effect<M>) -> Observed<RecordOf<M>> {
-        let (after, broken) = self.judge.observe(record, effect);
+        let (after, broken) = self.step_checker.observe(record, effect);
         Observed { record: (after != *record).then_some(after), broken: mask(&broken) }
     }
 
@@ -348,7 +348,7 @@ impl<M: Specified> Ghost<ParticipantOf<M>> for Referee<M> {
 
     fn may_remove(&self, receiver: &Local<ParticipantOf<M>>, message: &MsgOf<M>, by_kind: bool) -> bool {
         let replica = receiver.state.replica();
-        replica.map_or(by_kind, |state| network::may_remove(&self.scope, (receiver.node, state), message, by_kind))
+        replica.map_or(by_kind, |state| network::may_remove(&self.scope, receiver.node, state, message, by_kind))
     }
 
     fn breaks(&self, step: &StepView<'_, ParticipantOf<M>>) -> u32 {
@@ -424,7 +424,7 @@ impl<M: Specified> Ghost<ParticipantOf<M>> for Referee<M> {
         match self.state_properties[index - self.witnesses.len()] {
             StateProperty::Progress => self.makes_progress(view),
             StateProperty::Successors => Self::complete_too_early(view).is_none(),
-            StateProperty::Founding => self.founded_wrongly(view).is_none(),
+            StateProperty::Bootstrap => self.founded_wrongly(view).is_none(),
             StateProperty::TimersSet | StateProperty::Recovery | StateProperty::Invariant => {
                 unreachable!("it is asked of each node, or of facts")
             }
@@ -446,16 +446,20 @@ impl<M: Specified> Ghost<ParticipantOf<M>> for Referee<M> {
 
     #[inline(never)]
     fn facts_of_message(&self, src: Id, message: &MsgOf<M>) -> Vec<TopicFacts<Topic, Facts>> {
-        topic_facts(Facts::of_message::<M>(&self.judge.everybody, src, message))
+        topic_facts(Facts::of_message::<M>(&self.step_checker.everybody, src, message))
     }
 
     #[inline(never)]
     fn facts_of_record(&self, record: &RecordOf<M>) -> Vec<TopicFacts<Topic, Facts>> {
-        topic_facts(Facts::of_record_with_voters(&self.judge.everybody, &self.judge.ruling(record), record))
+        topic_facts(Facts::of_record_with_voters(
+            &self.step_checker.everybody,
+            &self.step_checker.ruling(record),
+            record,
+        ))
     }
 
     fn hinges(&self, record: &RecordOf<M>) -> Vec<u64> {
-        invariant::forgotten(self.judge.collapse, record)
+        invariant::forgotten(self.step_checker.collapse, record)
     }
 
     fn bears(&self, facts_on_topic: &TopicFacts<Topic, Facts>, given: &Facts) -> bool {

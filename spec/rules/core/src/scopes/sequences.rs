@@ -39,6 +39,14 @@ struct Sequences<S, C> {
     inspect: Box<Inspect<S>>,
 }
 
+/// A state of the search.
+#[derive(Clone)]
+struct SequenceState<S> {
+    state: S,
+    /// How many more of [`Commands::steps`] may be applied.
+    steps_left: usize,
+}
+
 impl<C: Step> Commands<C> {
     /// Visits every state. `inspect` is called with the predecessor of each new state, and that
     /// state.
@@ -59,7 +67,8 @@ impl<C: Step> Commands<C> {
         apply: impl Fn(&mut S, &C) -> Check<bool> + Send + Sync + 'static,
         inspect: impl Fn(&S, &S) -> Check + Send + Sync + 'static,
     ) -> SpaceModel {
-        let starts = starts.into_iter().map(|(story, state)| (story, state.map(|state| (state, self.depth)))).collect();
+        let with_all_steps = |state: S| SequenceState { state, steps_left: self.depth };
+        let starts = starts.into_iter().map(|(story, state)| (story, state.map(with_all_steps))).collect();
         let space = Sequences { commands: self, apply: Box::new(apply), inspect: Box::new(inspect) };
         SpaceModel::new(space, "as-specified", starts)
     }
@@ -70,40 +79,39 @@ impl<C: Step> Commands<C> {
 }
 
 impl<S: Clone + Debug + Hash + Send + Sync + 'static, C: Step> Space for Sequences<S, C> {
-    /// A state, and the number of steps that are left.
-    type State = (S, usize);
+    type State = SequenceState<S>;
     type Action = usize;
 
-    fn actions(&self, (_, left): &(S, usize)) -> Vec<usize> {
+    fn actions(&self, current: &Self::State) -> Vec<usize> {
         let Commands { steps, last, .. } = &self.commands;
-        let first = if *left > 0 { 0 } else { steps.len() };
+        let first = if current.steps_left > 0 { 0 } else { steps.len() };
         (first..steps.len() + last.len()).collect()
     }
 
-    fn take(&self, (state, left): &(S, usize), number: &usize, _: &mut Findings) -> Check<Next<(S, usize)>> {
-        let mut state = state.clone();
+    fn take(&self, current: &Self::State, number: &usize, _: &mut Findings) -> Check<Next<Self::State>> {
+        let mut state = current.state.clone();
         let goes_on = (self.apply)(&mut state, self.commands.get(*number))? && *number < self.commands.steps.len();
-        Ok(if goes_on { Next::To((state, left - 1)) } else { Next::End })
+        Ok(if goes_on { Next::To(SequenceState { state, steps_left: current.steps_left - 1 }) } else { Next::End })
     }
 
-    fn inspect(&self, before: &(S, usize), state: &(S, usize), _: &mut Findings) -> Check {
-        (self.inspect)(&before.0, &state.0)
+    fn inspect(&self, before: &Self::State, after: &Self::State, _: &mut Findings) -> Check {
+        (self.inspect)(&before.state, &after.state)
     }
 
-    fn fingerprint(&self, (state, _): &(S, usize), salt: u64) -> u64 {
-        salted(salt, state)
+    fn fingerprint(&self, current: &Self::State, salt: u64) -> u64 {
+        salted(salt, &current.state)
     }
 
-    fn budget(&self, (_, left): &(S, usize)) -> Vec<u8> {
-        vec![u8::try_from(*left).unwrap_or(u8::MAX)]
+    fn budget(&self, current: &Self::State) -> Vec<u8> {
+        vec![u8::try_from(current.steps_left).unwrap_or(u8::MAX)]
     }
 
     fn describe(&self, number: &usize) -> String {
         self.commands.get(*number).describe()
     }
 
-    fn show(&self, (state, _): &(S, usize)) -> String {
-        format!("{state:#?}")
+    fn show(&self, current: &Self::State) -> String {
+        format!("{:#?}", current.state)
     }
 }
 

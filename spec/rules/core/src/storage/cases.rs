@@ -287,11 +287,14 @@ fn altered_files() -> Check {
     type Alter<'a> = &'a dyn Fn(&mut Files);
     let cases: [(Alter<'_>, &str); 13] = [
         (&|_| (), "3 records"),
-        (&|files| files.journal.truncate(11), "it has 352 bytes"),
+        (&|files| files.journal.truncate(11), "the file has 352 bytes"),
         (&|files| files.database.start.sectors = 11, "3 records"),
-        (&|files| (files.database.start.sectors, files.database.format) = (11, Format::Linear), "it has 384 bytes"),
-        (&|files| files.database.start.sector = 12, "it has no sector 12"),
-        (&|files| files.database.start.base -= 1, "it continues commit"),
+        (
+            &|files| (files.database.start.sectors, files.database.format) = (11, Format::Linear),
+            "the file has 384 bytes",
+        ),
+        (&|files| files.database.start.sector = 12, "the first record should begin in sector 12"),
+        (&|files| files.database.start.base -= 1, "a record is newer than the database"),
         (&|files| files.database.start.sector = 2, "sector 2 belongs to record 1"),
         (&|files| files.database.start.sector = 1, "sector 1 belongs to record 0"),
         (&|files| files.journal.swap(2, 3), "the checksum of sector 2"),
@@ -367,7 +370,8 @@ fn caught_up() -> Result<Check, Fault> {
     let mut run = DiskRun::new(files, Choices::default(), &mut codec);
     let mut storage = Storage::open(&mut run, STORE, PLAIN.limits())?;
     storage.allow_compaction(Configurations::new(Configuration::of_voters(3)));
-    (run.files.free_space, run.log_max) = (FreeSpace::NearlyFull, 1);
+    run.files.free_space = FreeSpace::NearlyFull;
+    run.log_max = 1;
     let mut results = Vec::new();
     for (decided, end) in [(0, 1), (2, 3), (2, 5)] {
         let log = (0..end).map(|slot| (slot, paxos_model::replica::message::Entry::Noop)).collect();
@@ -394,7 +398,8 @@ fn later_loads() -> Result<Check, Fault> {
     }
     // The sync of a vote fails, and yet the vote is stored. Then the entry before it is decided.
     storage.allow_compaction(Configurations::new(Configuration::of_voters(3)));
-    (run.files.free_space, run.choices) = (FreeSpace::Tight, Choices::of(&[0, 1]));
+    run.files.free_space = FreeSpace::Tight;
+    run.choices = Choices::of(&[0, 1]);
     let is_refused = storage.commit(&mut run, &LosingVote.after(&value)).is_err();
     let decided = Snapshot(2).after(&Votes(0).after(&storage.load(&mut run)?.unwrap_or_default()));
     storage.commit(&mut run, &decided)?;

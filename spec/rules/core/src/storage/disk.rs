@@ -181,7 +181,8 @@ impl<'a> DiskRun<'a> {
             } else if !all {
                 continue;
             }
-            (sector.others, sector.is_dirty) = (SmallVec::new(), false);
+            sector.others = SmallVec::new();
+            sector.is_dirty = false;
         }
     }
 
@@ -265,7 +266,8 @@ impl Disk<Kv> for DiskRun<'_> {
         let result = self.attempt(Action::Sync);
         for sector in &mut self.files.journal {
             if std::mem::take(&mut sector.is_dirty) && result.is_ok() {
-                (sector.others, sector.undamaged) = (SmallVec::new(), None);
+                sector.others = SmallVec::new();
+                sector.undamaged = None;
             }
         }
         result

@@ -67,7 +67,8 @@ impl Save {
         }
         match self {
             Save::Promise => {
-                (value.promised.round, value.promised_at) = (value.promised.round + 1, value.decided);
+                value.promised.round += 1;
+                value.promised_at = value.decided;
                 value.incarnation += 2;
             }
             Save::Votes(count) => {
@@ -81,7 +82,8 @@ impl Save {
                 value.arriving = Some(Arriving { executor: applied(of_peer).clone(), after });
             }
             Save::PeerSnapshot => {
-                (value.decided, value.accepted) = (of_peer, value.accepted.split(&(of_peer - 1)).1);
+                value.decided = of_peer;
+                value.accepted = value.accepted.split(&(of_peer - 1)).1;
                 take_snapshot(&mut value, 0);
             }
         }

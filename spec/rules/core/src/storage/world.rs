@@ -136,7 +136,8 @@ impl StorageNode {
             storage.allow_compaction(Configurations::new(Configuration::of_voters(3)));
         }
         self.find(&found)?;
-        (self.allowed, self.process) = (vec![found.clone()], Some((storage, found)));
+        self.allowed = vec![found.clone()];
+        self.process = Some((storage, found));
         Ok(Ok(()))
     }
 

@@ -1,6 +1,6 @@
 //! Checks the ways to recover from the loss of a majority, on real replicas of the store.
 //!
-//! Nodes 0, 1 and 2 form a cluster, and each node's address is its number. The operator believes
+//! Nodes 0, 1 and 2 form a cluster, and each node's address is its number. The operator assumes
 //! that node 0 is the only survivor. The other two may have continued without it, and may come
 //! back. A lock's fencing token is the revision of a write, so checking revisions also checks
 //! tokens.
@@ -278,7 +278,7 @@ impl LostMajorityWorld {
         let replica = replica(file);
         let stored = Arc::new(stored);
         let cluster = replica.state_after_votes(0.into(), stored.clone()).settings.map(|settings| settings.cluster_id);
-        (Mvcc::recover((&replica, 0), stored, (self.clock as u64, &[]), RevisionJump::default(), clock), cluster)
+        (Mvcc::recover(&replica, 0, stored, self.clock as u64, &[], RevisionJump::default(), clock), cluster)
     }
 
     fn recover(&mut self, address: usize, found: &mut Findings) {

@@ -142,7 +142,7 @@ impl SurvivorWorld {
     /// node 0, or in a backup of that disk.
     fn lost(&self, served: &[Record]) -> Option<String> {
         let stored = &self.nodes[0].stored;
-        let recovered = Mvcc::recover((&replica(3), 0), stored.clone(), (1, &[]), RevisionJump::default(), CLOCK);
+        let recovered = Mvcc::recover(&replica(3), 0, stored.clone(), 1, &[], RevisionJump::default(), CLOCK);
         [("a recovery", Arc::new(recovered)), ("a backup of its disk", stored.clone())].into_iter().find_map(
             |(what, disk)| {
                 let store = replica(0).state_after_votes(0.into(), disk).machine;
@@ -180,7 +180,8 @@ impl Coarse for SurvivorWorld {
             Elect(group) => (group, Input::Timeout(Timer::Election)),
             Tick(group) => (group, Input::Timeout(Timer::Resend)),
             Compact(group) => {
-                (measured.takes_snapshot, measured.tail) = (true, Some(0));
+                measured.takes_snapshot = true;
+                measured.tail = Some(0);
                 (group, Input::Timeout(Timer::Resend))
             }
             Write(group) => {
@@ -200,7 +201,8 @@ impl Coarse for SurvivorWorld {
             }
             Restart => {
                 self.nodes[0] = StoreNode::start(0, self.nodes[0].stored.clone());
-                (self.at_ticks[1], self.has_fetched) = (self.at_ticks[0].clone(), false);
+                self.at_ticks[1] = self.at_ticks[0].clone();
+                self.has_fetched = false;
                 return found;
             }
         };

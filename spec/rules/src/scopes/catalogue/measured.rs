@@ -76,8 +76,12 @@ fn two_values() -> usize {
 /// Changes `scope` so that node 0 leads and has three values to propose. Its follower learns no
 /// decision.
 fn three_values(scope: &mut Scope) {
-    (scope.elections, scope.prefix, scope.progress) = (vec![0, 0], vec![elect()], Vec::new());
-    (scope.losses, scope.overfull, scope.witnesses) = (Losses::Heartbeats, false, vec![Witness::Chosen]);
+    scope.elections = vec![0, 0];
+    scope.prefix = vec![elect()];
+    scope.progress = Vec::new();
+    scope.losses = Losses::Heartbeats;
+    scope.overfull = false;
+    scope.witnesses = vec![Witness::Chosen];
     scope.options = Options { window: 3, batch_max: 3, ..options() };
     scope.clients = vec![Client::Source(vec![for_leader(0, &[1, 2, 3])])];
 }
@@ -119,7 +123,9 @@ const VARIANTS: &[ScopeVariant] = &[
         original: "shortcuts-read",
         description: "Two rounds of reads overlap at a leader whose follower takes over and answers a write.",
         change: |scope| {
-            (scope.rounds, scope.options.window, scope.restarts) = (2, 2, Some(0));
+            scope.rounds = 2;
+            scope.options.window = 2;
+            scope.restarts = Some(0);
             scope.clients = vec![script([session(0), put_at(1), read_at(0)]), script([read_at(0)])];
         },
         measured: |node| {
@@ -139,7 +145,8 @@ const VARIANTS: &[ScopeVariant] = &[
         description: "Two leaders send a snapshot, two chunks at a time; one of them skips an item as under way.",
         change: |scope| {
             // After its restart, node 2 may ask the other sender.
-            (scope.restarts, scope.restarting) = (Some(1), vec![2]);
+            scope.restarts = Some(1);
+            scope.restarting = vec![2];
             scope.progress = vec![Links::among(&[1, 2])];
         },
         measured: |node| fixed_measurements(via(0), Window { snapshot: 3, items: node % 2, ..chunks(2) }),
@@ -221,8 +228,11 @@ const VARIANTS: &[ScopeVariant] = &[
         original: "shortcuts-read",
         description: "Up to three rounds of reads overlap or wait, at a leader that may be deposed without knowing it.",
         change: |scope| {
-            (scope.rounds, scope.options.window, scope.restarts) = (3, 3, Some(0));
-            (scope.elections, scope.losses) = (vec![0, 0, 1], Losses::Chain);
+            scope.rounds = 3;
+            scope.options.window = 3;
+            scope.restarts = Some(0);
+            scope.elections = vec![0, 0, 1];
+            scope.losses = Losses::Chain;
             scope.clients =
                 vec![script([session(0), put_at(2), read_at(0)]), script([read_at(0)]), script([read_at(0)])];
         },
@@ -249,7 +259,9 @@ const VARIANTS: &[ScopeVariant] = &[
         original: "snapshot-resent",
         description: "In each step, a disk may be full or nearly so, while a node receives a snapshot and restarts.",
         change: |scope| {
-            (scope.restarts, scope.restarting, scope.progress) = (Some(1), vec![2], Vec::new());
+            scope.restarts = Some(1);
+            scope.restarting = vec![2];
+            scope.progress = Vec::new();
             scope.options.bytes_max = 150;
         },
         measured: |_| default_and_variants(&[|it| it.is_full = true, |it| it.saves_decisions = true]),

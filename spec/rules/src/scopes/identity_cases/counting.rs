@@ -46,7 +46,8 @@ fn cluster(tables: &Tables<'_>, all: &[Member]) {
     let members = configuration(&voters, &learners);
     let settings = case.settings();
     settings.configurations = Configurations::new(members.clone());
-    (settings.level, settings.next_number) = (3, all.len());
+    settings.level = 3;
+    settings.next_number = all.len();
     for node in with_kinds(&[Voter, Learner, Returning, Unstarted]) {
         let known = if all[node] == Unstarted { Registration::default() } else { registration(OWN + node as u128) };
         let promotion = if all[node] == Learner { Promotion::Never } else { Promotion::Votes };
@@ -106,7 +107,8 @@ fn cluster(tables: &Tables<'_>, all: &[Member]) {
         tables.expect(&at, "whether a successor at the peer's address fences", old.is_excluded(), has_run);
 
         let mut handshake = case.handshake();
-        (handshake.node, handshake.store) = (id, store);
+        handshake.node = id;
+        handshake.store = store;
         let is_admitted = identity.clone().admit(&handshake, Contact::default(), view).is_ok();
         tables.expect(&at, "whether the peer is admitted", is_admitted, all[peer] != Removed);
         handshake.successor = Some(1);

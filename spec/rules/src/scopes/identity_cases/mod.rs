@@ -81,10 +81,14 @@ impl Case {
         let file = Settings::of_file(&configuration(&[0, 1, 2], &[]), &Options::default());
         let mut view = View::default();
         view.settings = Some(Arc::new(Settings { cluster_id: 7, since: SINCE, window: 1, horizon: 2, ..file }));
-        (view.file, view.history, view.applied, view.stored) = (3, History::InCluster, 30, 30);
+        view.file = 3;
+        view.history = History::InCluster;
+        view.applied = 30;
+        view.stored = 30;
         let [mut record, other] = [(OWN, 50), (PEER, 40)].map(|(store, created)| {
             let mut record = Record::new(store, Origin::Implicit, true, created);
-            (record.cluster, record.runs) = (Some(7), runs([1]));
+            record.cluster = Some(7);
+            record.runs = runs([1]);
             record
         });
         record.pins.insert(1.into(), Pin::new(Holder::Met(PEER)));
@@ -104,20 +108,27 @@ impl Case {
 
     /// Node 0 has applied slots at level 0 only.
     fn at_level_0(&mut self) -> &mut Case {
-        (self.record.cluster, self.record.begins_at_level_1) = (None, false);
-        (self.view.settings, self.view.history) = (None, History::AtLevel0);
+        self.record.cluster = None;
+        self.record.begins_at_level_1 = false;
+        self.view.settings = None;
+        self.view.history = History::AtLevel0;
         self
     }
 
     fn peer_at_level_0(&mut self) -> &mut Case {
-        (self.peer.cluster, self.evidence.begins_at_level_1, self.evidence.history) = (None, false, History::AtLevel0);
+        self.peer.cluster = None;
+        self.evidence.begins_at_level_1 = false;
+        self.evidence.history = History::AtLevel0;
         self
     }
 
     /// Gives node 0 an empty store: it has neither voted nor decided.
     fn with_empty_store(&mut self) -> &mut Case {
-        (self.record.cluster, self.view.settings, self.view.history) = (None, None, History::Blank);
-        (self.view.applied, self.view.stored) = (0, 0);
+        self.record.cluster = None;
+        self.view.settings = None;
+        self.view.history = History::Blank;
+        self.view.applied = 0;
+        self.view.stored = 0;
         self
     }
 

@@ -85,7 +85,9 @@ fn repair_steps(tables: &Tables<'_>) {
         })
     });
     let voter = t.given(|c| {
-        (c.peer.successor, c.contact, c.settings().level) = (Some(NEXT), Contact::new(true, false), 3);
+        c.peer.successor = Some(NEXT);
+        c.contact = Contact::new(true, false);
+        c.settings().level = 3;
         register_as_returning(c, 1, Some(PEER));
     });
     voter.is("a damaged voter answers", Some("demote"));
@@ -112,7 +114,8 @@ fn repair_steps(tables: &Tables<'_>) {
     let with_registered = |store: StoreNumber| {
         move |c: &mut Case| {
             register_as_returning(c, 1, Some(store));
-            (c.peer_disk().holder, c.peer_disk().runs) = (Registered(store, SINCE), Runs::default());
+            c.peer_disk().holder = Registered(store, SINCE);
+            c.peer_disk().runs = Runs::default();
         }
     };
     learner.case("its successor is registered", with_registered(NEXT), None);

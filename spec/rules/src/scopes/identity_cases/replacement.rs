@@ -61,9 +61,12 @@ fn successors(tables: &Tables<'_>) {
     forced.is("any successor will do", Some((Forced(OTHER, Some(1)), 30)));
     let awaited = t.given(|c| {
         c.at_level_0().peer_at_level_0();
-        (c.peer_disk().holder, c.peer_disk().lost) = (Expected, Some(Met(PEER)));
-        (c.peer.store, c.evidence.is_replacement, c.evidence.floor, c.evidence.history) =
-            (OTHER, true, 15, History::Blank);
+        c.peer_disk().holder = Expected;
+        c.peer_disk().lost = Some(Met(PEER));
+        c.peer.store = OTHER;
+        c.evidence.is_replacement = true;
+        c.evidence.floor = 15;
+        c.evidence.history = History::Blank;
     });
     let waits = Some((Expected, 0));
     awaited.is("at level 0, another node has admitted the successor", Some((Admitted(OTHER), 15)));
@@ -151,8 +154,10 @@ fn steps(tables: &Tables<'_>) {
     t.is("no store was declared lost", (Step::Done, Some((Met(PEER), 0, None, None))));
     let lost = Some(Met(PEER));
     let t = t.given(|c| {
-        (c.peer_disk().holder, c.peer_disk().lost, c.peer_disk().runs, c.peer.store) =
-            (Expected, lost, runs([1]), OTHER)
+        c.peer_disk().holder = Expected;
+        c.peer_disk().lost = lost;
+        c.peer_disk().runs = runs([1]);
+        c.peer.store = OTHER;
     });
     let waits = |step| (step, Some((Expected, 0, lost, Some(1))));
     t.case("at level 0, the barrier is not applied", |c| c.at_level_0().view.applied = 29, waits(Step::Save));

@@ -87,7 +87,7 @@ fn lone_initial_members(tables: &Tables<'_>) {
     let t = tables.table("whether an initial member waits after each answer", |c| {
         let mut identity = c.identity();
         [(1, 3), (1, 0), (1, 1), (2, 3), (1, 3), (1, 1), (3, 0), (3, 3)].map(|(node, initial_members): (usize, u64)| {
-            identity.compare_initial_members((node.into(), node == 3), [3, initial_members], &c.view);
+            identity.compare_initial_members(node.into(), node == 3, 3, initial_members, &c.view);
             identity.is_excluded() && identity.record().lone_founder == Some(1.into())
         })
     });

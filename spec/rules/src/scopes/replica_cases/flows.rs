@@ -115,10 +115,10 @@ fn windows(cluster: &Cluster<'_>) -> Result<(), Broken> {
         [(1, 0, vec![(3, 2)]), (2, 0, vec![(3, 2), (5, 2)]), (3, 5, vec![(5, 2), (7, 1)]), (1, 9, vec![])]
     {
         node.measured.window = Some(Window { next, ..window(chunks) });
-        let extent =
+        let first_slot_and_count =
             |(_, sent)| if let Message::Decided { from, entries } = sent { Some((from, entries.len())) } else { None };
         for asking in [fetch(3, None), heartbeat(1, 3)] {
-            let actual = Vec::from_iter(node.deliver(1, asking).into_iter().filter_map(extent));
+            let actual = Vec::from_iter(node.deliver(1, asking).into_iter().filter_map(first_slot_and_count));
             node.expect(
                 &format!("the slots and lengths of up to {chunks} chunks from slot {next} on"),
                 &actual,

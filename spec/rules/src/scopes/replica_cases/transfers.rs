@@ -100,7 +100,8 @@ fn log_retention(cluster: &Cluster<'_>) -> Result<(), Broken> {
 
     for (bytes, first) in [(None, 4), (Some(64), 5)] {
         let mut node = sender(cluster, &replica);
-        (node.measured.tail, node.measured.tail_bytes) = (Some(2), bytes);
+        node.measured.tail = Some(2);
+        node.measured.tail_bytes = bytes;
         decide(&mut node, 3);
         node.expect("the first slot of the allowed tail", node.state.durable.first(), first)?;
     }

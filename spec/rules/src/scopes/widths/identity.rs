@@ -88,12 +88,16 @@ impl InputGenerator {
         let origin = self.pick(&[Origin::Implicit, Origin::Implicit, Origin::Existing]);
         let mut record = Record::new(DISKS[node][0], origin, self.one_in(2), self.near());
         record.cluster = self.pick(&[None, Some(self.middle), Some(self.middle), Some(self.middle - 1)]);
-        (record.registered, record.floor, record.runs) = (self.near_or_none(), self.near_or_none(), self.runs());
+        record.registered = self.near_or_none();
+        record.floor = self.near_or_none();
+        record.runs = self.runs();
         record.is_replacement = self.one_in(3);
         let fence = Fence::OtherStore { witness: peer.into(), holder: Some(self.holder(node)) };
         record.fence = self.one_in(6).then_some(fence);
         let mut peer_disk = Pin::new(self.holder(peer));
-        (peer_disk.floor, peer_disk.created, peer_disk.runs) = (self.near_or_none(), self.near(), self.runs());
+        peer_disk.floor = self.near_or_none();
+        peer_disk.created = self.near();
+        peer_disk.runs = self.runs();
         peer_disk.lost = self.one_in(3).then(|| self.holder(peer));
         record.pins.insert(peer.into(), peer_disk);
         Identity::start(node.into(), record, self.one_in(2).then_some(1))
@@ -101,7 +105,10 @@ impl InputGenerator {
 
     fn view(&mut self) -> View {
         let mut view = View::default();
-        (view.file, view.applied, view.stored, view.has_stored_vote) = (3, self.near(), self.near(), self.one_in(2));
+        view.file = 3;
+        view.applied = self.near();
+        view.stored = self.near();
+        view.has_stored_vote = self.one_in(2);
         view.history = self.pick(&[History::Blank, History::AtLevel0, History::InCluster, History::InCluster]);
         let file = Settings::of_file(&configuration(&[0, 1, 2], &[]), &Options::default());
         let registered = Vec::from_iter([0, 1].map(|node: usize| {

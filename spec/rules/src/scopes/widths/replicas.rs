@@ -34,8 +34,8 @@ pub(super) fn runs(tally: &Tally) -> Result<(), Broken> {
             let inputs = [narrow.next_input(), wide.next_input()];
             path.push(inputs[1].clone());
             tally.step(path.len());
-            let [first, second] = inputs;
-            compare(&[narrow.take(first), wide.take(second)]).map_err(|why| {
+            let [(narrow_node, narrow_input), (wide_node, wide_input)] = inputs;
+            compare(&[narrow.take(narrow_node, narrow_input), wide.take(wide_node, wide_input)]).map_err(|why| {
                 (path.iter().map(|it| describe(it.0, &it.1)).collect(), format!("in run {run}, {why}"))
             })?;
         }
@@ -166,7 +166,7 @@ impl Cluster {
     }
 
     /// Returns the node after the step, and what it has sent.
-    fn take(&mut self, (index, input): (usize, Input<Msg, Timer>)) -> (&SimulatedNode, Vec<(Id, Msg)>) {
+    fn take(&mut self, index: usize, input: Input<Msg, Timer>) -> (&SimulatedNode, Vec<(Id, Msg)>) {
         let node = &mut self.nodes[index];
         skip_ahead(&mut node.state, self.draw.middle - 2);
         let SimulatedNode { state, stored, timers } = node;
@@ -193,7 +193,8 @@ impl Cluster {
 /// a long time.
 fn skip_ahead(state: &mut State<Audit>, far: u64) {
     let requests = &mut state.gateway;
-    (requests.requests, requests.read_rounds) = (requests.requests.max(far), requests.read_rounds.max(far));
+    requests.requests = requests.requests.max(far);
+    requests.read_rounds = requests.read_rounds.max(far);
     if let NodeSession::Open(_, next) = &mut requests.session {
         *next = far.max(*next);
     }

@@ -55,7 +55,8 @@ impl ReadingNode {
         match event {
             Event::Write => self.writes = WRITES.min(self.writes + 1),
             Event::Read if self.reads < READS => {
-                (self.reads, self.is_due) = (self.reads + 1, true);
+                self.reads += 1;
+                self.is_due = true;
                 self.waiting.insert(self.reads, self.writes);
                 self.barriers.join(self.reads);
             }

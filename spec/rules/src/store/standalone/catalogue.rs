@@ -6,7 +6,7 @@ use super::requests::{
     call, call_by, change, delete, first_token, get, if_exists, keys, legacy_write, nest, put, put_leased, set_user,
     txn, write,
 };
-use super::search::{Search, USERS};
+use super::search::{Distances, Search, USERS};
 use super::{
     Questions, ages, bulk, capacity, cases, listings, locks, operators, outlier_member, owners, quotas, random,
     released, roles, run_cases, seeded_runs, similar_elements, streams, timers, waiting,
@@ -187,7 +187,7 @@ pub(crate) static SCOPES: &[ListedScope] = &[
         "store-all-pairs",
         "Commands of any two kinds, by any users, act as in a naive store.",
         "no replicas; 5 users, 3 roles, 3 leases; generated commands and pairs of them, up to distance 2",
-        || Search::of(&kinds(), USERS, [2, 2]).run(),
+        || Search::of(&kinds(), USERS, Distances { single: 2, pair: 2 }).run(),
     )),
     larger(scope(
         SingleSteps,
@@ -413,7 +413,7 @@ fn ranges() -> Found {
     let ends = ["", "\0", "a", "b", "b\0", "c"];
     ranges.extend(["", "a", "b"].into_iter().flat_map(|key| ends.map(|end| Range::of(keys(key, end)))));
     let questions = Questions { reads: ranges.into_iter().map(Read::Range).collect(), ..Questions::default() };
-    let wide = Search::of(&[], &[], [2, 0]);
+    let wide = Search::of(&[], &[], Distances { single: 2, pair: 0 });
     Search { starts: vec![vec![], base()], steps, depth: 3, questions, ..wide }.run()
 }
 
@@ -461,7 +461,7 @@ fn transactions() -> Found {
         Questions { reads: all.iter().step_by(5).cloned().map(Read::Txn).collect(), ..Questions::default() };
     let last = all.into_iter().map(|txn| call(Request::Txn(txn))).collect();
     let starts = vec![vec![call(Request::Grant { id: 1, ttl: 5 })]];
-    let wide = Search::of(&["Txn"], &[], [2, 1]);
+    let wide = Search::of(&["Txn"], &[], Distances { single: 2, pair: 1 });
     Search { starts, steps, depth: 2, last, questions, ..wide }.run()
 }
 
@@ -473,7 +473,7 @@ fn versions() -> Found {
     steps.extend([0, 1].map(|keep| Command::Collect { keep }));
     let reads = ["", "a", "b", "c"].map(|key| Read::Get(key.into())).into();
     let questions = Questions { reads, ..Questions::default() };
-    let wide = Search::of(&["Write", "Collect"], &[], [2, 1]);
+    let wide = Search::of(&["Write", "Collect"], &[], Distances { single: 2, pair: 1 });
     Search { starts: vec![vec![], base()], steps, depth: 3, reach: 2, questions, ..wide }.run()
 }
 
@@ -489,7 +489,7 @@ fn history() -> Found {
         Maintenance::Sweep.into(),
     ];
     let questions = Questions { ranges: vec![KeyRange::all(), keys("b", "")], ..Questions::default() };
-    let wide = Search::of(&["Compact", "Trim", "SetHistory"], &[], [2, 2]);
+    let wide = Search::of(&["Compact", "Trim", "SetHistory"], &[], Distances { single: 2, pair: 2 });
     Search { starts: vec![vec![], base()], steps, depth: 4, reach: 3, questions, ..wide }.run()
 }
 
@@ -511,7 +511,7 @@ fn leases() -> Found {
     ];
     let reads = vec![Read::Leases, Read::Lease { id: 1, keys: true }, Read::Lease { id: -1, keys: false }];
     let questions = Questions { reads, ..Questions::default() };
-    let wide = Search::of(&["Grant", "Renew", "Revoke", "Expire", "Write"], &[], [2, 2]);
+    let wide = Search::of(&["Grant", "Renew", "Revoke", "Expire", "Write"], &[], Distances { single: 2, pair: 2 });
     Search { starts: vec![vec![]], steps, depth: 4, reach: 2, questions, ..wide }.run()
 }
 
@@ -544,7 +544,7 @@ fn users() -> Found {
     starts.extend(RELEASED_USERS.map(|record| vec![legacy_write(&[("", record, None)], false)]));
     let callers = vec![Caller::Token("t".into()), Caller::Token("t2".into()), Caller::Certificate("u".into())];
     let questions = Questions { callers, ranges: vec![], reads: vec![Read::Get("a".into())] };
-    let wide = Search::of(&["Users", "FirstToken"], &["root"], [2, 1]);
+    let wide = Search::of(&["Users", "FirstToken"], &["root"], Distances { single: 2, pair: 1 });
     Search { starts, steps, depth: 3, reach: 2, last, questions, ..wide }.run()
 }
 
@@ -562,7 +562,7 @@ fn permissions() -> Found {
     reads.extend([false, true].map(|keys| Read::Lease { id: 1, keys }));
     let steps = vec![lease("ab"), lease("b")];
     let questions = Questions { callers, ranges, reads };
-    let wide = Search::of(&kinds(), &["u"], [2, 0]);
+    let wide = Search::of(&kinds(), &["u"], Distances { single: 2, pair: 0 });
     Search { starts: sets.map(start).into(), steps, depth: 2, reach: 1, questions, ..wide }.run()
 }
 
@@ -584,7 +584,7 @@ fn idempotency() -> Found {
     ];
     let last = vec![keyed("r2", 1, create()), keyed("nobody", 5, Request::Grant { id: 0, ttl: 5 })];
     let questions = Questions { ranges: vec![], ..Questions::default() };
-    let wide = Search::of(&kinds(), &["root"], [1, 1]);
+    let wide = Search::of(&kinds(), &["root"], Distances { single: 1, pair: 1 });
     Search { is_keyed: true, starts: vec![vec![]], steps, depth: 5, last, questions, ..wide }.run()
 }
 
@@ -624,6 +624,6 @@ fn restore() -> Found {
     let lease_ended = vec![begin.clone(), lease, records, super::requests::end_of_restore(), call(Request::Revoke(1))];
     let two_leases = vec![begin.clone(), part(Restore::Leases(vec![(1, 5), (2, 6)]))];
     let starts = vec![vec![], [base(), vec![begin]].concat(), lease_ended, two_leases];
-    let wide = Search::of(&["Restore"], &[], [2, 1]);
+    let wide = Search::of(&["Restore"], &[], Distances { single: 2, pair: 1 });
     Search { starts, steps, depth: 3, reach: 1, last, ..wide }.run()
 }

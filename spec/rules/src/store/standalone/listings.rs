@@ -67,7 +67,7 @@ fn replies() -> Check {
     };
     let Ok(Response::Txn(response)) = &reply.result else { return Err(format!("the write gets {reply:?}")) };
     let refusal = |store: &Mvcc, caller: &Caller, txn: &Txn| {
-        store.expand(caller, (txn, reply.revision), &mut TxnResponse::clone(response)).err()
+        store.expand(caller, txn, reply.revision, &mut TxnResponse::clone(response)).err()
     };
     store.apply(&call_by("r", Request::Txn(Txn::of(vec![put_leased("z", "v", 1)]))));
     same!(refusal(&store, &writer, &asked), None::<Error>, "the refusal once its lease has another's key");

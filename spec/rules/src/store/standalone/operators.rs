@@ -2,7 +2,7 @@
 //! auto-compaction.
 
 use super::requests::{call, get, keys, nest, put, txn};
-use super::search::Search;
+use super::search::{Distances, Search};
 use super::{Case, Check, Found, raised, snapshot};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::{
@@ -20,7 +20,7 @@ const CASES: [Case; 4] = [
 
 pub(super) fn explore() -> Found {
     let steps = [1, 2].map(|member| [AlarmKind::NoSpace, AlarmKind::Corrupt].map(|it| call(alarm(member, it, true))));
-    let wide = Search::of(&["Alarm", "Label", "Declare", "LimitRequests"], &[], [2, 2]);
+    let wide = Search::of(&["Alarm", "Label", "Declare", "LimitRequests"], &[], Distances { single: 2, pair: 2 });
     Search { starts: vec![vec![]], steps: steps.concat(), depth: 2, reach: 4, ..wide }.run_after(&CASES)
 }
 

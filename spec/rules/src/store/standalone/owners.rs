@@ -4,7 +4,7 @@ use super::capacity::answers;
 use super::requests::{
     call, call_by, change, delete, first_token, if_exists, nest, put, put_leased, set_user, txn, write,
 };
-use super::search::Search;
+use super::search::{Distances, Search};
 use super::{Case, Check, Commands, Found, Questions, Step, raised, snapshot};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::limits::LEASES_MAX;
@@ -123,7 +123,7 @@ pub(super) fn as_specified(level: u32) -> Found {
     let then = |more: &[Command]| [&before[..], &users(), more].concat();
     let starts = vec![then(&uses()[..1]), then(&implicit[..1]), then(&implicit[..2]), then(&implicit[..3])];
     let questions = Questions { ranges: vec![], ..Questions::default() };
-    let distances = if level < 3 { [1, 0] } else { [2, 1] };
+    let distances = if level < 3 { Distances { single: 1, pair: 0 } } else { Distances { single: 2, pair: 1 } };
     let wide = Search::of(&["Grant", "Renew", "Revoke", "Write", "Txn", "Restore"], &["bob", "alice"], distances);
     let last = [LEASE, chosen].map(|id| call_by("bob", Request::Revoke(id))).into();
     Search { level: Some(level), starts, steps, depth: 3, reach: 1, last, questions, ..wide }.run()

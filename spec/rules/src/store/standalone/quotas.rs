@@ -228,7 +228,7 @@ fn abridged_replies() -> Check {
     same!(returned(&mut store, &command)?.result, Ok(branch), "the reply to its repetition");
     let expand = |store: &Mvcc, txn: &Txn| {
         let mut response = response.clone();
-        let listings = store.expand(&Caller::Anonymous, (txn, reply.revision), &mut response)?;
+        let listings = store.expand(&Caller::Anonymous, txn, reply.revision, &mut response)?;
         Ok(Response::Txn(filled(response, &mut listings.into_iter(), 1)).size())
     };
     let wanted = 24 + 4 * 80 + records.iter().chain([&records[3]]).map(|it| it.size()).sum::<usize>();
@@ -247,7 +247,7 @@ fn abridged_replies() -> Check {
     let mut guarded = store.clone();
     guarded.apply(&first_token("one", true));
     let is_shown = |token: &str| {
-        guarded.expand(&Caller::Token(token.into()), (&large, reply.revision), &mut response.clone()).is_ok()
+        guarded.expand(&Caller::Token(token.into()), &large, reply.revision, &mut response.clone()).is_ok()
     };
     same!(["r", "stranger"].map(is_shown), [true, false], "who is shown the records once there are users");
     store.apply(&call(Request::Compact(reply.revision + 1)));
@@ -333,7 +333,8 @@ impl Timeline {
             let by_size =
                 bytes > most && is_older(revision, grace_ms) && (is_short || revision < self.store.revision());
             if by_size || limit == RETAIN_BY_AGE && left > HISTORY_BYTES && is_older(revision + 1, 300_000) {
-                (wanted, bytes) = (Some(Maintenance::Trim(revision)), left);
+                wanted = Some(Maintenance::Trim(revision));
+                bytes = left;
             }
         }
         let found = trimmed(self.retention.due(self.now_ms, &self.store, quota, is_short));
@@ -425,7 +426,7 @@ fn visits() -> Check {
         let found = match reply.result.clone() {
             Ok(Response::Txn(response)) => (false, counts(&response)),
             Ok(Response::Abridged(mut response)) => {
-                let expanded = store.expand(&Caller::Anonymous, (&asked, reply.revision), &mut response);
+                let expanded = store.expand(&Caller::Anonymous, &asked, reply.revision, &mut response);
                 expanded.map(|_| (true, counts(&response))).map_err(|error| error.to_string())?
             }
             other => return Err(format!("a write that reads many keys gets {other:?}")),

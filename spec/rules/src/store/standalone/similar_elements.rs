@@ -5,7 +5,7 @@ use super::requests::{
     call, call_by, change, delete, first_token, get, if_exists, keys, legacy_write, nest, put, put_leased, set_user,
     txn, write,
 };
-use super::search::Search;
+use super::search::{Distances, Search};
 use super::{Found, Questions};
 use crate::scopes::sequences::lists;
 use paxos_model::mvcc::{
@@ -48,7 +48,7 @@ pub(super) fn compares(is_short: bool) -> Found {
     }
     let questions = Questions { reads, ..Questions::default() };
     let steps = KEYS.map(|key| txn([put(key, "x")])).into();
-    let wide = Search::of(&["Txn"], &[], [1, 0]);
+    let wide = Search::of(&["Txn"], &[], Distances { single: 1, pair: 0 });
     Search { starts: vec![vec![]], steps, depth: 3, last, is_short, questions, ..wide }.run()
 }
 
@@ -77,7 +77,7 @@ pub(super) fn leases(is_short: bool) -> Found {
     let reads = LEASES.map(|id| Read::Lease { id, keys: true }).into();
     let start = [vec![jump_to(SERIAL as i64), super::requests::end_of_restore()], leased(KEYS)].concat();
     let questions = Questions { reads, ..Questions::default() };
-    let wide = Search::of(&["Grant", "Renew", "Revoke", "Expire"], &[], [2, 0]);
+    let wide = Search::of(&["Grant", "Renew", "Revoke", "Expire"], &[], Distances { single: 2, pair: 0 });
     Search { starts: vec![start], steps, depth: 3, reach: 1, last, is_short, questions, ..wide }.run()
 }
 
@@ -106,7 +106,7 @@ pub(super) fn ranges() -> Found {
     let user = Caller::Token("t".into());
     let last = requests.map(|request| Call { attempt: 1 << 32, ..Call::new(user.clone(), request) }.into()).collect();
     let questions = Questions { callers: vec![user], ranges: ranges.map(|(key, end)| keys(key, end)).into(), reads };
-    let wide = Search::of(&["Txn", "Renew"], &["u"], [1, 0]);
+    let wide = Search::of(&["Txn", "Renew"], &["u"], Distances { single: 1, pair: 0 });
     Search { starts, last, questions, ..wide }.run()
 }
 
@@ -148,7 +148,7 @@ pub(super) fn users() -> Found {
     let script = [legacy_write(&[("", record, Some((1 << 32) - 3))], false), first_token("one", true)];
     let starts = [0, NAMES.len()].map(|count| [&script, &NAMES.map(set)[..count]].concat());
     let questions = Questions { callers: callers.collect(), ranges: vec![], reads };
-    let wide = Search::of(&["Users"], &["root"], [1, 0]);
+    let wide = Search::of(&["Users"], &["root"], Distances { single: 1, pair: 0 });
     Search { starts: starts.into(), steps, depth: 2, last, questions, ..wide }.run()
 }
 
@@ -167,6 +167,6 @@ pub(super) fn unswept() -> Found {
         Maintenance::Sweep.into(),
     ];
     let starts = [1 << 31, 1 << 32].map(|revision: i64| [&history[..], &[jump_to(revision - 2)]].concat());
-    let wide = Search::of(&["Compact", "Trim", "Txn"], &[], [1, 0]);
+    let wide = Search::of(&["Compact", "Trim", "Txn"], &[], Distances { single: 1, pair: 0 });
     Search { starts: starts.into(), steps, depth: 3, reach: 1, ..wide }.run()
 }

@@ -7,20 +7,22 @@ use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::limits::REQUEST_BYTES_MAX;
 use paxos_model::mvcc::{Call, Command, FirstToken, KeyRange, Maintenance, Reply, Response, WithLease, Write};
 
-fn admin() -> Caller {
+fn admin_caller() -> Caller {
     Caller::Token("hash".into())
 }
 
 fn call(store: &mut Mvcc, request: Request) -> Response {
-    let Reply::Returned(returned) = store.apply(&Call::new(admin(), request).into()) else { panic!("a call returns") };
+    let Reply::Returned(returned) = store.apply(&Call::new(admin_caller(), request).into()) else {
+        panic!("a call returns")
+    };
     returned.result.clone().expect("the request is valid and allowed")
 }
 
-fn write(key: &[u8], value: &[u8], lease: WithLease) -> Request {
+fn write_request(key: &[u8], value: &[u8], lease: WithLease) -> Request {
     Request::Write(Write { key: key.into(), value: value.into(), lease, ..Write::default() })
 }
 
-fn raised(base: Kv) -> Mvcc {
+fn store_at_level_2(base: Kv) -> Mvcc {
     let mut store = Mvcc::from(base);
     store.raise_level(2);
     store
@@ -34,18 +36,19 @@ fn add_admin(store: &mut Mvcc, enforce: bool) {
     store.apply(&Maintenance::FirstToken(token).into());
 }
 
-/// Returns a store with a lease, binary data, and keys from before the raise to level 2 that are
-/// then kept, changed, deleted or recreated.
-fn store() -> Mvcc {
+/// Returns a store with a lease, binary data, and keys that were written before the upgrade to
+/// feature level 2. After the upgrade, one of these keys is left alone, one is changed, one is
+/// deleted, and one is recreated.
+fn sample_store() -> Mvcc {
     let mut base = Kv::default();
     let put = |(key, val): (&str, &str)| kv::Put { key: key.into(), val: val.into(), ver: Some(3) };
     let puts = [("back", ""), ("changes", "1"), ("goes", "1"), ("gone", ""), ("stays", "1")].map(put).into();
     base.apply(&kv::Command::Write { puts, atomic: false });
-    let mut store = raised(base);
+    let mut store = store_at_level_2(base);
     call(&mut store, Request::Grant { id: -7, ttl: 60 });
-    call(&mut store, write(b"leased", b"1", WithLease::Existing(-7)));
+    call(&mut store, write_request(b"leased", b"1", WithLease::Existing(-7)));
     for (key, value) in [(&b"back"[..], &b"2"[..]), (b"changes", b"\xff"), (b"goes", b""), (b"\0", b"2")] {
-        call(&mut store, write(key, value, WithLease::None));
+        call(&mut store, write_request(key, value, WithLease::None));
     }
     store
 }
@@ -80,9 +83,9 @@ fn restore(store: &mut Mvcc, bytes: &[u8]) {
 
 #[test]
 fn a_backup_has_the_documented_lines() {
-    let mut store = store();
+    let mut store = sample_store();
     add_admin(&mut store, true);
-    let text = String::from_utf8(backup(&store, &admin())).unwrap();
+    let text = String::from_utf8(backup(&store, &admin_caller())).unwrap();
     let expected = r#"{"format":2,"cluster":"c","slot":9,"floor":0}
 {"revision":6,"settings":{"window":8},"users":"enforced"}
 {"user":"admin","rights":["admin"],"token_hashes":["hash"]}
@@ -104,15 +107,15 @@ fn a_backup_has_the_documented_lines() {
 
 #[test]
 fn only_an_administrator_gets_the_users() {
-    let mut store = store();
+    let mut store = sample_store();
     let users = |store: &Mvcc, caller: &Caller| {
         let (state, lines) = read(&backup(store, caller)).unwrap();
         (state.unwrap().users, lines.iter().filter(|line| matches!(line, Line::User(_))).count())
     };
-    assert_eq!(users(&store, &admin()), (Users::None, 0));
+    assert_eq!(users(&store, &admin_caller()), (Users::None, 0));
     for (enforce, expected) in [(false, Users::Prepared), (true, Users::Enforced)] {
         add_admin(&mut store, enforce);
-        assert_eq!(users(&store, &admin()), (expected, 1));
+        assert_eq!(users(&store, &admin_caller()), (expected, 1));
         for other in [Caller::Anonymous, Caller::Node, Caller::Token("other".into())] {
             assert_eq!(users(&store, &other), (Users::LeftOut, 0));
         }
@@ -121,13 +124,13 @@ fn only_an_administrator_gets_the_users() {
 
 #[test]
 fn the_largest_values_survive_a_backup_and_restore() {
-    let mut store = store();
-    let longest = REQUEST_BYTES_MAX - write(b"k", b"", WithLease::None).size();
-    call(&mut store, write(b"k", &vec![1; longest], WithLease::None));
-    call(&mut store, write(b"l", &vec![b'"'; longest], WithLease::None));
-    let bytes = backup(&store, &admin());
+    let mut store = sample_store();
+    let longest = REQUEST_BYTES_MAX - write_request(b"k", b"", WithLease::None).size();
+    call(&mut store, write_request(b"k", &vec![1; longest], WithLease::None));
+    call(&mut store, write_request(b"l", &vec![b'"'; longest], WithLease::None));
+    let bytes = backup(&store, &admin_caller());
     assert!(bytes.split(|byte| *byte == b'\n').all(|line| line.len() < LINE_MAX / 2));
-    let mut again = raised(Kv::default());
+    let mut again = store_at_level_2(Kv::default());
     restore(&mut again, &bytes);
     assert!(records(&again) == records(&store) && again.revision() > store.revision());
     assert_eq!(again.keys_of(-7), ["leased".into()]);
@@ -135,8 +138,8 @@ fn the_largest_values_survive_a_backup_and_restore() {
 
 #[test]
 fn repeating_a_restore_after_a_lease_has_ended_changes_no_key() {
-    let bytes = backup(&store(), &admin());
-    let mut again = raised(Kv::default());
+    let bytes = backup(&sample_store(), &admin_caller());
+    let mut again = store_at_level_2(Kv::default());
     restore(&mut again, &bytes);
     call(&mut again, Request::Revoke(-7));
     let before = records(&again);
@@ -146,7 +149,7 @@ fn repeating_a_restore_after_a_lease_has_ended_changes_no_key() {
 
 #[test]
 fn a_deleted_key_that_was_collected_is_in_no_backup() {
-    let mut store = store();
+    let mut store = sample_store();
     store.apply(&Command::Collect { keep: 0 });
     assert!(records(&store).len() == 5 && records(&store).iter().all(Record::exists));
 }
@@ -158,10 +161,10 @@ fn format_1_refuses_keys_that_it_cannot_represent() {
     let long_key = [b'k'; 512];
     let long_value = vec![b'v'; (1 << 20) + 1];
     for (key, value) in [(&b"\xff"[..], &b"v"[..]), (b"k", b"\xff"), (&long_key, b"v"), (b"k", &long_value)] {
-        let mut store = raised(Kv::default());
-        call(&mut store, write(key, value, WithLease::None));
+        let mut store = store_at_level_2(Kv::default());
+        call(&mut store, write_request(key, value, WithLease::None));
         assert!(format_1(&store).is_err());
-        call(&mut store, write(key, b"", WithLease::None));
+        call(&mut store, write_request(key, b"", WithLease::None));
         let bytes: Vec<u8> = format_1(&store).expect("a deleted key stops no backup");
         assert_eq!(read(&bytes).unwrap().1.len(), usize::from(key == b"k"));
     }
@@ -169,9 +172,9 @@ fn format_1_refuses_keys_that_it_cannot_represent() {
 
 #[test]
 fn a_backup_that_is_truncated_or_altered_anywhere_is_refused() {
-    let mut store = store();
+    let mut store = sample_store();
     add_admin(&mut store, true);
-    let bytes = backup(&store, &admin());
+    let bytes = backup(&store, &admin_caller());
     for at in 0..bytes.len() - 1 {
         let mut altered = bytes.clone();
         altered[at] ^= 1 << (at % 8);
@@ -185,7 +188,7 @@ fn a_backup_that_is_truncated_or_altered_anywhere_is_refused() {
     // not hide them.
     for (good, bad) in [("{\"lease\":-7", "{\"lease\":7"), ("\"revision\":6", "\"revision\":5"), (",\"version\":2", "")]
     {
-        assert!(read(text.replace(good, bad).as_bytes()).unwrap_err().contains("no store can hold"), "{bad}");
+        assert!(read(text.replace(good, bad).as_bytes()).unwrap_err().contains("an invalid key or lease"), "{bad}");
     }
     assert!(read(text.replace("\"format\":2", "\"format\":4").as_bytes()).unwrap_err().contains("format 4"));
 }

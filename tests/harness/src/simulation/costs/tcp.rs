@@ -126,14 +126,17 @@ impl<T> Tcp<T> {
         let round_trip = self.path.round_trip;
         while self.unsent > 0 && self.in_flight < self.window {
             let bytes = self.unsent.min((self.window / PACKET_BYTES / 4).clamp(1, 44) * PACKET_BYTES);
-            (self.unsent, self.in_flight) = (self.unsent - bytes, self.in_flight + bytes);
+            self.unsent -= bytes;
+            self.in_flight += bytes;
             let arrival = self.transmit(bytes, now);
             let is_lost = self.loses(bytes.div_ceil(PACKET_BYTES), now);
             // Later packets reveal the first loss. Further ones take a timeout that doubles.
             let mut delay = if is_lost { round_trip * 5 / 4 } else { 0 };
             let mut timeout = 200 * MS + round_trip;
             while is_lost && self.loses(1, now + delay) {
-                (delay, timeout, self.window) = (delay + timeout, 2 * timeout, 2 * PACKET_BYTES);
+                delay += timeout;
+                timeout *= 2;
+                self.window = 2 * PACKET_BYTES;
             }
             let stall_max = 3 * SECOND + 10 * round_trip;
             if delay > stall_max {
@@ -167,7 +170,8 @@ impl<T> Tcp<T> {
             self.acks.pop_front();
             if is_lost && at >= self.recovers_until && lost_per_mille > 0 && self.window > 2 * PACKET_BYTES {
                 self.window = (self.window * 7 / 10).max(2 * PACKET_BYTES);
-                (self.threshold, self.recovers_until) = (self.window, at + round_trip);
+                self.threshold = self.window;
+                self.recovers_until = at + round_trip;
             } else if 2 * self.in_flight >= self.window {
                 self.window += if self.window < self.threshold { bytes } else { bytes * self.growth(at) / self.window };
                 self.window =

@@ -111,8 +111,8 @@ impl<'a> World<'a> {
                 self.handle_event(event);
             }
             let is_due = |(_, link): &(_, &Link)| link.tcp.next_event().is_some_and(|at| at <= self.now);
-            for pair in self.links.iter().filter(is_due).map(|(pair, _)| *pair).collect::<Vec<_>>() {
-                self.advance(pair);
+            for (src, dst) in self.links.iter().filter(is_due).map(|(pair, _)| *pair).collect::<Vec<_>>() {
+                self.advance(src, dst);
             }
             (0..self.stores.len()).for_each(|node| self.iterate(node));
             let of_links = self.links.values().filter_map(|link| link.tcp.next_event());
@@ -124,8 +124,8 @@ impl<'a> World<'a> {
         self.observed
     }
 
-    fn link(&mut self, pair: (usize, usize)) -> &mut Link {
-        self.links.get_mut(&pair).expect("all nodes are linked")
+    fn link(&mut self, src: usize, dst: usize) -> &mut Link {
+        self.links.get_mut(&(src, dst)).expect("all nodes are linked")
     }
 
     fn handle_event(&mut self, event: Event) {
@@ -140,16 +140,18 @@ impl<'a> World<'a> {
             Event::Stop(node) => {
                 self.processes[node] = None;
                 let others = (0..nodes).filter(|other| *other != node);
-                others.flat_map(|other| [(node, other), (other, node)]).for_each(|pair| self.disconnect(pair));
+                others
+                    .flat_map(|other| [(node, other), (other, node)])
+                    .for_each(|(src, dst)| self.disconnect(src, dst));
             }
             Event::Dial(src, dst) => match (&self.processes[src], &self.processes[dst]) {
                 (Some(process), Some(_)) if !self.links[&(src, dst)].tcp.is_out(now) => {
                     process.wire.links.connected(dst.into(), true);
-                    self.link((src, dst)).is_connected = true;
+                    self.link(src, dst).is_connected = true;
                 }
                 _ => self.after(SECOND + 3 * plan.path(src, dst).round_trip, event),
             },
-            Event::Datagram(src, dst, piece) => self.deliver((src, dst), piece),
+            Event::Datagram(src, dst, piece) => self.deliver(src, dst, piece),
             Event::Write | Event::Urgent if now >= plan.end() => {}
             Event::Write => {
                 let node = plan.origin.unwrap_or_else(|| self.random.below(nodes as u64) as usize);
@@ -202,8 +204,8 @@ impl<'a> World<'a> {
                 self.after(duration, Event::Start(victim));
             }
             Fault::Partition { to_leader, from_leader } => {
-                self.link((follower, leader)).tcp.outages.extend(to_leader.then(|| faulty.clone()));
-                self.link((leader, follower)).tcp.outages.extend(from_leader.then_some(faulty));
+                self.link(follower, leader).tcp.outages.extend(to_leader.then(|| faulty.clone()));
+                self.link(leader, follower).tcp.outages.extend(from_leader.then_some(faulty));
             }
             Fault::LeaderDiskHangs => self.observed.victim = Some(leader),
             Fault::Overload => {}
@@ -251,26 +253,26 @@ impl<'a> World<'a> {
         }
     }
 
-    fn disconnect(&mut self, (src, dst): (usize, usize)) {
-        self.link((src, dst)).tcp.reset();
-        if !std::mem::take(&mut self.link((src, dst)).is_connected) {
+    fn disconnect(&mut self, src: usize, dst: usize) {
+        self.link(src, dst).tcp.reset();
+        if !std::mem::take(&mut self.link(src, dst).is_connected) {
             return;
         }
         self.processes[src].iter().for_each(|process| process.wire.links.disconnected(dst.into()));
         self.after(20 * MS + 3 * self.plan.path(src, dst).round_trip, Event::Dial(src, dst));
     }
 
-    fn advance(&mut self, pair: (usize, usize)) {
+    fn advance(&mut self, src: usize, dst: usize) {
         let now = self.now;
-        if self.link(pair).tcp.breaks_at.is_some_and(|at| at <= now) {
-            self.disconnect(pair);
+        if self.link(src, dst).tcp.breaks_at.is_some_and(|at| at <= now) {
+            self.disconnect(src, dst);
         }
-        self.link(pair).tcp.advance(now).into_iter().for_each(|piece| self.deliver(pair, piece));
+        self.link(src, dst).tcp.advance(now).into_iter().for_each(|piece| self.deliver(src, dst, piece));
     }
 
-    fn deliver(&mut self, (src, dst): (usize, usize), piece: FrameFragment<Frame>) {
+    fn deliver(&mut self, src: usize, dst: usize, piece: FrameFragment<Frame>) {
         let (Some(process), now) = (&mut self.processes[dst], instant(self.now)) else { return };
-        process.wire.links.arrived(src.into(), (piece.bytes, piece.length), Duration::from_micros(piece.waited), now);
+        process.wire.links.arrived(src.into(), piece.bytes, piece.length, Duration::from_micros(piece.waited), now);
         match piece.frame {
             Some(Frame::Probe(body)) => assert!(process.wire.links.take_probe(src.into(), &body, now)),
             Some(Frame::Message(envelope)) => {
@@ -289,20 +291,20 @@ impl<'a> World<'a> {
         let synced = now + self.random.within(plan.syncs[src] * 4 / 5..plan.syncs[src]);
         process.iterate(now, if hangs { synced.max(plan.faulty.end) } else { synced });
         let wire = process.wire.clone();
-        for (dst, bytes, frame) in wire.take() {
-            let pair = (src, dst.into());
+        for (receiver, bytes, frame) in wire.take() {
+            let dst = usize::from(receiver);
             let length = codec::HEADER + bytes;
-            if !self.link(pair).is_connected {
+            if !self.link(src, dst).is_connected {
                 continue;
             }
             let message = if let Frame::Message(envelope) = &frame { Some(&envelope.0) } else { None };
             self.observed.sent(message, length as u64, now);
             let fits = message.map(|it| bytes <= udp::BODY_MAX && !matches!(it, Message::Promise { .. }));
-            if !plan.uses_udp || !fits.is_some_and(|fits| wire.links.should_send_as_datagram(dst, fits)) {
-                self.link(pair).tcp.write(length, frame, now);
-            } else if let Some(at) = self.link(pair).tcp.datagram(length, now) {
+            if !plan.uses_udp || !fits.is_some_and(|fits| wire.links.should_send_as_datagram(receiver, fits)) {
+                self.link(src, dst).tcp.write(length, frame, now);
+            } else if let Some(at) = self.link(src, dst).tcp.datagram(length, now) {
                 let piece = FrameFragment { bytes, length: bytes, waited: 0, frame: Some(frame) };
-                self.after(at - now, Event::Datagram(src, pair.1, piece));
+                self.after(at - now, Event::Datagram(src, dst, piece));
             }
         }
     }

@@ -22,14 +22,14 @@ fn each_request_is_answered_once_and_the_counts_return_to_zero() {
     assert_eq!(clients.next_due(), Some(now + SECOND));
     clients.end_overdue(now + SECOND);
     assert_eq!(first_answer.try_recv(), Ok(ClientAnswer::Outcome(Outcome::Refused(Refusal::Deadline))));
-    assert_eq!(clients.admit(first, now), None, "its client was told that it is not done");
+    assert_eq!(clients.admit(first, now), None, "a request that was refused must not be executed");
     clients.end_overdue(now + 2 * SECOND);
     assert!(second_answer.try_recv().is_err(), "the replica has a little longer to answer");
     clients.end_overdue(now + 2 * SECOND + REPLICA_GRACE_TIME);
     assert_eq!(second_answer.try_recv(), Ok(ClientAnswer::Interrupted));
     clients.answer(second, ClientAnswer::Full);
     clients.interrupt_admitted();
-    assert!(third_answer.try_recv().is_err(), "it was not admitted");
+    assert!(third_answer.try_recv().is_err(), "a request that is still queued is not interrupted");
     clients.close();
     assert_eq!(third_answer.try_recv(), Ok(ClientAnswer::Interrupted));
     assert_eq!(clients.admit(third, now), None);
@@ -52,9 +52,9 @@ fn a_write_waits_for_half_its_time_and_less_under_overload() {
     };
     assert!(is_admitted(Some(now), 3, true) && is_admitted(Some(now), 0, false) && is_admitted(None, 7, true));
     assert!(!is_admitted(Some(now), 1, false));
-    assert!((0..OVERLOAD_REFUSALS).all(|_| !is_admitted(Some(now), 4, true)));
+    assert!((0..OVERLOAD_REFUSALS_MIN).all(|_| !is_admitted(Some(now), 4, true)));
     assert!(!is_admitted(Some(now), 3, true));
-    assert!((0..OVERLOAD_REFUSALS).all(|_| is_admitted(Some(now), 1, true)) && is_admitted(Some(now), 3, true));
+    assert!((0..OVERLOAD_REFUSALS_MIN).all(|_| is_admitted(Some(now), 1, true)) && is_admitted(Some(now), 3, true));
 }
 
 #[test]
@@ -127,7 +127,7 @@ fn waiting_requests_are_bounded_in_bytes() {
         .expect("a single request may be larger than the limit");
     assert_eq!(clients.insert(Waiter::FixedDeadline, at, Some(at), 1).err(), Some(Overloaded));
     assert!(clients.admits(|_| true));
-    clients.admit(large, Instant::now()).expect("there is time");
+    clients.admit(large, Instant::now()).expect("the deadline has not passed");
     assert!(!clients.admits(|_| true));
     let (small, _answer) = clients.insert(Waiter::FixedDeadline, at, Some(at), 1).expect("there is space in the queue");
     // `small` times out while admission is paused. So it stays in the loop's queue, and its

@@ -277,7 +277,8 @@ fn votes(known: &Protocol<Value>) -> Vec<ClauseFacts> {
     });
     let shows = |(known, proposal): (Protocol<Value>, Proposal)| {
         let vote = given(Topic::Safety, Facts { known, claimed: collect([proposal]), ..Facts::default() });
-        claims(proposal).into_iter().chain([ClauseFacts { of: value_of(proposal), ..vote }])
+        let (_, slot, value) = proposal;
+        claims(proposal).into_iter().chain([ClauseFacts { of: value_digest(slot, value), ..vote }])
     };
     accepted.chain(reported).flat_map(shows).collect()
 }
@@ -286,10 +287,11 @@ fn votes(known: &Protocol<Value>) -> Vec<ClauseFacts> {
 fn claims(proposal: Proposal) -> [ClauseFacts; 2] {
     let facts = Facts { claimed: collect([proposal]), ..Facts::default() };
     let claims = [asked(Topic::Safety, facts.clone()), given(Topic::Ballots, facts)];
-    claims.map(|claim| ClauseFacts { of: value_of(proposal), ..claim })
+    let (_, slot, value) = proposal;
+    claims.map(|claim| ClauseFacts { of: value_digest(slot, value), ..claim })
 }
 
-fn value_of((_, slot, value): Proposal) -> Option<u64> {
+fn value_digest(slot: Slot, value: Value) -> Option<u64> {
     Some(digest(&(slot, value)))
 }
 

@@ -97,16 +97,13 @@ impl<S: Judged> Reads<'_, S> {
             && read.number <= gateway.read_rounds
     }
 
-    /// Whether the leader has been asked for this read.
-    fn was_asked(&self, (src, read): &(Id, ReadId)) -> bool {
+    /// Whether the leader has been asked for `read` by the node `src`.
+    fn was_asked(&self, src: Id, read: &ReadId) -> bool {
         let known = |led: &Leader<S::Command>| {
-            led.reads
-                .iter()
-                .chain(led.rounds.values().flat_map(|(_, reads)| reads))
-                .any(|other| *other == (*src, *read))
+            led.reads.iter().chain(led.rounds.values().flat_map(|(_, reads)| reads)).any(|other| *other == (src, *read))
         };
-        let arrives_now = matches!(self.delivered, Some((sender, Message::ReadIndex { read: other, .. })) if (sender, other) == (*src, read));
-        self.led.is_some_and(known) || arrives_now || *src == self.seen.node && self.is_own(read)
+        let arrives_now = matches!(self.delivered, Some((sender, Message::ReadIndex { read: other, .. })) if (sender, other) == (src, read));
+        self.led.is_some_and(known) || arrives_now || src == self.seen.node && self.is_own(read)
     }
 
     /// Checks rule 1 of the module documentation: a read-index request must cover only reads that
@@ -164,19 +161,21 @@ impl<S: Judged> Reads<'_, S> {
         // of earlier ballots again.
         let before = led.map_or(0, |led| led.round);
         let next = led.map_or(leads.next, |led| led.next);
-        let is_valid_round = |round: u64, slot: Slot, reads: &[(Id, ReadId)]| match led
-            .and_then(|led| led.rounds.get(&round))
-        {
-            Some((begun_at, asked)) => slot == *begun_at && reads == asked.as_slice(),
-            None => {
-                before < round && round <= leads.round && slot >= next && reads.iter().all(|read| self.was_asked(read))
-            }
-        };
+        let is_valid_round =
+            |round: u64, slot: Slot, reads: &[(Id, ReadId)]| match led.and_then(|led| led.rounds.get(&round)) {
+                Some((begun_at, asked)) => slot == *begun_at && reads == asked.as_slice(),
+                None => {
+                    before < round
+                        && round <= leads.round
+                        && slot >= next
+                        && reads.iter().all(|(src, read)| self.was_asked(*src, read))
+                }
+            };
         match leads.rounds.iter().find(|(round, (slot, reads))| !is_valid_round(**round, *slot, reads)) {
             Some((round, (slot, _))) => {
                 Err(format!("has a read round {round} from slot {slot}, but did not begin it so"))
             }
-            None if !leads.reads.iter().all(|read| self.was_asked(read)) => {
+            None if !leads.reads.iter().all(|(src, read)| self.was_asked(*src, read)) => {
                 Err("queues a read that nobody asked for".into())
             }
             None if leads.round < before => Err(format!("goes back to read round {}", leads.round)),
@@ -247,8 +246,7 @@ impl<S: Judged> Reads<'_, S> {
             }
             if let Message::ReadSlot { read, slot } = message {
                 let relays = self.delivered.is_some_and(|(_, delivered)| delivered == message);
-                let at_once =
-                    self.is_alone(*slot) && self.was_asked(&(*dst, *read)) || self.is_vouched_for(*read, *slot);
+                let at_once = self.is_alone(*slot) && self.was_asked(*dst, read) || self.is_vouched_for(*read, *slot);
                 if !relays && !at_once && !self.confirmed(*dst, |other| other == read).contains(slot) {
                     return Err(format!(
                         "lets node {} serve {} from slot {slot} on, but no quorum confirmed that",

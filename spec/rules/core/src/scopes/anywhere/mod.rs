@@ -263,10 +263,12 @@ impl Space for AllSteps {
     fn take(&self, _: &Selection, to: &Selection, _: &mut Findings) -> Check<Next<Selection>> {
         let (Selection::State(part, state) | Selection::Input(part, state, _)) = *to else { return Ok(Next::To(*to)) };
         let Part { closed: closed @ Closed { replica, node, .. }, states, inputs } = &self.parts[part];
-        let local = (&states[state].0, &states[state].1);
+        let (state, stored) = &states[state];
         Ok(match *to {
-            Selection::Input(.., input) if take(replica, closed, *node, local, &inputs[input])? => Next::End,
-            Selection::State(..) if is_allowed(replica.configurations.at(0), &resting(*node, local, &AT_REST)) => {
+            Selection::Input(.., input) if take(replica, closed, *node, state, stored, &inputs[input])? => Next::End,
+            Selection::State(..)
+                if is_allowed(replica.configurations.at(0), &resting(*node, state, stored, &AT_REST)) =>
+            {
                 Next::To(*to)
             }
             _ => Next::Skipped,
@@ -325,7 +327,8 @@ pub const AT_REST: Input<Msg, Timer> = Input::Timeout(Timer::Flush);
 #[doc(hidden)]
 pub fn resting<'a>(
     node: Id,
-    (state, stored): (&'a State<Audit>, &'a Option<Stored>),
+    state: &'a State<Audit>,
+    stored: &'a Option<Stored>,
     input: &'a Input<Msg, Timer>,
 ) -> Seen<'a> {
     Seen { node, input, before: state, stored_before: stored, after: state, stored_after: stored, sends: &[] }
@@ -339,11 +342,12 @@ pub fn take(
     replica: &Replica<Audit>,
     closed: &Closed,
     node: Id,
-    (state, stored): (&State<Audit>, &Option<Stored>),
+    state: &State<Audit>,
+    stored: &Option<Stored>,
     input: &Input<Msg, Timer>,
 ) -> Result<bool, String> {
     let configuration = replica.configurations.at(0);
-    let offered = resting(node, (state, stored), input);
+    let offered = resting(node, state, stored, input);
     let run = || trace::step(replica, node, Some(state), stored, input);
     let Ok(step) = catch_unwind(AssertUnwindSafe(run)) else {
         return if is_allowed(configuration, &offered) { Err("it panics".into()) } else { Ok(false) };
@@ -363,7 +367,7 @@ pub fn take(
     let broken = refines::broken_from(configuration, &domain, known, &seen).or_else(|| breaks_promises(&seen));
     // An unchanged state needs no check: the invariant allowed it before the step.
     let new = is_other.then(|| salted(0, &(after, &stored_now))).filter(|hash| !closed.passed.contains(hash));
-    let rests = || is_allowed(configuration, &resting(node, (after, &stored_now), &AT_REST));
+    let rests = || is_allowed(configuration, &resting(node, after, &stored_now, &AT_REST));
     let broken = broken
         .or_else(|| (new.is_some() && !rests()).then(|| "the invariant does not allow what is after it".into()))
         .or_else(|| new.and_then(|_| closed.leaves_out(after, &stored_or_empty(&stored_now))))

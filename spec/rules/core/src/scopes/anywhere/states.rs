@@ -81,9 +81,16 @@ fn sets() -> impl Iterator<Item = BTreeSet<Id>> {
     (0u32..1 << NODES).map(members)
 }
 
+/// The two copies of a replica's durable state.
+struct DurableCopies {
+    stored: Durable<Audit>,
+    /// This copy may have more decisions than the stored one, since decisions are saved lazily.
+    memory: Durable<Audit>,
+}
+
 /// Enumerates the pairs of durable state on disk and durable state in memory that a replica may
-/// have. The copy in memory may have more decisions, since decisions are saved lazily.
-fn durables(bounds: &Bounds) -> Vec<(Durable<Audit>, Durable<Audit>)> {
+/// have.
+fn durables(bounds: &Bounds) -> Vec<DurableCopies> {
     let mut all = Vec::new();
     let first = bounds.first;
     let promises = [Ballot::default()].into_iter().chain(bounds.ballots.iter().copied());
@@ -96,16 +103,17 @@ fn durables(bounds: &Bounds) -> Vec<(Durable<Audit>, Durable<Audit>)> {
             stored.accepted.insert(first, *ballot);
             stored.log.insert(first, entry.clone());
         }
-        all.push((stored.clone(), stored.clone()));
+        all.push(DurableCopies { stored: stored.clone(), memory: stored.clone() });
         for entry in bounds.values.clone() {
             let mut memory = stored.clone();
             memory.accepted.clear();
             memory.log.insert(first, entry);
             memory.decided = first + 1;
-            all.push((stored.clone(), memory));
+            all.push(DurableCopies { stored: stored.clone(), memory });
         }
         // The slot is decided in memory, and already truncated there.
-        all.push((stored.clone(), Durable { promised, promised_at, ..bounds.truncated(first + 1) }));
+        let memory = Durable { promised, promised_at, ..bounds.truncated(first + 1) };
+        all.push(DurableCopies { stored: stored.clone(), memory });
         if vote.is_some() {
             continue;
         }
@@ -117,12 +125,12 @@ fn durables(bounds: &Bounds) -> Vec<(Durable<Audit>, Durable<Audit>)> {
             // The replica made its promise before the slot was decided, or afterwards.
             for promised_at in promised_at..=first + 1 {
                 let decided = Durable { promised_at, ..decided.clone() };
-                all.push((decided.clone(), decided));
+                all.push(DurableCopies { stored: decided.clone(), memory: decided });
             }
         }
     }
     // All of these again, with a vote in the next slot.
-    let next = all.iter().flat_map(|(stored, memory)| {
+    let next = all.iter().flat_map(|DurableCopies { stored, memory }| {
         let votes = bounds.votes(|ballot| bounds.votes > 1 && *ballot <= stored.promised).into_iter().flatten();
         votes.map(move |(ballot, entry)| {
             [stored, memory].map(|durable| Durable {
@@ -132,7 +140,7 @@ fn durables(bounds: &Bounds) -> Vec<(Durable<Audit>, Durable<Audit>)> {
             })
         })
     });
-    let next: Vec<_> = next.map(|[stored, memory]| (stored, memory)).collect();
+    let next: Vec<_> = next.map(|[stored, memory]| DurableCopies { stored, memory }).collect();
     all.extend(next);
     all
 }
@@ -236,7 +244,7 @@ pub(super) fn with_queue(mut leader: Leader<Tagged>) -> Leader<Tagged> {
 pub fn locals(replica: &Replica<Audit>, bounds: &Bounds, node: Id) -> Vec<Local> {
     let mut all = Vec::new();
     let ballots = &bounds.ballots;
-    for (stored, memory) in durables(bounds) {
+    for DurableCopies { stored, memory } in durables(bounds) {
         let mut out = Out::new();
         let started = replica.on_start(node, &Some(Arc::new(memory)), &mut out);
         let is_heard = |ballot: &&Ballot| **ballot >= stored.promised && ballot.node != node;

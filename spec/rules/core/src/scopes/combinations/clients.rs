@@ -58,7 +58,7 @@ impl Client {
         };
         self.attempts = Some((attempt + 1, cluster.round));
         let number = index as u64 * ATTEMPTS + attempt as u64;
-        cluster.deliver((self.id, nodes[attempt], Message::Request { number, timeout_ms: 1000, request }))
+        cluster.deliver(self.id, nodes[attempt], Message::Request { number, timeout_ms: 1000, request })
     }
 
     pub(super) fn is_idle(&self) -> bool {

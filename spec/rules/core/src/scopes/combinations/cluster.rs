@@ -106,7 +106,7 @@ impl<M: Workload> Cluster<M> {
         Ok(())
     }
 
-    pub(super) fn deliver(&mut self, (src, dst, msg): Envelope<M>) -> Checked {
+    pub(super) fn deliver(&mut self, src: Id, dst: Id, msg: MsgOf<M>) -> Checked {
         self.step(dst.into(), Input::Deliver { src, msg })
     }
 
@@ -131,7 +131,8 @@ impl<M: Workload> Cluster<M> {
         let mut seen = played.seen().expect("every participant is a replica");
         if !changed && !saved {
             // The rules recognise an idle step by equal addresses, and then skip some work.
-            (seen.after, seen.stored_after) = (seen.before, seen.stored_before);
+            seen.after = seen.before;
+            seen.stored_after = seen.stored_before;
         }
         let broken = self.check_step(&seen);
         self.now.steps.push(played);
@@ -154,7 +155,8 @@ impl<M: Workload> Cluster<M> {
             measured.flow = Some(replica.flow_among(node.into(), state, &|peer| self.up.contains(&peer.into())));
         }
         if !replica.mode().controls_flow {
-            (measured.flow, measured.window) = (None, None);
+            measured.flow = None;
+            measured.window = None;
         }
         self.measured.extend(is_drawn.then_some((self.now.steps.len(), measured)));
         replica.measure(measured);

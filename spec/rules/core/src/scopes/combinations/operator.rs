@@ -139,7 +139,7 @@ impl<M: Workload> Operator<M> {
         self.client.session = Some((session, id.sequence));
         let operation = Operation::InSession { id, by_node: false, acknowledged_below: id.sequence, act };
         cluster.checker.operations.push(operation.clone());
-        cluster.deliver((OPERATOR.into(), node, Message::Forward { operations: [operation].into(), relayed: false }))
+        cluster.deliver(OPERATOR.into(), node, Message::Forward { operations: [operation].into(), relayed: false })
     }
 
     fn draw(&mut self, random: &mut Random, features: &Features<M>) -> Option<Act<Tagged<M::Command>>> {

@@ -81,8 +81,8 @@ impl<'a, M: Workload> Schedule<'a, M> {
         }
         self.operator.act(&mut self.cluster, self.features)?;
         if !self.late.is_empty() && self.cluster.random.one_in(3) {
-            let late = self.late.swap_remove(self.cluster.random.below(self.late.len()));
-            self.cluster.deliver(late)?;
+            let (src, dst, msg) = self.late.swap_remove(self.cluster.random.below(self.late.len()));
+            self.cluster.deliver(src, dst, msg)?;
         }
         // With few hops the next fault finds work half done; with many the log advances.
         let hops = self.cluster.random.pick(&[1, 2, 3, 4, 6, HOPS_MAX]);
@@ -121,7 +121,8 @@ impl<'a, M: Workload> Schedule<'a, M> {
             }
             self.late.push(envelope.clone());
         }
-        if is_lost { Ok(()) } else { self.cluster.deliver(envelope) }
+        let (src, dst, msg) = envelope;
+        if is_lost { Ok(()) } else { self.cluster.deliver(src, dst, msg) }
     }
 
     /// The nodes that were ever members, and still have their disks.
@@ -153,8 +154,8 @@ impl<'a, M: Workload> Schedule<'a, M> {
                 self.filtered = Some((kind, some));
             }
             10 | 11 => cluster.step(any, Input::Timeout(Timer::Election))?,
-            12 => cluster.deliver((NODES.into(), node.into(), Message::HandOver { to: None }))?,
-            13 => take(&mut self.late).into_iter().try_for_each(|late| cluster.deliver(late))?,
+            12 => cluster.deliver(NODES.into(), node.into(), Message::HandOver { to: None })?,
+            13 => take(&mut self.late).into_iter().try_for_each(|(src, dst, msg)| cluster.deliver(src, dst, msg))?,
             14..17 if self.features.restarts => self.start(node)?,
             17 if self.features.restarts => {
                 let removed = startable.into_iter().filter(|node| self.operator.is_removed(*node));

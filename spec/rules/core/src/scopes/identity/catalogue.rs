@@ -98,8 +98,8 @@ pub(super) fn with_second_host_1(mut seats: Vec<Seat>) -> Vec<Seat> {
 }
 
 /// The actions that bootstrap a cluster: the hosts start for the first time, and answer a write.
-pub(super) fn bootstrapped(group: &str, founding: Founding) -> Vec<Action> {
-    hosts_in(group).into_iter().map(|host| Empty(host, founding)).chain([Listen, write(group)]).collect()
+pub(super) fn bootstrapped(group: &str, bootstrap_mode: Founding) -> Vec<Action> {
+    hosts_in(group).into_iter().map(|host| Empty(host, bootstrap_mode)).chain([Listen, write(group)]).collect()
 }
 
 /// The actions that bootstrap a cluster at feature level 0, raise the level, and register the disk
@@ -379,7 +379,8 @@ fn foreign_cluster() -> IdentityScope {
 fn beside_a_release() -> IdentityScope {
     let description = "Nodes of an earlier release meet a new store, replace a lost one, and are upgraded.";
     let mut seats = Seat::cluster(3, 3, true);
-    (seats[0].is_release, seats[2].is_release) = (true, true);
+    seats[0].is_release = true;
+    seats[2].is_release = true;
     let script = [Empty(2, Implicit), write("02"), write("01")];
     IdentityScope {
         moves: vec![

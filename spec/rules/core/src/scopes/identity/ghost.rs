@@ -48,7 +48,7 @@ pub(super) struct DiskHistory {
     /// The number of the store. Stores are numbered in the order of their creation.
     pub(super) store: u64,
     /// The bootstrap mode in which the disk was created, or `None` if its node joined a cluster.
-    pub(super) founding: Option<Founding>,
+    pub(super) bootstrap_mode: Option<Founding>,
     /// Whether an earlier store had the same node number.
     pub(super) is_successor: bool,
     /// Whether this store has had a handshake with a node that admits it: the operator declared the
@@ -86,7 +86,8 @@ pub(super) struct DiskHistory {
     pub(super) is_old_copy: bool,
     /// Whether this is an old copy that the operator has forced to be the valid store.
     pub(super) is_forced_copy: bool,
-    /// Whether this is a forced copy, and a peer that was not told of that has seen the original.
+    /// Whether this is a forced copy, and the original was seen by a peer that does not know of the
+    /// forced replacement.
     pub(super) is_detected_copy: bool,
     /// Whether this is a copy that has admitted another copy whose configuration file lists peers.
     pub(super) has_admitted_copy: bool,
@@ -221,14 +222,14 @@ impl World {
             && !self.site(host).is_given_up
     }
 
-    pub(super) fn note_new_store(&mut self, host: usize, founding: Founding) -> DiskHistory {
+    pub(super) fn note_new_store(&mut self, host: usize, bootstrap_mode: Founding) -> DiskHistory {
         self.ghost.latest_runs.push(None);
-        self.note_store(host, founding, self.ghost.latest_runs.len() as u64)
+        self.note_store(host, bootstrap_mode, self.ghost.latest_runs.len() as u64)
     }
 
     /// Records that `host` gets the store numbered `store`, and returns that store's initial
     /// history.
-    pub(super) fn note_store(&mut self, host: usize, founding: Founding, store: u64) -> DiskHistory {
+    pub(super) fn note_store(&mut self, host: usize, bootstrap_mode: Founding, store: u64) -> DiskHistory {
         let node = self.node(host);
         let running = self.runs_beside(host).collect();
         let site = self.site_mut(host);
@@ -237,10 +238,10 @@ impl World {
             site.running_at_loss.insert(node, running);
         }
         // A node of a legacy release neither listens for peers nor honours their evidence.
-        let founding = if self.hosts[host].is_release { Founding::Init } else { founding };
+        let bootstrap_mode = if self.hosts[host].is_release { Founding::Init } else { bootstrap_mode };
         DiskHistory {
             store,
-            founding: (self.seat(host).file > 0).then_some(founding),
+            bootstrap_mode: (self.seat(host).file > 0).then_some(bootstrap_mode),
             is_successor,
             is_admitted: false,
             has_evidence: false,
@@ -282,7 +283,7 @@ impl World {
         history.is_old_copy |= history.runs.last() != latest.as_ref();
         history.runs.push(run);
         // After a restart, a restored disk begins its listening again.
-        history.pause = history.pause.min((history.founding != Some(Founding::Restore)).into());
+        history.pause = history.pause.min((history.bootstrap_mode != Some(Founding::Restore)).into());
         if !history.is_old_copy {
             *latest = Some(run);
         }
@@ -303,7 +304,7 @@ impl World {
         let history = self.history(host);
         let decided = self.hosts[host].disk().durable.decided;
         let is_unaware =
-            !history.is_admitted && !history.has_evidence && history.founding != Some(Founding::RequireInit);
+            !history.is_admitted && !history.has_evidence && history.bootstrap_mode != Some(Founding::RequireInit);
         let looks_whole = at_once && history.is_successor && (is_unaware || !history.has_voted && decided > 0);
         let is_replaced = at_once && self.site(host).stores[&self.node(host)] != history.store;
         let site = self.site_mut(host);
@@ -358,7 +359,7 @@ impl World {
         let is_witness =
             knows_meant_node && !self.has_empty_store(caller) && !self.is_fenced(caller) && !self.is_immune(callee);
         let history = self.history_mut(callee);
-        history.has_evidence |= is_witness && history.founding == Some(Founding::Implicit);
+        history.has_evidence |= is_witness && history.bootstrap_mode == Some(Founding::Implicit);
     }
 
     /// Updates the history of `host` before it handles the handshake message of `peer`. If `host`
@@ -380,14 +381,15 @@ impl World {
         // node of a legacy release gives evidence only by its verdict, and only to an empty store.
         let is_heard = match (is_release, self.has_empty_store(host)) {
             (true, is_empty) => is_empty && verdict.is_some(),
-            (false, true) => own.founding != Some(Founding::Restore),
+            (false, true) => own.bootstrap_mode != Some(Founding::Restore),
             (false, false) if self.is_immune(host) => false,
             (false, false) => {
                 self.seat(peer).addresses.get(usize::from(node)) == Some(&host) && !own.is_admitted_by_legacy
             }
         };
         let is_second = matches!(other.lineage, Some(Lineage::Second(_)));
-        let hears = is_witness && is_heard && !is_second && own.is_successor && own.founding != Some(Founding::Init);
+        let hears =
+            is_witness && is_heard && !is_second && own.is_successor && own.bootstrap_mode != Some(Founding::Init);
         let knows_better = self.knows_other_store(host, peer) && own.store < other.store;
         let is_foreign = is_second || self.seat(peer).site != self.seat(host).site;
         let settings = self.hosts[peer].state().executor.settings.as_ref();
@@ -404,7 +406,7 @@ impl World {
         let is_awaited =
             is_declared_lost && (is_release || !self.has_empty_store(peer) || is_forced && !own.has_evidence);
         let is_let_in = is_awaited || self.registered(peer, node) == Some(own.store) && !is_second;
-        let is_admitted = is_let_in && own.is_successor && own.founding != Some(Founding::Init);
+        let is_admitted = is_let_in && own.is_successor && own.bootstrap_mode != Some(Founding::Init);
         let is_wrongly_admitted =
             self.would_admit_wrongly(peer, host) && (is_awaited || self.registered(peer, node) == Some(own.store));
         let is_detected_copy =
@@ -414,11 +416,13 @@ impl World {
         history.is_detected_copy |= is_detected_copy && history.is_forced_copy;
         if is_misled {
             // The peer has forgotten that it refused this store.
-            (history.founding, history.has_evidence) = (Some(Founding::Init), false);
+            history.bootstrap_mode = Some(Founding::Init);
+            history.has_evidence = false;
         }
         history.is_admitted |= is_admitted;
         history.has_evidence |= hears;
         history.is_admitted_by_legacy |= is_release && verdict == Some(Ok(()));
-        history.is_contested |= is_contested && history.founding == Some(Founding::Implicit) || is_outvoted_by_copy;
+        history.is_contested |=
+            is_contested && history.bootstrap_mode == Some(Founding::Implicit) || is_outvoted_by_copy;
     }
 }

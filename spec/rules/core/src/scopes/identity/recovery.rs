@@ -13,7 +13,7 @@ const ROUNDS: usize = 3;
 impl World {
     /// Ends the faults in a copy of this world, and checks that all `hosts` then admit each other
     /// and vote for one write. All hosts start. The operator runs `node replace` at each host that
-    /// has not admitted a peer's store and has not been told of the loss. Then the hosts run their
+    /// has not admitted a peer's store and has not learned of the loss. Then the hosts run their
     /// background tasks.
     ///
     /// The check can pass only if `hosts` are the members of one cluster, each with its latest

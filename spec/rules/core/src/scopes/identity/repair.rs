@@ -69,7 +69,8 @@ impl World {
         }
         self.findings.seen.insert(FILES_SET_ASIDE);
         let mut history = self.note_store(host, Founding::RequireInit, successor);
-        (history.is_admitted, history.has_files_aside) = (is_out, true);
+        history.is_admitted = is_out;
+        history.has_files_aside = true;
         let at = &mut self.hosts[host];
         at.stop();
         let durable = Arc::new(Durable::of_new_store(successor << 40));

@@ -23,7 +23,7 @@ pub(super) fn scopes() -> Vec<IdentityScope> {
         replaced_during_demotion(),
         first_node_replaced(),
         replaced_in_a_pair(),
-        replaced_by_a_blank_store(),
+        replaced_by_an_empty_store(),
         both_of_a_pair_lost(),
         pair_lost_in_turn(
             "pair-lost-after-a-vote",
@@ -199,7 +199,7 @@ fn replaced_in_a_pair() -> IdentityScope {
     }
 }
 
-fn replaced_by_a_blank_store() -> IdentityScope {
+fn replaced_by_an_empty_store() -> IdentityScope {
     let description = "A new store is fenced, the other of two nodes loses its disk, and `node replace` runs there.";
     let script = [Empty(1, Implicit), Call(0, 1), Empty(0, Implicit), Replace(0, 1)];
     IdentityScope {

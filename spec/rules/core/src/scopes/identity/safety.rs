@@ -131,10 +131,11 @@ impl World {
         let brings_log = matches!((own.lineage, other.lineage), (Some(Lineage::Site(_)), Some(Lineage::Second(_))));
         let is_empty = self.has_empty_store(peer);
         let is_wrong = self.would_admit_wrongly(host, peer);
-        // At level 0, this disk cannot be told apart from one that another member has admitted.
+        // At level 0, this disk cannot be distinguished from one that another member has admitted.
         let is_at_level_0 = self.hosts[host].state().executor.settings.is_none();
         let looks_admitted = is_at_level_0 && brings_log && !is_empty && other.is_wrongly_admitted;
-        let holds = !brings_log || is_release || other.founding == Some(Founding::Init) || is_empty || looks_admitted;
+        let holds =
+            !brings_log || is_release || other.bootstrap_mode == Some(Founding::Init) || is_empty || looks_admitted;
         let has_come_back = site.stores[&self.node(host)] != own.store && site.declared_lost.contains(&self.node(host));
         let takes_copy = at_once && other.is_old_copy;
         let still_leads = brings_log && is_empty && self.is_leading(peer);
@@ -236,9 +237,9 @@ impl World {
         let is_first_voter = *self.site_mut(host).first_voters.get_or_insert_with(node, || store) == store;
         let history = self.history(host);
         // A learner that is lost before its first promise has forgotten nothing.
-        let is_new_member = history.founding.is_none() && is_first_voter;
+        let is_new_member = history.bootstrap_mode.is_none() && is_first_voter;
         if history.is_successor && !history.is_admitted && !history.is_old_copy && !is_new_member {
-            let is_excused = match history.founding {
+            let is_excused = match history.bootstrap_mode {
                 Some(Founding::Implicit | Founding::Restore) => history.has_gone_ahead,
                 Some(Founding::Init) => true,
                 Some(Founding::RequireInit) | None => false,
@@ -290,7 +291,7 @@ impl World {
         let is_impostor = sender.is_impostor && takes_part(message);
         match (lineage, receiver.lineage) {
             (Some(one), Some(other)) if one != other => {
-                let can_distinguish = self.can_tell_apart(from, to) || self.can_tell_apart(to, from);
+                let can_distinguish = self.detects_other_cluster(from, to) || self.detects_other_cluster(to, from);
                 self.findings.require(ONE_CLUSTER_SERVES, !can_distinguish, || {
                     format!("a message passes from host {from} to host {to}, which belongs to another cluster")
                 });
@@ -306,7 +307,7 @@ impl World {
                 if is_foreign {
                     self.give_up(from);
                 }
-                // A node with an empty disk cannot tell an old copy from the original.
+                // A node with an empty disk cannot distinguish an old copy from the original.
                 if is_copied {
                     self.give_up(to);
                 }
@@ -322,7 +323,7 @@ impl World {
     /// Whether `host` can detect that `other` belongs to a different cluster. That requires `host`
     /// to have a cluster ID. Then `other` must have a different ID, or must have applied a slot at
     /// level 0 although the cluster of `host` began at level 1.
-    fn can_tell_apart(&self, host: usize, other: usize) -> bool {
+    fn detects_other_cluster(&self, host: usize, other: usize) -> bool {
         let own = self.hosts[host].state();
         let other = &self.hosts[other].state().executor;
         let raises =
@@ -463,8 +464,8 @@ impl World {
         let history = self.history(host);
         let site = self.site(host);
         let is_latest = site.stores[&node] == history.store;
-        let may_be_lost_disk = history.founding != Some(Founding::Init) && self.has_empty_store(host);
-        let is_overtaken = history.founding.is_none()
+        let may_be_lost_disk = history.bootstrap_mode != Some(Founding::Init) && self.has_empty_store(host);
+        let is_overtaken = history.bootstrap_mode.is_none()
             && !history.has_voted
             && site.registered(node).is_some_and(|store| store != history.store);
         if self.hosts[host].process().repairs.successor.is_some() {
@@ -473,7 +474,7 @@ impl World {
             Some(COPY_FENCED)
         } else if history.pause > 0 {
             Some(PAUSED)
-        } else if history.founding == Some(Founding::Restore) && self.has_empty_store(host) {
+        } else if history.bootstrap_mode == Some(Founding::Restore) && self.has_empty_store(host) {
             None
         } else if matches!(history.lineage, Some(Lineage::Second(_))) {
             Some(SECOND_CLUSTER_FENCED)

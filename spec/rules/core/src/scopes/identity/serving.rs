@@ -4,7 +4,7 @@
 //! as they form a quorum. This holds for every cluster, even one that was bootstrapped by accident
 //! or that violates an assumption of the safety properties. A disk drops out only if it is lost or
 //! damaged, if the operator replaces or removes it, or if a copy takes its place while it is
-//! unreachable. Peers cannot tell that last case from a move to a new address.
+//! unreachable. To peers, that last case looks like a move to a new address.
 //!
 //! There are two exceptions. One is the pause of a single-node cluster, for which this file checks
 //! both the shortest and the longest duration. The other is `node recover`, which is not modelled.
@@ -103,7 +103,7 @@ impl World {
         let is_missed = is_at_address && members.members.contains_key(&meant) && members.is_quorum(&nodes);
         let settings = self.hosts[host].state().executor.settings.as_ref();
         let is_alone = settings.map_or(self.seat(host).file, |settings| settings.next_number) == 1;
-        let pauses = match own.founding {
+        let pauses = match own.bootstrap_mode {
             Some(Founding::Restore) => self.has_empty_store(host),
             Some(Founding::Implicit) => is_alone && is_missed && self.is_immune(host) && own.lineage != other.lineage,
             _ => false,

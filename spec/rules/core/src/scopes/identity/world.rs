@@ -191,7 +191,7 @@ impl World {
     /// impossible one changes nothing, and hosts that are down are left out of a group.
     pub fn apply(&mut self, action: &Action) -> Findings {
         match action {
-            Action::Empty(host, founding) => self.start_empty(*host, *founding),
+            Action::Empty(host, bootstrap_mode) => self.start_empty(*host, *bootstrap_mode),
             Action::Stop(host) => self.hosts[*host].stop(),
             Action::Restart(host) => self.start(*host),
             Action::Image(host) => self.take_image(*host),
@@ -244,7 +244,7 @@ impl World {
 
     pub(super) fn view(&self, host: usize) -> View {
         let mut view = View::of(self.seat(host).file, self.hosts[host].state(), &self.hosts[host].disk().durable);
-        view.is_restored = self.history(host).founding == Some(Founding::Restore);
+        view.is_restored = self.history(host).bootstrap_mode == Some(Founding::Restore);
         view
     }
 
@@ -253,7 +253,7 @@ impl World {
         if at.is_release { Participation::Full } else { at.process().identity.participation(&self.view(host)) }
     }
 
-    fn start_empty(&mut self, host: usize, founding: Founding) {
+    fn start_empty(&mut self, host: usize, bootstrap_mode: Founding) {
         let seat = self.seat(host).clone();
         // A node joins with the ID of its cluster.
         let cluster = self.ghost.settings(seat.site).map(|settings| settings.cluster_id);
@@ -263,7 +263,7 @@ impl World {
         let is_release = self.hosts[host].is_release;
         let joins = seat.file == 0;
         let is_marked = seat.is_marked && !is_release && !joins;
-        let history = self.note_new_store(host, founding);
+        let history = self.note_new_store(host, bootstrap_mode);
         let store = disk_id(history.store);
         let created = history.store;
         let durable = if is_marked { Durable::of_founder(created << 40) } else { Durable::of_new_store(created << 40) };
@@ -272,7 +272,7 @@ impl World {
         let mut record = Record::new(if is_release { store } else { 0 }, Origin::Existing, false, 0);
         record.adopt(store, Opened::of(&durable, joins), created + seat.clock);
         record.cluster = cluster.filter(|_| joins);
-        match founding {
+        match bootstrap_mode {
             Founding::Implicit | Founding::Restore => {}
             Founding::RequireInit => record.require_init(History::Blank),
             Founding::Init => _ = record.init(false),

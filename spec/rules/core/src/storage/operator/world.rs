@@ -138,7 +138,9 @@ impl World {
             Action::Drill(into) => host.attempts[into].iter_mut().for_each(|it| it.has_run = true),
             Action::StartEtcd => self.runs = Some(RunsOn::Etcd),
             Action::StartRelease => {
-                (self.runs, host.has_marker, self.had_force_flag) = (Some(RunsOn::Store), false, Some(false))
+                self.runs = Some(RunsOn::Store);
+                host.has_marker = false;
+                self.had_force_flag = Some(false);
             }
             Action::Restore { has_peers } => {
                 let etcd = Some(Db { data: self.written, has_peers });
@@ -146,11 +148,14 @@ impl World {
                 // outdated.
                 *host = Host { etcd, has_wal: true, disks: host.disks, ..Host::default() };
                 (self.runs, self.others_run, self.is_mishandled, self.missed, self.is_latest) = Default::default();
-                (self.of_member, self.had_force_flag) = (self.written, Some(false));
+                self.of_member = self.written;
+                self.had_force_flag = Some(false);
             }
             Action::CopyOver => {
-                (host.etcd, host.is_blocked) = (Some(Db { data: self.of_member, has_peers: false }), false);
-                (self.runs, self.is_mishandled) = (None, true);
+                host.etcd = Some(Db { data: self.of_member, has_peers: false });
+                host.is_blocked = false;
+                self.runs = None;
+                self.is_mishandled = true;
             }
             Action::LoseData => {
                 (host.store, host.etcd, host.has_wal, self.runs, self.missed) = Default::default();
@@ -239,7 +244,8 @@ impl World {
             format!("a recovery takes new{into}, whose store has run")
         });
         if earlier.and_then(|it| it.disk) != attempt.and_then(|it| it.disk) {
-            (self.missed[into], self.is_latest[into]) = (0, false);
+            self.missed[into] = 0;
+            self.is_latest[into] = false;
         }
         let Ending::Built(disk) = ending else { return };
         self.is_latest[into] = true;
@@ -252,7 +258,8 @@ impl World {
     fn started(&mut self, before: &World, force_new_cluster: bool, disk: Disk, found: &mut Findings) {
         // An empty member waits for its peers.
         let serves = disk.data != 0 || !disk.has_peers;
-        (self.runs, self.had_force_flag) = (serves.then_some(RunsOn::Store), Some(force_new_cluster));
+        self.runs = serves.then_some(RunsOn::Store);
+        self.had_force_flag = Some(force_new_cluster);
         let old = before.host.store;
         found.require(NO_WRITE_UNDONE, !serves || disk.data == self.of_member, || {
             format!("the member has answered the writes {:#b}, and now serves {:#b}", self.of_member, disk.data)
@@ -343,10 +350,11 @@ impl World {
 fn late_initial_member_waits() -> bool {
     let mut identity = Identity::start(1.into(), Record::new(1, Origin::Implicit, true, 1), None);
     let mut view = View::default();
-    (view.file, view.is_restored) = (3, true);
-    identity.compare_initial_members((0.into(), true), [3, 1], &view);
+    view.file = 3;
+    view.is_restored = true;
+    identity.compare_initial_members(0.into(), true, 3, 1, &view);
     let mut identity = Identity::start(1.into(), identity.record().clone(), None);
-    identity.compare_initial_members((2.into(), false), [3, 3], &view);
+    identity.compare_initial_members(2.into(), false, 3, 3, &view);
     identity.listened();
     (0..2).for_each(|_| identity.end_listening_period(&view));
     identity.participation(&view) == Participation::Excluded

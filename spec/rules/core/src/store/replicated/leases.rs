@@ -42,8 +42,8 @@ impl World {
         }
     }
 
-    /// See [`super::Action::UnnoticedOutage`]. A host cannot tell an outage of up to 2 seconds from
-    /// a slow quorum, so one tick of it may count against the lease.
+    /// See [`super::Action::UnnoticedOutage`]. A host cannot distinguish an outage of up to 2
+    /// seconds from a slow quorum, so one tick of it may count against the lease.
     pub(super) fn unnoticed_outage(&mut self, half_seconds: u8) {
         self.checker.now += if half_seconds <= 4 { TICK_MS } else { 0 };
         for host in 0..self.hosts.len() {
@@ -118,8 +118,8 @@ impl World {
         self.deliver("", Loss::Nothing);
     }
 
-    /// See [`super::Action::Freeze`]. A host cannot tell a pause from a slow tick, so one tick of
-    /// it may count against the lease.
+    /// See [`super::Action::Freeze`]. A host cannot distinguish a pause from a slow tick, so one
+    /// tick of it may count against the lease.
     pub(super) fn freeze(&mut self, half_seconds: u8) {
         self.checker.now += TICK_MS;
         self.hosts.iter_mut().for_each(|host| host.clock.unread_ms += u64::from(half_seconds) * TICK_MS);

@@ -32,7 +32,9 @@ impl Watcher {
 
     pub(super) fn disconnect(&mut self, host: usize) {
         if self.host == Some(host) {
-            (self.host, self.cursor, self.began) = (None, None, 0);
+            self.host = None;
+            self.cursor = None;
+            self.began = 0;
         }
     }
 }
@@ -113,7 +115,8 @@ impl World {
             .push(format!("watcher {number} gets {}, and goes on at revision {next}", describe_rows(&shown)));
         self.witness(WATCH_CUT, next <= poll.state.machine.revision());
         let waits = self.hosts[host].dispatcher.wait(number as u64, poll, &cursor);
-        (self.watchers[number].next, self.watchers[number].cursor) = (next, Some((cursor, waits)));
+        self.watchers[number].next = next;
+        self.watchers[number].cursor = Some((cursor, waits));
     }
 
     fn end_watch(&mut self, number: usize, host: usize, poll: &Poll, error: &Error) {

@@ -26,9 +26,17 @@ enum LockAction {
     Expire,
 }
 
-impl Step for (usize, LockAction) {
+/// One action of one call for the lock.
+#[derive(Clone, Copy)]
+struct LockStep {
+    /// The index of the call in [`LockWorld::calls`].
+    number: usize,
+    action: LockAction,
+}
+
+impl Step for LockStep {
     fn describe(&self) -> String {
-        let what = match self.1 {
+        let what = match self.action {
             LockAction::Enter => "puts its key",
             LockAction::Look => "looks whether it is first",
             LockAction::GiveUp => "gives up, and withdraws",
@@ -36,7 +44,7 @@ impl Step for (usize, LockAction) {
             LockAction::Resign => "has won, and resigns",
             LockAction::Expire => "loses its lease",
         };
-        format!("call {} {what}", self.0)
+        format!("call {} {what}", self.number)
     }
 }
 
@@ -94,7 +102,7 @@ impl LockWorld {
         })
     }
 
-    fn apply(&mut self, &(number, action): &(usize, LockAction)) -> Check {
+    fn apply(&mut self, &LockStep { number, action }: &LockStep) -> Check {
         let (lease, stage) = self.calls[number].clone();
         match (action, stage) {
             (LockAction::Enter, CallStage::New) => {
@@ -168,8 +176,9 @@ fn explore(property: fn(&LockWorld) -> Check) -> Found {
         let world = LockWorld { store, calls, holders: VecSet::new(), tokens: Vec::new() };
         (vec![format!("three calls have the leases {leases:?}")], Ok(world))
     };
-    let by_each =
-        |actions: &[LockAction]| actions.iter().flat_map(|action| [0, 1, 2].map(|number| (number, *action))).collect();
+    let by_each = |actions: &[LockAction]| {
+        actions.iter().flat_map(|action| [0, 1, 2].map(|number| LockStep { number, action: *action })).collect()
+    };
     let steps =
         by_each(&[LockAction::Enter, LockAction::Look, LockAction::GiveUp, LockAction::Resign, LockAction::Expire]);
     let commands = Commands { steps, depth: usize::MAX, last: by_each(&[LockAction::Proclaim]) };

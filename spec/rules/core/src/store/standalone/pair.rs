@@ -217,11 +217,13 @@ impl Pair {
     fn compare_expansion(&self, caller: &Caller, done: (&Txn, Revision), response: &TxnResponse) -> Check {
         let mut found = without_records(response.clone());
         for other in other_callers().iter().filter(|_| self.machine.users().are_enforced()) {
-            let is_shown =
-                matches!(self.machine.expand(other, done, &mut found.clone()), Ok(_) | Err(Error::Compacted(_)));
+            let is_shown = matches!(
+                self.machine.expand(other, done.0, done.1, &mut found.clone()),
+                Ok(_) | Err(Error::Compacted(_))
+            );
             same!(is_shown, self.reference.may_expand(other, done.0), "whether {other:?} is shown the reply's records");
         }
-        match self.machine.expand(caller, done, &mut found) {
+        match self.machine.expand(caller, done.0, done.1, &mut found) {
             Ok(listings) => same!(filled(found, &mut listings.into_iter(), 1), *response, "the reply from the history"),
             // The write itself may have compacted a revision that it has read.
             Err(error) => {

@@ -49,7 +49,8 @@ fn run(seed: u64, is_wide: bool, commands: &mut Vec<Command>, result_kinds: &mut
         let repeats = choose.rarely();
         let inspects = choose.below(if keys > 4 { 50 } else { 10 }, 0) == 0;
         let mut generator = Generator::new(&mut choose, &store, CALLERS);
-        (generator.more_keys, generator.is_wide) = (keys, is_wide);
+        generator.more_keys = keys;
+        generator.is_wide = is_wide;
         // A restore or an alarm would refuse most commands for the rest of the run.
         command = match store.alarms() {
             &[alarm, ..] if recovers => {

@@ -7,6 +7,13 @@ use paxos_model::kv::{self, FLOOR_MAX, Kv, VERSION_MAX};
 use paxos_model::machine::{StateMachine, Value};
 use paxos_model::mvcc::{Answer, Caller, Command, Error, KeyRange, Maintenance, Mvcc, Query, Read, Reply, Request};
 
+/// The current store and the legacy store, which both get the same commands.
+#[derive(Clone, Debug, Default, Hash)]
+struct Stores {
+    machine: Mvcc,
+    kv: Kv,
+}
+
 /// Checks that both values have the same bytes and the same JSON, and that ours can be read back.
 fn alike<T: Value>(ours: &T, released: &impl Value) -> Check {
     same!(serde_json::to_string(ours).ok(), serde_json::to_string(released).ok(), "the JSON");
@@ -14,7 +21,7 @@ fn alike<T: Value>(ours: &T, released: &impl Value) -> Check {
     snapshot::check_round_trip(ours, usize::MAX)
 }
 
-fn apply((machine, kv): &mut (Mvcc, Kv), command: &Command) -> Check {
+fn apply(Stores { machine, kv }: &mut Stores, command: &Command) -> Check {
     machine.raise_level(1);
     let reply = machine.apply(command);
     if let Some(released) = command.released() {
@@ -30,15 +37,15 @@ fn apply((machine, kv): &mut (Mvcc, Kv), command: &Command) -> Check {
     Ok(())
 }
 
-fn inspect((before, kv_before): &(Mvcc, Kv), (machine, kv): &(Mvcc, Kv)) -> Check {
+fn inspect(before: &Stores, Stores { machine, kv }: &Stores) -> Check {
     let items = Vec::from_iter(machine.items(None));
     let released = Vec::from_iter(kv.items(None));
     alike(&items, &released)?;
     for ((place, item), (key, value)) in items.iter().zip(&released) {
         same!(Mvcc::item_size(place, item), Kv::item_size(key, value), "the size of an item");
     }
-    alike(&Vec::from_iter(machine.changes(before)), &Vec::from_iter(kv.changes(kv_before)))?;
-    snapshot::check(before, machine)?;
+    alike(&Vec::from_iter(machine.changes(&before.machine)), &Vec::from_iter(kv.changes(&before.kv)))?;
+    snapshot::check(&before.machine, machine)?;
     let keys = |start: &str, limit| kv::Query::Keys { prefix: "".into(), start: start.into(), limit };
     for query in [kv::Query::Get("".into()), kv::Query::Get("a".into()), keys("", 9), keys("a", 1)] {
         let ours = Query::from(query.clone());

@@ -30,9 +30,7 @@ pub struct Search {
     /// The users who send requests. If this is empty, the populated store has no users.
     pub callers: &'static [&'static str],
     pub is_keyed: bool,
-    /// The distances in the populated store: for one command, and for a pair of commands. The
-    /// second command of a pair costs 1.
-    pub distances: [usize; 2],
+    pub distances: Distances,
     /// The scripts that lead to the initial states. Their legacy commands are applied before the
     /// level is raised.
     pub starts: Vec<Vec<Command>>,
@@ -49,6 +47,16 @@ pub struct Search {
     /// Whether `last` is applied in the populated store instead of after `depth` steps, where most
     /// states are.
     pub is_short: bool,
+}
+
+/// The largest distances of the commands that are generated for the populated store. `Choices`
+/// defines distances.
+#[derive(Clone, Copy, Default)]
+pub struct Distances {
+    /// The distance of one command.
+    pub single: usize,
+    /// The total distance of a pair of commands. The second command of a pair costs 1.
+    pub pair: usize,
 }
 
 #[derive(Clone, Copy)]
@@ -93,7 +101,7 @@ pub(super) fn populate(has_users: bool) -> Vec<Command> {
 }
 
 impl Search {
-    pub fn of(kinds: &[&'static str], callers: &'static [&'static str], distances: [usize; 2]) -> Search {
+    pub fn of(kinds: &[&'static str], callers: &'static [&'static str], distances: Distances) -> Search {
         Search { kinds: kinds.into(), callers, distances, ..Search::default() }
     }
 
@@ -152,40 +160,54 @@ pub struct SearchState {
     restarted: OnceLock<Mvcc>,
 }
 
+/// A command that the search may apply next.
+#[derive(Clone)]
+pub struct SearchStep {
+    command: Command,
+    /// The stage that the command leads to. If `None`, the search ends after the command.
+    next_stage: Option<Stage>,
+}
+
+impl SearchStep {
+    fn last(command: Command) -> Self {
+        SearchStep { command, next_stage: None }
+    }
+}
+
 impl Space for Search {
     type State = SearchState;
-    /// A command and the stage that it leads to. Without a stage, the search ends after the
-    /// command.
-    type Action = (Command, Option<Stage>);
+    type Action = SearchStep;
 
     fn actions(&self, SearchState { pair: Pair { machine, .. }, stage, .. }: &SearchState) -> Vec<Self::Action> {
-        let [single, both] = self.distances;
-        let generated =
-            |distance| self.generate(machine, self.callers(), distance).into_iter().map(|(command, _)| (command, None));
+        let Distances { single, pair: both } = self.distances;
+        let generated = |distance| {
+            self.generate(machine, self.callers(), distance).into_iter().map(|(command, _)| SearchStep::last(command))
+        };
         match *stage {
             Stage::Steps(taken) => {
                 let steps = self.steps.iter().filter(|_| taken < self.depth);
-                let steps = steps.map(|step| (step.clone(), Some(Stage::Steps(taken + 1))));
+                let steps =
+                    steps.map(|step| SearchStep { command: step.clone(), next_stage: Some(Stage::Steps(taken + 1)) });
                 let last = self.last.iter().filter(|_| taken < self.depth || !self.is_short);
-                let listed = steps.chain(last.map(|last| (last.clone(), None)));
+                let listed = steps.chain(last.cloned().map(SearchStep::last));
                 let distance = self.reach.checked_sub(taken).map(|distance| distance.min(single));
                 listed.chain(distance.into_iter().flat_map(generated)).collect()
             }
             Stage::Populated => {
                 let all = self.callers().chunks(1).flat_map(|caller| self.generate(machine, caller, single));
                 let next = |left: usize| (left + both).checked_sub(single + 1).map(Stage::Changed);
-                let last = self.last.iter().filter(|_| self.is_short).map(|last| (last.clone(), None));
-                all.map(|(command, left)| (command, next(left))).chain(last).collect()
+                let last = self.last.iter().filter(|_| self.is_short).cloned().map(SearchStep::last);
+                all.map(|(command, left)| SearchStep { command, next_stage: next(left) }).chain(last).collect()
             }
-            Stage::Changed(left) => generated(left).chain(remembered().map(|repeated| (repeated, None))).collect(),
+            Stage::Changed(left) => generated(left).chain(remembered().map(SearchStep::last)).collect(),
         }
     }
 
-    fn take(&self, state: &SearchState, (command, stage): &Self::Action, _: &mut Findings) -> Check<Next<SearchState>> {
+    fn take(&self, state: &SearchState, step: &SearchStep, _: &mut Findings) -> Check<Next<SearchState>> {
         let mut pair = state.pair.clone();
         let restarted = state.restarted.get_or_init(|| snapshot::reloaded(&state.pair.machine));
-        pair.apply_between_restarts(restarted.clone(), command)?;
-        Ok(stage.map_or(Next::End, |stage| Next::To(SearchState { pair, stage, restarted: OnceLock::new() })))
+        pair.apply_between_restarts(restarted.clone(), &step.command)?;
+        Ok(step.next_stage.map_or(Next::End, |stage| Next::To(SearchState { pair, stage, restarted: OnceLock::new() })))
     }
 
     fn inspect(
@@ -196,7 +218,7 @@ impl Space for Search {
     ) -> Check {
         let distance = match stage {
             Stage::Steps(_) => return pair.inspect(before, &self.questions),
-            Stage::Populated => self.distances[0].min(2),
+            Stage::Populated => self.distances.single.min(2),
             Stage::Changed(_) => 0,
         };
         let reads = Choices::all(distance, |choices| Generator::new(choices, &pair.machine, &[]).read());
@@ -217,8 +239,8 @@ impl Space for Search {
         }
     }
 
-    fn describe(&self, (command, _): &Self::Action) -> String {
-        command.describe()
+    fn describe(&self, step: &SearchStep) -> String {
+        step.command.describe()
     }
 
     fn show(&self, SearchState { pair, .. }: &SearchState) -> String {

@@ -123,7 +123,8 @@ impl Stream {
             Vec::from_iter(wanted),
             "the events of watch {number}, with a previous record or not"
         );
-        (watch.next, watch.cursor.next) = (watch.next.max(batch.cursor.next), batch.cursor.next);
+        watch.next = watch.next.max(batch.cursor.next);
+        watch.cursor.next = batch.cursor.next;
         watch.waits = self.dispatcher.wait(number as u64, poll, &watch.cursor);
         let is_idle = slot == self.newest && watch.next > REVISIONS[slot as usize];
         ensure!(watch.waits || !is_idle, "watch {number} is up to date, and must poll again");

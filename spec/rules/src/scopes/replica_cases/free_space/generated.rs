@@ -26,7 +26,8 @@ pub(super) const CASES: [Case; 7] = [spending, noted_sizes, large_votes, retaine
 /// Every entry since a report uses up its credit, however many are decided or under way.
 fn spending(c: &Cases<'_>) -> Result<(), Broken> {
     let mut leader = KvNode::leading(stored(0, 9));
-    (leader.replica.options.window, leader.replica.options.pipeline) = (4, 4);
+    leader.replica.options.window = 4;
+    leader.replica.options.pipeline = 4;
     for proposed in 0..=4 {
         for mut lags in lists(&[0, 1, 3], 3) {
             let mut reports = Reports::default();
@@ -47,7 +48,8 @@ fn spending(c: &Cases<'_>) -> Result<(), Broken> {
 /// A leader knows the sizes of its last proposals after a snapshot, and keeps no others.
 fn noted_sizes(c: &Cases<'_>) -> Result<(), Broken> {
     let mut leader = KvNode::leading(stored(0, 9));
-    (leader.replica.options.window, leader.replica.options.pipeline) = (4, 4);
+    leader.replica.options.window = 4;
+    leader.replica.options.pipeline = 4;
     for proposed in 1..=4 {
         let mut reports = Reports::default();
         (0..2).for_each(|node| reports.note(node.into(), report(9, 6 * value_bytes())));

@@ -143,7 +143,7 @@ fn lost_store_runs() -> ReplacementScope {
 
 fn lost_store_votes() -> ReplacementScope {
     let description = "A store that was declared lost in error votes for its own demotion.";
-    let asked = [Coarse(Chore(hosts_in("203"))), Step::Chore(0), Fire(0, Flush), Deliver(0, 2, "Forward")];
+    let asked = [Coarse(Chore(hosts_in("203"))), Step::BackgroundTask(0), Fire(0, Flush), Deliver(0, 2, "Forward")];
     let script: [&[Step]; 4] = [&raised("012", 1, 0), &declared(3), &asked, &open("12", 1)];
     ReplacementScope { witnesses: vec![LOST_STORE_COUNTS], ..scope("replacement-in-error", description, 3, &script) }
 }

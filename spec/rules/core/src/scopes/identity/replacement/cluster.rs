@@ -95,7 +95,7 @@ impl Coarse for Cluster {
         }
         if !self.active.is_empty() {
             let mut network = std::mem::take(&mut self.network);
-            network.retain(|key, sent| self.stays(*key, &sent.0));
+            network.retain(|(from, to, _), sent| self.stays(*from, *to, &sent.0));
             self.network = network;
         }
         for (host, at) in self.world.hosts.iter().enumerate() {
@@ -156,7 +156,7 @@ impl Coarse for Cluster {
                 steps.push(Step::Call(caller, callee));
             }
         }
-        steps.extend(hosts().filter(|host| self.next_task_operation(*host).is_some()).map(Step::Chore));
+        steps.extend(hosts().filter(|host| self.next_task_operation(*host).is_some()).map(Step::BackgroundTask));
         steps
     }
 
@@ -226,7 +226,7 @@ impl Cluster {
                     self.world.hosts[host].process_mut().identity = identity;
                 }
             }
-            Step::Chore(host) => {
+            Step::BackgroundTask(host) => {
                 if let Some(act) = self.next_task_operation(host) {
                     self.request(host, Request::Write { session: None, act });
                 }
@@ -260,7 +260,7 @@ impl Cluster {
     }
 
     /// Whether a message stays in flight. A promise or vote of a lost store always does.
-    fn stays(&self, (from, to, _): Key, message: &Msg) -> bool {
+    fn stays(&self, from: usize, to: usize, message: &Msg) -> bool {
         let is_of_lost = is_counted(message) && self.world.is_lost(from);
         let is_current = || self.active.contains(&from) && !is_outdated(message, self.state(from), self.state(to));
         self.active.contains(&to) && (is_of_lost || is_current())
@@ -355,7 +355,11 @@ impl Cluster {
             effect = StepEffect::Sends;
         }
         for (dst, message) in sends {
-            for key in self.keys(host, cause, dst, &message).into_iter().filter(|key| self.stays(*key, &message)) {
+            for key in self
+                .keys(host, cause, dst, &message)
+                .into_iter()
+                .filter(|(from, to, _)| self.stays(*from, *to, &message))
+            {
                 match self.network.get(&key) {
                     None => effect = StepEffect::Sends,
                     Some(earlier) if *earlier.0 != message => return StepEffect::Changes,

@@ -35,7 +35,7 @@ pub enum Step {
     /// The first host dials the second, and they perform one handshake.
     Call(usize, usize),
     /// The host's background task submits the next operation of a replacement.
-    Chore(usize),
+    BackgroundTask(usize),
     /// A client writes at the host.
     Write(usize),
     /// A client reads at the host.
@@ -51,7 +51,7 @@ impl Step {
         match self {
             Step::Coarse(_) | Step::Raise { .. } | Step::Open { .. } => 0,
             Step::Deliver(_, host, _) | Step::Fire(host, _) | Step::Call(host, _) | Step::Stray(_, host, _) => *host,
-            Step::Chore(host) | Step::Write(host) | Step::Read(host) => *host,
+            Step::BackgroundTask(host) | Step::Write(host) | Step::Read(host) => *host,
         }
     }
 }
@@ -65,7 +65,7 @@ impl fmt::Display for Step {
             Step::Deliver(from, to, kind) => write!(f, "host {to} receives the {kind} of host {from}"),
             Step::Fire(host, timer) => write!(f, "the {timer:?} timer of host {host} fires"),
             Step::Call(caller, callee) => write!(f, "host {caller} calls host {callee}"),
-            Step::Chore(host) => write!(f, "host {host} submits the next act of the replacement"),
+            Step::BackgroundTask(host) => write!(f, "host {host} submits the next act of the replacement"),
             Step::Write(host) => write!(f, "a client writes at host {host}"),
             Step::Read(host) => write!(f, "a client reads at host {host}"),
             Step::Stray(from, to, _) => write!(f, "host {to} receives what host {from} has sent to the lost store"),

@@ -30,7 +30,9 @@ impl Choices {
         let mut choices = Choices { pending: vec![(vec![], distance)], ..Choices::default() };
         let mut all = Vec::new();
         while let Some((path, left)) = choices.pending.pop() {
-            (choices.path, choices.made, choices.left) = (path, 0, left);
+            choices.path = path;
+            choices.made = 0;
+            choices.left = left;
             all.push((make(&mut choices), left));
         }
         all

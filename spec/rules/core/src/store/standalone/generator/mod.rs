@@ -155,7 +155,8 @@ impl<'a> Generator<'a> {
             range.limit = self.number(&[1, 2, 0]);
             range.sort_order = self.near(&[SortOrder::None, SortOrder::Ascend, SortOrder::Descend]);
             range.sort_target = self.near(&[Key, Version, Create, Mod, Value]);
-            (range.keys_only, range.count_only) = (self.choose.sometimes(), self.choose.rarely());
+            range.keys_only = self.choose.sometimes();
+            range.count_only = self.choose.rarely();
             [range.min_mod_revision, range.max_mod_revision, range.min_create_revision, range.max_create_revision] =
                 [(); 4].map(|()| if self.choose.sometimes() { self.revision() } else { 0 });
         }

@@ -8,15 +8,21 @@ use paxos_model::mvcc::{
     TableItem, WithLease, Write,
 };
 
+/// The names of a user who uses another user's lease, and of that lease's owner.
+struct BorrowedLease {
+    borrower: std::sync::Arc<str>,
+    owner: std::sync::Arc<str>,
+}
+
 impl Reference {
     /// If lease `id` belongs to another user and that restricts `caller`, returns the names of the
     /// caller and of the owner.
-    fn borrows(&self, caller: &Caller, id: LeaseId) -> Option<[std::sync::Arc<str>; 2]> {
+    fn borrows(&self, caller: &Caller, id: LeaseId) -> Option<BorrowedLease> {
         let user = self.users.number_of(caller)?;
         let (owner, _) = *self.owners.get(&id)?;
         let is_bound = user != owner && self.authorize(caller, &[Required::Admin]).is_err();
-        let names = [self.users.name_of(user)?, self.users.name_of(owner)?];
-        (is_bound && !self.users.holders.contains_key(&names[1])).then_some(names)
+        let names = BorrowedLease { borrower: self.users.name_of(user)?, owner: self.users.name_of(owner)? };
+        (is_bound && !self.users.holders.contains_key(&names.owner)).then_some(names)
     }
 
     /// Performs a request, unless the rules of lease ownership forbid it.
@@ -34,18 +40,21 @@ impl Reference {
                 puts.extend(all.iter().map(|record| (record.lease, record.key.clone())))
             }
             Request::Revoke(id) => {
-                if let Some([name, _]) = self.borrows(caller, *id) {
-                    refuse_if(self.owners[id].1 || self.keys_of(*id).is_empty(), Error::LeaseOfAnotherUser(name, *id))?;
+                if let Some(BorrowedLease { borrower, .. }) = self.borrows(caller, *id) {
+                    refuse_if(
+                        self.owners[id].1 || self.keys_of(*id).is_empty(),
+                        Error::LeaseOfAnotherUser(borrower, *id),
+                    )?;
                 }
             }
             _ => {}
         }
         let mut borrowed = Vec::new();
         for (id, key) in puts {
-            if let Some([name, owner]) = self.borrows(caller, id) {
+            if let Some(BorrowedLease { borrower, owner }) = self.borrows(caller, id) {
                 let by_owner =
                     self.authorize(&Caller::Certificate(owner), &[Required::Write(KeyRange::one(key.clone()))]);
-                refuse_if(by_owner.is_err(), Error::LeaseOfAnotherUser(name, id))?;
+                refuse_if(by_owner.is_err(), Error::LeaseOfAnotherUser(borrower, id))?;
                 borrowed.push((id, key));
             }
         }

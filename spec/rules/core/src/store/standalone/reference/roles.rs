@@ -59,7 +59,8 @@ impl Table {
             }
             RoleChange::SetPassword(name, hash) => {
                 let holder = self.holder(name)?;
-                (holder.password, holder.serial) = (hash.clone().filter(|_| !holder.has_no_password), 0);
+                holder.password = hash.clone().filter(|_| !holder.has_no_password);
+                holder.serial = 0;
             }
             RoleChange::GiveRole(user, role) => {
                 let roles = &mut self.holder(user)?.roles;

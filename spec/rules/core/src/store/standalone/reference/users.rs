@@ -253,9 +253,9 @@ fn is_covered(range: &KeyRange, prefix: &str) -> bool {
 }
 
 impl Reference {
-    fn allows(&self, user @ (permissions, holder): (&[Permission], Option<&Holder>), required: &Required) -> bool {
+    fn allows(&self, permissions: &[Permission], holder: Option<&Holder>, required: &Required) -> bool {
         let all_keys = |id, required_for: fn(KeyRange) -> Required| {
-            self.keys_of(id).into_iter().all(|key| self.allows(user, &required_for(KeyRange::one(key))))
+            self.keys_of(id).into_iter().all(|key| self.allows(permissions, holder, &required_for(KeyRange::one(key))))
         };
         let by_roles = |access, keys| holder.is_some_and(|holder| self.users.roles_allow(holder, access, keys));
         match required {
@@ -264,7 +264,9 @@ impl Reference {
             Required::Write(keys) if by_roles(Access::Write, keys) => true,
             Required::WriteAny if holder.is_some() => true,
             Required::User => true,
-            Required::Lease(id) => self.allows(user, &Required::WriteAny) && all_keys(*id, Required::Write),
+            Required::Lease(id) => {
+                self.allows(permissions, holder, &Required::WriteAny) && all_keys(*id, Required::Write)
+            }
             Required::ReadLease(id) => all_keys(*id, Required::Read),
             _ => permissions.iter().any(|permission| match (permission, required) {
                 (Permission::Read(prefix) | Permission::Write(prefix), Required::Read(range))
@@ -276,13 +278,13 @@ impl Reference {
     }
 
     fn demand(&self, caller: &Caller, required: &[Required]) -> Result<(), Error> {
-        let (name, user) = match (self.users.find(caller), caller) {
-            (Some((account, _)), _) => (&*account.name, (&*account.permissions, self.users.holders.get(&account.name))),
-            (None, Caller::Node) => ("a node", (&[Permission::Health][..], None)),
+        let (name, permissions, holder) = match (self.users.find(caller), caller) {
+            (Some((account, _)), _) => (&*account.name, &*account.permissions, self.users.holders.get(&account.name)),
+            (None, Caller::Node) => ("a node", &[Permission::Health][..], None),
             (None, Caller::Anonymous) => return Err(Error::NoCredentials),
             (None, _) => return Err(Error::UnknownCaller),
         };
-        let lacking = required.iter().find(|required| !self.allows(user, required));
+        let lacking = required.iter().find(|required| !self.allows(permissions, holder, required));
         lacking.map_or(Ok(()), |required| Err(Error::Denied(name.into(), required.clone())))
     }
 
@@ -308,7 +310,7 @@ impl Reference {
                 all.extend(entries.iter().map(|entry| read((*entry.key).into())));
             }
             Request::Compact(_) | Request::Restore(_) => {
-                let writes_all = self.allows((&account.permissions, None), &Required::Write(KeyRange::all()));
+                let writes_all = self.allows(&account.permissions, None, &Required::Write(KeyRange::all()));
                 all.extend((!writes_all).then_some(Required::Admin));
             }
             _ => {}

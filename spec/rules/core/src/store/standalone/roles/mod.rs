@@ -3,7 +3,7 @@
 mod cases;
 
 use super::requests::{call, keys, password, put_leased, txn};
-use super::search::Search;
+use super::search::{Distances, Search};
 use super::{Found, Questions};
 use Access::{Read, ReadWrite, Write};
 use RoleChange::{AddRole, AddUser, Enforce, RemoveRole, RemoveUser, Revoke, SetPassword, TakeRole};
@@ -65,7 +65,7 @@ pub fn changes() -> Found {
     steps.extend([grant("r", ReadWrite, "a", "d"), Revoke("r".into(), keys("a", "d"))]);
     let starts = vec![leased(), enforced()];
     let steps = steps.into_iter().map(by_root).collect();
-    let wide = Search::of(&["Roles"], &["root"], [3, 2]);
+    let wide = Search::of(&["Roles"], &["root"], Distances { single: 3, pair: 2 });
     Search { starts, steps, depth: 3, reach: 2, questions: questions(), ..wide }.run()
 }
 
@@ -76,12 +76,13 @@ pub fn grants() -> Found {
     let grants = [("r", of_r), ("s", of_s)].map(|(role, all)| all.map(|(may, key, end)| grant(role, may, key, end)));
     let wider = [grant("r", ReadWrite, "b\0", "d"), grant("s", Write, "\0", "\0")];
     let steps = grants.into_iter().flatten().chain(wider).map(by_root).collect();
-    let wide = Search::of(&["Write", "Txn", "Renew", "Revoke", "Roles"], &["u", "root"], [2, 0]);
+    let wide =
+        Search::of(&["Write", "Txn", "Renew", "Revoke", "Roles"], &["u", "root"], Distances { single: 2, pair: 0 });
     Search { starts: vec![enforced()], steps, depth: 3, reach: 1, questions: questions(), ..wide }.run()
 }
 
 pub fn beside_tokens() -> Found {
     let starts = vec![vec![], vec![call(Request::Restore(Restore::Begin { revision: 9, clock: 0 }))]];
-    let wide = Search::of(&["Roles", "Restore"], &["root"], [2, 1]);
+    let wide = Search::of(&["Roles", "Restore"], &["root"], Distances { single: 2, pair: 1 });
     Search { starts, reach: 1, ..wide }.run_after(&cases::CASES)
 }
