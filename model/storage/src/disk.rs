@@ -202,7 +202,7 @@ pub trait Disk<S: StateMachine> {
     fn reserve(&mut self, bytes: usize) -> bool;
     /// Returns how many bytes of log each transaction should compact. Returns `None` unless space
     /// is so low that a new snapshot may not fit in addition to the log.
-    fn low_space_step(&self) -> Option<u64>;
+    fn tight_step(&self) -> Option<u64>;
     /// Decides whether to write the snapshot of `value` in several transactions, because it differs
     /// too much from the snapshot of `stored`. If so, returns how many bytes of log entries each
     /// transaction should apply to the stored snapshot.

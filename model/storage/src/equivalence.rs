@@ -9,11 +9,7 @@ use paxos_consensus::replica::durable::Durable;
 /// Whether a replica starts from `found` with the same promises, votes and applied state as from
 /// `saved`. `found` is the state read from the disk, and `saved` is the state that the replica last
 /// saved. The two may have snapshots of different slots, and logs of different lengths.
-pub fn is_equivalent_at_start<S: StateMachine>(
-    found: &Durable<S>,
-    saved: &Durable<S>,
-    configurations: &Configurations,
-) -> bool {
+pub fn starts_alike<S: StateMachine>(found: &Durable<S>, saved: &Durable<S>, configurations: &Configurations) -> bool {
     let first = found.first().max(saved.first());
     let latest_snapshot_slot = found.snapshot.applied.max(saved.snapshot.applied);
     let without_log_and_snapshot =

@@ -421,7 +421,7 @@ impl<S: StateMachine> Storage<S> {
     }
 
     fn pace(&self, disk: &dyn Disk<S>) -> SnapshotPace {
-        match disk.low_space_step() {
+        match disk.tight_step() {
             Some(bytes) => SnapshotPace::Compacting(bytes),
             None if disk.space(self.held()) == Space::NearlyFull || self.takes_checkpoints(disk) => {
                 SnapshotPace::AtOnce

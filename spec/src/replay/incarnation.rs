@@ -10,7 +10,7 @@ use crate::properties::transition::{storage_goes_back, stored_or_empty};
 use paxos_model::identity;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::{Replica, State, Timer};
-use paxos_model::storage::equivalence::is_equivalent_at_start;
+use paxos_model::storage::equivalence::starts_alike;
 use paxos_model::trace::line::{At, Begin, Digest};
 use stateright::actor::Id;
 use std::collections::{BTreeSet, VecDeque};
@@ -139,7 +139,7 @@ impl<M: Traced> Incarnation<M> {
         broken: &mut Violations,
     ) {
         let is_it = |saved: Option<&Stored<M>>| match (stored, saved) {
-            (Some(stored), Some(saved)) => is_equivalent_at_start(stored, saved, &self.replica.configurations),
+            (Some(stored), Some(saved)) => starts_alike(stored, saved, &self.replica.configurations),
             (stored, saved) => stored.is_none() && saved.is_none(),
         };
         if self.durable.as_ref().is_some_and(|durable| is_it(durable.as_ref())) {

@@ -58,7 +58,7 @@ pub(crate) fn launch<M: Hosted, E: From<Failure> + Send + 'static>(
     let stored = stored.or_else(|| Some(store.identity().first_value_of()));
     let usage = store.usage();
     let router = Arc::new(OutputRouter::with_memory(settings.id, peers, trace, memory));
-    router.grant_initial_credit(&mut *store, stored.as_ref());
+    router.start_granting(&mut *store, stored.as_ref());
     let (handle, inbox, publish) = NodeHandle::new(&router, settings.inputs_max, admission);
     let [store_router, disk_router, keepalive_router] = [(); 3].map(|()| router.clone());
     store.on_long_commit(Box::new(move || store_router.keepalive.set_writes_snapshot(true)));

@@ -152,15 +152,15 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
         value.arriving.is_none() && self.files.lmdb.has_room_for(class, &compacted)
     }
 
-    fn space_status(&self) -> Option<Room> {
-        Some(self.files.space_status(self.storage.held()))
+    fn room(&self) -> Option<Room> {
+        Some(self.files.room(self.storage.held()))
     }
 
     fn compacts(&self) -> bool {
         self.files.lmdb.budget.compacts(self.files.usage(self.storage.held()))
     }
 
-    fn set_granted_credit(&mut self, credit: Credit) {
+    fn owe(&mut self, credit: Credit) {
         self.files.granted_credit = credit;
     }
 

@@ -104,20 +104,20 @@ pub trait Store<M: Hosted = Kv>: Send + 'static {
     /// entries. `None` means that the store reserves no space, and accepts client data until it is
     /// nearly full.
     #[doc(hidden)]
-    fn space_status(&self) -> Option<Room> {
+    fn room(&self) -> Option<Room> {
         None
     }
 
     /// Whether the store compacts its log with each commit, so that deletes free space at once.
     #[doc(hidden)]
     fn compacts(&self) -> bool {
-        self.space_status().is_some_and(|space| space.is_tight)
+        self.room().is_some_and(|space| space.is_tight)
     }
 
     /// Tells the store how many bytes of log entries the node has promised the leader to accept
     /// (its *credit*). Later commits may use the store's reserved disk space for those entries.
     #[doc(hidden)]
-    fn set_granted_credit(&mut self, _credit: Credit) {}
+    fn owe(&mut self, _credit: Credit) {}
 
     /// Asks the store to reserve enough space for an entry of `bytes` bytes.
     #[doc(hidden)]

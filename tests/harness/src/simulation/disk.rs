@@ -17,7 +17,7 @@ use paxos_model::replica::configuration::{Configuration, Configurations};
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::room::{Credit, Room};
-use paxos_model::storage::equivalence::is_equivalent_at_start;
+use paxos_model::storage::equivalence::starts_alike;
 use paxos_model::storage::{Event, Limits};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -218,7 +218,7 @@ impl Store<Mvcc> for Disk {
     fn load(&mut self) -> Result<Option<Stored>, OpenError> {
         let found = self.backend_mut().load()?;
         let is_alike = match (&found, &self.committed) {
-            (Some(found), Some(saved)) => is_equivalent_at_start(found, saved, &self.file),
+            (Some(found), Some(saved)) => starts_alike(found, saved, &self.file),
             (found, saved) => found == saved,
         };
         assert!(is_alike, "what was committed is stored: {:?}, and not {found:?}", self.committed);
@@ -253,18 +253,18 @@ impl Store<Mvcc> for Disk {
     }
 
     /// A store in memory grants the credit of a small reserve.
-    fn space_status(&self) -> Option<Room> {
+    fn room(&self) -> Option<Room> {
         let held = if self.nearly_full { 0 } else { 2 << 20 };
         let simulated = Room { held, held_max: 2 << 20, free: held, is_tight: self.nearly_full };
-        Some(self.backend().space_status().filter(|_| !self.nearly_full).unwrap_or(simulated))
+        Some(self.backend().room().filter(|_| !self.nearly_full).unwrap_or(simulated))
     }
 
     fn compacts(&self) -> bool {
         self.nearly_full || self.backend().compacts()
     }
 
-    fn set_granted_credit(&mut self, credit: Credit) {
-        self.backend_mut().set_granted_credit(credit);
+    fn owe(&mut self, credit: Credit) {
+        self.backend_mut().owe(credit);
     }
 
     fn expect_entries(&mut self, bytes: usize) {

@@ -215,7 +215,7 @@ impl Disk<Mvcc> for Files {
         true
     }
 
-    fn low_space_step(&self) -> Option<u64> {
+    fn tight_step(&self) -> Option<u64> {
         None
     }
 

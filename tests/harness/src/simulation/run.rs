@@ -271,7 +271,7 @@ impl SimulationRun {
             options: self.plan.options.clone(),
             inputs_max: self.plan.inputs_max,
         };
-        router.grant_initial_credit(&mut node.disk, stored.as_ref());
+        router.start_granting(&mut node.disk, stored.as_ref());
         let driver = ReplicaDriver::new(&settings, stored, node.disk.usage(), router.clone(), seed, now);
         let (messages, requests, local_reads) = Default::default();
         node.incarnation += 1;

@@ -131,7 +131,7 @@ impl<M: Hosted> OutputRouter<M> {
     /// *credit*), from the free space of `store` and from the durable state `stored`. Call this
     /// before a driver starts.
     #[doc(hidden)]
-    pub fn grant_initial_credit<S: Store<M> + ?Sized>(&self, store: &mut S, stored: Option<&StoredOf<M>>) {
+    pub fn start_granting<S: Store<M> + ?Sized>(&self, store: &mut S, stored: Option<&StoredOf<M>>) {
         self.space_credit().grant_initial(store, &stored.cloned().unwrap_or_default());
     }
 

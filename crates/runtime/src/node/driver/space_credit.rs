@@ -48,7 +48,7 @@ impl SpaceCredit {
     /// Computes how many bytes of entries a starting node promises the leader to store, from the
     /// free space of `store` and from the durable state `stored`.
     pub(crate) fn grant_initial<M: Hosted, S: Store<M> + ?Sized>(&mut self, store: &mut S, stored: &Durable<M>) {
-        if let Some(room) = store.space_status() {
+        if let Some(room) = store.room() {
             self.grant = Grant::at_start(stored, room);
         }
         self.refresh(store, None);
@@ -63,14 +63,14 @@ impl SpaceCredit {
         change: Option<StoredChange<'_, M>>,
     ) {
         store.expect_entries(self.entry_bytes);
-        self.room = store.space_status();
+        self.room = store.room();
         self.compacts = store.compacts();
         match (self.room, change) {
             (Some(room), Some(StoredChange { before, after })) => self.grant.renew(before, after, room),
             (Some(room), None) => self.grant.offer(room),
             (None, _) => self.update_from_usage(store.usage()),
         }
-        store.set_granted_credit(self.grant.owed);
+        store.owe(self.grant.owed);
     }
 
     /// Derives the free space to report from `usage`, if the store reserves no space. Such a store

@@ -33,7 +33,7 @@ pub(crate) struct StoreFiles<M: Hosted> {
     /// [`gradual::GRADUAL_BYTES_MIN`], except in tests.
     pub(crate) gradual_bytes_min: u64,
     /// The bytes of log entries that the node has promised the leader to accept. See
-    /// [`crate::storage::Store::set_granted_credit`].
+    /// [`crate::storage::Store::owe`].
     pub(crate) granted_credit: Credit,
     /// See [`crate::storage::Store::on_long_commit`].
     pub(crate) announce_long_commit: Box<dyn Fn() + Send + Sync>,
@@ -70,8 +70,8 @@ impl<M: Hosted> StoreFiles<M> {
         Usage { used: used + 2 * bytes as u64 + 4096 * records, limit }
     }
 
-    pub(crate) fn space_status(&self, held: (u64, usize)) -> Room {
-        self.lmdb.budget.space_status(self.usage(held))
+    pub(crate) fn room(&self, held: (u64, usize)) -> Room {
+        self.lmdb.budget.room(self.usage(held))
     }
 
     /// Converts the result of a journal operation. `verb` names the operation in the error message.
@@ -211,7 +211,7 @@ impl<M: Hosted> Disk<M> for StoreFiles<M> {
         self.lmdb.budget.reserve_for_journal(bytes)
     }
 
-    fn low_space_step(&self) -> Option<u64> {
+    fn tight_step(&self) -> Option<u64> {
         self.lmdb.budget.is_tight().then(|| self.lmdb.budget.compaction_step_bytes())
     }
 

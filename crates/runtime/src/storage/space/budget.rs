@@ -186,7 +186,7 @@ impl SpaceBudget {
 
     /// Returns the store's free and reserved space. From these the node computes how many bytes of
     /// log entries it promises the leader to accept. `usage` must include the journal.
-    pub(crate) fn space_status(&self, usage: Usage) -> Room {
+    pub(crate) fn room(&self, usage: Usage) -> Room {
         self.assess(usage).space
     }
 
@@ -197,7 +197,7 @@ impl SpaceBudget {
         space.is_tight || refuses_large
     }
 
-    /// Computes the results of [`Self::space_status`] and [`Self::compacts`].
+    /// Computes the results of [`Self::room`] and [`Self::compacts`].
     fn assess(&self, usage: Usage) -> Assessment {
         let guaranteed_bytes = self.guaranteed_bytes();
         let live = Usage { used: self.used.saturating_sub(self.history + self.log), ..usage };

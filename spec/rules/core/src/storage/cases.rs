@@ -14,7 +14,7 @@ use crate::scopes::standalone::{Alone, Found};
 use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::{Configuration, Configurations};
 use paxos_model::replica::durable::Durable;
-use paxos_model::storage::equivalence::is_equivalent_at_start;
+use paxos_model::storage::equivalence::starts_alike;
 use paxos_model::storage::recovery::{Scan, check_value, replay};
 use paxos_model::storage::sector::Sectors;
 use paxos_model::storage::{Disk, Fault, Format, Limits, Storage};
@@ -432,9 +432,7 @@ fn compared_values() -> Check {
     for (number, (change, is_alike)) in changes.iter().enumerate() {
         let mut found = Durable::clone(&Snapshot(1).after(&saved));
         change(&mut found);
-        if [is_equivalent_at_start(&found, &saved, &file), is_equivalent_at_start(&saved, &found, &file)]
-            != [*is_alike; 2]
-        {
+        if [starts_alike(&found, &saved, &file), starts_alike(&saved, &found, &file)] != [*is_alike; 2] {
             return Err(format!("changed value {number} is compared wrongly"));
         }
     }

@@ -377,7 +377,7 @@ impl Disk<Kv> for DiskRun<'_> {
         self.files.free_space != FreeSpace::NoReserve
     }
 
-    fn low_space_step(&self) -> Option<u64> {
+    fn tight_step(&self) -> Option<u64> {
         (self.files.free_space == FreeSpace::Tight).then_some(1)
     }
 

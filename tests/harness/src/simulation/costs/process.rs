@@ -82,7 +82,7 @@ impl Process {
         let settings =
             Settings { id: id.into(), configuration: Configuration::of_voters(voters), options, inputs_max: 0 };
         let stored = store.load().expect("memory can be read");
-        router.grant_initial_credit(&mut store, stored.as_ref());
+        router.start_granting(&mut store, stored.as_ref());
         let driver = ReplicaDriver::new(&settings, stored, store.usage(), router.clone(), seed, instant(now));
         Process {
             driver,
