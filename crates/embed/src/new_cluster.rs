@@ -121,7 +121,7 @@ impl<M: Hosted> Node<M> {
             .as_ref()
             .map_or((config.full_cluster_name::<M>(), 0), |old| (old.identity.cluster.clone(), old.identity.node));
         let ticket = Ticket {
-            cluster: lineage::recovered(&name, rand::random()),
+            cluster: lineage::recovered_cluster_name(&name, rand::random()),
             machine: M::NAME.into(),
             cluster_id: rand::random::<u64>().max(1),
             number,

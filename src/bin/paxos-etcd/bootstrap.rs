@@ -49,7 +49,7 @@ pub(crate) fn own_urls(flags: &Flags) -> Result<Vec<Url>, String> {
 
 /// Returns the name of the cluster that is bootstrapped with `token`.
 pub(crate) fn cluster_name_for_token(token: &str) -> String {
-    if lineage::is_unambiguous(token) { token.into() } else { format!("{:x}", digest(token)) }
+    if lineage::is_usable_as_cluster_name(token) { token.into() } else { format!("{:x}", digest(token)) }
 }
 
 /// Returns whether the member may bootstrap a new cluster on an empty data directory.

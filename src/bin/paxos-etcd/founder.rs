@@ -73,7 +73,7 @@ pub(crate) fn from_etcd_data(
         // Include the snapshot's digest in the cluster's name. Members that join later learn only
         // the name, and it must differ between clusters that were restored from different
         // snapshots.
-        cluster: lineage::restored(
+        cluster: lineage::restored_cluster_name(
             &cluster_name_for_token(flags.text("initial-cluster-token")),
             data.cluster.id ^ digest,
         ),

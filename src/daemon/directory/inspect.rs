@@ -127,7 +127,7 @@ fn inspect_new_store(
     if !new.exists() || !is_forced && can_create_store(new) {
         return Ok((NewStore::Absent, None));
     }
-    let disk = PredecessorFile::open(new).get().disks().first().copied();
+    let disk = PredecessorFile::open(new).get().survivor_disk_ids().first().copied();
     let origin = Origin::read(new);
     let used = Ok((NewStore::Used { from: disk }, None));
     let unfinished = Ok((NewStore::Unfinished, None));

@@ -62,7 +62,7 @@ impl Settings {
         replace_secret(&mut state.snapshot.machine);
 
         NewCluster {
-            name: lineage::recovered(cluster, rand::random()),
+            name: lineage::recovered_cluster_name(cluster, rand::random()),
             node,
             state: Arc::new(state),
             origin: Origin {

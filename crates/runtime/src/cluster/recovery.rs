@@ -65,7 +65,7 @@ impl<M: Hosted> OldStore<M> {
         let voted = replica.state_after_votes(id, stored.clone());
         let facts = Survivor {
             source: Source::of(identity.store.0, &stored, retired_for(data)),
-            ancestors: PredecessorFile::open(data).get().disks(),
+            ancestors: PredecessorFile::open(data).get().survivor_disk_ids(),
             has_data: History::of_stored(&stored) != History::Blank || stored.snapshot.machine != M::default(),
             has_peers: [&decided.executor, &voted].into_iter().any(|state| {
                 let all = state.configurations(&replica.configurations);
@@ -90,6 +90,10 @@ impl<M: Hosted> OldStore<M> {
     pub fn predecessors(&self) -> Predecessors {
         let cluster = self.voted.settings.as_ref().map(|it| it.cluster_id);
         let survivor = Id::from(self.identity.node as usize);
-        PredecessorFile::open(&self.data).get().after(Predecessor { cluster, survivor, store: self.identity.store.0 })
+        PredecessorFile::open(&self.data).get().with_latest(Predecessor {
+            cluster,
+            survivor,
+            store: self.identity.store.0,
+        })
     }
 }

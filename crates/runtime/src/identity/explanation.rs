@@ -13,7 +13,7 @@ const JOIN_AGAIN: &str = "To add the node again, call `Handle::add` at a member,
 /// and the remedy.
 pub(crate) fn explain_exclusion(identity: &Identity, view: &View, setup: &Setup) -> Option<String> {
     let record = identity.record();
-    if let Some(founder) = record.lone_founder.map(usize::from) {
+    if let Some(founder) = record.member_restored_alone.map(usize::from) {
         return Some(format!(
             "it waits with its restored snapshot, because node {founder} has restored it alone, with \
              --force-new-cluster. If that flag was forgotten, stop that member, move its directory aside, restore \
@@ -22,7 +22,7 @@ pub(crate) fn explain_exclusion(identity: &Identity, view: &View, setup: &Setup)
             setup.add()
         ));
     }
-    if let Some(witness) = identity.waits_for().map(usize::from) {
+    if let Some(witness) = identity.paused_by_peer().map(usize::from) {
         return Some(format!(
             "it waits with its restored snapshot, because node {witness} of an earlier restore of that snapshot \
              still runs. If you want the new restore, stop all such nodes, and this one continues automatically. If \

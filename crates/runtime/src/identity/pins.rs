@@ -97,7 +97,7 @@ impl IdentityState {
                 record.cluster,
                 record.is_replacement,
                 record.is_repairable,
-                record.lone_founder,
+                record.member_restored_alone,
             )
         };
         let record = self.identity.record();

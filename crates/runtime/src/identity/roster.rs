@@ -145,7 +145,7 @@ impl Roster {
             return false;
         }
         self.until_started().await;
-        let _ = self.known.subscribe().wait_for(|known| !known.dialing.awaits_call()).await;
+        let _ = self.known.subscribe().wait_for(|known| !known.dialing.awaits_dial()).await;
         let known = self.known.borrow();
         let own = self.own.number;
         known.registered_address(own).is_none_or(|address| known.dialing.calls(own, &address))

@@ -305,7 +305,7 @@ fn adopt_abandoned_addresses(node: u64, address: &str, abandoned: &Abandoned, pi
     if known.send_if_modified(|known| known.dialing.follow(abandoned) | known.dialing.met_at(node, address)) {
         warn_if_not_saved(pins.save_with(|content| content.abandoned.clone_from(known.borrow().dialing.abandoned())));
     }
-    if known.send_if_modified(|known| known.dialing.was_called()) {
+    if known.send_if_modified(|known| known.dialing.end_wait_for_dial()) {
         let number = pins.roster.own_number();
         let address = pins.roster.own_address();
         warn_if_not_saved(pins.save_with(|content| drop(content.addresses.insert(number, address))));

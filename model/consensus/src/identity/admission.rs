@@ -41,7 +41,7 @@ impl Holder {
 
     /// The log slot of the settings change that registered the disk's ID; 0 if the ID is not
     /// registered.
-    pub(super) fn registered(self) -> Slot {
+    pub(super) fn registration_slot(self) -> Slot {
         if let Holder::Registered(_, slot) = self { slot } else { 0 }
     }
 }
@@ -132,7 +132,7 @@ impl Identity {
     /// Decides whether to accept a connection with `peer`. Records the peer's disk ID at first
     /// contact.
     pub fn admit(&mut self, peer: &Greeting, contact: Contact, view: &View) -> Result<(), Refusal> {
-        if self.is_foreign(peer, view) {
+        if self.is_of_other_cluster(peer, view) {
             return Err(Refusal::OtherCluster);
         }
         let standing = view.standing(peer.node, peer.cluster.is_some());
@@ -147,12 +147,12 @@ impl Identity {
         if peer.successor.is_some() {
             return Err(Refusal::PeerExcluded);
         }
-        if self.has_other_log(peer) {
+        if self.may_have_foreign_log(peer) {
             return Err(Refusal::OtherCluster);
         }
         self.accept_replacement_disk(peer, view);
         if let Some(pin) = self.record.pins.get(&peer.node) {
-            pin.check(peer, contact, view)?;
+            pin.check_peer_disk(peer, contact, view)?;
         }
         self.check_exclusion_and_floor(peer)?;
         // Record the disk IDs of known members only. The log may later assign an unknown node
@@ -182,11 +182,12 @@ impl Identity {
 
     /// Whether `peer` would be the replacement for a lost disk, but already holds a log that may
     /// come from another cluster.
-    fn has_other_log(&self, peer: &Greeting) -> bool {
+    fn may_have_foreign_log(&self, peer: &Greeting) -> bool {
         let is_awaited =
             |pin: &Pin| pin.holder.store().is_none() && pin.lost.and_then(Holder::store) != Some(peer.store);
-        let has_log =
-            |evidence: &Testimony| evidence.history != History::Blank && !self.was_admitted_without_id(evidence);
+        let has_log = |evidence: &Testimony| {
+            evidence.history != History::Blank && !self.claims_admission_without_cluster_id(evidence)
+        };
         self.record.pins.get(&peer.node).is_some_and(is_awaited)
             && peer.testimony.as_ref().is_some_and(has_log)
             && !self.is_of_same_cluster(peer)
@@ -223,7 +224,7 @@ impl Identity {
     }
 
     /// Whether `peer` certainly belongs to another cluster.
-    pub(super) fn is_foreign(&self, peer: &Greeting, view: &View) -> bool {
+    pub(super) fn is_of_other_cluster(&self, peer: &Greeting, view: &View) -> bool {
         match (self.record.cluster, peer.cluster) {
             (Some(own), Some(other)) => own != other,
             _ => self.began_at_another_level(peer, view),
@@ -236,17 +237,17 @@ impl Identity {
         let registered = Holder::Registered(store, slot);
         let pin = self.record.pins.entry(node).or_insert_with(|| Pin::new(registered));
         if pin.holder.store() == Some(store) {
-            if pin.holder.registered() == 0 {
+            if pin.holder.registration_slot() == 0 {
                 pin.holder = registered;
                 pin.lost = None;
             }
             return;
         }
         let is_later = match (pin.holder, pin.lost) {
-            (Holder::Met(_) | Holder::Registered(..), _) => slot > pin.holder.registered(),
+            (Holder::Met(_) | Holder::Registered(..), _) => slot > pin.holder.registration_slot(),
             // The log names the lost disk until the replacement disk registers. That must not undo
             // the operator's declaration of the loss.
-            (_, Some(lost)) => lost.store() != Some(store) && slot > lost.registered(),
+            (_, Some(lost)) => lost.store() != Some(store) && slot > lost.registration_slot(),
             (_, None) => {
                 pin.lost = Some(registered);
                 false
@@ -276,14 +277,14 @@ impl Pin {
     /// Whether `peer` runs on an old copy of its disk: it has the recorded disk ID, but does not
     /// remember the last start (run) that this node has seen for that disk.
     pub(super) fn detects_copy(&self, peer: &Greeting) -> bool {
-        self.evidence_from_same_disk(peer).is_some_and(|evidence| !evidence.runs.continue_from(&self.runs))
+        self.evidence_from_same_disk(peer).is_some_and(|evidence| !evidence.runs.is_continuation_of(&self.runs))
     }
 
     /// Fails unless `peer` has the recorded disk, and not a copy of it.
-    fn check(&self, peer: &Greeting, contact: Contact, view: &View) -> Result<(), Refusal> {
+    fn check_peer_disk(&self, peer: &Greeting, contact: Contact, view: &View) -> Result<(), Refusal> {
         if let Some(evidence) = self.evidence_from_same_disk(peer) {
             if self.detects_copy(peer) {
-                let is_ancestor = evidence.runs.latest().is_some() && self.runs.continue_from(&evidence.runs);
+                let is_ancestor = evidence.runs.latest().is_some() && self.runs.is_continuation_of(&evidence.runs);
                 return Err(if is_ancestor { Refusal::Displaced } else { Refusal::Copy });
             }
             if contact.rival_answers {

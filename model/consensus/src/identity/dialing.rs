@@ -29,12 +29,12 @@ pub const ABANDONED_MAX: usize = 128;
 pub struct Calling {
     abandoned: Abandoned,
     /// Whether the node also stops dialing the old addresses that its peers report as abandoned.
-    follows_peers: bool,
+    adopts_abandoned_addresses: bool,
     /// Whether the node waits for a peer to dial it before it dials any address from the log.
-    awaits_call: bool,
-    /// Whether only an incoming connection ends the wait of `awaits_call`. If false, the wait also
+    awaits_dial: bool,
+    /// Whether only an incoming connection ends the wait of `awaits_dial`. If false, the wait also
     /// ends after a timeout: see [`Calling::listened`].
-    needs_call: bool,
+    only_dial_ends_wait: bool,
 }
 
 impl Calling {
@@ -61,19 +61,27 @@ impl Calling {
         // The configuration file may still list a member that was removed.
         let is_member = |node: u64| log.is_none_or(|log| log.latest().members.contains_key(&Id::from(node as usize)));
         let mut peers = file.keys().filter(|node| **node != own && is_member(**node)).peekable();
-        let awaits_call = has_moved(&own) && peers.peek().is_none();
-        let have_all_moved = has_moved(&own) && !awaits_call && peers.all(has_moved);
+        let awaits_dial = has_moved(&own) && peers.peek().is_none();
+        let have_all_moved = has_moved(&own) && !awaits_dial && peers.all(has_moved);
         if have_all_moved {
-            abandoned.extend(in_log.iter().chain(&*last).map(|(node, address)| (*node, digest(address))));
+            abandoned.extend(in_log.iter().chain(&*last).map(|(node, address)| (*node, address_digest(address))));
         }
-        abandoned.retain(|(node, old)| file.get(node).is_none_or(|address| digest(address) != *old));
+        abandoned.retain(|(node, old)| file.get(node).is_none_or(|address| address_digest(address) != *old));
         // While the node waits to be dialed, `last` keeps the old addresses. So after a restart the
         // node detects its move again, and continues to wait.
-        if !awaits_call {
+        if !awaits_dial {
             *last = file;
         }
-        let follows_peers = awaits_call || history == History::Blank;
-        (Calling { abandoned: abandoned.clone(), follows_peers, awaits_call, needs_call: false }, have_all_moved)
+        let adopts_abandoned_addresses = awaits_dial || history == History::Blank;
+        (
+            Calling {
+                abandoned: abandoned.clone(),
+                adopts_abandoned_addresses,
+                awaits_dial,
+                only_dial_ends_wait: false,
+            },
+            have_all_moved,
+        )
     }
 
     /// If node `own` waits to be dialed because its address has changed, disables the timeout of
@@ -83,26 +91,26 @@ impl Calling {
     #[doc(hidden)]
     pub fn require_dial_after_move(&mut self, own: Id, log: &Settings) {
         let has_run = |node: &Id| log.registration(*node).is_some_and(|registration| !registration.store.is_empty());
-        self.needs_call = log.latest().members.keys().any(|node| *node != own && has_run(node));
+        self.only_dial_ends_wait = log.latest().members.keys().any(|node| *node != own && has_run(node));
     }
 
     /// Whether the node still waits to be dialed, and so dials no address from its log.
     #[doc(hidden)]
-    pub fn awaits_call(&self) -> bool {
-        self.awaits_call
+    pub fn awaits_dial(&self) -> bool {
+        self.awaits_dial
     }
 
     /// Call this when a peer was admitted. Returns true if this node has moved, and was waiting for
     /// just that before it dials its peers. The node must then save its new address.
     #[doc(hidden)]
-    pub fn was_called(&mut self) -> bool {
-        LaterPoint::MovedNodeCalled.hit_if(self.needs_call && self.awaits_call);
-        self.needs_call && std::mem::take(&mut self.awaits_call)
+    pub fn end_wait_for_dial(&mut self) -> bool {
+        LaterPoint::MovedNodeCalled.hit_if(self.only_dial_ends_wait && self.awaits_dial);
+        self.only_dial_ends_wait && std::mem::take(&mut self.awaits_dial)
     }
 
     /// Whether this node may dial `node` at `address`, an address from the log.
     pub fn calls(&self, node: u64, address: &str) -> bool {
-        !self.awaits_call && !self.abandoned.contains(&(node, digest(address)))
+        !self.awaits_dial && !self.abandoned.contains(&(node, address_digest(address)))
     }
 
     /// Returns the abandoned addresses (old addresses that the node no longer dials) to send in a
@@ -116,7 +124,7 @@ impl Calling {
     /// then save [`Calling::abandoned`].
     pub fn follow(&mut self, advertised: &Abandoned) -> bool {
         let before = self.abandoned.len();
-        if self.follows_peers && before < ABANDONED_MAX {
+        if self.adopts_abandoned_addresses && before < ABANDONED_MAX {
             self.abandoned.extend(advertised);
         }
         self.abandoned.len() > before
@@ -126,7 +134,7 @@ impl Calling {
     /// moved back to an old address, which may then be dialed again. Returns whether that is the
     /// case; the node must then save [`Calling::abandoned`].
     pub fn met_at(&mut self, node: u64, address: &str) -> bool {
-        self.abandoned.remove(&(node, digest(address)))
+        self.abandoned.remove(&(node, address_digest(address)))
     }
 
     /// The old addresses that the node no longer dials. The node must save them after
@@ -139,12 +147,12 @@ impl Calling {
     /// Returns true if the node was waiting to be dialed, and may now dial the addresses in its
     /// log.
     pub fn listened(&mut self) -> bool {
-        !self.needs_call && std::mem::take(&mut self.awaits_call)
+        !self.only_dial_ends_wait && std::mem::take(&mut self.awaits_dial)
     }
 }
 
 /// Hashes `address` with FNV-1a. The result is sent in handshakes and saved, so the function must
 /// not change.
-fn digest(address: &str) -> u32 {
+fn address_digest(address: &str) -> u32 {
     address.bytes().fold(0x811c_9dc5, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193))
 }

@@ -62,13 +62,13 @@ pub enum Fence {
 
 /// The kind of connection over which a peer's handshake has reached this node.
 #[derive(Clone, Copy)]
-pub(super) enum Dial {
+pub(super) enum DialKind {
     /// A handshake whose cluster name and node numbers match this node's.
     Matching(Contact),
     /// A connection that was meant for another node at this address: see
-    /// [`Identity::handle_misdirected_dial`]. `is_proven` is true if the dialer's certificate
+    /// [`Identity::handle_misdirected_dial`]. `is_address_proven` is true if the dialer's certificate
     /// covers the address that it claims, or if it needs no certificate.
-    Misdirected { is_proven: bool },
+    Misdirected { is_address_proven: bool },
 }
 
 impl Identity {
@@ -77,8 +77,8 @@ impl Identity {
     pub fn is_excluded(&self) -> bool {
         self.record.fence.is_some()
             || self.record.origin == Origin::Awaiting
-            || self.waits_for.is_some()
-            || self.record.lone_founder.is_some()
+            || self.paused_by_peer.is_some()
+            || self.record.member_restored_alone.is_some()
     }
 
     /// Whether this disk has neither a vote nor a snapshot, so that erasing it loses nothing. Any
@@ -90,7 +90,7 @@ impl Identity {
     }
 
     /// Whether this disk is empty, and the operator has not initialized it for a new cluster.
-    pub(super) fn may_be_lost_disk(&self, view: &View) -> bool {
+    pub(super) fn may_have_lost_disk(&self, view: &View) -> bool {
         view.history == History::Blank && matches!(self.record.origin, Origin::Implicit | Origin::Awaiting)
     }
 
@@ -113,8 +113,8 @@ impl Identity {
     /// this node's number is taken or removed, and then does not bootstrap. The handshake has no
     /// other effect.
     pub fn overhear(&mut self, peer: &Greeting, view: &View) {
-        if self.may_be_lost_disk(view) && self.record.origin == Origin::Implicit {
-            self.handle_witness(peer, Dial::Matching(Contact::default()), view);
+        if self.may_have_lost_disk(view) && self.record.origin == Origin::Implicit {
+            self.handle_witness(peer, DialKind::Matching(Contact::default()), view);
         }
     }
 
@@ -122,17 +122,17 @@ impl Identity {
     /// numbers or cluster name do not match.
     ///
     /// A wiped member may start with other flags, as node 0 of a single-node cluster. Its former
-    /// peers keep dialing that address under the member's old number. `is_proven` is true if the
+    /// peers keep dialing that address under the member's old number. `is_address_proven` is true if the
     /// dialer has shown that it is at the address that it claims, or needs no certificate.
     #[doc(hidden)]
-    pub fn handle_misdirected_dial(&mut self, peer: &Greeting, is_proven: bool, view: &View) {
+    pub fn handle_misdirected_dial(&mut self, peer: &Greeting, is_address_proven: bool, view: &View) {
         let claims_address =
             |evidence: &Testimony| evidence.is_at_its_address && evidence.of_receiver != Known::Removed;
         if self.record.origin == Origin::Implicit
             && peer.testimony.as_ref().is_some_and(claims_address)
             && !self.is_of_same_cluster(peer)
         {
-            self.handle_witness(peer, Dial::Misdirected { is_proven }, view);
+            self.handle_witness(peer, DialKind::Misdirected { is_address_proven }, view);
         }
     }
 
@@ -147,9 +147,9 @@ impl Identity {
     /// is not known to belong to this node's cluster. A node that may have lost its disk ignores no
     /// refusal.
     #[doc(hidden)]
-    pub fn distrusts(&self, peer: &Greeting, view: &View) -> bool {
+    pub fn ignores_refusal_by(&self, peer: &Greeting, view: &View) -> bool {
         let is_stranger = self.record.cluster.is_some() && !self.is_of_same_cluster(peer);
-        (is_stranger || self.is_known_copy(peer)) && !self.may_be_lost_disk(view)
+        (is_stranger || self.is_known_copy(peer)) && !self.may_have_lost_disk(view)
     }
 
     /// Handles the part of the handshake in which `peer` reports which disk it has recorded for
@@ -165,36 +165,36 @@ impl Identity {
             // predecessor's votes may matter. That record counts even if the peer's disk looks
             // empty, because the peer may have lost its applied state in a crash.
             Known::Pinned { holder, floor } if holder.store() == Some(self.record.store) => {
-                if !self.is_foreign(peer, view) {
+                if !self.is_of_other_cluster(peer, view) {
                     self.handle_own_admission(peer, evidence, holder, floor, view);
                 }
             }
-            _ => self.handle_witness(peer, Dial::Matching(contact), view),
+            _ => self.handle_witness(peer, DialKind::Matching(contact), view),
         }
     }
 
     /// Fences or pauses this node if `peer` reports that this node's number belongs to another
     /// disk, or was removed. Only a *witness* is believed: a peer that has voted or decided, and is
     /// not fenced. Implements the table in the module documentation.
-    fn handle_witness(&mut self, peer: &Greeting, dial: Dial, view: &View) {
+    fn handle_witness(&mut self, peer: &Greeting, dial: DialKind, view: &View) {
         let is_witness = |evidence: &&Testimony| !evidence.is_excluded && evidence.history != History::Blank;
         let Some(evidence) = peer.testimony.as_ref().filter(is_witness) else { return };
         let (fence, is_later) = match evidence.of_receiver {
             Known::Pinned { holder, .. } if holder.store() != Some(self.record.store) => (
                 Fence::OtherStore { witness: peer.node, holder: Some(holder) },
-                self.is_superseded_at(holder.registered()),
+                self.is_superseded_at(holder.registration_slot()),
             ),
             Known::Removed => (Fence::Removed, true),
             Known::Pinned { .. } | Known::Nothing => return,
         };
-        if self.may_be_lost_disk(view) {
-            return if view.is_restored { self.wait_for(peer.node) } else { self.fence(Some(fence)) };
+        if self.may_have_lost_disk(view) {
+            return if view.is_restored { self.pause_restored_disk(peer.node) } else { self.set_fence(Some(fence)) };
         }
         if self.is_known_copy(peer) {
             return;
         }
         if self.is_of_same_cluster(peer) {
-            self.fence(is_later.then_some(fence));
+            self.set_fence(is_later.then_some(fence));
         } else if self.record.is_at_level_0() {
             self.apply_legacy_rule(LegacyEvidence::Witness(peer, evidence, dial), view);
         } else {
@@ -204,7 +204,7 @@ impl Identity {
     }
 
     /// Fences the node, unless it is already fenced. A removal overrides any earlier fence.
-    pub(super) fn fence(&mut self, fence: Option<Fence>) {
+    pub(super) fn set_fence(&mut self, fence: Option<Fence>) {
         if self.record.fence.is_none() || fence == Some(Fence::Removed) {
             self.record.fence = fence;
         }
@@ -228,14 +228,14 @@ impl Identity {
 
     /// Handles a registration in the log: the settings of `slot` register the disk `store` for this
     /// node's number. Fences the node if that is a newer disk.
-    pub(super) fn follow_own_registration(&mut self, store: StoreNumber, slot: Slot) {
+    pub(super) fn apply_own_registration(&mut self, store: StoreNumber, slot: Slot) {
         if store == self.record.store {
             if self.record.registered == 0 {
                 self.record.registered = slot;
             }
         } else if self.is_superseded_at(slot) {
             let fence = Fence::OtherStore { witness: self.node, holder: Some(Holder::Registered(store, slot)) };
-            self.fence(Some(fence));
+            self.set_fence(Some(fence));
         }
     }
 
@@ -245,7 +245,7 @@ impl Identity {
         // The node may register if the log has no other disk ID for its number. It may also
         // overwrite another ID if this disk was admitted as the replacement and has not registered
         // yet.
-        let is_free = view.registered_store(self.node).is_none_or(|store| store == self.record.store);
+        let is_free = view.registered_disk_id(self.node).is_none_or(|store| store == self.record.store);
         !self.is_excluded() && (is_free || !self.is_superseded_at(Slot::MAX))
     }
 }

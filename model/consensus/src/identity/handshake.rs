@@ -123,6 +123,6 @@ impl Identity {
             is_at_its_address: contact.is_at_its_address,
         };
         let greeting = Greeting::new(self.node, record.store, record.cluster, Some(testimony));
-        Greeting { successor: self.wanted_successor(), ..greeting }
+        Greeting { successor: self.requested_replacement_id(), ..greeting }
     }
 }

@@ -13,7 +13,7 @@
 //! three nodes, every other node must have restarted since the loss, because a candidate may hold
 //! the lost disk's promise. The lost disk must never return.
 
-use super::fencing::Dial;
+use super::fencing::DialKind;
 use super::{
     Contact, Fence, Greeting, History, Holder, Identity, Known, Origin, Pin, Record, Refusal, StoreNumber, Testimony,
     View,
@@ -25,16 +25,16 @@ use stateright::actor::Id;
 pub(super) enum LegacyEvidence<'a> {
     /// This node is at feature level 0, and a peer that has voted reports that this node's number
     /// belongs to another disk, or was removed.
-    Witness(&'a Greeting, &'a Testimony, Dial),
+    Witness(&'a Greeting, &'a Testimony, DialKind),
     /// A node of an early release has accepted or refused the connection. It sends no other
     /// evidence.
     Verdict(Id, Result<(), Refusal>),
     /// The handshake of a peer at level 0, which may report that another node has admitted it in
     /// place of a lost disk.
-    Successor(&'a Greeting, &'a Testimony),
+    ReplacementClaim(&'a Greeting, &'a Testimony),
     /// A peer has connected with a new disk, and a linearizable read that began afterwards has
     /// completed. The fields are the peer, its new disk ID, and the read index.
-    Barrier(Id, StoreNumber, Slot),
+    ReadBarrier(Id, StoreNumber, Slot),
 }
 
 impl Record {
@@ -58,7 +58,7 @@ impl Identity {
         match legacy {
             LegacyEvidence::Witness(peer, evidence, dial) => self.handle_witness_at_level_0(peer, evidence, dial, view),
             LegacyEvidence::Verdict(peer, verdict) => self.handle_legacy_verdict(peer, verdict, view),
-            LegacyEvidence::Successor(peer, evidence) => {
+            LegacyEvidence::ReplacementClaim(peer, evidence) => {
                 let Some(pin) = self.record.pins.get_mut(&peer.node) else { return };
                 let is_new = pin.lost.and_then(Holder::store) != Some(peer.store);
                 if pin.holder == Holder::Expected && evidence.is_replacement && is_new && evidence.registered == 0 {
@@ -67,7 +67,7 @@ impl Identity {
                     *pin = Pin { holder, floor: evidence.floor, lost: pin.lost, runs, created: 0 };
                 }
             }
-            LegacyEvidence::Barrier(peer, store, barrier) => {
+            LegacyEvidence::ReadBarrier(peer, store, barrier) => {
                 let Some(pin) = self.record.pins.get_mut(&peer) else { return };
                 if view.applied > barrier {
                     pin.replace_disk(Holder::Admitted(store), barrier);
@@ -80,14 +80,14 @@ impl Identity {
     /// registered the peer's new disk. A peer that refuses this node's disk may belong to a second
     /// cluster. Its report must not overwrite the disk ID that this node has recorded for it,
     /// because only that ID reveals the second cluster.
-    pub(super) fn trusts_without_id(&self, evidence: &Testimony) -> bool {
+    pub(super) fn trusts_reported_registration(&self, evidence: &Testimony) -> bool {
         evidence.is_replacement && !self.is_refused_by(evidence)
     }
 
     /// Whether a peer without a cluster ID claims that its disk was admitted to this cluster. A
     /// cluster that has an ID gives it to each disk that it admits. But at feature level 0, and
     /// with nodes of an early release, this node has to rely on the peer's claim.
-    pub(super) fn was_admitted_without_id(&self, evidence: &Testimony) -> bool {
+    pub(super) fn claims_admission_without_cluster_id(&self, evidence: &Testimony) -> bool {
         evidence.is_replacement && self.record.cluster.is_none() || evidence.is_admitted_by_release
     }
 
@@ -99,17 +99,20 @@ impl Identity {
         2 * (0..nodes).map(Id::from).filter(is_known).count() >= nodes
     }
 
-    fn handle_witness_at_level_0(&mut self, peer: &Greeting, evidence: &Testimony, dial: Dial, view: &View) {
+    fn handle_witness_at_level_0(&mut self, peer: &Greeting, evidence: &Testimony, dial: DialKind, view: &View) {
         // Addresses get reused. So this node can only be a wiped member of the peer's cluster if
         // the peer's disk is older than its own.
         let is_peer_older = evidence.created < self.record.created;
-        let second_cluster = self.is_foreign(peer, view).then_some(Fence::SecondCluster { witness: peer.node });
+        let second_cluster =
+            self.is_of_other_cluster(peer, view).then_some(Fence::SecondCluster { witness: peer.node });
         let fence = match (dial, evidence.of_receiver) {
-            (Dial::Misdirected { is_proven }, _) => second_cluster.filter(|_| is_proven && is_peer_older),
-            (Dial::Matching(contact), Known::Pinned { holder, .. }) => {
+            (DialKind::Misdirected { is_address_proven }, _) => {
+                second_cluster.filter(|_| is_address_proven && is_peer_older)
+            }
+            (DialKind::Matching(contact), Known::Pinned { holder, .. }) => {
                 self.fence_for_other_disk(peer, evidence, holder, contact, view)
             }
-            (Dial::Matching(contact), _) => {
+            (DialKind::Matching(contact), _) => {
                 // The peer reports that this node was removed, so it may no longer know this node's
                 // address. It is then enough that the peer is at the address that this node knows
                 // for it.
@@ -118,7 +121,7 @@ impl Identity {
                 // cluster, which removed this node while it lagged. This node must stop either way.
                 second_cluster
                     .or(Some(Fence::Removed))
-                    .filter(|_| is_in_its_place && is_peer_older && self.yields_to(peer, evidence, contact))
+                    .filter(|_| is_in_its_place && is_peer_older && self.gives_way_to_peer(peer, evidence, contact))
             }
         };
         self.record.fence = self.record.fence.or(fence);
@@ -135,7 +138,7 @@ impl Identity {
     /// Whether this node gives way to `peer`, which may belong to another cluster and disputes this
     /// node's number. Only a node that bootstrapped by itself gives way. It does not if it disputes
     /// the peer's disk ID in turn, and has the older disk.
-    fn yields_to(&self, peer: &Greeting, evidence: &Testimony, contact: Contact) -> bool {
+    fn gives_way_to_peer(&self, peer: &Greeting, evidence: &Testimony, contact: Contact) -> bool {
         let record = &self.record;
         let has_counter_evidence = contact.is_at_its_address
             && record.pins.get(&peer.node).is_some_and(|pin| pin.holder.store() != Some(peer.store));
@@ -156,10 +159,10 @@ impl Identity {
         let record = &self.record;
         let witness = peer.node;
         let other_store = Fence::OtherStore { witness, holder: Some(holder) };
-        if !evidence.is_at_its_address || !self.yields_to(peer, evidence, contact) {
+        if !evidence.is_at_its_address || !self.gives_way_to_peer(peer, evidence, contact) {
             return None;
         }
-        if self.is_foreign(peer, view) {
+        if self.is_of_other_cluster(peer, view) {
             return Some(Fence::SecondCluster { witness });
         }
         // The peer may belong to this node's own cluster. This node gives way if the disk that the
@@ -168,7 +171,7 @@ impl Identity {
         let knows_a_disk = holder.store().is_some() || evidence.pinned_created > 0;
         let is_younger = knows_a_disk && evidence.pinned_created < record.created;
         let is_replaced = matches!(holder, Holder::Admitted(_) | Holder::Forced(..));
-        (holder.registered() > 0 || (is_younger || is_replaced) && !record.is_admitted_by_release)
+        (holder.registration_slot() > 0 || (is_younger || is_replaced) && !record.is_admitted_by_release)
             .then_some(other_store)
     }
 
@@ -177,7 +180,7 @@ impl Identity {
     fn handle_legacy_verdict(&mut self, witness: Id, verdict: Result<(), Refusal>, view: &View) {
         let legacy_fence = Fence::OtherStore { witness, holder: None };
         match verdict {
-            Err(Refusal::OtherStore | Refusal::NotAdmittedYet) if self.may_be_lost_disk(view) => {
+            Err(Refusal::OtherStore | Refusal::NotAdmittedYet) if self.may_have_lost_disk(view) => {
                 self.record.fence = self.record.fence.or(Some(legacy_fence));
             }
             Ok(()) if view.history == History::Blank && self.record.fence.is_none_or(|fence| fence == legacy_fence) => {

@@ -10,15 +10,15 @@
 /// The maximum length of a cluster name, in bytes.
 pub const CLUSTER_NAME_MAX: usize = 64;
 /// Separates the token from the ID in the name of a restored cluster.
-const RESTORED: &str = "+restored-";
+const RESTORED_SEPARATOR: &str = "+restored-";
 /// How many bytes of the old cluster name fit into the name of a restored cluster, before
-/// [`RESTORED`] and the 16 digits of the ID.
-const STEM_MAX: usize = CLUSTER_NAME_MAX - RESTORED.len() - 16;
+/// [`RESTORED_SEPARATOR`] and the 16 digits of the ID.
+const RESTORED_PREFIX_BYTES_MAX: usize = CLUSTER_NAME_MAX - RESTORED_SEPARATOR.len() - 16;
 /// A recovery appends a dash and this many hexadecimal digits to the cluster name.
 const RECOVERED_DIGITS: usize = 8;
 /// How many bytes of the old cluster name fit into the name of a recovered cluster, before the dash
 /// and the random digits.
-const KEPT_MAX: usize = CLUSTER_NAME_MAX - 1 - RECOVERED_DIGITS;
+const RECOVERED_PREFIX_BYTES_MAX: usize = CLUSTER_NAME_MAX - 1 - RECOVERED_DIGITS;
 
 fn truncate(name: &str, bytes: usize) -> &str {
     &name[..name.floor_char_boundary(bytes)]
@@ -28,14 +28,16 @@ fn truncate(name: &str, bytes: usize) -> &str {
 /// must be short, because a restore would truncate long tokens with the same beginning to the same
 /// name. It must not look like a derived name either: `prod-20261230` would be taken for a recovery
 /// of `prod`.
-pub fn is_unambiguous(token: &str) -> bool {
-    token.len() <= STEM_MAX && !token.contains(RESTORED) && lineage(token).nth(1).is_none()
+pub fn is_usable_as_cluster_name(token: &str) -> bool {
+    token.len() <= RESTORED_PREFIX_BYTES_MAX
+        && !token.contains(RESTORED_SEPARATOR)
+        && name_and_ancestors(token).nth(1).is_none()
 }
 
 /// Returns the name for a cluster that is restored from a snapshot. `token` is the cluster token of
 /// its members, and `id` identifies the member list and the snapshot.
-pub fn restored(token: &str, id: u64) -> String {
-    format!("{}{RESTORED}{id:016x}", truncate(token, STEM_MAX))
+pub fn restored_cluster_name(token: &str, id: u64) -> String {
+    format!("{}{RESTORED_SEPARATOR}{id:016x}", truncate(token, RESTORED_PREFIX_BYTES_MAX))
 }
 
 /// The parts of a restored cluster's name.
@@ -49,14 +51,15 @@ struct RestoredName<'a> {
 /// Splits the name of a restored cluster into its parts, or returns `None` for any other name. A
 /// later recovery may have truncated the ID. A recovery of a cluster called "prod+restored" has a
 /// similar name, but is told apart by its shorter suffix.
-fn split_restored(name: &str) -> Option<RestoredName<'_>> {
-    let (token, rest) = name.split_once(RESTORED)?;
+fn parse_restored_name(name: &str) -> Option<RestoredName<'_>> {
+    let (token, rest) = name.split_once(RESTORED_SEPARATOR)?;
     let id = rest.split('-').next()?;
-    (id.len() == 16 || token.len() + RESTORED.len() + id.len() == KEPT_MAX).then_some(RestoredName { token, id })
+    (id.len() == 16 || token.len() + RESTORED_SEPARATOR.len() + id.len() == RECOVERED_PREFIX_BYTES_MAX)
+        .then_some(RestoredName { token, id })
 }
 
 /// Yields `name`, and then each earlier name from which a recovery may have derived it.
-fn lineage(name: &str) -> impl Iterator<Item = &str> {
+fn name_and_ancestors(name: &str) -> impl Iterator<Item = &str> {
     let is_suffix = |text: &str| text.len() == RECOVERED_DIGITS && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     std::iter::successors(Some(name), move |name| {
         name.rsplit_once('-').filter(|(_, suffix)| is_suffix(suffix)).map(|(before, _)| before)
@@ -66,35 +69,38 @@ fn lineage(name: &str) -> impl Iterator<Item = &str> {
 /// Returns the beginning of the cluster name `old` to which a recovery appends its suffix. If `old`
 /// is too long, the suffixes of earlier recoveries are dropped whole, because a truncated suffix
 /// would no longer be recognised.
-fn stem_for_recovery(old: &str) -> &str {
-    lineage(old).find(|name| name.len() <= KEPT_MAX).unwrap_or_else(|| truncate(old, KEPT_MAX))
+fn prefix_kept_by_recovery(old: &str) -> &str {
+    name_and_ancestors(old)
+        .find(|name| name.len() <= RECOVERED_PREFIX_BYTES_MAX)
+        .unwrap_or_else(|| truncate(old, RECOVERED_PREFIX_BYTES_MAX))
 }
 
 /// Returns the name for a cluster that is recovered from the cluster named `old`. The suffix is
 /// `random` in hexadecimal.
-pub fn recovered(old: &str, random: u32) -> String {
-    format!("{}-{random:0RECOVERED_DIGITS$x}", stem_for_recovery(old))
+pub fn recovered_cluster_name(old: &str, random: u32) -> String {
+    format!("{}-{random:0RECOVERED_DIGITS$x}", prefix_kept_by_recovery(old))
 }
 
 /// Whether the cluster called `name` descends from the cluster called `first`, by a restore or by
 /// recoveries. A recovery's suffix counts only if `is_recovered` confirms that the cluster was
 /// recovered.
 pub fn descends_from(name: &str, is_recovered: bool, first: &str) -> bool {
-    if let Some(RestoredName { token, .. }) = split_restored(name) {
-        return token == truncate(first, STEM_MAX);
+    if let Some(RestoredName { token, .. }) = parse_restored_name(name) {
+        return token == truncate(first, RESTORED_PREFIX_BYTES_MAX);
     }
-    is_recovered && lineage(name).skip(1).any(|earlier| earlier == stem_for_recovery(first))
+    is_recovered && name_and_ancestors(name).skip(1).any(|earlier| earlier == prefix_kept_by_recovery(first))
 }
 
 /// Whether two cluster names descend from the same original name.
 pub fn are_related(one: &str, other: &str) -> bool {
-    let [one, other] = [one, other].map(|name| split_restored(name).map(|parts| parts.token).or(lineage(name).last()));
+    let [one, other] =
+        [one, other].map(|name| parse_restored_name(name).map(|parts| parts.token).or(name_and_ancestors(name).last()));
     one == other
 }
 
 /// Whether two clusters have the same token, but were restored from different snapshots or with
 /// different members.
 pub fn are_different_restores(one: &str, other: &str) -> bool {
-    let [one, other] = [one, other].map(split_restored);
+    let [one, other] = [one, other].map(parse_restored_name);
     one.zip(other).is_some_and(|(one, other)| one.token == other.token && one.id != other.id)
 }

@@ -177,9 +177,9 @@ pub struct Record {
     /// different member list, typically only itself. While this is set, this node neither votes nor
     /// serves. Earlier releases fail to read a record with this field, so it is saved only if it is
     /// set.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "lone_founder", default, skip_serializing_if = "Option::is_none")]
     #[doc(hidden)]
-    pub lone_founder: Option<Id>,
+    pub member_restored_alone: Option<Id>,
 }
 
 impl Record {
@@ -201,7 +201,7 @@ impl Record {
             runs: Runs::default(),
             pins: BTreeMap::new(),
             is_repairable: false,
-            lone_founder: None,
+            member_restored_alone: None,
         }
     }
 
@@ -241,13 +241,13 @@ pub struct Identity {
     record: Record,
     /// Whether the node has been up for long enough that, if it is a member that lost its disk, the
     /// other members would have dialed it by now.
-    has_listened: bool,
+    has_waited_for_dials: bool,
     /// If this disk was restored from a snapshot and is paused: the peer that reported that this
     /// node's number belongs to another disk, or was removed. See `pausing.rs`.
-    waits_for: Option<Id>,
+    paused_by_peer: Option<Id>,
     /// Whether a peer has given this node a reason to pause since the last call of
     /// [`Identity::end_listening_period`]. If so, the pause lasts for another period.
-    was_called: bool,
+    is_pause_renewed: bool,
 }
 
 impl Identity {
@@ -255,9 +255,9 @@ impl Identity {
     /// start. `None` continues the previous run, for a node that cannot save a new one.
     pub fn start(node: Id, mut record: Record, run: Option<u64>) -> Identity {
         if let Some(run) = run {
-            record.runs.begin(run);
+            record.runs.record_start(run);
         }
-        Identity { node, record, has_listened: false, waits_for: None, was_called: false }
+        Identity { node, record, has_waited_for_dials: false, paused_by_peer: None, is_pause_renewed: false }
     }
 
     /// The part of the identity that the node must save.
@@ -282,9 +282,9 @@ impl Identity {
         if view.standing_in_log(self.node) == Some(Standing::Removed) {
             record.fence = Some(Fence::Removed);
         }
-        for (node, store) in view.registered_stores() {
+        for (node, store) in view.registered_disk_ids() {
             if node == self.node {
-                self.follow_own_registration(store, settings.since);
+                self.apply_own_registration(store, settings.since);
             } else {
                 self.follow_registration(node, store, settings.since);
             }

@@ -11,7 +11,7 @@ pub struct Opened {
     history: History,
     /// Whether the disk holds nothing but the bootstrap marker, the placeholder vote with which the
     /// disks of a new cluster are created: see [`crate::replica::founding`].
-    is_marked: bool,
+    has_bootstrap_marker: bool,
     joins: bool,
 }
 
@@ -20,7 +20,7 @@ impl Opened {
     /// are ignored. `joins` says whether the node was told to join a cluster.
     pub fn of<S: StateMachine>(stored: &Durable<S>, joins: bool) -> Opened {
         let history = History::of_stored(stored);
-        Opened { history, is_marked: history == History::Blank && !stored.accepted.is_empty(), joins }
+        Opened { history, has_bootstrap_marker: history == History::Blank && !stored.accepted.is_empty(), joins }
     }
 
     /// Whether the disk is empty, or has voted or decided.
@@ -44,7 +44,7 @@ impl Record {
             // The log on this disk may still register the ID of the disk that this one replaced, or
             // was recovered from. This flag keeps that registration from fencing this disk.
             is_admitted_by_release: !is_empty,
-            ..Record::new(store, origin, opened.is_marked, if is_empty { now } else { 0 })
+            ..Record::new(store, origin, opened.has_bootstrap_marker, if is_empty { now } else { 0 })
         };
     }
 }

@@ -58,14 +58,15 @@ impl Identity {
     /// Ends [`Participation::Listening`]. Call this once the node has been up for long enough that,
     /// if it is a member that lost its disk, the other members would have dialed it.
     pub fn listened(&mut self) {
-        self.has_listened = true;
+        self.has_waited_for_dials = true;
     }
 
     /// Returns whether this node may now vote, lead and serve clients.
     pub fn participation(&self, view: &View) -> Participation {
         if self.is_excluded() {
             Participation::Excluded
-        } else if self.record.origin == Origin::Implicit && view.history == History::Blank && !self.has_listened {
+        } else if self.record.origin == Origin::Implicit && view.history == History::Blank && !self.has_waited_for_dials
+        {
             Participation::Listening
         } else if self.record.floor > 0 {
             Participation::From(self.record.floor)

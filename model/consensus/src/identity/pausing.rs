@@ -13,7 +13,7 @@
 //! as a single-node cluster, for example because of a leftover `--force-new-cluster`. That pause is
 //! saved, and continues while the other member is unreachable, because both nodes may restart.
 
-use super::fencing::Dial;
+use super::fencing::DialKind;
 use super::{Fence, Greeting, Identity, Known, Origin, Testimony, View};
 use crate::coverage::LaterPoint;
 use crate::replica::configuration::Configuration;
@@ -22,17 +22,17 @@ use stateright::actor::Id;
 impl Identity {
     /// Pauses this node, whose disk was restored from a snapshot, because the peer `witness` has
     /// reported that this node's number belongs to another disk, or was removed.
-    pub(super) fn wait_for(&mut self, witness: Id) {
+    pub(super) fn pause_restored_disk(&mut self, witness: Id) {
         LaterPoint::RestoredDiskWaits.hit();
-        self.waits_for = Some(witness);
-        self.was_called = true;
+        self.paused_by_peer = Some(witness);
+        self.is_pause_renewed = true;
     }
 
     /// If this disk was restored from a snapshot and is paused, returns the peer that caused the
     /// pause by reporting that this node's number belongs to another disk, or was removed.
     #[doc(hidden)]
-    pub fn waits_for(&self) -> Option<Id> {
-        self.waits_for
+    pub fn paused_by_peer(&self) -> Option<Id> {
+        self.paused_by_peer
     }
 
     /// Compares this node's list of initial members with that of a peer. The peer has this
@@ -53,10 +53,10 @@ impl Identity {
         view: &View,
     ) {
         if own_digest == peer_digest {
-            self.record.lone_founder.take_if(|member| *member == dialed || has_voted);
-        } else if peer_digest != 0 && view.is_restored && self.may_be_lost_disk(view) {
+            self.record.member_restored_alone.take_if(|member| *member == dialed || has_voted);
+        } else if peer_digest != 0 && view.is_restored && self.may_have_lost_disk(view) {
             LaterPoint::FounderRestoredAlone.hit();
-            self.record.lone_founder = Some(dialed);
+            self.record.member_restored_alone = Some(dialed);
         }
     }
 
@@ -69,14 +69,14 @@ impl Identity {
 
     /// Pauses this single-node cluster if `peer` dials its address as that of a member of another
     /// cluster, and that cluster could form a quorum.
-    pub(super) fn pause_if_wiped(&mut self, peer: &Greeting, evidence: &Testimony, dial: Dial, view: &View) {
+    pub(super) fn pause_if_wiped(&mut self, peer: &Greeting, evidence: &Testimony, dial: DialKind, view: &View) {
         LaterPoint::WitnessLacksQuorum.hit_if(peer.lacks_quorum && self.may_be_wiped_member(view));
-        let is_proven = !matches!(dial, Dial::Misdirected { is_proven: false });
+        let is_address_proven = !matches!(dial, DialKind::Misdirected { is_address_proven: false });
         let is_its_member = evidence.is_at_its_address && evidence.of_receiver != Known::Removed;
-        if self.may_be_wiped_member(view) && is_proven && is_its_member && !peer.lacks_quorum {
-            self.fence(Some(Fence::SecondCluster { witness: peer.node }));
+        if self.may_be_wiped_member(view) && is_address_proven && is_its_member && !peer.lacks_quorum {
+            self.set_fence(Some(Fence::SecondCluster { witness: peer.node }));
             LaterPoint::WipedMemberPauses.hit();
-            self.was_called = true;
+            self.is_pause_renewed = true;
         }
     }
 
@@ -91,8 +91,8 @@ impl Identity {
     /// lost node.
     #[doc(hidden)]
     pub fn end_listening_period(&mut self, view: &View) {
-        if !std::mem::take(&mut self.was_called) {
-            self.waits_for = None;
+        if !std::mem::take(&mut self.is_pause_renewed) {
+            self.paused_by_peer = None;
             if self.is_paused(view) {
                 LaterPoint::PauseEnds.hit();
                 self.record.fence = None;
@@ -103,8 +103,8 @@ impl Identity {
     /// Call this if the node starts at a different address than before. The operator has then moved
     /// it on purpose, so it is not a wiped member of a cluster that dials this address.
     #[doc(hidden)]
-    pub fn moved(&mut self, view: &View) {
-        if self.may_be_wiped_member(view) && !self.may_be_lost_disk(view) {
+    pub fn handle_address_change(&mut self, view: &View) {
+        if self.may_be_wiped_member(view) && !self.may_have_lost_disk(view) {
             LaterPoint::MovedOnPurpose.hit();
             let is_paused = self.is_paused(view);
             self.record.init(is_paused);

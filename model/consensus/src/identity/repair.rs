@@ -29,7 +29,7 @@ use stateright::actor::Id;
 /// The first feature level that supports automatic repairs.
 const REPAIR_LEVEL: u32 = 3;
 /// The minimum number of voters for a repair. With fewer, the other voters do not form a quorum.
-const VOTERS_MIN: usize = 3;
+const REPAIR_VOTERS_MIN: usize = 3;
 
 /// The conditions that decide whether a node with a damaged data directory may ask for a repair.
 /// The runtime determines them.
@@ -91,12 +91,12 @@ impl Identity {
         if let Some((_, why)) = obstacles.into_iter().find(|(applies, _)| *applies) {
             return Err(why);
         }
-        record.fence = Some(Fence::Damaged { successor: successor_id(&record.runs, random) });
+        record.fence = Some(Fence::Damaged { successor: replacement_disk_id(&record.runs, random) });
         Ok(Identity::start(node, record, None))
     }
 
     /// The ID that this damaged node has chosen for its replacement disk.
-    pub(super) fn wanted_successor(&self) -> Option<StoreNumber> {
+    pub(super) fn requested_replacement_id(&self) -> Option<StoreNumber> {
         let Some(Fence::Damaged { successor }) = self.record.fence else { return None };
         Some(successor)
     }
@@ -108,7 +108,7 @@ impl Identity {
         let Known::Pinned { holder: Holder::Registered(..), .. } = peer.testimony.as_ref()?.of_receiver else {
             return None;
         };
-        let record = Record::new(self.wanted_successor()?, Origin::Awaiting, false, now);
+        let record = Record::new(self.requested_replacement_id()?, Origin::Awaiting, false, now);
         let mut successor = Identity::start(self.node, record, None);
         successor.handle_evidence(peer, Contact::default(), &View::default());
         (self.is_of_same_cluster(peer) && !successor.is_excluded()).then_some(successor.record)
@@ -122,11 +122,11 @@ impl Identity {
         let successor = peer.successor?;
         let runs = &peer.testimony.as_ref()?.runs;
         let pin = self.record.pins.get(&peer.node)?;
-        let registered = view.registered_store(peer.node)?;
-        let is_member = registered == peer.store && runs.continue_from(&pin.runs);
+        let registered = view.registered_disk_id(peer.node)?;
+        let is_member = registered == peer.store && runs.is_continuation_of(&pin.runs);
         // The log may register a replacement disk that was never created, because the peer
         // restarted in the middle of an earlier repair.
-        let is_left_over = registered == successor_id(runs, registered as u64)
+        let is_left_over = registered == replacement_disk_id(runs, registered as u64)
             && registered != successor
             && pin.runs.latest().is_none()
             && !settings.latest().is_voter(peer.node);
@@ -142,7 +142,7 @@ impl Identity {
             && request.dialed_at == settings.since
             && allows_repair(settings)
             && (pending_voters.is_empty() || pending_voters.contains(&peer.node));
-        match replace_in_log(settings, peer.node, successor, view.is_complete()) {
+        match replace_in_log(settings, peer.node, successor, view.is_member_change_complete()) {
             Step::Submit(act) if agrees => Some(act),
             _ => None,
         }
@@ -151,7 +151,7 @@ impl Identity {
 
 /// Computes the ID of a replacement disk. Its upper 64 bits are the random number of the damaged
 /// disk's last start (run), so that peers can tell which disk it replaces.
-fn successor_id(runs: &Runs, random: u64) -> StoreNumber {
+fn replacement_disk_id(runs: &Runs, random: u64) -> StoreNumber {
     StoreNumber::from(runs.latest().unwrap_or_default()) << 64 | StoreNumber::from(random)
 }
 
@@ -167,5 +167,6 @@ fn pending_voters(settings: &Settings) -> Vec<Id> {
 /// Whether a cluster with these settings supports automatic repairs: it needs a high enough feature
 /// level and enough voters. A node that is being repaired still counts as a voter.
 pub(super) fn allows_repair(settings: &Settings) -> bool {
-    settings.level >= REPAIR_LEVEL && settings.latest().voters().count() + pending_voters(settings).len() >= VOTERS_MIN
+    settings.level >= REPAIR_LEVEL
+        && settings.latest().voters().count() + pending_voters(settings).len() >= REPAIR_VOTERS_MIN
 }

@@ -105,7 +105,7 @@ impl Identity {
         // safe to believe the peer, because the peer itself refuses nodes that lack slots in which
         // the lost disk's votes may matter.
         if let Some(evidence) = evidence.filter(|evidence| evidence.registered > 0 && !evidence.is_excluded)
-            && (self.record.cluster.is_some() || self.trusts_without_id(evidence))
+            && (self.record.cluster.is_some() || self.trusts_reported_registration(evidence))
             && self.record.pins.get(&peer.node).is_some_and(|pin| pin.holder.store() != Some(peer.store))
         {
             self.follow_registration(peer.node, peer.store, evidence.registered);
@@ -115,7 +115,7 @@ impl Identity {
             let holder = Holder::Forced(peer.store, runs.latest());
             *pin = Pin { holder, floor: view.stored, lost: pin.lost, runs, created: 0 };
         } else if let Some(evidence) = evidence.filter(|_| view.settings.is_none()) {
-            self.apply_legacy_rule(LegacyEvidence::Successor(peer, evidence), view);
+            self.apply_legacy_rule(LegacyEvidence::ReplacementClaim(peer, evidence), view);
         }
     }
 
@@ -149,7 +149,7 @@ impl Identity {
                 // A disk that has voted may have registered itself in a second cluster, which a
                 // peer at feature level 0 cannot tell from its own cluster. Such a registration
                 // does not show that the disk was admitted as a replacement.
-                let fenced_at = other.map_or(0, Holder::registered);
+                let fenced_at = other.map_or(0, Holder::registration_slot);
                 slot > fenced_at.max(record.registered) && (is_empty || fenced_at > 0)
             }
             (Some(Fence::OtherStore { .. }), Holder::Admitted(_) | Holder::Forced(..)) => !record.is_replacement,
@@ -159,8 +159,8 @@ impl Identity {
             record.fence = None;
             record.origin = Origin::Existing;
             record.is_replacement = true;
-            record.floor = floor.max(holder.registered());
-            record.registered = holder.registered();
+            record.floor = floor.max(holder.registration_slot());
+            record.registered = holder.registration_slot();
         }
         let follows = is_empty && evidence.history != History::Blank;
         if is_admitted || follows && record.fence.is_none() && record.origin != Origin::Awaiting {
@@ -178,17 +178,17 @@ impl Identity {
             return Step::Done;
         };
         let Some(settings) = &view.settings else {
-            self.apply_legacy_rule(LegacyEvidence::Barrier(peer, store, barrier), view);
+            self.apply_legacy_rule(LegacyEvidence::ReadBarrier(peer, store, barrier), view);
             return if self.record.pins[&peer].holder == Holder::Expected { Step::Save } else { Step::Done };
         };
-        if view.registered_store(peer) == Some(store) {
+        if view.registered_disk_id(peer) == Some(store) {
             // The log already registers this disk. Either the operator was wrong about the loss, or
             // another node has completed the replacement.
             pin.replace_disk(Holder::Registered(store, settings.since), 0);
             pin.lost = None;
             return Step::Done;
         }
-        replace_in_log(settings, peer, store, view.is_complete())
+        replace_in_log(settings, peer, store, view.is_member_change_complete())
     }
 
     /// Whether this disk is a replacement that has caught up to [`Record::floor`], and needs one
@@ -215,7 +215,7 @@ pub(super) fn replace_in_log<C: Value>(
     settings: &Settings,
     node: Id,
     store: StoreNumber,
-    is_complete: bool,
+    is_member_change_complete: bool,
 ) -> Step<C> {
     let based_on = settings.since;
     let members = &settings.latest().members;
@@ -223,7 +223,7 @@ pub(super) fn replace_in_log<C: Value>(
     let register = |registration: Registration| Act::Register { based_on, node, registration: registration.into() };
     Step::Submit(match members.get(&node) {
         None => return Step::Done,
-        Some(_) if !is_complete => return Step::Wait,
+        Some(_) if !is_member_change_complete => return Step::Wait,
         // First record in the log that the node is to be promoted again after its demotion.
         Some(Role::Voter) if registered.promotion == Promotion::Never => {
             register(Registration { promotion: Promotion::Votes, ..registered })

@@ -18,7 +18,7 @@ pub struct Runs {
 }
 
 impl Runs {
-    pub(super) fn begin(&mut self, run: u64) {
+    pub(super) fn record_start(&mut self, run: u64) {
         self.count = self.count.saturating_add(1);
         self.recent.push(run);
         self.recent.drain(..self.recent.len().saturating_sub(RECENT_RUNS_MAX));
@@ -32,7 +32,7 @@ impl Runs {
     /// Whether this list of starts can be a later state of the list `earlier`, as it is for the
     /// original disk but not for an old copy. That is so if it includes the latest start in
     /// `earlier`, or if so many starts have followed that this start is no longer remembered.
-    pub(super) fn continue_from(&self, earlier: &Runs) -> bool {
+    pub(super) fn is_continuation_of(&self, earlier: &Runs) -> bool {
         let is_forgotten = earlier.count.saturating_add(RECENT_RUNS_MAX as u64) <= self.count;
         is_forgotten || earlier.latest().is_none_or(|run| self.recent.contains(&run))
     }

@@ -38,13 +38,13 @@ impl Predecessors {
     /// Returns this list with `latest` added at the front, without the oldest entry if the list is
     /// full. `self` lists the predecessors of the cluster `latest`, so the result is the list for a
     /// cluster that is recovered from `latest`.
-    pub fn after(&self, latest: Predecessor) -> Predecessors {
+    pub fn with_latest(&self, latest: Predecessor) -> Predecessors {
         Predecessors([latest].into_iter().chain(self.0.iter().copied()).take(PREDECESSORS_MAX).collect())
     }
 
     /// Returns the ID of the disk from which each recovery took its data, the latest recovery
     /// first.
-    pub fn disks(&self) -> Vec<StoreNumber> {
+    pub fn survivor_disk_ids(&self) -> Vec<StoreNumber> {
         self.0.iter().map(|old| old.store).collect()
     }
 

@@ -116,7 +116,8 @@ impl View {
 
     pub(super) fn standing_in_log(&self, node: Id) -> Option<Standing> {
         let settings = self.settings.as_ref()?;
-        let is_needed = || settings.configurations.at(0).members.contains_key(&node) && !self.is_complete();
+        let is_needed =
+            || settings.configurations.at(0).members.contains_key(&node) && !self.is_member_change_complete();
         Some(if settings.latest().members.contains_key(&node) || is_needed() {
             Standing::Member
         } else if settings.has_had(node) {
@@ -128,17 +129,17 @@ impl View {
 
     /// Whether the latest membership change has taken effect, and this replica has applied the log
     /// up to that point.
-    pub(super) fn is_complete(&self) -> bool {
+    pub(super) fn is_member_change_complete(&self) -> bool {
         self.settings.as_ref().is_none_or(|settings| settings.complete_at() <= self.applied)
     }
 
     /// The disk ID that the applied settings register for each node.
-    pub(super) fn registered_stores(&self) -> impl Iterator<Item = (Id, StoreNumber)> + '_ {
+    pub(super) fn registered_disk_ids(&self) -> impl Iterator<Item = (Id, StoreNumber)> + '_ {
         let all = self.settings.iter().flat_map(|settings| &settings.registered);
         all.filter_map(|(node, registration)| Some((*node, StoreNumber::from_str_radix(&registration.store, 16).ok()?)))
     }
 
-    pub(super) fn registered_store(&self, node: Id) -> Option<StoreNumber> {
-        self.registered_stores().find(|(owner, _)| *owner == node).map(|(_, store)| store)
+    pub(super) fn registered_disk_id(&self, node: Id) -> Option<StoreNumber> {
+        self.registered_disk_ids().find(|(owner, _)| *owner == node).map(|(_, store)| store)
     }
 }

@@ -254,7 +254,7 @@ async fn perform_handshake(
     }
     if !is_probe {
         let is_trusted = pins.apply(|identity, view| match &peer {
-            Some(peer) => !identity.distrusts(&peer.greeting(), view),
+            Some(peer) => !identity.ignores_refusal_by(&peer.greeting(), view),
             // Only old releases refuse a disk without sending a handshake, and they support no
             // feature level above 1. So trust such an answer only up to that level.
             None => view.settings.as_ref().is_none_or(|settings| settings.level <= 1),

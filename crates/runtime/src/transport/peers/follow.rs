@@ -83,7 +83,7 @@ async fn addresses_by_number<M: Hosted>(node: NodeHandle<M>, named: &[(String, S
 fn init_dialing(book: &AddressBook, named: Addresses, pins: &Pins, stored: &Common) {
     let own = pins.roster.own_address();
     if pins.lock().saved.addresses.get(&book.me.from).is_some_and(|last| *last != own) {
-        pins.apply(|identity, view| identity.moved(view));
+        pins.apply(|identity, view| identity.handle_address_change(view));
     }
     let mut file = named.clone();
     file.extend(book.addresses.clone().into_iter().chain([(book.me.from, own)]));
@@ -113,7 +113,7 @@ fn init_dialing(book: &AddressBook, named: Addresses, pins: &Pins, stored: &Comm
 fn end_wait_for_dial(pins: &Pins) {
     let known = &pins.roster.known;
     known.send_if_modified(|known| known.dialing.listened());
-    if known.borrow().dialing.awaits_call() {
+    if known.borrow().dialing.awaits_dial() {
         tracing::warn!(
             "this member has a new address, and may be a copy, so it waits for a peer to connect. To move it, run \
              `etcdctl member update`. If that command has no quorum, first restart it with the old names and the \

@@ -286,7 +286,7 @@ impl LostMajorityWorld {
         let (recovered, cluster) = self.recovered(3, stored, self.clock);
         let new = recovered.snapshot.settings.as_ref().map(|settings| settings.cluster_id);
         found.require(OLD_CLUSTER_ENDS, new != cluster, || "the new cluster has the ID of the old one".into());
-        let predecessors = Predecessors::default().after(Predecessor {
+        let predecessors = Predecessors::default().with_latest(Predecessor {
             cluster,
             survivor: 0.into(),
             store: self.survivor_record.store,
@@ -303,7 +303,7 @@ impl LostMajorityWorld {
         self.clock += PAUSE;
         let (recovered, cluster) = self.recovered(new.file, Durable::clone(&new.replicas.0[&0].1), self.clock);
         new.predecessors =
-            new.predecessors.after(Predecessor { cluster, survivor: 0.into(), store: self.clock as u128 });
+            new.predecessors.with_latest(Predecessor { cluster, survivor: 0.into(), store: self.clock as u128 });
         (new.replicas, new.file) = Default::default();
         new.replicas.start(&replica(0), 0, recovered);
         self.new = Some(new);

@@ -175,7 +175,7 @@ fn pauses(tables: &Tables<'_>) {
         let mut waited = c.identity();
         let mut moved = c.identity();
         waited.end_listening_period(&c.view);
-        moved.moved(&c.view);
+        moved.handle_address_change(&c.view);
         (waited.record().fence, moved.record().fence, moved.record().origin)
     });
     let t = t.given(|c| c.record.fence = second_cluster());
@@ -190,8 +190,9 @@ fn pauses(tables: &Tables<'_>) {
     let succeeded = Some(Fence::Succeeded { witness: 1.into() });
     alone.case("it has another fence", |c| c.record.fence = succeeded, stays(succeeded));
 
-    let t = tables
-        .table("whether the node ignores a refusal by the peer", |c| c.identity().distrusts(&c.handshake(), &c.view));
+    let t = tables.table("whether the node ignores a refusal by the peer", |c| {
+        c.identity().ignores_refusal_by(&c.handshake(), &c.view)
+    });
     t.is("a member", false);
     let copied = t.given(|c| (c.peer_disk().runs, c.evidence.runs) = (runs([1, 2]), runs([1, 3])));
     copied.is("a known copy", true);

@@ -3,7 +3,8 @@
 
 use super::Tables;
 use paxos_model::identity::lineage::{
-    CLUSTER_NAME_MAX, are_different_restores, are_related, descends_from, is_unambiguous, recovered, restored,
+    CLUSTER_NAME_MAX, are_different_restores, are_related, descends_from, is_usable_as_cluster_name,
+    recovered_cluster_name, restored_cluster_name,
 };
 
 #[derive(Debug)]
@@ -19,9 +20,9 @@ struct Cluster<'a> {
 fn family<'a>(token: &'a str, counts: &[u32]) -> Vec<Cluster<'a>> {
     let mut all = Vec::new();
     for snapshot in [None, Some(1), Some(u64::MAX)] {
-        let first = snapshot.map_or(token.to_owned(), |id| restored(token, id));
+        let first = snapshot.map_or(token.to_owned(), |id| restored_cluster_name(token, id));
         for &recoveries in counts {
-            let name = (0..recoveries).fold(first.clone(), |old, number| recovered(&old, 0xa << number));
+            let name = (0..recoveries).fold(first.clone(), |old, number| recovered_cluster_name(&old, 0xa << number));
             all.push(Cluster { name, token, snapshot, recoveries });
         }
     }
@@ -33,7 +34,7 @@ pub(super) fn cases(tables: &Tables<'_>) {
     let all = Vec::from_iter(tokens.iter().flat_map(|token| family(token, &[0, 1, 9])));
     for one in &all {
         let is_derived = one.snapshot.is_some() || one.recoveries > 0;
-        tables.expect(one, "whether its name can be a token", is_unambiguous(&one.name), !is_derived);
+        tables.expect(one, "whether its name can be a token", is_usable_as_cluster_name(&one.name), !is_derived);
         let unproven = descends_from(&one.name, false, one.token);
         tables.expect(one, "whether it descends without predecessors", unproven, one.snapshot.is_some());
         for other in &all {
@@ -57,16 +58,24 @@ pub(super) fn cases(tables: &Tables<'_>) {
         }
     }
     for token in (1..=CLUSTER_NAME_MAX).map(|bytes| "t".repeat(bytes)).chain(["é".repeat(32)]) {
-        tables.expect(&token, "whether it can be a token", is_unambiguous(&token), token.len() <= 38);
+        tables.expect(&token, "whether it can be a token", is_usable_as_cluster_name(&token), token.len() <= 38);
         for one in family(&token, &[1, 2, 20]) {
             let is_kept = one.name.len() <= CLUSTER_NAME_MAX && descends_from(&one.name, true, &token);
             tables.expect(&one, "whether its name fits, and shows its token", is_kept, true);
         }
     }
-    let longest = recovered(&"t".repeat(CLUSTER_NAME_MAX - 18), 1);
-    tables.expect(&longest, "whether a recovery keeps all of it", recovered(&longest, 2).starts_with(&longest), true);
+    let longest = recovered_cluster_name(&"t".repeat(CLUSTER_NAME_MAX - 18), 1);
+    tables.expect(
+        &longest,
+        "whether a recovery keeps all of it",
+        recovered_cluster_name(&longest, 2).starts_with(&longest),
+        true,
+    );
     let [long, alike] = [1, 2].map(|last| format!("{last:x>55}"));
-    for (name, first) in [(recovered(&long, 1), alike), (restored("prod", 1), restored("prod", 2))] {
+    for (name, first) in [
+        (recovered_cluster_name(&long, 1), alike),
+        (restored_cluster_name("prod", 1), restored_cluster_name("prod", 2)),
+    ] {
         tables.expect(&(&name, &first), "whether it descends", descends_from(&name, true, &first), false);
     }
 }

@@ -11,7 +11,7 @@ fn fence(case: &Case, address: &str, old: Predecessor) -> Option<Fence> {
     let mut identity = case.identity();
     identity.heed_successor(
         (1.into(), address),
-        &Predecessors::default().after(other).after(old).after(other),
+        &Predecessors::default().with_latest(other).with_latest(old).with_latest(other),
         &case.view,
     );
     identity.record().fence
@@ -57,9 +57,9 @@ pub(super) fn cases(tables: &Tables<'_>) {
     });
     t.is("the disk is that of its peer", None);
     let t = tables.table("which predecessors a node takes over", |c| {
-        let one = Predecessors::default().after(own_predecessor(c));
+        let one = Predecessors::default().with_latest(own_predecessor(c));
         let [seven, eight, nine] =
-            [6, 7, 8].map(|more| (0..more).fold(one.clone(), |all, _| all.after(own_predecessor(c))));
+            [6, 7, 8].map(|more| (0..more).fold(one.clone(), |all, _| all.with_latest(own_predecessor(c))));
         let mut known = Predecessors::default();
         let none = Predecessors::default();
         [known.adopt(&none), known.adopt(&one), known.adopt(&eight), known == one, seven == eight, eight == nine]
@@ -70,9 +70,9 @@ pub(super) fn cases(tables: &Tables<'_>) {
         .is("1 and 2", [true, false]);
     let t = tables.table("from which disks a cluster descends", |c| {
         Predecessors::default()
-            .after(own_predecessor(c))
-            .after(Predecessor { store: OTHER, ..own_predecessor(c) })
-            .disks()
+            .with_latest(own_predecessor(c))
+            .with_latest(Predecessor { store: OTHER, ..own_predecessor(c) })
+            .survivor_disk_ids()
     });
     t.is("it was recovered twice", vec![OTHER, PEER]);
     lone_initial_members(tables);
@@ -88,7 +88,7 @@ fn lone_initial_members(tables: &Tables<'_>) {
         let mut identity = c.identity();
         [(1, 3), (1, 0), (1, 1), (2, 3), (1, 3), (1, 1), (3, 0), (3, 3)].map(|(node, initial_members): (usize, u64)| {
             identity.compare_initial_members(node.into(), node == 3, 3, initial_members, &c.view);
-            identity.is_excluded() && identity.record().lone_founder == Some(1.into())
+            identity.is_excluded() && identity.record().member_restored_alone == Some(1.into())
         })
     });
     let t = t.given(restored);

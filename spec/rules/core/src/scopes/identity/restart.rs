@@ -29,7 +29,7 @@ pub fn lost_in_restart(node: Id, saved: &Record, view: &View) -> Option<String> 
     // anything that the node does by itself.
     let is_alone = view.settings.as_ref().map_or(view.file, |settings| settings.next_number) == 1;
     let fence = saved.fence.filter(|fence| !(is_alone && matches!(fence, Fence::SecondCluster { .. })))?;
-    with_run.moved(view);
+    with_run.handle_address_change(view);
     with_run.observe(view);
     with_run.listened();
     (0..2).for_each(|_| with_run.end_listening_period(view));

@@ -438,7 +438,7 @@ impl World {
                 continue;
             }
             self.check_restart(host, false);
-            let waits = self.hosts[host].process().identity.waits_for().is_some();
+            let waits = self.hosts[host].process().identity.paused_by_peer().is_some();
             let excuse = self.why_not_healthy(host);
             let is_fenced = self.is_fenced(host) || waits;
             if !is_fenced && self.history(host).is_contested {
