@@ -6,7 +6,7 @@
 //! The adapter also takes snapshots less often as the state grows, and validates their contents. It
 //! does not change the encoding on disk or on the wire.
 
-use paxos_model::encoding::{Form, encoded_bytes};
+use paxos_model::encoding::{EncodingFormat, encoded_bytes};
 use paxos_model::machine::StateMachine;
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::Done;
@@ -142,7 +142,7 @@ impl<M: Hosted> StateMachine for Shared<M> {
     type Place = M::Place;
     type Item = M::Item;
 
-    const FORM: Form = if M::IS_BUILT_IN { M::FORM } else { Form::Nameless };
+    const ENCODING_FORMAT: EncodingFormat = if M::IS_BUILT_IN { M::ENCODING_FORMAT } else { EncodingFormat::Nameless };
 
     fn query(&self, query: &Self::Query) -> Self::Answer {
         match query {
@@ -209,7 +209,7 @@ impl<M: Hosted> StateMachine for Shared<M> {
         fn apply(&mut self, sized: &Self::Command) -> M::Reply = Arc::make_mut(&mut self.0).apply(&sized.command);
         fn put(&mut self, place: M::Place, item: M::Item) = Arc::make_mut(&mut self.0).put(place, item);
         fn raise_level(&mut self, level: u32) = Arc::make_mut(&mut self.0).raise_level(level);
-        fn seed(&mut self, cluster_id: u64) = Arc::make_mut(&mut self.0).seed(cluster_id);
+        fn set_cluster_id(&mut self, cluster_id: u64) = Arc::make_mut(&mut self.0).set_cluster_id(cluster_id);
         fn items(&self, after: Option<&M::Place>) -> impl Iterator<Item = (M::Place, M::Item)> = self.0.items(after);
         fn size(sized: &Self::Command) -> usize = Self::cached_sizes(sized).on_wire;
         fn reply_size(reply: &M::Reply) -> usize = Self::size_at_least_encoded(M::reply_size(reply), reply);

@@ -3,7 +3,7 @@
 //! The log knows commands, queries and snapshots only through [`StateMachine`]. The key-value store
 //! in [`crate::kv`] is one implementation; `model/examples/counter.rs` shows another.
 
-use crate::encoding::{Form, encoded_bytes};
+use crate::encoding::{EncodingFormat, encoded_bytes};
 use crate::replica::executor::Executor;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -42,7 +42,7 @@ pub trait StateMachine: Clone + Debug + Default + Eq + Hash + Send + Sync + 'sta
 
     /// How the machine's values are encoded for digests and traces.
     #[doc(hidden)]
-    const FORM: Form = Form::Json;
+    const ENCODING_FORMAT: EncodingFormat = EncodingFormat::Json;
 
     /// Applies `command` and returns its reply. This method must not panic on any command. An
     /// invalid command must change nothing, and get a reply that reports the error.
@@ -131,7 +131,7 @@ pub trait StateMachine: Clone + Debug + Default + Eq + Hash + Send + Sync + 'sta
     /// Gives the machine the cluster's random ID. The replica calls this each time that the feature
     /// level is raised to 2 or higher.
     #[doc(hidden)]
-    fn seed(&mut self, _cluster_id: u64) {}
+    fn set_cluster_id(&mut self, _cluster_id: u64) {}
 
     /// A number that changes whenever the machine's users or their permissions do.
     #[doc(hidden)]

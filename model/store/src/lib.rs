@@ -657,7 +657,7 @@ impl StateMachine for Mvcc {
     /// Adds an offset, taken from the random cluster ID, to the store's serial number counter.
     /// Lease IDs are derived from this counter. If a cluster is lost and rebuilt, the lease IDs
     /// that clients still hold therefore match no lease of the new cluster.
-    fn seed(&mut self, cluster_id: u64) {
+    fn set_cluster_id(&mut self, cluster_id: u64) {
         if self.head.level >= LEVEL_4 {
             StorePoint::SerialsSeeded.hit();
             // The modulus keeps a new cluster's lease IDs within 14 digits, the most that Lua's

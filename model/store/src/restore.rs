@@ -296,7 +296,7 @@ impl Mvcc {
         // an offset taken from the new cluster ID.
         if machine.last_serial() != clock.unsigned_abs() {
             StorePoint::RecoverySeeded.hit();
-            machine.seed(cluster_id);
+            machine.set_cluster_id(cluster_id);
         }
     }
 

@@ -171,10 +171,10 @@ fn every_constant_has_a_mutant() {
         ("CURRENT", "is no number, but a mode"),
         ("V0_3", "is no number, but a mode"),
         ("WITHOUT_LINKS", "is no number, but a mode"),
-        ("FORM", "is no number, but an encoding"),
+        ("ENCODING_FORMAT", "is no number, but an encoding"),
         ("COMMAND_MAX", "limits the values of embedded machines; no replica reads it"),
         ("ITEM_MAX", "limits the values of embedded machines; no replica reads it"),
-        ("MESSAGE_NESTING", "limits the values of embedded machines; no replica reads it"),
+        ("MESSAGE_NESTING_LEVELS", "limits the values of embedded machines; no replica reads it"),
         ("EMPTY_ELEMENTS_MAX", "limits the values of embedded machines; no replica reads it"),
     ];
     assert_constants("consensus-constants", "model/consensus/src", &exempt);

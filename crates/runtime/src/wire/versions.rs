@@ -91,7 +91,7 @@ pub(crate) struct PeerCapabilities {
 }
 
 pub(crate) fn digest_kind<M: Hosted>() -> DigestKind {
-    DigestKind { form: M::FORM, version: M::VERSION }
+    DigestKind { form: M::ENCODING_FORMAT, version: M::VERSION }
 }
 
 /// Whether `message` is part of a state comparison with a peer that computes digests differently.
@@ -233,11 +233,15 @@ mod tests {
 
     #[test]
     fn states_are_compared_only_with_a_peer_of_the_same_kind_of_digest() {
-        use paxos_model::encoding::Form;
+        use paxos_model::encoding::EncodingFormat;
         use paxos_model::mvcc::Mvcc;
         let own = digest_kind::<Mvcc>();
-        let kinds =
-            [own, DigestKind::default(), DigestKind { version: 1, ..own }, DigestKind { form: Form::Nameless, ..own }];
+        let kinds = [
+            own,
+            DigestKind::default(),
+            DigestKind { version: 1, ..own },
+            DigestKind { form: EncodingFormat::Nameless, ..own },
+        ];
         let is_dropped = |message| kinds.map(|kind| has_incomparable_digests::<Mvcc>(&message, || kind));
         assert_eq!(is_dropped(Message::Compare { slot: 1, after: None, agreed: Some(7) }), [false, false, true, true]);
         assert_eq!(is_dropped(Message::Compared { slot: 1, after: None, digest: 7 }), [false, false, true, true]);

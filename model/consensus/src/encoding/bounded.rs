@@ -5,7 +5,7 @@
 //! message. Likewise, each level of a recursive type takes only a few bytes of the frame, but uses
 //! the stack.
 //!
-//! [`Counted`] wraps each of serde's deserializers, visitors and accessors, and forwards every call
+//! [`BoundsChecked`] wraps each of serde's deserializers, visitors and accessors, and forwards every call
 //! to the wrapped object. So it sees all sequences and maps, however deeply they are nested, and
 //! counts their elements.
 
@@ -32,46 +32,51 @@ pub fn deserialize<'de, T: Deserialize<'de>, D: Deserializer<'de>>(from: D, boun
     deserialize_within(from, &Cell::new(bounds))
 }
 
-/// Like [`deserialize`], but takes the remaining bounds from `left` and updates them. Sets
-/// `nesting` in `left` to 0 if the value is nested too deeply.
+/// Like [`deserialize`], but takes the remaining bounds from `remaining` and updates them. Sets
+/// `nesting` in `remaining` to 0 if the value is nested too deeply.
 pub(super) fn deserialize_within<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
     from: D,
-    left: &Cell<Bounds>,
+    remaining: &Cell<Bounds>,
 ) -> Result<T, D::Error> {
-    T::deserialize(Counted { inner: from, left, nesting_left: left.get().nesting, counts_elements: false })
+    T::deserialize(BoundsChecked {
+        inner: from,
+        remaining,
+        nesting_left: remaining.get().nesting,
+        counts_elements: false,
+    })
 }
 
 /// Wraps a deserializer, visitor or accessor of serde, and tracks how much of the bounds remains.
-struct Counted<'a, T> {
+struct BoundsChecked<'a, T> {
     inner: T,
-    left: &'a Cell<Bounds>,
+    remaining: &'a Cell<Bounds>,
     nesting_left: usize,
     /// Whether this object reads the elements of a sequence. The fields of structs and tuples are
     /// read in the same way, but are not counted: their number is fixed.
     counts_elements: bool,
 }
 
-impl<'a, T> Counted<'a, T> {
-    fn wrap<U>(&self, inner: U) -> Counted<'a, U> {
-        Counted { inner, left: self.left, nesting_left: self.nesting_left, counts_elements: false }
+impl<'a, T> BoundsChecked<'a, T> {
+    fn wrap<U>(&self, inner: U) -> BoundsChecked<'a, U> {
+        BoundsChecked { inner, remaining: self.remaining, nesting_left: self.nesting_left, counts_elements: false }
     }
 
-    fn count<Element, E: Error>(&self) -> Result<(), E> {
-        let left = self.left.get();
-        let weight = size_of::<Element>().div_ceil(left.element_bytes).max(1);
-        let elements = left.elements.checked_sub(weight).ok_or_else(|| E::custom("too many elements"))?;
-        self.left.set(Bounds { elements, ..left });
+    fn count_element<Element, E: Error>(&self) -> Result<(), E> {
+        let remaining = self.remaining.get();
+        let weight = size_of::<Element>().div_ceil(remaining.element_bytes).max(1);
+        let elements = remaining.elements.checked_sub(weight).ok_or_else(|| E::custom("too many elements"))?;
+        self.remaining.set(Bounds { elements, ..remaining });
         Ok(())
     }
 
     /// Wraps the deserializer of a field, an element, or the content of a variant, which is one
     /// nesting level deeper. Fails if that exceeds the maximum depth.
-    fn nested<'de, D: Deserializer<'de>>(&self, from: D) -> Result<Counted<'a, D>, D::Error> {
+    fn wrap_nested<'de, D: Deserializer<'de>>(&self, from: D) -> Result<BoundsChecked<'a, D>, D::Error> {
         let Some(nesting_left) = self.nesting_left.checked_sub(1) else {
-            self.left.set(Bounds { nesting: 0, ..self.left.get() });
+            self.remaining.set(Bounds { nesting: 0, ..self.remaining.get() });
             return Err(D::Error::custom("nested too deeply"));
         };
-        Ok(Counted { nesting_left, ..self.wrap(from) })
+        Ok(BoundsChecked { nesting_left, ..self.wrap(from) })
     }
 }
 
@@ -86,7 +91,7 @@ macro_rules! forward_deserialize {
     )*};
 }
 
-impl<'de, D: Deserializer<'de>> Deserializer<'de> for Counted<'_, D> {
+impl<'de, D: Deserializer<'de>> Deserializer<'de> for BoundsChecked<'_, D> {
     type Error = D::Error;
 
     forward_deserialize! {
@@ -123,7 +128,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Counted<'_, D> {
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Self::Error> {
-        let visitor = Counted { counts_elements: true, ..self.wrap(visitor) };
+        let visitor = BoundsChecked { counts_elements: true, ..self.wrap(visitor) };
         self.inner.deserialize_seq(visitor)
     }
 
@@ -141,7 +146,7 @@ macro_rules! forward_visit {
     )*};
 }
 
-impl<'de, V: Visitor<'de>> Visitor<'de> for Counted<'_, V> {
+impl<'de, V: Visitor<'de>> Visitor<'de> for BoundsChecked<'_, V> {
     type Value = V::Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -180,17 +185,17 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Counted<'_, V> {
     }
 
     fn visit_some<D: Deserializer<'de>>(self, from: D) -> Result<Self::Value, D::Error> {
-        let from = self.nested(from)?;
+        let from = self.wrap_nested(from)?;
         self.inner.visit_some(from)
     }
 
     fn visit_newtype_struct<D: Deserializer<'de>>(self, from: D) -> Result<Self::Value, D::Error> {
-        let from = self.nested(from)?;
+        let from = self.wrap_nested(from)?;
         self.inner.visit_newtype_struct(from)
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, elements: A) -> Result<Self::Value, A::Error> {
-        let elements = Counted { counts_elements: self.counts_elements, ..self.wrap(elements) };
+        let elements = BoundsChecked { counts_elements: self.counts_elements, ..self.wrap(elements) };
         self.inner.visit_seq(elements)
     }
 
@@ -205,14 +210,14 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Counted<'_, V> {
     }
 }
 
-impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Counted<'_, A> {
+impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for BoundsChecked<'_, A> {
     type Error = A::Error;
 
     fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, A::Error> {
         let seed = self.wrap(seed);
         let element = self.inner.next_element_seed(seed)?;
         if self.counts_elements && element.is_some() {
-            self.count::<T::Value, A::Error>()?;
+            self.count_element::<T::Value, A::Error>()?;
         }
         Ok(element)
     }
@@ -222,7 +227,7 @@ impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Counted<'_, A> {
     }
 }
 
-impl<'de, A: MapAccess<'de>> MapAccess<'de> for Counted<'_, A> {
+impl<'de, A: MapAccess<'de>> MapAccess<'de> for BoundsChecked<'_, A> {
     type Error = A::Error;
 
     fn next_key_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, A::Error> {
@@ -231,7 +236,7 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Counted<'_, A> {
     }
 
     fn next_value_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<T::Value, A::Error> {
-        self.count::<T::Value, A::Error>()?;
+        self.count_element::<T::Value, A::Error>()?;
         let seed = self.wrap(seed);
         self.inner.next_value_seed(seed)
     }
@@ -241,18 +246,18 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Counted<'_, A> {
     }
 }
 
-impl<'de, T: DeserializeSeed<'de>> DeserializeSeed<'de> for Counted<'_, T> {
+impl<'de, T: DeserializeSeed<'de>> DeserializeSeed<'de> for BoundsChecked<'_, T> {
     type Value = T::Value;
 
     fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<T::Value, D::Error> {
-        let from = self.nested(from)?;
+        let from = self.wrap_nested(from)?;
         self.inner.deserialize(from)
     }
 }
 
-impl<'a, 'de, A: EnumAccess<'de>> EnumAccess<'de> for Counted<'a, A> {
+impl<'a, 'de, A: EnumAccess<'de>> EnumAccess<'de> for BoundsChecked<'a, A> {
     type Error = A::Error;
-    type Variant = Counted<'a, A::Variant>;
+    type Variant = BoundsChecked<'a, A::Variant>;
 
     fn variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<(T::Value, Self::Variant), A::Error> {
         let limits = self.wrap(());
@@ -261,7 +266,7 @@ impl<'a, 'de, A: EnumAccess<'de>> EnumAccess<'de> for Counted<'a, A> {
     }
 }
 
-impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Counted<'_, A> {
+impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for BoundsChecked<'_, A> {
     type Error = A::Error;
 
     fn unit_variant(self) -> Result<(), A::Error> {

@@ -16,26 +16,26 @@ pub struct Digest {
     /// The approximate number of bytes hashed. Like the hash, it does not depend on names.
     pub bytes: usize,
     /// The index of the next field or element.
-    parts: u64,
+    next_index: u64,
 }
 
 impl Digest {
     /// Adds `value` to the hash. A value that cannot be serialized counts as empty.
     pub fn push<T: Serialize + ?Sized>(&mut self, value: &T) {
         let part = value.serialize(Digest::default()).unwrap_or_default();
-        self.parts += 1;
+        self.next_index += 1;
         if part.bytes > 0 {
-            *self = Digest { bytes: self.bytes + part.bytes, ..self.mix(self.parts).mix(part.hash) };
+            *self = Digest { bytes: self.bytes + part.bytes, ..self.mix_word(self.next_index).mix_word(part.hash) };
         }
     }
 
-    fn mix(self, word: u64) -> Digest {
+    fn mix_word(self, word: u64) -> Digest {
         let hash = (self.hash ^ word).wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         Digest { hash: hash ^ (hash >> 29), bytes: self.bytes + 8, ..self }
     }
 
-    fn number(self, number: u128) -> Digest {
-        if number == 0 { self } else { self.mix(number as u64).mix((number >> 64) as u64) }
+    fn mix_number(self, number: u128) -> Digest {
+        if number == 0 { self } else { self.mix_word(number as u64).mix_word((number >> 64) as u64) }
     }
 
     fn followed_by<T: Serialize + ?Sized>(mut self, value: &T) -> Digest {
@@ -46,7 +46,7 @@ impl Digest {
 
 /// Defines `Serializer` methods from lines of the form `name(arguments) => digest;`. Each method
 /// returns `Ok(digest)`.
-macro_rules! methods {
+macro_rules! serializer_methods {
     ($self:ident; $($name:ident$(<$T:ident>)?($($argument:tt: $type:ty),*) => $digest:expr;)*) => {$(
         fn $name$(<$T: Serialize + ?Sized>)?($self, $($argument: $type),*) -> Result<Digest, Error> {
             Ok($digest)
@@ -65,25 +65,25 @@ impl Serializer for Digest {
     type SerializeStruct = Digest;
     type SerializeStructVariant = Digest;
 
-    methods! { self;
-        serialize_bool(value: bool) => self.number(value.into());
-        serialize_char(value: char) => self.number(value.into());
-        serialize_u8(value: u8) => self.number(value.into());
-        serialize_u16(value: u16) => self.number(value.into());
-        serialize_u32(value: u32) => self.number(value.into());
-        serialize_u64(value: u64) => self.number(value.into());
-        serialize_u128(value: u128) => self.number(value);
-        serialize_i8(value: i8) => self.number(value as u128);
-        serialize_i16(value: i16) => self.number(value as u128);
-        serialize_i32(value: i32) => self.number(value as u128);
-        serialize_i64(value: i64) => self.number(value as u128);
-        serialize_i128(value: i128) => self.number(value as u128);
-        serialize_f32(value: f32) => self.number(value.to_bits().into());
-        serialize_f64(value: f64) => self.number(value.to_bits().into());
+    serializer_methods! { self;
+        serialize_bool(value: bool) => self.mix_number(value.into());
+        serialize_char(value: char) => self.mix_number(value.into());
+        serialize_u8(value: u8) => self.mix_number(value.into());
+        serialize_u16(value: u16) => self.mix_number(value.into());
+        serialize_u32(value: u32) => self.mix_number(value.into());
+        serialize_u64(value: u64) => self.mix_number(value.into());
+        serialize_u128(value: u128) => self.mix_number(value);
+        serialize_i8(value: i8) => self.mix_number(value as u128);
+        serialize_i16(value: i16) => self.mix_number(value as u128);
+        serialize_i32(value: i32) => self.mix_number(value as u128);
+        serialize_i64(value: i64) => self.mix_number(value as u128);
+        serialize_i128(value: i128) => self.mix_number(value as u128);
+        serialize_f32(value: f32) => self.mix_number(value.to_bits().into());
+        serialize_f64(value: f64) => self.mix_number(value.to_bits().into());
         serialize_str(text: &str) => self.serialize_bytes(text.as_bytes())?;
         serialize_bytes(bytes: &[u8]) => {
             let words = bytes.chunks(8).map(|chunk| chunk.iter().fold(0, |word, byte| word << 8 | u64::from(*byte)));
-            words.fold(self.number(bytes.len() as u128), Digest::mix)
+            words.fold(self.mix_number(bytes.len() as u128), Digest::mix_word)
         };
         serialize_none() => self;
         serialize_some<T>(value: &T) => self.followed_by(&true).followed_by(value);
@@ -105,7 +105,7 @@ impl Serializer for Digest {
 /// Implements serde's traits for compound values, such as `SerializeSeq`. A line that ends in
 /// `true` also hashes the number of elements. Sequences and maps need that, because an element that
 /// is zero or empty would otherwise not affect the hash.
-macro_rules! compounds {
+macro_rules! impl_compound_serializers {
     ($($name:ident: $($method:ident($($field:ty)?)),+ $(, ~$skip:ident)?; $counts:literal)*) => {$(
         impl ser::$name for Digest {
             type Ok = Digest;
@@ -122,13 +122,13 @@ macro_rules! compounds {
             })?
 
             fn end(self) -> Result<Digest, Error> {
-                Ok(if $counts { self.number(self.parts.into()) } else { self })
+                Ok(if $counts { self.mix_number(self.next_index.into()) } else { self })
             }
         }
     )*};
 }
 
-compounds! {
+impl_compound_serializers! {
     SerializeSeq: serialize_element(); true
     SerializeMap: serialize_key(), serialize_value(); true
     SerializeTuple: serialize_element(); false

@@ -1,14 +1,14 @@
 //! Serde adapters for the fields of a trace line that contain values of the state machine. The
-//! machine's [`Form`] selects the encoding: plain JSON, or an array of `postcard` bytes.
+//! machine's [`EncodingFormat`] selects the encoding: plain JSON, or an array of `postcard` bytes.
 
-use super::Form;
+use super::EncodingFormat;
 use crate::machine::StateMachine;
 use serde::de::{self, DeserializeOwned};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
 
 /// Serializes `value` in the encoding that the state machine `M` uses in traces.
 pub(crate) fn write<M: StateMachine, T: Serialize, S: Serializer>(value: &T, serializer: S) -> Result<S::Ok, S::Error> {
-    if const { matches!(M::FORM, Form::Json) } {
+    if const { matches!(M::ENCODING_FORMAT, EncodingFormat::Json) } {
         value.serialize(serializer)
     } else {
         postcard::to_stdvec(value).map_err(ser::Error::custom)?.serialize(serializer)
@@ -19,7 +19,7 @@ pub(crate) fn write<M: StateMachine, T: Serialize, S: Serializer>(value: &T, ser
 pub(crate) fn read<'de, M: StateMachine, T: DeserializeOwned, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<T, D::Error> {
-    if const { matches!(M::FORM, Form::Json) } {
+    if const { matches!(M::ENCODING_FORMAT, EncodingFormat::Json) } {
         T::deserialize(deserializer)
     } else {
         postcard::from_bytes(&Vec::deserialize(deserializer)?).map_err(de::Error::custom)

@@ -22,14 +22,14 @@ pub const COMMAND_MAX: usize = 1 << 20;
 pub const ITEM_MAX: usize = 64 << 20;
 /// The maximum number of nesting levels that a message adds around a value of the state machine.
 /// The worst case is a command inside a `Promise`.
-pub const MESSAGE_NESTING: usize = 7;
+pub const MESSAGE_NESTING_LEVELS: usize = 7;
 /// By how much the number of collection elements in a value may exceed its encoded length in bytes.
 /// Only elements of size zero, as in a `Vec<()>`, can cause such an excess.
 const EMPTY_ELEMENTS_MAX: usize = 16;
 
 /// How the values of a state machine are encoded for digests and traces.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Form {
+pub enum EncodingFormat {
     /// JSON, as in earlier releases. It includes field names, and cannot express every value.
     #[default]
     Json,
@@ -41,7 +41,7 @@ pub enum Form {
 /// they have the same `DigestKind`. A node that reports none is assumed to have the default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DigestKind {
-    pub form: Form,
+    pub form: EncodingFormat,
     /// The version number that the application has declared for its state machine.
     pub version: u32,
 }
@@ -52,7 +52,7 @@ impl Bounds {
     /// [`check_round_trip`], the message is within the bounds for its own length. So in memory, a
     /// decoded message takes at most its encoded length times the size of the state machine's
     /// largest element.
-    pub fn by_length(bytes: usize, extra_elements: usize, nesting: usize) -> Bounds {
+    pub fn for_encoded_length(bytes: usize, extra_elements: usize, nesting: usize) -> Bounds {
         Bounds { elements: bytes + extra_elements, element_bytes: usize::MAX, nesting }
     }
 }
@@ -78,16 +78,19 @@ pub fn check_round_trip<T: Serialize + DeserializeOwned + Eq>(
             bytes.len()
         ));
     }
-    let left =
-        Cell::new(Bounds::by_length(bytes.len(), EMPTY_ELEMENTS_MAX, nesting_max.saturating_sub(MESSAGE_NESTING)));
+    let remaining = Cell::new(Bounds::for_encoded_length(
+        bytes.len(),
+        EMPTY_ELEMENTS_MAX,
+        nesting_max.saturating_sub(MESSAGE_NESTING_LEVELS),
+    ));
     let mut decoder = postcard::Deserializer::from_bytes(&bytes);
-    let decoded = bounded::deserialize_within::<T, _>(&mut decoder, &left);
+    let decoded = bounded::deserialize_within::<T, _>(&mut decoder, &remaining);
     match decoded.ok().filter(|_| decoder.finalize().is_ok_and(<[u8]>::is_empty)) {
         Some(decoded) if decoded == *value => Ok(()),
         Some(_) => {
             Err("decodes to a different value: encode every field that `==` compares, without `serde(skip)`".into())
         }
-        None if left.get().nesting == 0 => Err("is nested more deeply than `Hosted::NESTING_MAX` allows".into()),
+        None if remaining.get().nesting == 0 => Err("is nested more deeply than `Hosted::NESTING_MAX` allows".into()),
         None => Err(encoding_error("cannot be decoded after it was encoded")),
     }
 }

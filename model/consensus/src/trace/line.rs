@@ -165,7 +165,7 @@ pub struct Taken<S: StateMachine> {
 }
 
 /// A trace line for a step, like [`Line::Step`], but with further fields that are ignored when the
-/// line is read as a [`Line`]. `T` is [`WithInputs`], or a type that reads only some of its fields.
+/// line is read as a [`Line`]. `T` is [`StepWithInputs`], or a type that reads only some of its fields.
 #[doc(hidden)]
 #[derive(Serialize, Deserialize)]
 pub struct StepLine<T> {
@@ -176,7 +176,7 @@ pub struct StepLine<T> {
 /// ([`Mode`]), and the values that the node had measured ([`Measurements`]).
 #[doc(hidden)]
 #[derive(Serialize, Deserialize)]
-pub struct WithInputs<T> {
+pub struct StepWithInputs<T> {
     #[serde(flatten)]
     pub taken: T,
     #[serde(flatten)]
@@ -210,7 +210,7 @@ impl Outputs {
                 Command::Send(dst, message) => {
                     summary.sends.push((*dst, kind(message).to_owned(), Digest::of(message)));
                 }
-                Command::Save(value) => summary.saved = Some(change(saved, value)),
+                Command::Save(value) => summary.saved = Some(digest_of_change(saved, value)),
                 Command::SetTimer(timer, range) => {
                     (timer, range.start, range.end).hash(&mut timers);
                     summary.timers = Some(Digest(timers.finish()));
@@ -244,7 +244,7 @@ where
 /// The digest leaves out the contents of snapshots; the replay compares those at the start of a
 /// trace file instead. The digest does include the slot of the replica's own snapshot, and the slot
 /// and last received key of an incoming one.
-fn change<S: StateMachine>(before: Option<&Durable<S>>, after: &Durable<S>) -> Digest {
+fn digest_of_change<S: StateMachine>(before: Option<&Durable<S>>, after: &Durable<S>) -> Digest {
     let empty = Durable::default();
     let before = before.unwrap_or(&empty);
     let mut hasher = DefaultHasher::new();

@@ -11,7 +11,7 @@ use paxos_model::replica::inputs::{Flow, Measurements, Window};
 use paxos_model::replica::message::{Act, Message, MessageOf, Request};
 use paxos_model::replica::{Options, Replica, State, Timer};
 use paxos_model::trace::Input;
-use paxos_model::trace::line::{At, Begin, Line, Outputs, StepLine, Taken, WithInputs};
+use paxos_model::trace::line::{At, Begin, Line, Outputs, StepLine, StepWithInputs, Taken};
 use paxos_rules::recorded::Recorded;
 use serde_json::{Value, json};
 use stateright::actor::Command;
@@ -79,7 +79,7 @@ impl Cluster {
             node.sent += out.sends.len() as u64;
             let lines = [
                 json!(StepLine {
-                    step: WithInputs {
+                    step: StepWithInputs {
                         taken: Taken::<Kv> { n, us, input, out },
                         mode: replica.mode(),
                         measured: self.measured

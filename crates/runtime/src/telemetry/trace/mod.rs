@@ -19,7 +19,7 @@ use files::TraceFiles;
 use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::{Options, Replica, State, Timer};
-use paxos_model::trace::line::{At, Begin, Line, Outputs, StepLine, Taken, WithInputs, format_of};
+use paxos_model::trace::line::{At, Begin, Line, Outputs, StepLine, StepWithInputs, Taken, format_of};
 use paxos_model::trace::{Input, OutputOf};
 use serde::Serialize;
 use stateright::actor::{Command as Output, Id};
@@ -234,7 +234,7 @@ impl<M: Hosted> TraceWriter<M> {
         // A replica whose disk is full does not save permission changes at once. Trace format 4
         // expresses this through `saves_permissions` alone, so clear that flag.
         mode.saves_permissions &= !measured.is_full;
-        self.write(&StepLine { step: WithInputs { taken, mode, measured } });
+        self.write(&StepLine { step: StepWithInputs { taken, mode, measured } });
         if self.buffer.len() >= BUFFER_BYTES || self.files.is_full() {
             self.flush();
         }

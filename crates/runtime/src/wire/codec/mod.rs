@@ -103,7 +103,7 @@ pub fn with_report(encoded: &[u8], report: &Report) -> Vec<u8> {
 pub fn decode_envelope<M: Hosted>(bytes: &[u8]) -> Option<Envelope<M>> {
     let bounds = match M::IS_BUILT_IN {
         true => Bounds { elements: ELEMENTS_MAX, element_bytes: ELEMENT_BYTES, nesting: M::NESTING_MAX },
-        false => Bounds::by_length(bytes.len(), ELEMENTS_MAX, M::NESTING_MAX),
+        false => Bounds::for_encoded_length(bytes.len(), ELEMENTS_MAX, M::NESTING_MAX),
     };
     let mut bytes = postcard::Deserializer::from_bytes(bytes);
     let message = encoding::deserialize(&mut bytes, bounds).ok()?;

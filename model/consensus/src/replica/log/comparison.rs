@@ -14,7 +14,7 @@
 use super::executor::Executor;
 use super::snapshot_items::SnapshotKeyOf;
 use crate::coverage::CoveragePoint;
-use crate::encoding::{Digest, Form};
+use crate::encoding::{Digest, EncodingFormat};
 use crate::machine::StateMachine;
 use crate::replica::ballot::Slot;
 use crate::replica::configuration::Configuration;
@@ -61,7 +61,7 @@ impl<S: StateMachine> Comparison<S> {
 /// next range begins. The key is `None` if the range reached the end of the state. The digest does
 /// not depend on the compiler, so nodes from different builds can compare theirs.
 fn digest<S: StateMachine>(state: &Executor<S>, after: Option<&SnapshotKeyOf<S>>) -> (u64, Option<SnapshotKeyOf<S>>) {
-    if const { matches!(S::FORM, Form::Nameless) } {
+    if const { matches!(S::ENCODING_FORMAT, EncodingFormat::Nameless) } {
         return nameless_digest(state, after);
     }
     let mut hasher = Fnv::default();

@@ -252,7 +252,7 @@ impl<S: StateMachine> Executor<S> {
             if is_allowed {
                 self.settings = Some(Arc::new(Settings { level: settings.level, ..Settings::clone(&present) }));
                 self.machine.raise_level(settings.level);
-                self.machine.seed(present.cluster_id);
+                self.machine.set_cluster_id(present.cluster_id);
             }
             return is_allowed;
         }

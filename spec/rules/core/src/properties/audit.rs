@@ -6,7 +6,7 @@ pub use crate::released_names::audit::Place;
 
 use super::specified::Specified;
 use crate::display::{self, Fields, Words};
-use paxos_model::encoding::Form;
+use paxos_model::encoding::EncodingFormat;
 use paxos_model::kv::{Command, Kv};
 use paxos_model::machine::StateMachine;
 use paxos_model::replica::executor::Executor;
@@ -113,7 +113,7 @@ impl<M: Specified> StateMachine for AuditOf<M> {
     type Place = AuditKeyOf<M::Place>;
     type Item = ItemOf<M::Item>;
 
-    const FORM: Form = M::COMPARED_AS;
+    const ENCODING_FORMAT: EncodingFormat = M::COMPARED_AS;
 
     fn apply(&mut self, command: &Tagged<M::Command>) -> M::Reply {
         let count = self.counts.entry(command.tag).or_default();

@@ -3,7 +3,7 @@
 use super::audit::{AuditKeyOf, AuditOf, ItemOf, Tagged};
 use super::specified::Specified;
 use crate::display::Words;
-use paxos_model::encoding::Form;
+use paxos_model::encoding::EncodingFormat;
 use paxos_model::kv::{self, Kv, Written};
 use paxos_model::machine::StateMachine;
 
@@ -13,7 +13,7 @@ use paxos_model::machine::StateMachine;
 pub trait Judged: StateMachine + Words {
     /// The form in which nodes compare the states of this machine.
     #[doc(hidden)]
-    const COMPARED_AS: Form = Self::FORM;
+    const COMPARED_AS: EncodingFormat = Self::ENCODING_FORMAT;
 
     /// The bytes of the keys and values in a command.
     fn text(command: &Self::Command) -> usize;

@@ -5,7 +5,7 @@ use super::judged::Judged;
 use super::sequential::{Itself, OpOf, RetOf, Store};
 use crate::display::{Fields, Words};
 use crate::scopes::ScopeOf;
-use paxos_model::encoding::Form;
+use paxos_model::encoding::EncodingFormat;
 use paxos_model::kv::{self, Kv, Put, Written};
 use paxos_model::machine::StateMachine;
 use paxos_model::replica::Mode;
@@ -144,7 +144,7 @@ impl<M: Checkable> Words for M {
 }
 
 impl<M: Checkable> Judged for M {
-    const COMPARED_AS: Form = Form::Nameless;
+    const COMPARED_AS: EncodingFormat = EncodingFormat::Nameless;
 
     fn text(command: &M::Command) -> usize {
         written(command).saturating_sub(SIZE_SLACK)

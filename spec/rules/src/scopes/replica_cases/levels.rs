@@ -109,7 +109,7 @@ impl StateMachine for RaiseRecorder {
         self.levels.push(level);
     }
 
-    fn seed(&mut self, cluster_id: u64) {
+    fn set_cluster_id(&mut self, cluster_id: u64) {
         self.seeds.push(cluster_id);
     }
 

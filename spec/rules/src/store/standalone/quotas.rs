@@ -127,7 +127,7 @@ fn upgrades() -> Check {
         same!(store.request_limits(), None, "the limits of requests below level 3");
         let before = store.clone();
         store.raise_level(LEVEL_3);
-        store.seed(1);
+        store.set_cluster_id(1);
         same!((store.level(), store.last_serial()), (3, before.last_serial()), "the level and the serial number");
         same!(
             (store.is_upgraded(), store.history_bytes_max()),

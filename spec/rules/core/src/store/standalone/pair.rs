@@ -124,7 +124,7 @@ impl Pair {
         let mut raised_twice = machine.clone();
         raised_twice.raise_level(mvcc::LEVEL);
         ensure!(raised_twice == machine, "a second raise changes the machine");
-        raised_twice.seed(u64::MAX);
+        raised_twice.set_cluster_id(u64::MAX);
         same!(
             raised_twice.last_serial(),
             if level < 4 { 0 } else { (1 << 46) - 1 },
@@ -147,7 +147,7 @@ impl Pair {
                 let mut raised = older.clone();
                 raised.raise_level(mvcc::NEWEST_LEVEL);
                 ensure!(raised == self.machine, "a raise from level 3 would now give another state");
-                raised.seed(5);
+                raised.set_cluster_id(5);
                 same!(raised.last_serial(), older.last_serial().saturating_add(5), "the serial number after a seed");
             }
         }
