@@ -77,7 +77,7 @@ impl<M: Hosted> DiskSpace<M> {
         // data, even if the log is short. Do not try to save it until a probe for free space has
         // shown that it fits.
         let covers_missed_slots = value.first() > stored.decided && !stored.accepted.contains_key(&(value.first() - 1));
-        covers_missed_slots || space_class(stored, value, self.space_credit.grant.owed) >= *failed_class
+        covers_missed_slots || space_class(stored, value, self.space_credit.grant.owed_credit) >= *failed_class
     }
 
     /// Returns the durable state `value` if it holds decisions or written values that the full
@@ -86,14 +86,15 @@ impl<M: Hosted> DiskSpace<M> {
     /// that data.
     pub(crate) fn unsaved_state(&self, value: &StoredOf<M>) -> Option<StoredOf<M>> {
         let stored = &self.full.as_ref()?.stored;
-        let owed = self.space_credit.grant.owed;
-        (has_skipped(stored, value) || space_class(stored, value, owed) == SpaceClass::Values).then(|| value.clone())
+        let owed_credit = self.space_credit.grant.owed_credit;
+        (has_skipped(stored, value) || space_class(stored, value, owed_credit) == SpaceClass::Values)
+            .then(|| value.clone())
     }
 
     /// Records that the state `failed` did not fit in the store, which holds `stored`.
     pub(crate) fn record_full(&mut self, stored: Option<&StoredOf<M>>, failed: &StoredOf<M>, now: Instant) {
         let stored = stored.cloned().unwrap_or_default();
-        let needs = space_class(&stored, failed, self.space_credit.grant.owed);
+        let needs = space_class(&stored, failed, self.space_credit.grant.owed_credit);
         let failed_class = self.full.as_ref().map_or(needs, |full| needs.min(full.failed_class));
         self.full = Some(FullStore { stored, failed_class });
         self.schedule_next_probe(now);

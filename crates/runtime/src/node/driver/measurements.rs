@@ -38,7 +38,7 @@ impl<M: Hosted> ReplicaDriver<M> {
                 // reads proposes nothing.
                 let has_entries = matches!(&state.role, Role::Leading(leader) if !leader.queue.is_empty());
                 if has_entries || !state.gateway.writes.is_empty() || !Common::from_state(&state.executor).is_complete {
-                    measured.credit = self.reports.credit(&self.replica, state);
+                    measured.credit = self.reports.quorum_credit(&self.replica, state);
                 }
                 // A write that has already reached this replica can no longer be refused, and would
                 // wait until its deadline. So let it proceed despite a lack of memory: memory is
@@ -58,11 +58,12 @@ impl<M: Hosted> ReplicaDriver<M> {
                 measured.flow.iter_mut().for_each(|flow| flow.awaits_chunk &= !measured.lacks_memory);
                 self.router.space_credit().is_full_learner =
                     (measured.is_full || measured.lacks_memory) && is_learner(state, self.id);
-                self.router.space_credit().grant.report.free_at_quorum = self.reports.free(&self.replica, state);
+                self.router.space_credit().grant.report.free_at_quorum =
+                    self.reports.quorum_free_space(&self.replica, state);
             }
             ReplicaInput::Timer(Timer::Election) => {
-                self.reports.age();
-                self.reports.note(self.id, self.space.space_credit.grant.report);
+                self.reports.forget_silent_nodes();
+                self.reports.record_report(self.id, self.space.space_credit.grant.report);
             }
             ReplicaInput::Message(src, message) => {
                 measured.window = self.flow.as_mut().and_then(|flow| flow.receive(*src, message, state, now))

@@ -36,7 +36,7 @@ use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::inputs::Mode;
 use paxos_model::replica::message::{Message, Request};
 use paxos_model::replica::retained::Retained;
-use paxos_model::replica::room::{self, Reports};
+use paxos_model::replica::room::{self, SpaceReports};
 use paxos_model::replica::unsaved::Unsaved;
 use paxos_model::replica::{Options, Replica, State, Timer};
 use paxos_model::trace::Input;
@@ -94,8 +94,8 @@ pub struct ReplicaDriver<M: Hosted = Kv> {
     awaits_disk: bool,
     space: DiskSpace<M>,
     /// The latest free-space report of each node.
-    reports: Reports,
-    /// The free disk space at a quorum, in bytes: a cache of [`Reports::free`]. Every free-space
+    reports: SpaceReports,
+    /// The free disk space at a quorum, in bytes: a cache of [`SpaceReports::quorum_free_space`]. Every free-space
     /// report and every input other than a client request clears the cache.
     free_at_quorum: Option<u64>,
     /// The applied state from before a restart that a full store caused. It answers local reads
@@ -166,7 +166,7 @@ impl<M: Hosted> ReplicaDriver<M> {
             to_self: OwnMessages::default(),
             awaits_disk: false,
             space: DiskSpace::new(space_credit, now),
-            reports: Reports::default(),
+            reports: SpaceReports::default(),
             free_at_quorum: None,
             retained: Retained::default(),
             router,
@@ -264,7 +264,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.to_self.release_early_votes(state.durable.decided);
         self.flow.iter_mut().for_each(|flow| flow.note_rounds(&state, now));
         if measured.credit.is_some() {
-            self.reports.note_proposals(&state);
+            self.reports.cache_proposal_sizes(&state);
         }
         // Until the first slot is applied, the view for the checks of disk identities also shows
         // whether the replica has voted. So any input may change that view.
@@ -297,7 +297,7 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// Adopts the disk thread's latest information about the store's free space.
     fn update_space(&mut self, usage: Usage) {
         self.space.space_credit = *self.router.space_credit();
-        self.reports.note(self.id, self.space.space_credit.grant.report);
+        self.reports.record_report(self.id, self.space.space_credit.grant.report);
         self.free_at_quorum = None;
         self.router.vitals.set_space(usage, self.space.space_credit.room);
     }
@@ -453,7 +453,7 @@ impl<M: Hosted> ReplicaDriver<M> {
     pub fn take_with_report(&mut self, src: Id, envelope: Envelope<M>, now: Instant) {
         let (message, report) = envelope;
         if room::Report::goes_with::<M>(&message) {
-            self.reports.note(src, report.unwrap_or(room::Report::UNLIMITED));
+            self.reports.record_report(src, report.unwrap_or(room::Report::UNLIMITED));
             if is_learner(self.state(), src) {
                 self.router.vitals.note_learner(src, report.is_some_and(|report| report.free == 0));
             }

@@ -53,7 +53,8 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// Whether `request` writes a value for which this node or a quorum lacks space or memory.
     fn lacks_space_for(&mut self, request: &RequestOf<M>) -> bool {
         let Request::Write { act: Act::Apply(command), .. } = request else { return false };
-        let at_quorum = self.free_at_quorum.unwrap_or_else(|| self.reports.free(&self.replica, self.state()));
+        let at_quorum =
+            self.free_at_quorum.unwrap_or_else(|| self.reports.quorum_free_space(&self.replica, self.state()));
         self.free_at_quorum = Some(at_quorum);
         let free = self.space.free_bytes().min(at_quorum);
         let lacks_memory = self.request_constraints.lacks_memory || self.pressure == Pressure::Exhausted;

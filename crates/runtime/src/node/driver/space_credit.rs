@@ -8,7 +8,7 @@ use crate::memory::Headroom;
 use crate::memory::Pressure;
 use crate::storage::{Store, Usage};
 use paxos_model::replica::durable::Durable;
-use paxos_model::replica::room::{Grant, Report, Room};
+use paxos_model::replica::room::{CreditGrant, Report, Room};
 
 /// A node's free disk space, and its credit: the bytes of entries that it has promised the leader
 /// to store. The disk thread updates both for the node loop and for the peers.
@@ -18,7 +18,7 @@ pub(crate) struct SpaceCredit {
     pub(crate) room: Option<Room>,
     /// Whether the store compacts its log with each commit: see [`Store::compacts`].
     pub(crate) compacts: bool,
-    pub(crate) grant: Grant,
+    pub(crate) grant: CreditGrant,
     /// The size of the largest possible entry, in bytes. The store must reserve at least this much
     /// space.
     pub(crate) entry_bytes: usize,
@@ -37,7 +37,7 @@ impl Default for SpaceCredit {
         SpaceCredit {
             room: None,
             compacts: false,
-            grant: Grant { report: Report::UNLIMITED, ..Grant::default() },
+            grant: CreditGrant { report: Report::UNLIMITED, ..CreditGrant::default() },
             entry_bytes: 0,
             is_full_learner: false,
         }
@@ -49,7 +49,7 @@ impl SpaceCredit {
     /// free space of `store` and from the durable state `stored`.
     pub(crate) fn grant_initial<M: Hosted, S: Store<M> + ?Sized>(&mut self, store: &mut S, stored: &Durable<M>) {
         if let Some(room) = store.room() {
-            self.grant = Grant::at_start(stored, room);
+            self.grant = CreditGrant::at_start(stored, room);
         }
         self.refresh(store, None);
     }
@@ -66,11 +66,11 @@ impl SpaceCredit {
         self.room = store.room();
         self.compacts = store.compacts();
         match (self.room, change) {
-            (Some(room), Some(StoredChange { before, after })) => self.grant.renew(before, after, room),
-            (Some(room), None) => self.grant.offer(room),
+            (Some(room), Some(StoredChange { before, after })) => self.grant.renew_after_commit(before, after, room),
+            (Some(room), None) => self.grant.update_free_space(room),
             (None, _) => self.update_from_usage(store.usage()),
         }
-        store.owe(self.grant.owed);
+        store.owe(self.grant.owed_credit);
     }
 
     /// Derives the free space to report from `usage`, if the store reserves no space. Such a store

@@ -84,7 +84,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             if count < gathered {
                 CoveragePoint::BatchFullOfBytes.hit();
             }
-            let Some(count) = self.within_credit(count, credit) else {
+            let Some(count) = self.count_within_credit(count, credit) else {
                 LaterPoint::ValueLacksCredit.hit();
                 self.ask_for_credit();
                 break;

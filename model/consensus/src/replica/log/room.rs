@@ -6,10 +6,10 @@
 //!
 //! 1. Each node grants a [`Credit`]: the bytes of entries for which it has reserved disk space. It
 //!    sends the credit in a [`Report`] with its votes and acknowledgements.
-//! 2. The leader proposes a value only within the credit of a quorum ([`Reports::credit`]). Entries
+//! 2. The leader proposes a value only within the credit of a quorum ([`SpaceReports::quorum_credit`]). Entries
 //!    without values need none.
 //! 3. A node stores every entry for which it has granted credit, even if its disk has filled up
-//!    since ([`Grant::owed`]).
+//!    since ([`CreditGrant::owed_credit`]).
 //!
 //! A credit states the slot from which it counts, and all entries from that slot on use it up. So
 //! an outdated report needs no timeout: if a node lags or has failed, new entries simply use up its
@@ -60,7 +60,7 @@ impl Credit {
     /// Returns how many of the reserved bytes remain after subtracting the entries in the log of
     /// `value`, from slot `self.from` up to but excluding `end`. Returns `None` if those entries
     /// need more than was reserved.
-    fn left<S: StateMachine>(self, value: &Durable<S>, end: Slot) -> Option<u64> {
+    fn remaining_bytes<S: StateMachine>(self, value: &Durable<S>, end: Slot) -> Option<u64> {
         // Look up each slot on its own. There are only a few, and `OrdMap::range` would allocate
         // twice.
         let end = end.min(value.log.get_max().map_or(0, |(last, _)| last + 1));
@@ -72,7 +72,7 @@ impl Credit {
     /// all earlier entries from slot `self.from` on. If so, a leader may have proposed the entry in
     /// reliance on this credit.
     pub fn covers<S: StateMachine>(self, value: &Durable<S>, slot: Slot) -> bool {
-        slot >= self.from && self.left(value, slot + 1).is_some()
+        slot >= self.from && self.remaining_bytes(value, slot + 1).is_some()
     }
 }
 
@@ -84,7 +84,7 @@ pub struct Report {
     pub credit: Credit,
     /// The node's space for new values, in bytes; see [`Room::free`].
     pub free: u64,
-    /// The free space, in bytes, that every voter of some quorum has ([`Reports::free`]). Only a
+    /// The free space, in bytes, that every voter of some quorum has ([`SpaceReports::quorum_free_space`]). Only a
     /// leader sets this field.
     pub free_at_quorum: u64,
 }
@@ -105,44 +105,50 @@ impl Report {
 /// The disk space that this node has promised to the leader, in its current report and in earlier
 /// ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Grant {
+pub struct CreditGrant {
     /// The report to attach to outgoing messages.
     pub report: Report,
     /// The space that the node has promised, including what remains of earlier promises. The node
     /// must store the entries that fit within it, even if its disk has filled up since.
-    pub owed: Credit,
+    pub owed_credit: Credit,
 }
 
-impl Grant {
+impl CreditGrant {
     /// Returns the initial grant of a node that starts with the state `stored` on its disk. The
     /// node does not remember how much space it promised before the restart, so it assumes the
     /// largest amount possible.
-    pub fn at_start<S: StateMachine>(stored: &Durable<S>, space: Room) -> Grant {
-        let mut grant = Grant { owed: Credit { from: stored.decided, bytes: space.held_max }, ..Grant::default() };
-        grant.offer(space);
+    pub fn at_start<S: StateMachine>(stored: &Durable<S>, space: Room) -> CreditGrant {
+        let mut grant = CreditGrant {
+            owed_credit: Credit { from: stored.decided, bytes: space.held_max },
+            ..CreditGrant::default()
+        };
+        grant.update_free_space(space);
         grant
     }
 
     /// Recomputes the promised space after a commit has changed the state on disk from `before` to
     /// `stored`. Call this before sending the messages that waited for the commit, because they
     /// carry the new report.
-    pub fn renew<S: StateMachine>(&mut self, before: &Durable<S>, stored: &Durable<S>, space: Room) {
+    pub fn renew_after_commit<S: StateMachine>(&mut self, before: &Durable<S>, stored: &Durable<S>, space: Room) {
         let from = stored.decided;
-        let owed = self.owed;
+        let owed_credit = self.owed_credit;
         // The leader may still rely on an earlier, larger promise of space, so the unused part of
         // that promise stays owed. This holds even if a snapshot has since replaced the slots that
         // it covered.
-        let may_be_more = owed.bytes > space.held;
-        let left = may_be_more.then(|| owed.left(stored, from)?.checked_sub(replaced_votes(before, stored))).flatten();
-        self.owed = Credit { from, bytes: left.unwrap_or(0) };
-        self.offer(space);
+        let may_be_more = owed_credit.bytes > space.held;
+        let left = may_be_more
+            .then(|| owed_credit.remaining_bytes(stored, from)?.checked_sub(bytes_of_replaced_votes(before, stored)))
+            .flatten();
+        self.owed_credit = Credit { from, bytes: left.unwrap_or(0) };
+        self.update_free_space(space);
     }
 
     /// Updates the report, and raises the promised space if more is now reserved. Call this when
     /// the free space has changed without a commit.
-    pub fn offer(&mut self, space: Room) {
-        self.owed.bytes = self.owed.bytes.max(space.held);
-        self.report = Report { credit: Credit { bytes: space.held, ..self.owed }, free: space.free, ..self.report };
+    pub fn update_free_space(&mut self, space: Room) {
+        self.owed_credit.bytes = self.owed_credit.bytes.max(space.held);
+        self.report =
+            Report { credit: Credit { bytes: space.held, ..self.owed_credit }, free: space.free, ..self.report };
     }
 }
 
@@ -150,7 +156,7 @@ impl Grant {
 /// `before`, and that the new state `stored` has replaced with a snapshot. Only votes in the
 /// promised ballot count: where the vote is from an earlier ballot, the current leader may have
 /// proposed a smaller entry.
-fn replaced_votes<S: StateMachine>(before: &Durable<S>, stored: &Durable<S>) -> u64 {
+fn bytes_of_replaced_votes<S: StateMachine>(before: &Durable<S>, stored: &Durable<S>) -> u64 {
     let end = before.accepted.get_max().map_or(0, |(last, _)| stored.first().min(last + 1));
     let slots = (before.decided..end).filter(|slot| before.accepted.get(slot) == Some(&stored.promised));
     slots.filter_map(|slot| Some(entry_bytes::<S>(before.log.get(&slot)?) as u64)).sum()
@@ -158,57 +164,57 @@ fn replaced_votes<S: StateMachine>(before: &Durable<S>, stored: &Durable<S>) -> 
 
 /// The latest free-space report of each node that was heard recently, including this node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Reports {
+pub struct SpaceReports {
     latest: BTreeMap<Id, Report>,
-    /// The nodes that have reported since the last call of [`Reports::age`].
-    heard: BTreeSet<Id>,
+    /// The nodes that have reported since the last call of [`SpaceReports::forget_silent_nodes`].
+    recent_reporters: BTreeSet<Id>,
     /// A cache of the sizes of recent entries. Each size is needed many times, and possibly after
     /// the entry was truncated from the log.
-    sizes: BTreeMap<Slot, u64>,
-    /// The ballot in which this replica was the leader when it cached `sizes`. The cache is cleared
+    entry_sizes: BTreeMap<Slot, u64>,
+    /// The ballot in which this replica was the leader when it cached `entry_sizes`. The cache is cleared
     /// when the ballot changes.
     ballot: Ballot,
 }
 
-impl Reports {
+impl SpaceReports {
     /// Records the latest free-space report of `node`. Call this before passing the message that
     /// carried the report to the replica.
-    pub fn note(&mut self, node: Id, report: Report) {
+    pub fn record_report(&mut self, node: Id, report: Report) {
         self.latest.insert(node, report);
-        self.heard.insert(node);
+        self.recent_reporters.insert(node);
     }
 
     /// Forgets the nodes that have been silent since the last call. Call this whenever the
     /// election timer fires.
-    pub fn age(&mut self) {
-        let heard = std::mem::take(&mut self.heard);
-        self.latest.retain(|node, _| heard.contains(node));
+    pub fn forget_silent_nodes(&mut self) {
+        let recent_reporters = std::mem::take(&mut self.recent_reporters);
+        self.latest.retain(|node, _| recent_reporters.contains(node));
     }
 
     /// Caches the sizes of the leader's proposals. Call this each time the flush timer has fired,
     /// because a snapshot may replace a proposal as soon as it is decided.
-    pub fn note_proposals<S: StateMachine>(&mut self, state: &State<S>) {
+    pub fn cache_proposal_sizes<S: StateMachine>(&mut self, state: &State<S>) {
         let Role::Leading(leader) = &state.role else { return };
-        self.sizes.extend(leader.proposals.iter().map(|(slot, proposal)| (*slot, proposal.bytes as u64)));
+        self.entry_sizes.extend(leader.proposals.iter().map(|(slot, proposal)| (*slot, proposal.bytes as u64)));
     }
 
     /// Returns how many more bytes of entries the leader may propose without exceeding the disk
     /// space that a quorum has reserved. Returns `None` if the replica does not lead.
-    pub fn credit<S: StateMachine>(&mut self, replica: &Replica<S>, state: &State<S>) -> Option<u64> {
+    pub fn quorum_credit<S: StateMachine>(&mut self, replica: &Replica<S>, state: &State<S>) -> Option<u64> {
         let Role::Leading(leader) = &state.role else { return None };
         let Durable { decided, log, .. } = &*state.durable;
         if std::mem::replace(&mut self.ballot, leader.ballot) != leader.ballot {
-            self.sizes.clear();
+            self.entry_sizes.clear();
         }
         // A node whose report counts from a slot below `oldest` is too far behind to vote, so its
         // reserved space counts as 0.
         let oldest = decided.saturating_sub(state.executor.horizon(&replica.options));
-        self.sizes = self.sizes.split_off(&oldest);
+        self.entry_sizes = self.entry_sizes.split_off(&oldest);
         let undecided: u64 = leader.proposals.values().map(|proposal| proposal.bytes as u64).sum();
-        let Reports { latest, sizes, .. } = self;
+        let SpaceReports { latest, entry_sizes, .. } = self;
         let mut size = |slot: Slot| {
-            let size = sizes.get(&slot).copied().or_else(|| Some(entry_bytes::<S>(log.get(&slot)?) as u64))?;
-            sizes.insert(slot, size);
+            let size = entry_sizes.get(&slot).copied().or_else(|| Some(entry_bytes::<S>(log.get(&slot)?) as u64))?;
+            entry_sizes.insert(slot, size);
             Some(size)
         };
         let mut left = |Credit { from, bytes }: Credit| {
@@ -216,17 +222,17 @@ impl Reports {
             spent.map_or(0, |spent| bytes.saturating_sub(spent + undecided))
         };
         let voters = state.executor.configurations(&replica.configurations).at(leader.next);
-        Some(quorum_amount(voters, |node| Some(left(latest.get(&node)?.credit))).unwrap_or(0))
+        Some(largest_amount_at_quorum(voters, |node| Some(left(latest.get(&node)?.credit))).unwrap_or(0))
     }
 
     /// Returns the size in bytes of the largest value that a quorum has disk space for, or
     /// `u64::MAX` if that is unknown. The node refuses a larger value at once, so that the client
     /// knows for certain that it was not written.
-    pub fn free<S: StateMachine>(&self, replica: &Replica<S>, state: &State<S>) -> u64 {
+    pub fn quorum_free_space<S: StateMachine>(&self, replica: &Replica<S>, state: &State<S>) -> u64 {
         let known = match (&state.role, state.following) {
             (Role::Leading(leader), _) => {
                 let voters = state.executor.configurations(&replica.configurations).at(leader.next);
-                quorum_amount(voters, |node| Some(self.latest.get(&node)?.free))
+                largest_amount_at_quorum(voters, |node| Some(self.latest.get(&node)?.free))
             }
             (_, leader) => leader.and_then(|leader| Some(self.latest.get(&leader.node)?.free_at_quorum)),
         };
@@ -237,7 +243,7 @@ impl Reports {
 /// Returns the largest number `n` such that the voters with an `amount` of at least `n` form a
 /// quorum. For example, three voters with the amounts 1, 5 and 9 give 5. Returns `None` if the
 /// voters whose `amount` is known do not form a quorum.
-fn quorum_amount(voters: &Configuration, mut amount: impl FnMut(Id) -> Option<u64>) -> Option<u64> {
+fn largest_amount_at_quorum(voters: &Configuration, mut amount: impl FnMut(Id) -> Option<u64>) -> Option<u64> {
     let mut amounts: Vec<(u64, Id)> = voters.voters().filter_map(|node| Some((amount(node)?, node))).collect();
     amounts.sort_unstable();
     let mut top_voters = BTreeSet::new();
@@ -255,7 +261,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Returns how many of the first `count` queued operations fit into `credit`, the bytes of disk
     /// space that a quorum has reserved. Operations always fit as long as none of them adds data.
     /// Returns `None` if not even the first operation fits.
-    pub(crate) fn within_credit(&self, count: usize, credit: Option<u64>) -> Option<usize> {
+    pub(crate) fn count_within_credit(&self, count: usize, credit: Option<u64>) -> Option<usize> {
         let (Role::Leading(leader), Some(credit)) = (&self.state.role, credit) else { return Some(count) };
         // Fast path: a batch of several operations never exceeds `bytes_max` bytes, so it fits if
         // at least that much space is reserved.

@@ -21,7 +21,7 @@ use paxos_model::replica::durable::Durable;
 use paxos_model::replica::inputs::Measurements;
 use paxos_model::replica::message::{Act, Entry, Message, MessageOf, Operation, Outcome, OutcomeOf, Request};
 use paxos_model::replica::retained::Retained;
-use paxos_model::replica::room::{Grant, Report, Reports, Room};
+use paxos_model::replica::room::{CreditGrant, Report, Room, SpaceReports};
 use paxos_model::replica::{Options, Replica, Role, State, Timer};
 use paxos_model::trace::Input;
 use stateright::actor::{Actor, Id, Out};
@@ -136,8 +136,8 @@ impl fmt::Display for FullDiskStep {
 struct NodeWithDisk {
     state: State<Kv>,
     stored: Arc<Durable<Kv>>,
-    grant: Grant,
-    reports: Reports,
+    grant: CreditGrant,
+    reports: SpaceReports,
     retained: Retained<Kv>,
     /// How many more values the file system has space for.
     free: u8,
@@ -163,7 +163,7 @@ impl NodeWithDisk {
         let added = values(value).saturating_sub(values(&self.stored));
         let is_new =
             |(slot, entry): &(&Slot, &Entry<Command>)| has_value(entry) && self.stored.log.get(*slot) != Some(*entry);
-        let is_owed = value.log.iter().filter(is_new).all(|(slot, _)| self.grant.owed.covers(value, *slot));
+        let is_owed = value.log.iter().filter(is_new).all(|(slot, _)| self.grant.owed_credit.covers(value, *slot));
         let needs = added.max(1);
         if needs > self.free && std::mem::take(&mut self.has_reserve) {
             self.free += RESERVE;
@@ -175,7 +175,7 @@ impl NodeWithDisk {
             self.free -= added;
             self.stored = value.clone();
         }
-        self.grant.renew(&before, &self.stored, self.free_space());
+        self.grant.renew_after_commit(&before, &self.stored, self.free_space());
         fits
     }
 }
@@ -221,13 +221,13 @@ impl FullDiskWorld {
 
     fn step_with(&mut self, at: usize, input: InputOf<Kv>, mut measured: Measurements) {
         let node = &mut self.nodes[at];
-        node.reports.note(at.into(), node.grant.report);
+        node.reports.record_report(at.into(), node.grant.report);
         match input {
-            Input::Timeout(Timer::Flush) => measured.credit = node.reports.credit(&self.replica, &node.state),
+            Input::Timeout(Timer::Flush) => measured.credit = node.reports.quorum_credit(&self.replica, &node.state),
             Input::Timeout(Timer::Resend) => {
-                node.grant.report.free_at_quorum = node.reports.free(&self.replica, &node.state)
+                node.grant.report.free_at_quorum = node.reports.quorum_free_space(&self.replica, &node.state)
             }
-            Input::Timeout(Timer::Election) => node.reports.age(),
+            Input::Timeout(Timer::Election) => node.reports.forget_silent_nodes(),
             _ => {}
         }
         self.replica.measure(measured);
@@ -249,7 +249,7 @@ impl FullDiskWorld {
         node.state = stepped.state.into_owned();
         node.retained.release(&node.state);
         if measured.credit.is_some() {
-            node.reports.note_proposals(&node.state);
+            node.reports.cache_proposal_sizes(&node.state);
         }
     }
 
@@ -260,7 +260,7 @@ impl FullDiskWorld {
             };
             if src == to.into() || group.contains(&src.into()) && group.contains(&to) {
                 if Report::goes_with::<Kv>(&msg) {
-                    world.nodes[to].reports.note(src, report);
+                    world.nodes[to].reports.record_report(src, report);
                 }
                 world.step(to, Input::Deliver { src, msg });
             }
@@ -300,9 +300,9 @@ impl FullDiskWorld {
     /// Sends a value to a node, unless the node refuses it.
     fn ask(&mut self, at: usize) {
         let NodeWithDisk { state, grant, reports, is_full, .. } = &mut self.nodes[at];
-        reports.note(at.into(), grant.report);
+        reports.record_report(at.into(), grant.report);
         let has_space = !*is_full && grant.report.free > 0;
-        if has_space && reports.free(&self.replica, state) > 0 {
+        if has_space && reports.quorum_free_space(&self.replica, state) > 0 {
             self.step(at, client_request(write("k", &"v".repeat(VALUE_BYTES))));
         } else if has_space {
             self.findings.seen.insert(VALUE_REFUSED);
@@ -371,7 +371,7 @@ impl Coarse for FullDiskWorld {
                 is_full,
                 shown,
             };
-            node.grant = Grant::at_start(&node.stored, node.free_space());
+            node.grant = CreditGrant::at_start(&node.stored, node.free_space());
             node
         };
         let nodes = (0..NODES).map(node).collect();
@@ -397,7 +397,7 @@ impl Coarse for FullDiskWorld {
             Restart(at) => {
                 let node = &mut self.nodes[at];
                 (node.reports, node.retained, node.is_full, node.shown) = Default::default();
-                node.grant = Grant::at_start(&node.stored, node.free_space());
+                node.grant = CreditGrant::at_start(&node.stored, node.free_space());
                 self.start_replica(at);
             }
         }

@@ -18,7 +18,7 @@ use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::inputs::{Flow, Successor};
 use paxos_model::replica::message::{Act, Entry, Message, Operation, ReadId};
-use paxos_model::replica::room::{Report, Reports};
+use paxos_model::replica::room::{Report, SpaceReports};
 use paxos_model::replica::settings::Settings;
 use paxos_model::replica::{Options, Timer};
 use std::cmp::Reverse;
@@ -202,13 +202,15 @@ impl Situation<'_> {
     /// proposes next.
     fn counts_space(&self, node: &Probe<'_>, next: Slot) -> Result<(), Broken> {
         for with_space in subsets(&OTHERS) {
-            let mut reports = Reports::default();
+            let mut reports = SpaceReports::default();
             for member in 0..4 {
                 let has_space = member == 0 || with_space.contains(&member);
-                reports.note(member.into(), if has_space { Report::UNLIMITED } else { Report::default() });
+                reports.record_report(member.into(), if has_space { Report::UNLIMITED } else { Report::default() });
             }
-            let has =
-                [reports.credit(node.replica, &node.state) > Some(0), reports.free(node.replica, &node.state) > 0];
+            let has = [
+                reports.quorum_credit(node.replica, &node.state) > Some(0),
+                reports.quorum_free_space(node.replica, &node.state) > 0,
+            ];
             node.expect("whether it has credit and space", has, [self.at(next).is_quorum_with(&with_space); 2])?;
         }
         Ok(())

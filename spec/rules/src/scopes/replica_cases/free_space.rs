@@ -18,7 +18,7 @@ use paxos_model::replica::message::{
 };
 use paxos_model::replica::registration::Promotion;
 use paxos_model::replica::retained::Retained;
-use paxos_model::replica::room::{Credit, Grant, Report, Reports, Room};
+use paxos_model::replica::room::{Credit, CreditGrant, Report, Room, SpaceReports};
 use paxos_model::replica::settings::Settings;
 use paxos_model::replica::snapshot::Arriving;
 use paxos_model::replica::{Options, Replica, Role, State, Timer};
@@ -180,22 +180,22 @@ fn grants(c: &Cases<'_>) -> Result<(), Broken> {
         [true, false],
     )?;
     let space = |held| Room { held, held_max: 5 * value_bytes(), free: held + 7, ..Room::default() };
-    let started = Grant::at_start(&stored(0, 2), space(value_bytes()));
+    let started = CreditGrant::at_start(&stored(0, 2), space(value_bytes()));
     let granted =
         Report { credit: Credit { from: 2, bytes: value_bytes() }, free: value_bytes() + 7, free_at_quorum: 0 };
     c.expect(
         "the grant at a start",
-        (started.report, started.owed),
+        (started.report, started.owed_credit),
         (granted, Credit { from: 2, bytes: 5 * value_bytes() }),
     )?;
     let earlier = Ballot { round: 1, ..Ballot::default() };
     let promised = Ballot { round: 2, ..earlier };
     let accepted = (2..).zip([promised, earlier, promised]).collect::<Vec<(Slot, Ballot)>>().into();
     let before = Durable { decided: 2, accepted, ..stored(0, 5) };
-    let owed = |stored: Durable<Kv>, held| {
+    let owed_credit = |stored: Durable<Kv>, held| {
         let mut grant = started;
-        grant.renew(&before, &Durable { promised, ..stored }, space(held));
-        (grant.owed.bytes, grant.owed.from, grant.report.credit)
+        grant.renew_after_commit(&before, &Durable { promised, ..stored }, space(held));
+        (grant.owed_credit.bytes, grant.owed_credit.from, grant.report.credit)
     };
     for (what, stored, held, left) in [
         ("two entries use up a part", stored(2, 4), 0, 3 * value_bytes()),
@@ -206,7 +206,11 @@ fn grants(c: &Cases<'_>) -> Result<(), Broken> {
         ("a snapshot has replaced slots without a vote", stored(9, 9), 1, 3 * value_bytes()),
     ] {
         let from = stored.decided;
-        c.expect(&format!("what is owed: {what}"), owed(stored, held), (left, from, Credit { from, bytes: held }))?;
+        c.expect(
+            &format!("what is owed: {what}"),
+            owed_credit(stored, held),
+            (left, from, Credit { from, bytes: held }),
+        )?;
     }
     let ballot = Ballot::default();
     let messages = [
@@ -225,13 +229,13 @@ fn grants(c: &Cases<'_>) -> Result<(), Broken> {
 
 fn reports(c: &Cases<'_>) -> Result<(), Broken> {
     let collect = |all: &[Report]| {
-        let mut reports = Reports::default();
-        (0..).zip(all).for_each(|(node, report)| reports.note(Id::from(node), *report));
+        let mut reports = SpaceReports::default();
+        (0..).zip(all).for_each(|(node, report)| reports.record_report(Id::from(node), *report));
         reports
     };
     let mut leader = KvNode::leading(stored(0, 9));
     let horizon = leader.state.executor.horizon(&leader.replica.options);
-    let credit = |node: &KvNode, all: &[Report]| collect(all).credit(&node.replica, &node.state);
+    let credit = |node: &KvNode, all: &[Report]| collect(all).quorum_credit(&node.replica, &node.state);
     let ample = report(9, 99 * value_bytes());
     let most = 50 * value_bytes();
     c.expect("the credit of a majority", credit(&leader, &[report(9, 1), ample, report(9, 5)]), Some(5))?;
@@ -248,14 +252,14 @@ fn reports(c: &Cases<'_>) -> Result<(), Broken> {
     leader.flush(&["v"], value_bytes());
     c.expect("a credit less a proposal", credit(&leader, &[ample, report(8, most)]), Some(most - 2 * value_bytes()))?;
     let mut reports = collect(&[ample, report(9, most)]);
-    reports.credit(&leader.replica, &leader.state);
-    reports.note_proposals(&leader.state);
+    reports.quorum_credit(&leader.replica, &leader.state);
+    reports.cache_proposal_sizes(&leader.state);
     let mut later = KvNode::leading(stored(10, 10));
     let truncated = [0, 1].map(|rounds| {
         if let Role::Leading(leader) = &mut later.state.role {
             leader.ballot.round += rounds;
         }
-        reports.credit(&later.replica, &later.state)
+        reports.quorum_credit(&later.replica, &later.state)
     });
     c.expect(
         "a credit less a truncated proposal, in its ballot and the next",
@@ -264,16 +268,16 @@ fn reports(c: &Cases<'_>) -> Result<(), Broken> {
     )?;
     let mut reports = collect(&[report(9, 8), report(9, 0), report(9, 5)]);
     let free = [[0, 1].as_slice(), &[0], &[]].map(|heard| {
-        reports.age();
-        let free = reports.free(&leader.replica, &leader.state);
-        heard.iter().for_each(|node| reports.note(Id::from(*node), report(9, 8 - 8 * *node as u64)));
+        reports.forget_silent_nodes();
+        let free = reports.quorum_free_space(&leader.replica, &leader.state);
+        heard.iter().for_each(|node| reports.record_report(Id::from(*node), report(9, 8 - 8 * *node as u64)));
         free
     });
     c.expect("the space of a quorum, as nodes fall silent", free, [5, 0, u64::MAX])?;
     let mut follower = KvNode::start(stored(0, 9));
-    let alone = collect(&[ample, report(9, 4)]).free(&follower.replica, &follower.state);
+    let alone = collect(&[ample, report(9, 4)]).quorum_free_space(&follower.replica, &follower.state);
     follower.deliver(1, Message::Heartbeat { ballot: Ballot { round: 1, node: 1.into() }, decided: 9, round: 0 });
-    let led = collect(&[ample, report(9, 4)]).free(&follower.replica, &follower.state);
+    let led = collect(&[ample, report(9, 4)]).quorum_free_space(&follower.replica, &follower.state);
     c.expect("the space that a follower knows of", [alone, led], [u64::MAX, 5])
 }
 

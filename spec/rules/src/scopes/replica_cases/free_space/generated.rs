@@ -12,7 +12,7 @@ use paxos_model::replica::executor::Executor;
 use paxos_model::replica::inputs::{Flow, Measurements};
 use paxos_model::replica::message::{Entry, Message, ReadId, SessionId};
 use paxos_model::replica::retained::Retained;
-use paxos_model::replica::room::Reports;
+use paxos_model::replica::room::SpaceReports;
 use paxos_model::replica::snapshot::Arriving;
 use paxos_model::replica::snapshot_items::SnapshotKey;
 use paxos_model::trace::{Input, step};
@@ -30,13 +30,15 @@ fn spending(c: &Cases<'_>) -> Result<(), Broken> {
     leader.replica.options.pipeline = 4;
     for proposed in 0..=4 {
         for mut lags in lists(&[0, 1, 3], 3) {
-            let mut reports = Reports::default();
-            (0..).zip(&lags).for_each(|(node, lag)| reports.note(Id::from(node), report(9 - lag, 6 * value_bytes())));
+            let mut reports = SpaceReports::default();
+            (0..)
+                .zip(&lags)
+                .for_each(|(node, lag)| reports.record_report(Id::from(node), report(9 - lag, 6 * value_bytes())));
             let what = format!("the credit with {proposed} proposals, if the reports lag by {lags:?} slots");
             lags.sort_unstable();
             c.expect(
                 &what,
-                reports.credit(&leader.replica, &leader.state),
+                reports.quorum_credit(&leader.replica, &leader.state),
                 Some(6u64.saturating_sub(proposed + lags[1]) * value_bytes()),
             )?;
         }
@@ -51,14 +53,14 @@ fn noted_sizes(c: &Cases<'_>) -> Result<(), Broken> {
     leader.replica.options.window = 4;
     leader.replica.options.pipeline = 4;
     for proposed in 1..=4 {
-        let mut reports = Reports::default();
-        (0..2).for_each(|node| reports.note(node.into(), report(9, 6 * value_bytes())));
-        reports.credit(&leader.replica, &leader.state);
+        let mut reports = SpaceReports::default();
+        (0..2).for_each(|node| reports.record_report(node.into(), report(9, 6 * value_bytes())));
+        reports.quorum_credit(&leader.replica, &leader.state);
         let before = reports.clone();
         leader.flush(&["v"], value_bytes());
-        reports.note_proposals(&leader.state);
-        let credits =
-            [9 + proposed, 99].map(|slot| reports.credit(&leader.replica, &KvNode::leading(stored(slot, slot)).state));
+        reports.cache_proposal_sizes(&leader.state);
+        let credits = [9 + proposed, 99]
+            .map(|slot| reports.quorum_credit(&leader.replica, &KvNode::leading(stored(slot, slot)).state));
         c.expect(
             &format!("the credit after {proposed} truncated proposals"),
             credits,
