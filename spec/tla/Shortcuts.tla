@@ -45,7 +45,7 @@ FollowerDecidesChosen ==
     MayDecide(n, b, s, v) => \E Q \in Quorums(s) : \A m \in Q : Voted(m, b, s, v)
 -----------------------------------------------------------------------------
 (*************************************************************************)
-(* Reads (vouches and answers_at_once). After the read has begun, node n *)
+(* Reads (confirms_leadership_of and try_answer_read_at_once). After the read has begun, node n *)
 (* vouches for the owner of a ballot c that it follows: it sends that    *)
 (* node a marked request. The request names no ballot.                   *)
 (*                                                                       *)

@@ -170,7 +170,7 @@ fn every_constant_has_a_mutant() {
         ("UNLIMITED", "is no number, but the report of no limit"),
         ("CURRENT", "is no number, but a mode"),
         ("V0_3", "is no number, but a mode"),
-        ("WITHOUT_LINKS", "is no number, but a mode"),
+        ("WITHOUT_LINK_MEASUREMENTS", "is no number, but a mode"),
         ("ENCODING_FORMAT", "is no number, but an encoding"),
         ("COMMAND_MAX", "limits the values of embedded machines; no replica reads it"),
         ("ITEM_MAX", "limits the values of embedded machines; no replica reads it"),

@@ -42,22 +42,22 @@ pub struct Mode {
     /// its effect in [`Measurements::saves_decisions`].
     #[serde(skip)]
     #[doc(hidden)]
-    pub saves_learned: bool,
+    pub saves_learned_entries: bool,
 }
 
 impl Mode {
     /// The mode of the nodes of this release.
     pub const CURRENT: Mode =
-        Mode { takes_shortcuts: true, saves_permissions: true, controls_flow: true, saves_learned: true };
+        Mode { takes_shortcuts: true, saves_permissions: true, controls_flow: true, saves_learned_entries: true };
 
     /// The mode of the releases up to 0.3.0, and of [`Replica::new`].
     pub const V0_3: Mode =
-        Mode { takes_shortcuts: false, saves_permissions: false, controls_flow: false, saves_learned: false };
+        Mode { takes_shortcuts: false, saves_permissions: false, controls_flow: false, saves_learned_entries: false };
 
     /// The mode of a node whose transport is supplied by the application, and provides no
     /// measurements of the network links.
     #[doc(hidden)]
-    pub const WITHOUT_LINKS: Mode = Mode { takes_shortcuts: false, controls_flow: false, ..Mode::CURRENT };
+    pub const WITHOUT_LINK_MEASUREMENTS: Mode = Mode { takes_shortcuts: false, controls_flow: false, ..Mode::CURRENT };
 }
 
 /// Limits on the next step, derived from the node's disks, memory and network links. The default
@@ -217,13 +217,13 @@ impl<S: StateMachine> Replica<S> {
     /// and the mode disables flow control.
     #[doc(hidden)]
     pub fn flow(&self, id: Id, state: &State<S>) -> Option<Flow> {
-        self.measured.flow.or_else(|| self.mode.controls_flow.then(|| self.flow_among(id, state, &|_| true)))
+        self.measured.flow.or_else(|| self.mode.controls_flow.then(|| self.flow_among_reachable(id, state, &|_| true)))
     }
 
     /// Returns flow control settings that let node `id` resend at once, without waiting for a retry
     /// timeout. Only the peers for which `reaches` returns true are chosen as destinations.
     #[doc(hidden)]
-    pub fn flow_among(&self, id: Id, state: &State<S>, reaches: &dyn Fn(Id) -> bool) -> Flow {
+    pub fn flow_among_reachable(&self, id: Id, state: &State<S>, reaches: &dyn Fn(Id) -> bool) -> Flow {
         let configurations = state.executor.configurations(&self.configurations);
         let is_peer = |node: &Id| *node != id && reaches(*node);
         let mut flow = Flow { requests_below: u64::MAX, ..Flow::default() };
@@ -244,10 +244,10 @@ impl<S: StateMachine> Replica<S> {
     /// window is one chunk, or `None` if the mode disables flow control.
     #[doc(hidden)]
     pub fn window(&self) -> Option<Window> {
-        self.measured.window.or_else(|| self.mode.controls_flow.then(|| self.one_chunk()))
+        self.measured.window.or_else(|| self.mode.controls_flow.then(|| self.single_chunk_window()))
     }
 
-    fn one_chunk(&self) -> Window {
+    fn single_chunk_window(&self) -> Window {
         Window { chunks: 1, chunk_bytes: self.options.bytes_max, ..Window::default() }
     }
 }
@@ -260,6 +260,6 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Returns the send window: how many chunks of the log or of a snapshot may now be sent to a
     /// member that is catching up.
     pub(crate) fn window(&self) -> Window {
-        self.replica.window().unwrap_or(self.replica.one_chunk())
+        self.replica.window().unwrap_or(self.replica.single_chunk_window())
     }
 }

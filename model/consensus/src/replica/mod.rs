@@ -33,7 +33,7 @@
 //! 1. The origin asks the leader for the slot up to which it must apply the log before it serves
 //!    the read (`read_rounds` in [`forwarding`]).
 //! 2. The leader notes its next free slot and sends heartbeats that carry the number of a new round
-//!    (`begin_round` in `paxos/reads.rs`).
+//!    (`begin_read_round` in `paxos/reads.rs`).
 //! 3. Members that have promised no higher ballot acknowledge the heartbeat. When a quorum has done
 //!    so, no other leader can have decided anything before the read began, and the leader sends the
 //!    slot to the origin (`answer_confirmed_reads` in `paxos/reads.rs`).
@@ -316,18 +316,18 @@ impl<S: StateMachine> Handler<'_, '_, S> {
 
     /// The slots that a new leader may propose in: all that are undecided. Phase 1 needs a quorum
     /// in every configuration that applies to any of them.
-    fn open_slots(&self) -> Range<Slot> {
+    fn undecided_slots(&self) -> Range<Slot> {
         self.state.durable.decided..Slot::MAX
     }
 
     /// The members of all undecided slots.
     fn members(&self) -> BTreeSet<Id> {
-        let slots = self.open_slots();
+        let slots = self.undecided_slots();
         self.all_configurations().over(slots).flat_map(|configuration| configuration.members.keys().copied()).collect()
     }
 
     fn send_to_other_voters(&mut self, message: MessageOf<S>) {
-        let slots = self.open_slots();
+        let slots = self.undecided_slots();
         let voters: BTreeSet<Id> = self.all_configurations().over(slots).flat_map(Configuration::voters).collect();
         for voter in voters.into_iter().filter(|voter| *voter != self.id) {
             self.out.send(voter, message.clone());
@@ -343,7 +343,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// flow control ([`inputs::Flow`]), and does the replica's other periodic work.
     fn on_resend(&mut self) {
         self.arm_resend();
-        self.age_transfers();
+        self.tick_transfer_timeouts();
         match &self.state.role {
             Role::Following => {}
             Role::Polling { .. } => self.send_pre_votes(),
@@ -351,7 +351,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
                 self.send_prepares();
                 self.lead_if_promised();
             }
-            Role::Leading(_) => self.resend_leader(),
+            Role::Leading(_) => self.resend_heartbeats_and_proposals(),
         }
         self.hand_over_if_due();
         self.fetch_from_voters();
@@ -375,7 +375,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// `Forward` come from clients anyway, and each is validated when it is applied. Keeping out
     /// nodes that do not belong to the cluster is left to the transport.
     fn is_acceptable(&self, src: Id, message: &MessageOf<S>) -> bool {
-        if self.is_of_unknown_level(message) {
+        if self.needs_unsupported_level(message) {
             CoveragePoint::LevelUnknown.hit();
             return false;
         }
@@ -449,7 +449,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             Timer::Resend => self.on_resend(),
             Timer::Flush => {
                 self.flush_requests();
-                self.flush_leader();
+                self.flush_leader_queues();
             }
             Timer::Deadline(number) => self.on_deadline(*number),
         }

@@ -21,7 +21,7 @@ use super::space_credit::SpaceCredit;
 use crate::StoredOf;
 use crate::machine::Hosted;
 use crate::storage::{SpaceClass, space_class};
-use paxos_model::replica::catching_up::has_skipped;
+use paxos_model::replica::catching_up::has_unstored_snapshot_data;
 use std::time::{Duration, Instant};
 
 /// The shortest and the longest pause between two probes for free space.
@@ -87,7 +87,7 @@ impl<M: Hosted> DiskSpace<M> {
     pub(crate) fn unsaved_state(&self, value: &StoredOf<M>) -> Option<StoredOf<M>> {
         let stored = &self.full.as_ref()?.stored;
         let owed_credit = self.space_credit.grant.owed_credit;
-        (has_skipped(stored, value) || space_class(stored, value, owed_credit) == SpaceClass::Values)
+        (has_unstored_snapshot_data(stored, value) || space_class(stored, value, owed_credit) == SpaceClass::Values)
             .then(|| value.clone())
     }
 

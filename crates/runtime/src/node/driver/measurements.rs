@@ -51,7 +51,8 @@ impl<M: Hosted> ReplicaDriver<M> {
                 let admitted = self.router.clients().admitted();
                 let vitals = &self.router.vitals;
                 measured.flow = self.flow.as_mut().map(|flow| flow.tick(&self.replica, state, admitted, vitals, now));
-                measured.saves_decisions |= self.unsaved.tick(self.replica.mode(), &self.stored, &state.durable);
+                measured.saves_decisions |=
+                    self.unsaved.must_save_on_tick(self.replica.mode(), &self.stored, &state.durable);
                 measured.takes_snapshot = std::mem::take(&mut self.is_snapshot_requested);
                 // Sending or receiving a snapshot keeps a whole old state in memory. So while
                 // memory is exhausted, do not wait longer than usual for a slow transfer.

@@ -35,9 +35,9 @@ use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::inputs::Mode;
 use paxos_model::replica::message::{Message, Request};
-use paxos_model::replica::retained::Retained;
+use paxos_model::replica::retained::RetainedState;
 use paxos_model::replica::room::{self, SpaceReports};
-use paxos_model::replica::unsaved::Unsaved;
+use paxos_model::replica::unsaved::UnsavedDecisions;
 use paxos_model::replica::{Options, Replica, State, Timer};
 use paxos_model::trace::Input;
 use stateright::actor::{Actor, Command as Output, Id, Out};
@@ -100,11 +100,11 @@ pub struct ReplicaDriver<M: Hosted = Kv> {
     free_at_quorum: Option<u64>,
     /// The applied state from before a restart that a full store caused. It answers local reads
     /// until the replica has caught up.
-    retained: Retained<M>,
+    retained: RetainedState<M>,
     router: Arc<OutputRouter<M>>,
     /// The state that the store holds.
     stored: StoredOf<M>,
-    unsaved: Unsaved,
+    unsaved: UnsavedDecisions,
     participation: Participation,
     /// Whether the applied state or the [`view`](Self::view) may have changed since the last call
     /// of [`ReplicaDriver::take_progress`].
@@ -155,7 +155,7 @@ impl<M: Hosted> ReplicaDriver<M> {
             let outbound = router.outbound.clone();
             FlowControl::new(settings.id, settings.options.clone(), links, outbound, router.memory, seed, now)
         });
-        let mode = if flow.is_some() { Mode::CURRENT } else { Mode::WITHOUT_LINKS };
+        let mode = if flow.is_some() { Mode::CURRENT } else { Mode::WITHOUT_LINK_MEASUREMENTS };
         let mut driver = ReplicaDriver {
             replica: Replica::new(settings.configuration.clone(), settings.options.clone()).in_mode(mode),
             id: settings.id,
@@ -168,10 +168,10 @@ impl<M: Hosted> ReplicaDriver<M> {
             space: DiskSpace::new(space_credit, now),
             reports: SpaceReports::default(),
             free_at_quorum: None,
-            retained: Retained::default(),
+            retained: RetainedState::default(),
             router,
             stored: StoredOf::<M>::default(),
-            unsaved: Unsaved::default(),
+            unsaved: UnsavedDecisions::default(),
             participation: Participation::default(),
             has_progressed: true,
             request_constraints: RequestConstraints::default(),
@@ -190,7 +190,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.flow.iter_mut().for_each(FlowControl::restart);
         self.router.outbound.lock().restart();
         self.stored = stored.clone().unwrap_or_default();
-        self.unsaved = Unsaved::default();
+        self.unsaved = UnsavedDecisions::default();
         self.has_progressed = true;
         let mut out = Out::new();
         let state = self.replica.on_start(self.id, stored, &mut out);
@@ -432,7 +432,7 @@ impl<M: Hosted> ReplicaDriver<M> {
     pub(super) fn save_decisions_before_stop(&mut self, now: Instant) {
         self.router.outbound.lock().is_closed = true;
         let durable = self.state().durable.clone();
-        if self.unsaved.stop(self.replica.mode(), &self.stored, &durable) && !self.space.is_full() {
+        if self.unsaved.must_save_before_stop(self.replica.mode(), &self.stored, &durable) && !self.space.is_full() {
             self.step(ReplicaInput::Timer(Timer::Resend), now);
         }
     }

@@ -93,7 +93,7 @@ impl ElectionTimer {
             self.stable_leader = state.following;
             self.stable_since = conditions.now;
         } else if conditions.now >= self.stable_since + TIMEOUTS_UNTIL_BACKOFF_SHRINKS * base_timeout {
-            self.backoff.on_stable();
+            self.backoff.on_stable_leader();
             self.stable_since = conditions.now;
         }
         self.with_backoff(base_timeout, state, members, conditions)

@@ -45,7 +45,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// same for TCP segments (RFC 896). On high-latency links, flow control ([`Flow`]) lets a
     /// partial batch or a round of reads start earlier. A write that adds data also waits until a
     /// quorum has [reserved disk space](crate::replica::room) for it.
-    pub(crate) fn flush_leader(&mut self) {
+    pub(crate) fn flush_leader_queues(&mut self) {
         let measured = self.replica.measured;
         let mut credit = if measured.lacks_memory { Some(0) } else { measured.credit };
         let Flow { next_batch, next_round, .. } = self.flow().unwrap_or_default();
@@ -96,7 +96,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             let bytes = self.propose(Entry::Batch(batch));
             credit = credit.map(|credit| credit.saturating_sub(bytes as u64));
         }
-        if let Some(wait) = batch_delay.into_iter().chain(self.begin_round(next_round)).min() {
+        if let Some(wait) = batch_delay.into_iter().chain(self.begin_read_round(next_round)).min() {
             self.out.set_timer(Timer::Flush, wait..wait);
         }
         self.pad_membership_change();

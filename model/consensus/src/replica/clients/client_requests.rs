@@ -150,14 +150,14 @@ impl<S: StateMachine> Default for ClientRequests<S> {
 
 impl<S: StateMachine> ClientRequests<S> {
     /// Whether any write has not been forwarded yet, or any read has not been sent to the leader.
-    pub(crate) fn waiting(&self) -> bool {
+    pub(crate) fn has_unforwarded_requests(&self) -> bool {
         // Such requests are usually the newest, so search from the end.
         self.writes.values().rev().any(|write| !write.handed_on)
             || self.reads.values().rev().any(|read| read.stage == ReadStage::Waiting)
     }
 
     /// Whether no request waits.
-    pub(crate) fn idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.writes.is_empty() && self.reads.is_empty()
     }
 }
@@ -277,8 +277,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Schedules a flush if a request waits to be forwarded, or if this leader must complete a
     /// membership change.
     pub(crate) fn arm_flush_if_waiting(&mut self) {
-        self.is_all_forwarded = self.is_all_forwarded || !self.state.gateway.waiting();
-        if !self.is_all_forwarded || self.awaits_members() {
+        self.is_all_forwarded = self.is_all_forwarded || !self.state.gateway.has_unforwarded_requests();
+        if !self.is_all_forwarded || self.is_leading_membership_change() {
             self.out.set_timer(Timer::Flush, crate::replica::IMMEDIATELY);
         }
     }

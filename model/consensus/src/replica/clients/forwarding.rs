@@ -16,12 +16,12 @@ use std::sync::Arc;
 impl<S: StateMachine> Handler<'_, '_, S> {
     /// Forwards the waiting requests, if this node knows a leader or leads itself.
     pub(crate) fn flush_requests(&mut self) {
-        if self.state.following.is_none() || !self.state.gateway.waiting() {
+        if self.state.following.is_none() || !self.state.gateway.has_unforwarded_requests() {
             return;
         }
         let leader = self.state.following.map(|leader| leader.node);
         let Some(route) = self.forwarding_flow().map_or(leader, |flow| flow.route) else { return };
-        let operations = self.operations(false, usize::MAX);
+        let operations = self.operations_to_forward(false, usize::MAX);
         let reads = self.read_rounds(false);
         if let Role::Leading(_) = &self.state.role {
             self.enqueue_own(operations, reads);
@@ -45,7 +45,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
 
     /// Whether flow control allows the request with this local number to be forwarded again when
     /// the resend timer fires.
-    fn is_due(&self, number: u64) -> bool {
+    fn is_due_for_resend(&self, number: u64) -> bool {
         LaterPoint::RequestNotDue.hit_if(self.forwarding_flow().is_some_and(|flow| number >= flow.requests_below));
         self.forwarding_flow().is_none_or(|flow| number < flow.requests_below)
     }
@@ -60,13 +60,13 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// the link may fail in one direction, so that heartbeats arrive here but no `Fetch` reaches
     /// the leader.
     pub(crate) fn resend_requests(&mut self) {
-        if self.state.gateway.idle() {
+        if self.state.gateway.is_idle() {
             return;
         }
         if let Some(flow) = self.forwarding_flow() {
             LaterPoint::RequestsLackRoute.hit_if(flow.route.is_none());
             let Some(route) = flow.route else { return };
-            let operations = self.operations(true, usize::MAX);
+            let operations = self.operations_to_forward(true, usize::MAX);
             let reads = self.read_rounds(true);
             self.forward_to(route, operations, reads);
             if self.state.following.is_none_or(|leader| leader.node != route) {
@@ -84,7 +84,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         if !leads && peers.is_empty() {
             return;
         }
-        let operations = self.operations(true, if leads { usize::MAX } else { self.replica.options.bytes_max });
+        let operations =
+            self.operations_to_forward(true, if leads { usize::MAX } else { self.replica.options.bytes_max });
         let reads = self.read_rounds(true);
         if leads {
             self.enqueue_own(operations, reads);
@@ -108,7 +109,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             operations = rest;
         }
         for read in reads {
-            self.out.send(peer, Message::ReadIndex { read, relayed: self.vouches(peer) });
+            self.out.send(peer, Message::ReadIndex { read, relayed: self.confirms_leadership_of(peer) });
         }
     }
 
@@ -130,7 +131,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// A write whose client has no session uses this node's session, and needs an operation id from
     /// that session. It is left out until it has an id. If the session is not open yet, the list
     /// begins with the operation that opens it.
-    fn operations(&mut self, again: bool, bytes_max: usize) -> Vec<Operation<S::Command>> {
+    fn operations_to_forward(&mut self, again: bool, bytes_max: usize) -> Vec<Operation<S::Command>> {
         self.assign_operation_ids();
         let mut operations = Vec::new();
         let gateway = &self.state.gateway;
@@ -145,12 +146,13 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         // election timeout. So these operations are repeated whenever the resend timer fires,
         // regardless of flow control. They are small, so this is cheap.
         let needs_poll = |write: &PendingWrite<S>| matches!(write.act, Act::RaiseLevel(_) | Act::ChangeMembers { .. });
-        let repeats = |number: u64, write: &PendingWrite<S>| again && (self.is_due(number) || needs_poll(write));
+        let repeats =
+            |number: u64, write: &PendingWrite<S>| again && (self.is_due_for_resend(number) || needs_poll(write));
         for (number, write) in
             gateway.writes.iter().filter(|(number, write)| repeats(**number, write) || !write.handed_on)
         {
             if let Some((id, acknowledged_below)) = write.id {
-                LaterPoint::PollRepeated.hit_if(write.handed_on && !self.is_due(*number));
+                LaterPoint::PollRepeated.hit_if(write.handed_on && !self.is_due_for_resend(*number));
                 let by_node = write.by_node;
                 let act = write.act.clone();
                 operations.push((Some(*number), Operation::InSession { id, by_node, acknowledged_below, act }));
@@ -237,7 +239,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         let incarnation = self.state.durable.incarnation;
         let mut numbers = Vec::new();
         if again {
-            let due = self.state.gateway.reads.iter().filter(|(number, _)| self.is_due(**number));
+            let due = self.state.gateway.reads.iter().filter(|(number, _)| self.is_due_for_resend(**number));
             numbers.extend(due.filter_map(|(_, read)| match read.stage {
                 ReadStage::Asked(number) | ReadStage::From(number, _) => Some(number),
                 ReadStage::Waiting => None,
@@ -277,7 +279,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// once a quorum has confirmed its leadership. A follower relays the request to its leader,
     /// unless it was already `relayed` or came from that leader.
     pub(crate) fn on_read_index(&mut self, src: Id, read: ReadId, relayed: bool) {
-        if relayed && self.answers_at_once(src, read) {
+        if relayed && self.try_answer_read_at_once(src, read) {
             return;
         }
         match (&self.state.role, self.state.following) {

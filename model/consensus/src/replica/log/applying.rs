@@ -35,7 +35,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             self.complete(key, verdict);
         }
         self.serve_reads();
-        self.lead_new_members(effective_from);
+        self.restart_ballot_if_members_changed(effective_from);
     }
 
     fn permissions_version(&self) -> u64 {

@@ -16,7 +16,7 @@ use crate::machine::StateMachine;
 /// Whether the in-memory state `value` contains snapshot data that cannot be rebuilt from `stored`,
 /// the state on disk. That is the case if the log of `value` begins after the last slot that
 /// `stored` has decided, or if the two differ in their partly received snapshot.
-pub fn has_skipped<S: StateMachine>(stored: &Durable<S>, value: &Durable<S>) -> bool {
+pub fn has_unstored_snapshot_data<S: StateMachine>(stored: &Durable<S>, value: &Durable<S>) -> bool {
     let progress = |arriving: &Arriving<S>| (arriving.executor.applied, arriving.after.clone());
     value.first() > stored.decided || value.arriving.as_ref().map(progress) != stored.arriving.as_ref().map(progress)
 }

@@ -27,7 +27,7 @@ use std::io::{self, Write};
 
 /// One digest covers snapshot items that total about this many bytes. A leader computes such a
 /// digest in a fraction of a millisecond.
-const COMPARED_BYTES: usize = 64 << 10;
+const BYTES_PER_DIGEST: usize = 64 << 10;
 
 /// The leader's state of one consistency check, in which it compares the members' digests of one
 /// range of a snapshot.
@@ -57,14 +57,14 @@ impl<S: StateMachine> Comparison<S> {
 }
 
 /// Hashes the items of `state` that follow the key `after`, and stops once it has covered about
-/// `COMPARED_BYTES` bytes. Returns the digest and the key of the last item hashed, after which the
+/// `BYTES_PER_DIGEST` bytes. Returns the digest and the key of the last item hashed, after which the
 /// next range begins. The key is `None` if the range reached the end of the state. The digest does
 /// not depend on the compiler, so nodes from different builds can compare theirs.
 fn digest<S: StateMachine>(state: &Executor<S>, after: Option<&SnapshotKeyOf<S>>) -> (u64, Option<SnapshotKeyOf<S>>) {
     if const { matches!(S::ENCODING_FORMAT, EncodingFormat::Nameless) } {
         return nameless_digest(state, after);
     }
-    let mut hasher = Fnv::default();
+    let mut hasher = FnvHasher::default();
     let mut bytes = 0;
     let mut items = state.pieces(after).peekable();
     while let Some((key, item)) = items.next() {
@@ -72,7 +72,7 @@ fn digest<S: StateMachine>(state: &Executor<S>, after: Option<&SnapshotKeyOf<S>>
         // Ignore errors: if JSON cannot express an item, the output stops at the same byte on every
         // replica.
         let _ = serde_json::to_writer(&mut hasher, &(&key, &item));
-        if bytes >= COMPARED_BYTES && items.peek().is_some() {
+        if bytes >= BYTES_PER_DIGEST && items.peek().is_some() {
             return (hasher.0, Some(key));
         }
     }
@@ -90,21 +90,21 @@ fn nameless_digest<S: StateMachine>(
     let mut items = state.pieces(after).peekable();
     let last = items.find(|item| {
         digest.push(&Some(item));
-        digest.bytes >= COMPARED_BYTES
+        digest.bytes >= BYTES_PER_DIGEST
     });
     (digest.hash, items.peek().and(last).map(|(key, _)| key))
 }
 
 /// The FNV-1a hash. It is not cryptographic, because members are trusted.
-struct Fnv(u64);
+struct FnvHasher(u64);
 
-impl Default for Fnv {
+impl Default for FnvHasher {
     fn default() -> Self {
-        Fnv(0xcbf2_9ce4_8422_2325)
+        FnvHasher(0xcbf2_9ce4_8422_2325)
     }
 }
 
-impl Write for Fnv {
+impl Write for FnvHasher {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0 = bytes.iter().fold(self.0, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3));
         Ok(bytes.len())

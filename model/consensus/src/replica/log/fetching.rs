@@ -74,7 +74,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
         if self.state.durable.decided > before {
             self.fetch_next(src);
-            self.renew_candidacy(candidacy);
+            self.restart_candidacy_if_members_changed(candidacy);
             self.lead_if_promised();
             if self.decide_chosen() {
                 self.send_heartbeats();

@@ -155,23 +155,25 @@ pub fn entry_level<S: StateMachine>(entry: &Entry<S::Command>) -> u32 {
 }
 
 /// The approximate size of an operation without its command, in bytes.
-const OPERATION_BYTES: usize = 64;
+const OPERATION_OVERHEAD_BYTES: usize = 64;
 /// An upper bound on the encoded size of one changed setting or one member, in bytes.
-const CHANGE_BYTES: usize = 16;
+const SETTING_OR_MEMBER_BYTES: usize = 16;
 
 /// The approximate size of an operation in the log and in messages, in bytes.
 pub fn operation_bytes<S: StateMachine>(operation: &Operation<S::Command>) -> usize {
     match operation {
-        Operation::Open { .. } => OPERATION_BYTES,
+        Operation::Open { .. } => OPERATION_OVERHEAD_BYTES,
         Operation::InSession { act, .. } => match act {
-            Act::Apply(command) => OPERATION_BYTES.saturating_add(S::size(command)),
-            Act::RaiseLevel(settings) => OPERATION_BYTES + settings.bytes(),
-            Act::ChangeSettings(changes) => OPERATION_BYTES.saturating_add(changes.len().saturating_mul(CHANGE_BYTES)),
-            Act::ChangeMembers { members, .. } => {
-                OPERATION_BYTES.saturating_add(members.len().saturating_mul(CHANGE_BYTES))
+            Act::Apply(command) => OPERATION_OVERHEAD_BYTES.saturating_add(S::size(command)),
+            Act::RaiseLevel(settings) => OPERATION_OVERHEAD_BYTES + settings.bytes(),
+            Act::ChangeSettings(changes) => {
+                OPERATION_OVERHEAD_BYTES.saturating_add(changes.len().saturating_mul(SETTING_OR_MEMBER_BYTES))
             }
-            Act::Register { registration, .. } => OPERATION_BYTES + registration.bytes(),
-            Act::OpenSession | Act::ExpireSession(_) | Act::ExpireUnused(_) => OPERATION_BYTES,
+            Act::ChangeMembers { members, .. } => {
+                OPERATION_OVERHEAD_BYTES.saturating_add(members.len().saturating_mul(SETTING_OR_MEMBER_BYTES))
+            }
+            Act::Register { registration, .. } => OPERATION_OVERHEAD_BYTES + registration.bytes(),
+            Act::OpenSession | Act::ExpireSession(_) | Act::ExpireUnused(_) => OPERATION_OVERHEAD_BYTES,
         },
     }
 }

@@ -14,35 +14,39 @@ use crate::replica::message::{Outcome, OutcomeOf};
 /// Holds the applied state in memory while the replica restarts after a failed commit, so that the
 /// node can keep serving local reads.
 #[derive(Clone, Debug, Default, Hash)]
-pub struct Retained<S: StateMachine> {
+pub struct RetainedState<S: StateMachine> {
     /// Whether the replica has served local reads in this process.
-    has_served: bool,
+    has_served_local_reads: bool,
     /// The applied state from before the restart; `None` once the replica has caught up with it.
-    ahead: Option<Executor<S>>,
+    state_before_restart: Option<Executor<S>>,
 }
 
-impl<S: StateMachine> Retained<S> {
+impl<S: StateMachine> RetainedState<S> {
     /// Retains the newest applied state, if the replica has served local reads. Call this just
     /// before the replica restarts from its stored state.
     pub fn keep(&mut self, state: &State<S>) {
-        self.has_served |= state.gateway.current;
-        self.ahead = self.has_served.then(|| self.latest_state(state).clone());
+        self.has_served_local_reads |= state.gateway.current;
+        self.state_before_restart = self.has_served_local_reads.then(|| self.latest_state(state).clone());
     }
 
     /// Frees the retained state if the replica has caught up with it.
     pub fn release(&mut self, state: &State<S>) {
-        self.ahead.take_if(|ahead| ahead.applied <= state.executor.applied);
+        self.state_before_restart
+            .take_if(|state_before_restart| state_before_restart.applied <= state.executor.applied);
     }
 
     /// Returns the retained state or the replica's current applied state, whichever is newer.
     pub fn latest_state<'a>(&'a self, state: &'a State<S>) -> &'a Executor<S> {
-        self.ahead.as_ref().filter(|ahead| ahead.applied > state.executor.applied).unwrap_or(&state.executor)
+        self.state_before_restart
+            .as_ref()
+            .filter(|state_before_restart| state_before_restart.applied > state.executor.applied)
+            .unwrap_or(&state.executor)
     }
 
     /// Answers a local read from the retained state. Returns `None` if the replica must answer it.
     pub fn answer(&self, state: &State<S>, query: &S::Query) -> Option<OutcomeOf<S>> {
         let Executor { applied, machine, .. } = self.latest_state(state);
-        let is_waiting = self.has_served && !state.gateway.current;
+        let is_waiting = self.has_served_local_reads && !state.gateway.current;
         is_waiting.then(|| Outcome::Answer { applied: *applied, answer: machine.query(query) })
     }
 }

@@ -83,7 +83,7 @@ pub enum Sent<S: StateMachine> {
 
 /// The size of the snapshot items after the key `after`, up to and including the key `to`, in
 /// bytes.
-fn bytes_between<S: StateMachine>(
+fn snapshot_bytes_between<S: StateMachine>(
     snapshot: &Executor<S>,
     after: Option<&SnapshotKeyOf<S>>,
     to: Option<&SnapshotKeyOf<S>>,
@@ -95,7 +95,7 @@ fn bytes_between<S: StateMachine>(
 /// Builds the next chunk messages of `snapshot` for a member that has received all items up to the
 /// key `received`. `window` limits the number and size of the chunks, and says how many items to
 /// skip because they are already in flight.
-fn chunks_of<S: StateMachine>(
+fn build_chunk_messages<S: StateMachine>(
     snapshot: &Executor<S>,
     received: Option<&SnapshotKeyOf<S>>,
     window: Window,
@@ -127,7 +127,7 @@ fn chunks_of<S: StateMachine>(
 
 /// The longest pause before an unacknowledged snapshot chunk is sent again, in firings of the
 /// resend timer. The pause doubles with each retry until it reaches this limit.
-const RESEND_PAUSE_MAX: u32 = 16;
+const RESEND_PAUSE_TICKS_MAX: u32 = 16;
 
 impl<S: StateMachine> OutgoingTransfer<S> {
     /// The first slot whose entry the member will need.
@@ -292,7 +292,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// transfers. Ends an outgoing transfer whose receiver has made no progress for longer than its
     /// timeout, [`Options::patience`] ticks. Also clears `fetching`, so that a lost `Fetch` can be
     /// repeated.
-    pub(crate) fn age_transfers(&mut self) {
+    pub(crate) fn tick_transfer_timeouts(&mut self) {
         LaterPoint::ChunkAwaited
             .hit_if(!self.state.serving.is_empty() && self.replica.measured.flow.is_some_and(|flow| flow.awaits_chunk));
         let Options { patience, source_patience, .. } = self.replica.options;
@@ -360,7 +360,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     ///
     /// A chunk that was sent before may still be on its way. The [`Window`] tracks such chunks.
     /// Without a window, the chunk is sent again after pauses that double, up to
-    /// [`RESEND_PAUSE_MAX`] resend ticks.
+    /// [`RESEND_PAUSE_TICKS_MAX`] resend ticks.
     pub(crate) fn send_snapshot_chunk(&mut self, dst: Id, arriving: Option<Arrived<S::Place>>) {
         let latest = self.snapshot_for(dst);
         let has_latest = arriving.as_ref().is_some_and(|arrived| arrived.slot == latest.applied);
@@ -382,22 +382,23 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             CoveragePoint::PartSentBefore.hit();
             return;
         }
-        let chunks = chunks_of(snapshot, after.as_ref(), self.window());
+        let chunks = build_chunk_messages(snapshot, after.as_ref(), self.window());
         let transfer = match sent_before {
-            Some((.., transfer)) => {
-                OutgoingTransfer { again: transfer.silent + transfer.silent.min(RESEND_PAUSE_MAX), ..transfer.clone() }
-            }
+            Some((.., transfer)) => OutgoingTransfer {
+                again: transfer.silent + transfer.silent.min(RESEND_PAUSE_TICKS_MAX),
+                ..transfer.clone()
+            },
             None => {
                 let sent = Sent::Parts(snapshot.clone(), after.clone());
                 let to = after.as_ref();
                 let (behind, given) = match ongoing {
                     Some((_, received, transfer)) => {
-                        (transfer.behind, transfer.given + bytes_between(snapshot, received.as_ref(), to))
+                        (transfer.behind, transfer.given + snapshot_bytes_between(snapshot, received.as_ref(), to))
                     }
                     // The member may have received these items from another node.
                     None => {
                         let decided = self.state.durable.decided;
-                        (self.log_bytes(snapshot.applied..decided), bytes_between(snapshot, None, to))
+                        (self.log_bytes(snapshot.applied..decided), snapshot_bytes_between(snapshot, None, to))
                     }
                 };
                 OutgoingTransfer { sent, silent: 0, again: 1, behind, given }
@@ -481,7 +482,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
         if last {
             self.fetch_next(src);
-            self.renew_candidacy(before);
+            self.restart_candidacy_if_members_changed(before);
             self.lead_if_promised();
         } else {
             self.fetch(src);

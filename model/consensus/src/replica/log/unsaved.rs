@@ -17,32 +17,42 @@ use crate::replica::ballot::Slot;
 /// Tracks whether there are decided entries that the disk lacks, from one firing of the resend
 /// timer to the next. It is reset whenever the replica starts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Unsaved {
+pub struct UnsavedDecisions {
     /// The decided entries below this slot match the stored log, so they are not compared again.
-    implied: Slot,
+    stored_below: Slot,
     /// The first undecided slot when the resend timer last fired. The entries below it should be on
     /// disk by now.
     due: Slot,
 }
 
-impl Unsaved {
+impl UnsavedDecisions {
     /// Returns whether the node must save now, because an entry that was already decided at the
     /// previous call is still not on disk. Call this each time the resend timer fires. `stored` is
     /// the state on disk, and `durable` is the state in memory. The result goes into
     /// [`Measurements::saves_decisions`](crate::replica::inputs::Measurements).
-    pub fn tick<S: StateMachine>(&mut self, mode: Mode, stored: &Durable<S>, durable: &Durable<S>) -> bool {
+    pub fn must_save_on_tick<S: StateMachine>(
+        &mut self,
+        mode: Mode,
+        stored: &Durable<S>,
+        durable: &Durable<S>,
+    ) -> bool {
         let due = std::mem::replace(&mut self.due, durable.decided);
         let is_implied = |slot| stored.log.get(&slot).is_some_and(|voted| durable.log.get(&slot) == Some(voted));
-        self.implied = (self.implied.max(stored.decided)..due).find(|slot| !is_implied(*slot)).unwrap_or(due);
-        let saves = mode.saves_learned && self.implied < due;
+        self.stored_below = (self.stored_below.max(stored.decided)..due).find(|slot| !is_implied(*slot)).unwrap_or(due);
+        let saves = mode.saves_learned_entries && self.stored_below < due;
         LaterPoint::LearnedSaved.hit_if(saves);
         saves
     }
 
     /// Returns whether a node that is shutting down has decided entries that are not on disk. If
     /// so, the caller must fire the resend timer once more, so that the replica saves them.
-    pub fn stop<S: StateMachine>(&mut self, mode: Mode, stored: &Durable<S>, durable: &Durable<S>) -> bool {
+    pub fn must_save_before_stop<S: StateMachine>(
+        &mut self,
+        mode: Mode,
+        stored: &Durable<S>,
+        durable: &Durable<S>,
+    ) -> bool {
         self.due = durable.decided;
-        self.tick(mode, stored, durable)
+        self.must_save_on_tick(mode, stored, durable)
     }
 }

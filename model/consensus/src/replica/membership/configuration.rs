@@ -100,7 +100,7 @@ impl Configurations {
 
     /// Builds the schedule from pairs of a first slot and a configuration. `None` if slot 0 has no
     /// configuration.
-    pub(crate) fn of(all: impl Iterator<Item = (Slot, Configuration)>) -> Option<Self> {
+    pub(crate) fn from_schedule(all: impl Iterator<Item = (Slot, Configuration)>) -> Option<Self> {
         let from: OrdMap<Slot, Configuration> = all.collect();
         from.contains_key(&0).then_some(Configurations { from })
     }
@@ -129,7 +129,7 @@ impl Configurations {
     }
 
     /// Sets the limits on sessions for all slots.
-    pub(crate) fn limit(&mut self, sessions_max: usize, replies_max: u64) {
+    pub(crate) fn set_session_limits(&mut self, sessions_max: usize, replies_max: u64) {
         let limited =
             |configuration: &Configuration| Configuration { sessions_max, replies_max, ..configuration.clone() };
         self.from = self.from.iter().map(|(from, configuration)| (*from, limited(configuration))).collect();

@@ -14,7 +14,7 @@
 //!   them only the entries or snapshot that bring it to level 1, and knows the members from then
 //!   on.
 
-use super::level::raises_above;
+use super::level::raises_level_above;
 use crate::machine::StateMachine;
 use crate::replica::Handler;
 use crate::replica::ballot::Slot;
@@ -28,7 +28,7 @@ use stateright::actor::Id;
 /// is assumed to lead to them.
 pub(crate) fn may_bring_settings<S: StateMachine>(message: &MessageOf<S>) -> bool {
     match message {
-        Message::Decided { entries, .. } => entries.iter().any(|entry| raises_above(0, entry)),
+        Message::Decided { entries, .. } => entries.iter().any(|entry| raises_level_above(0, entry)),
         Message::Part { pieces, last, .. } => !last || pieces.iter().any(|(key, _)| *key == SnapshotKey::Settings),
         _ => false,
     }
@@ -37,7 +37,7 @@ pub(crate) fn may_bring_settings<S: StateMachine>(message: &MessageOf<S>) -> boo
 impl<S: StateMachine> Handler<'_, '_, S> {
     /// Whether `node` joined later, and so may lack the configuration file with which the cluster
     /// began.
-    fn has_joined(&self, node: Id) -> bool {
+    fn joined_after_bootstrap(&self, node: Id) -> bool {
         self.state.executor.level() > 0 && !self.replica.configurations.at(0).members.contains_key(&node)
     }
 
@@ -47,7 +47,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     pub(crate) fn first_sendable_slot(&self, dst: Id) -> Slot {
         let durable = &self.state.durable;
         let first = durable.first();
-        if first == 0 && durable.decided > 0 && self.has_joined(dst) { 1 } else { first }
+        if first == 0 && durable.decided > 0 && self.joined_after_bootstrap(dst) { 1 } else { first }
     }
 
     /// Returns the state to send in a new snapshot transfer to `dst`. That is normally the latest
@@ -56,7 +56,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     pub(crate) fn snapshot_for(&self, dst: Id) -> &Executor<S> {
         let snapshot = &self.state.durable.snapshot;
         let has_settings = snapshot.applied > 0 && snapshot.settings.is_some();
-        if !has_settings && self.has_joined(dst) { &self.state.executor } else { snapshot }
+        if !has_settings && self.joined_after_bootstrap(dst) { &self.state.executor } else { snapshot }
     }
 
     /// Asks a leader or candidate for the log, if the configuration file does not list that node as

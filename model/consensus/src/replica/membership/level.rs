@@ -20,7 +20,7 @@ use crate::replica::{Handler, Role};
 use stateright::actor::Id;
 
 /// Whether an entry raises the level above `supported`.
-pub(crate) fn raises_above<C: Value>(supported: u32, entry: &Entry<C>) -> bool {
+pub(crate) fn raises_level_above<C: Value>(supported: u32, entry: &Entry<C>) -> bool {
     let raises = |operation: &Operation<C>| match operation {
         Operation::InSession { act: Act::RaiseLevel(settings), .. } => settings.level > supported,
         Operation::InSession { .. } | Operation::Open { .. } => false,
@@ -31,9 +31,9 @@ pub(crate) fn raises_above<C: Value>(supported: u32, entry: &Entry<C>) -> bool {
 impl<S: StateMachine> Handler<'_, '_, S> {
     /// Whether a message brings an entry or a snapshot of a feature level that this replica does
     /// not support.
-    pub(crate) fn is_of_unknown_level(&self, message: &MessageOf<S>) -> bool {
+    pub(crate) fn needs_unsupported_level(&self, message: &MessageOf<S>) -> bool {
         let supported = self.replica.level;
-        let is_above = |entry| raises_above(supported, entry);
+        let is_above = |entry| raises_level_above(supported, entry);
         match message.properties().payload {
             Payload::Entries(entries) => entries.iter().any(is_above),
             Payload::Votes(votes) => votes.iter().any(|vote| is_above(&vote.entry)),

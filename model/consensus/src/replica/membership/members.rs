@@ -43,7 +43,7 @@ use crate::replica::{Handler, Role, State};
 use stateright::actor::Id;
 
 /// The exclusive upper bound on node numbers.
-const NODE_MAX: usize = 1 << 16;
+const NODE_NUMBER_LIMIT: usize = 1 << 16;
 
 impl Settings {
     /// The latest membership change is complete once all slots below this one are decided.
@@ -77,7 +77,7 @@ impl Settings {
             && configuration.members.len() == members.len()
             && configuration.voters().next().is_some()
             && members.iter().all(is_valid_member)
-            && members.iter().all(|(node, _)| usize::from(*node) < NODE_MAX);
+            && members.iter().all(|(node, _)| usize::from(*node) < NODE_NUMBER_LIMIT);
         let next_number_needed = members.iter().map(|(node, _)| usize::from(*node) + 1).max();
         is_allowed.then(|| {
             let configurations = self.configurations.followed_by(slot, slot + 1 + self.horizon, configuration);
@@ -116,7 +116,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Whether `node` is a voter in the configuration of any undecided slot, according to the
     /// entries that this replica has applied.
     pub(crate) fn knows_as_voter(&self, node: Id) -> bool {
-        let slots = self.open_slots();
+        let slots = self.undecided_slots();
         self.all_configurations().over(slots).any(|configuration| configuration.is_voter(node))
     }
 
@@ -181,7 +181,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Runs after a slot was applied. If the entry changed the membership, this leader begins a new
     /// ballot to get promises from the new members. `before` is the slot at which the previous
     /// configuration took effect.
-    pub(crate) fn lead_new_members(&mut self, before: Slot) {
+    pub(crate) fn restart_ballot_if_members_changed(&mut self, before: Slot) {
         let (effective_from, _) = self.all_configurations().latest();
         if !matches!(self.state.role, Role::Leading(_)) {
             return;
@@ -189,7 +189,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         if effective_from > before {
             CoveragePoint::MembersNamed.hit();
             self.prepare();
-        } else if self.awaits_members() {
+        } else if self.is_leading_membership_change() {
             self.arm_flush_if_waiting();
         }
     }
@@ -206,7 +206,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// after applying entries or a snapshot; `before` is what `candidacy` returned before they were
     /// applied. A membership change voids the promises collected so far. The replica then begins a
     /// new ballot if it is still a voter, and otherwise gives up.
-    pub(crate) fn renew_candidacy(&mut self, before: Option<(Ballot, Slot)>) {
+    pub(crate) fn restart_candidacy_if_members_changed(&mut self, before: Option<(Ballot, Slot)>) {
         if before.is_none() || before == self.candidacy() {
             return;
         }
@@ -218,7 +218,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     }
 
     /// Whether this replica leads, and the latest change of the members is not complete.
-    pub(crate) fn awaits_members(&self) -> bool {
+    pub(crate) fn is_leading_membership_change(&self) -> bool {
         matches!(self.state.role, Role::Leading(_)) && self.complete_at() > self.state.durable.decided
     }
 
@@ -309,7 +309,7 @@ mod tests {
             settings.with_members(10, 1, &members_with(&[(2, Learner)])),
             settings.with_members(10, 0, &members_with(&[(1, Voter)])),
             settings.with_members(10, 0, &[(Id::from(0), Learner)]),
-            settings.with_members(10, 0, &members_with(&[(NODE_MAX, Learner)])),
+            settings.with_members(10, 0, &members_with(&[(NODE_NUMBER_LIMIT, Learner)])),
         ];
         refused.push(gone.with_members(4 * complete, gone.since, &members_with(&[(2, Learner)])));
         assert!(refused.iter().all(Option::is_none), "{refused:?}");

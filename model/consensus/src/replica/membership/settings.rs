@@ -35,7 +35,7 @@ pub const LEVEL: u32 = 1;
 pub const WINDOW_MAX: u64 = 32;
 
 /// The upper limit on `horizon`, in slots.
-const HORIZON_MAX: u64 = 1 << 16;
+const HORIZON_SLOTS_MAX: u64 = 1 << 16;
 
 /// The replicated settings, which determine how entries are applied from level 1 on.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -47,7 +47,7 @@ pub struct Settings {
     /// The first slot for which these settings hold.
     pub since: Slot,
     /// The members, and the limits on sessions, of each slot.
-    #[serde(with = "listed")]
+    #[serde(with = "configuration_list")]
     pub configurations: Configurations,
     /// The next unused node number. No member has ever had this number or a higher one.
     pub next_number: usize,
@@ -159,7 +159,7 @@ impl Settings {
     /// Whether every setting is within its allowed range.
     pub fn are_valid(&self) -> bool {
         self.configurations.iter().all(|(_, configuration)| configuration.voters().next().is_some())
-            && (self.window..=HORIZON_MAX).contains(&self.horizon)
+            && (self.window..=HORIZON_SLOTS_MAX).contains(&self.horizon)
             && self.latest().members.keys().all(|node| self.has_had(*node))
             && self.values().iter().all(|change| change.range().contains(&change.value()))
     }
@@ -177,23 +177,23 @@ impl Settings {
             }
         }
         let lowers_replies_max = replies_max < self.latest().replies_max;
-        next.configurations.limit(sessions_max, replies_max);
+        next.configurations.set_session_limits(sessions_max, replies_max);
         (!lowers_replies_max && next.are_valid()).then_some(next)
     }
 }
 
 /// Serializes [`Configurations`] as lists instead of maps, because messages between nodes must not
 /// contain maps.
-mod listed {
+mod configuration_list {
     use super::{Configuration, Configurations, Id, Role, Slot};
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
     /// The serialized form of a configuration: its first slot, its members, `sessions_max` and
     /// `replies_max`.
-    type Listed = (Slot, Vec<(Id, Role)>, usize, u64);
+    type SerializedConfiguration = (Slot, Vec<(Id, Role)>, usize, u64);
 
     pub(crate) fn serialize<S: Serializer>(configurations: &Configurations, to: S) -> Result<S::Ok, S::Error> {
-        let list = |(from, configuration): (Slot, &Configuration)| -> Listed {
+        let list = |(from, configuration): (Slot, &Configuration)| -> SerializedConfiguration {
             let Configuration { members, sessions_max, replies_max } = configuration;
             (from, members.iter().map(|(node, role)| (*node, *role)).collect(), *sessions_max, *replies_max)
         };
@@ -201,11 +201,11 @@ mod listed {
     }
 
     pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Configurations, D::Error> {
-        let listed = Vec::<Listed>::deserialize(from)?;
-        let configuration = |(from, members, sessions_max, replies_max): Listed| {
+        let configuration_list = Vec::<SerializedConfiguration>::deserialize(from)?;
+        let configuration = |(from, members, sessions_max, replies_max): SerializedConfiguration| {
             (from, Configuration { members: members.into_iter().collect(), sessions_max, replies_max })
         };
-        Configurations::of(listed.into_iter().map(configuration))
+        Configurations::from_schedule(configuration_list.into_iter().map(configuration))
             .ok_or_else(|| serde::de::Error::custom("the settings list no members for slot 0"))
     }
 }
@@ -259,7 +259,7 @@ impl<S: StateMachine> Executor<S> {
         let is_next = settings.level == self.level() + 1 && settings.are_valid();
         if is_next {
             CoveragePoint::LevelRaised.hit();
-            self.set(Settings { since, ..settings.clone() });
+            self.replace_settings(Settings { since, ..settings.clone() });
             self.machine.raise_level(settings.level);
         }
         is_next
@@ -273,7 +273,7 @@ impl<S: StateMachine> Executor<S> {
         match changed {
             Some(settings) => {
                 CoveragePoint::SettingsChanged.hit();
-                self.set(Settings { since, ..settings });
+                self.replace_settings(Settings { since, ..settings });
             }
             None => CoveragePoint::SettingsRefused.hit(),
         }
@@ -286,7 +286,7 @@ impl<S: StateMachine> Executor<S> {
         let changed = self.settings.as_ref().and_then(|settings| settings.with_members(slot, based_on, members));
         let is_allowed = changed.is_some();
         match changed {
-            Some(settings) => self.set(settings),
+            Some(settings) => self.replace_settings(settings),
             None => CoveragePoint::MembersRefused.hit(),
         }
         is_allowed
@@ -300,7 +300,7 @@ impl<S: StateMachine> Executor<S> {
         match changed {
             Some(settings) => {
                 CoveragePoint::Registered.hit();
-                self.set(settings);
+                self.replace_settings(settings);
             }
             None => CoveragePoint::RegistrationRefused.hit(),
         }
@@ -309,7 +309,7 @@ impl<S: StateMachine> Executor<S> {
 
     /// Replaces the current settings with `settings`. If more sessions are open than the new limit
     /// allows, ends the least recently used ones.
-    fn set(&mut self, settings: Settings) {
+    fn replace_settings(&mut self, settings: Settings) {
         let excess = self.sessions.len().saturating_sub(settings.latest().sessions_max);
         let mut by_use: Vec<_> = self.sessions.iter().map(|(id, session)| (session.used, *id)).collect();
         by_use.sort_unstable();

@@ -47,8 +47,8 @@ pub enum Payload<'a, C: Value, R: Value, Q: Value, P: Value, I: Value> {
     Chunk(Option<&'a SnapshotKey<P>>, &'a [(SnapshotKey<P>, SnapshotItem<I, R>)]),
 }
 
-const NODES: bool = true;
-const LOCAL: bool = false;
+const BETWEEN_NODES: bool = true;
+const WITHIN_NODE: bool = false;
 
 impl<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value> Message<C, R, Q, A, P, I> {
     /// Returns this message's name, required feature level and payload, and whether it travels
@@ -57,30 +57,30 @@ impl<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value> Message<C, R, Q
     pub fn properties(&self) -> Properties<'_, C, R, Q, P, I> {
         use Payload::{Chunk, Entries, Key, Numbers, Operations, Votes};
         let (name, level, between_nodes, payload) = match self {
-            Message::Request { request, .. } => ("Request", 0, LOCAL, Payload::Request(request)),
-            Message::Reply { .. } => ("Reply", 0, LOCAL, Payload::Outcome),
-            Message::Forward { operations, .. } => ("Forward", 0, NODES, Operations(operations)),
-            Message::ReadIndex { .. } => ("ReadIndex", 0, NODES, Numbers),
-            Message::ReadSlot { .. } => ("ReadSlot", 0, NODES, Numbers),
-            Message::PreVote { .. } => ("PreVote", 0, NODES, Numbers),
-            Message::PreVoted { .. } => ("PreVoted", 0, NODES, Numbers),
-            Message::Prepare { .. } => ("Prepare", 0, NODES, Numbers),
-            Message::Promise { votes, .. } => ("Promise", 0, NODES, Votes(votes)),
-            Message::Accept { entry, .. } => ("Accept", 0, NODES, Entries(slice::from_ref(entry))),
-            Message::Accepted { .. } => ("Accepted", 0, NODES, Numbers),
-            Message::Heartbeat { .. } => ("Heartbeat", 0, NODES, Numbers),
-            Message::HeartbeatAck { .. } => ("HeartbeatAck", 0, NODES, Numbers),
+            Message::Request { request, .. } => ("Request", 0, WITHIN_NODE, Payload::Request(request)),
+            Message::Reply { .. } => ("Reply", 0, WITHIN_NODE, Payload::Outcome),
+            Message::Forward { operations, .. } => ("Forward", 0, BETWEEN_NODES, Operations(operations)),
+            Message::ReadIndex { .. } => ("ReadIndex", 0, BETWEEN_NODES, Numbers),
+            Message::ReadSlot { .. } => ("ReadSlot", 0, BETWEEN_NODES, Numbers),
+            Message::PreVote { .. } => ("PreVote", 0, BETWEEN_NODES, Numbers),
+            Message::PreVoted { .. } => ("PreVoted", 0, BETWEEN_NODES, Numbers),
+            Message::Prepare { .. } => ("Prepare", 0, BETWEEN_NODES, Numbers),
+            Message::Promise { votes, .. } => ("Promise", 0, BETWEEN_NODES, Votes(votes)),
+            Message::Accept { entry, .. } => ("Accept", 0, BETWEEN_NODES, Entries(slice::from_ref(entry))),
+            Message::Accepted { .. } => ("Accepted", 0, BETWEEN_NODES, Numbers),
+            Message::Heartbeat { .. } => ("Heartbeat", 0, BETWEEN_NODES, Numbers),
+            Message::HeartbeatAck { .. } => ("HeartbeatAck", 0, BETWEEN_NODES, Numbers),
             Message::Fetch { arriving: at, .. } => {
-                ("Fetch", 0, NODES, Key(at.as_ref().and_then(|at| at.after.as_ref())))
+                ("Fetch", 0, BETWEEN_NODES, Key(at.as_ref().and_then(|at| at.after.as_ref())))
             }
-            Message::Decided { entries, .. } => ("Decided", 0, NODES, Entries(entries)),
-            Message::Part { after, pieces, .. } => ("Part", 0, NODES, Chunk(after.as_ref(), pieces)),
-            Message::AskLevel { .. } => ("AskLevel", 1, NODES, Numbers),
-            Message::KnownLevel { .. } => ("KnownLevel", 1, NODES, Numbers),
-            Message::HandOver { .. } => ("HandOver", 1, LOCAL, Numbers),
-            Message::TakeOver { .. } => ("TakeOver", 1, NODES, Numbers),
-            Message::Compare { after, .. } => ("Compare", 1, NODES, Key(after.as_ref())),
-            Message::Compared { after, .. } => ("Compared", 1, NODES, Key(after.as_ref())),
+            Message::Decided { entries, .. } => ("Decided", 0, BETWEEN_NODES, Entries(entries)),
+            Message::Part { after, pieces, .. } => ("Part", 0, BETWEEN_NODES, Chunk(after.as_ref(), pieces)),
+            Message::AskLevel { .. } => ("AskLevel", 1, BETWEEN_NODES, Numbers),
+            Message::KnownLevel { .. } => ("KnownLevel", 1, BETWEEN_NODES, Numbers),
+            Message::HandOver { .. } => ("HandOver", 1, WITHIN_NODE, Numbers),
+            Message::TakeOver { .. } => ("TakeOver", 1, BETWEEN_NODES, Numbers),
+            Message::Compare { after, .. } => ("Compare", 1, BETWEEN_NODES, Key(after.as_ref())),
+            Message::Compared { after, .. } => ("Compared", 1, BETWEEN_NODES, Key(after.as_ref())),
         };
         Properties { name, level, between_nodes, payload }
     }

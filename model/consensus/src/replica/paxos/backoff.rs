@@ -38,7 +38,7 @@ impl Backoff {
 
     /// Shortens the election timeout, by halving the number of doublings. Call this when the
     /// replica has had the same leader for several timeouts.
-    pub fn on_stable(&mut self) {
+    pub fn on_stable_leader(&mut self) {
         LaterPoint::TimeoutShortened.hit_if(self.doublings > 0);
         self.doublings /= 2;
     }

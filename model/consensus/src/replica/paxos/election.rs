@@ -52,19 +52,19 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             CoveragePoint::CandidateRetries.hit();
         }
         if self.replica.options.pre_vote {
-            self.poll();
+            self.begin_pre_vote();
         } else {
             self.prepare();
         }
     }
 
     /// Asks the other voters for pre-votes for this node's next ballot.
-    fn poll(&mut self) {
+    fn begin_pre_vote(&mut self) {
         let ballot = self.next_ballot();
         self.follow_nobody();
         self.state.to_mut().role = Role::Polling { ballot, granted: BTreeSet::from([self.id]) };
         self.send_pre_votes();
-        self.prepare_if_polled();
+        self.prepare_if_pre_vote_won();
     }
 
     pub(crate) fn send_pre_votes(&mut self) {
@@ -143,13 +143,13 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         if let Role::Polling { granted, .. } = &mut self.state.to_mut().role {
             granted.insert(src);
         }
-        self.prepare_if_polled();
+        self.prepare_if_pre_vote_won();
     }
 
     /// Begins the ballot if a quorum has given its pre-votes.
-    fn prepare_if_polled(&mut self) {
+    fn prepare_if_pre_vote_won(&mut self) {
         if let Role::Polling { granted, .. } = &self.state.role
-            && self.all_configurations().is_quorum_over(self.open_slots(), granted)
+            && self.all_configurations().is_quorum_over(self.undecided_slots(), granted)
         {
             CoveragePoint::PreVoteWon.hit();
             self.prepare();

@@ -150,7 +150,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Flow control chooses which proposals go to the other voters. Without flow control, and for
     /// this node's own vote, the oldest proposals are resent, up to
     /// [`crate::replica::Options::bytes_max`] bytes.
-    pub(crate) fn resend_leader(&mut self) {
+    pub(crate) fn resend_heartbeats_and_proposals(&mut self) {
         self.send_heartbeats();
         if let Role::Leading(leader) = &self.state.role {
             let ballot = leader.ballot;

@@ -41,7 +41,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Sends a round of heartbeats to confirm this replica's leadership for the waiting reads. If
     /// an earlier round is still in flight, the new round begins only if `wait` is zero. Otherwise
     /// this returns `wait`, the delay after which the caller should try again.
-    pub(crate) fn begin_round(&mut self, wait: Option<Duration>) -> Option<Duration> {
+    pub(crate) fn begin_read_round(&mut self, wait: Option<Duration>) -> Option<Duration> {
         let Role::Leading(leader) = &self.state.role else { return None };
         LaterPoint::RoundsFull.hit_if(leader.rounds.len() as u64 >= self.state.executor.window(&self.replica.options));
         if leader.reads.is_empty() || leader.rounds.len() as u64 >= self.state.executor.window(&self.replica.options) {

@@ -34,7 +34,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Sends the leader's own vote in `slot`, which is synced, to each voter that forms a quorum
     /// with the leader.
     pub(crate) fn share_vote(&mut self, ballot: Ballot, slot: Slot) {
-        if self.steady_leader().is_none() {
+        if self.leader_for_shortcuts().is_none() {
             return;
         }
         for voter in self.all_configurations().clone().at(slot).voters() {
@@ -75,7 +75,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
 
     /// Whether this node's `ReadIndex` requests to `peer` also confirm the leadership of `peer`.
     /// That is the case if this node follows `peer` and the mode enables this optimisation.
-    pub(crate) fn vouches(&self, peer: Id) -> bool {
+    pub(crate) fn confirms_leadership_of(&self, peer: Id) -> bool {
         self.replica.mode.takes_shortcuts && self.state.following.is_some_and(|leader| leader.node == peer)
     }
 
@@ -83,8 +83,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// `src` has stated in its request that it follows this leader. That statement confirms the
     /// leadership if the reads come from the clients of `src`, and the two nodes form a quorum.
     /// Returns false if the read needs a round of heartbeats after all.
-    pub(crate) fn answers_at_once(&mut self, src: Id, read: ReadId) -> bool {
-        let Some(slot) = self.steady_leader().map(|leader| leader.next) else { return false };
+    pub(crate) fn try_answer_read_at_once(&mut self, src: Id, read: ReadId) -> bool {
+        let Some(slot) = self.leader_for_shortcuts().map(|leader| leader.next) else { return false };
         let is_confirmed = src == read.origin && self.is_quorum_with(src, slot);
         LaterPoint::VouchedWithoutQuorum.hit_if(src == read.origin && !is_confirmed);
         LaterPoint::VouchedForDemotedLeader.hit_if(!is_confirmed && !self.is_voter());
@@ -103,12 +103,14 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// single round trip. Returns `None` while a membership change is proposed or incomplete. A
     /// follower could otherwise learn of a removal before the leader does, and then stop listening
     /// to the leader, or be switched off.
-    fn steady_leader(&self) -> Option<&Leader<S::Command>> {
+    fn leader_for_shortcuts(&self) -> Option<&Leader<S::Command>> {
         let Role::Leading(leader) = &self.state.role else { return None };
-        LaterPoint::ShortcutAwaitsMembers.hit_if(self.replica.mode.takes_shortcuts && self.awaits_members());
+        LaterPoint::ShortcutAwaitsMembers
+            .hit_if(self.replica.mode.takes_shortcuts && self.is_leading_membership_change());
         let mut proposed = leader.proposals.values().flat_map(|proposal| proposal.entry.operations());
         let is_change =
             |operation: &Operation<_>| matches!(operation, Operation::InSession { act: Act::ChangeMembers { .. }, .. });
-        (self.replica.mode.takes_shortcuts && !self.awaits_members() && !proposed.any(is_change)).then_some(leader)
+        (self.replica.mode.takes_shortcuts && !self.is_leading_membership_change() && !proposed.any(is_change))
+            .then_some(leader)
     }
 }

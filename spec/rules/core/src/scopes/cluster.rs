@@ -62,7 +62,10 @@ pub fn step_among<'a, S: StateMachine>(
         return step(replica, node, state, input);
     }
     let mut informed = replica.clone();
-    informed.measure(Measurements { flow: Some(replica.flow_among(node, &state, reaches)), ..replica.measured() });
+    informed.measure(Measurements {
+        flow: Some(replica.flow_among_reachable(node, &state, reaches)),
+        ..replica.measured()
+    });
     step(&informed, node, state, input)
 }
 

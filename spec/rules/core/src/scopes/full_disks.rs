@@ -20,7 +20,7 @@ use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::inputs::Measurements;
 use paxos_model::replica::message::{Act, Entry, Message, MessageOf, Operation, Outcome, OutcomeOf, Request};
-use paxos_model::replica::retained::Retained;
+use paxos_model::replica::retained::RetainedState;
 use paxos_model::replica::room::{CreditGrant, Report, Room, SpaceReports};
 use paxos_model::replica::{Options, Replica, Role, State, Timer};
 use paxos_model::trace::Input;
@@ -138,7 +138,7 @@ struct NodeWithDisk {
     stored: Arc<Durable<Kv>>,
     grant: CreditGrant,
     reports: SpaceReports,
-    retained: Retained<Kv>,
+    retained: RetainedState<Kv>,
     /// How many more values the file system has space for.
     free: u8,
     has_reserve: bool,

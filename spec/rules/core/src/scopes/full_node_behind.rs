@@ -14,7 +14,7 @@ use crate::scopes::cluster::current_replica;
 use crate::scopes::space::salted;
 use SmallDiskStep::{Probe, Restart, Run, Write};
 use paxos_model::kv::Kv;
-use paxos_model::replica::catching_up::has_skipped;
+use paxos_model::replica::catching_up::has_unstored_snapshot_data;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::executor::Executor;
@@ -150,8 +150,8 @@ impl SmallDiskWorld {
     /// it tests whether its applied state fits. Otherwise it just tries its next save.
     fn probe(&mut self) {
         let (state, stored) = &self.nodes[SMALL];
-        self.is_full &=
-            (has_skipped(stored, &state.durable) || !fits(&state.durable)) && !fits(&without_decided_entries(state));
+        self.is_full &= (has_unstored_snapshot_data(stored, &state.durable) || !fits(&state.durable))
+            && !fits(&without_decided_entries(state));
     }
 }
 

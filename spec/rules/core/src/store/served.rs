@@ -21,7 +21,7 @@ use paxos_model::mvcc::{self, Call, Caller, KeyRange, Mvcc, Record, RevisionJump
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::inputs::Measurements;
 use paxos_model::replica::message::{Act, Message, Request};
-use paxos_model::replica::unsaved::Unsaved;
+use paxos_model::replica::unsaved::UnsavedDecisions;
 use paxos_model::replica::{Mode, State, Timer};
 use paxos_model::trace::Input;
 use stateright::actor::{Actor, Out};
@@ -83,13 +83,13 @@ impl fmt::Display for SurvivorStep {
 struct StoreNode {
     state: State<Mvcc>,
     stored: Arc<Durable<Mvcc>>,
-    unsaved: Unsaved,
+    unsaved: UnsavedDecisions,
 }
 
 impl StoreNode {
     fn start(node: usize, stored: Arc<Durable<Mvcc>>) -> StoreNode {
         let state = replica(3).on_start(node.into(), &Some(stored.clone()), &mut Out::new());
-        StoreNode { state, stored, unsaved: Unsaved::default() }
+        StoreNode { state, stored, unsaved: UnsavedDecisions::default() }
     }
 
     fn served(&self) -> Vec<Record> {
@@ -114,7 +114,8 @@ impl SurvivorWorld {
             let Some(node) = self.nodes.get_mut(at).filter(|_| group.contains(&at)) else { return };
             let mut replica = replica(3);
             let is_tick = input == Input::Timeout(Timer::Resend);
-            let saves_decisions = is_tick && node.unsaved.tick(replica.mode(), &node.stored, &node.state.durable);
+            let saves_decisions =
+                is_tick && node.unsaved.must_save_on_tick(replica.mode(), &node.stored, &node.state.durable);
             replica.measure(Measurements { saves_decisions, ..measured });
             let is_part = matches!(input, Input::Deliver { msg: Message::Part { .. }, .. });
             let is_fetched = is_part || matches!(input, Input::Deliver { msg: Message::Decided { .. }, .. });
@@ -218,13 +219,13 @@ impl Coarse for SurvivorWorld {
         found.require(KEEPS_SERVED, lost.is_none(), || format!("{}, after a kill", lost.unwrap_or_default()));
 
         let mut stopped = self.clone();
-        if stopped.nodes[0].unsaved.stop(Mode::CURRENT, stored, &state.durable) {
+        if stopped.nodes[0].unsaved.must_save_before_stop(Mode::CURRENT, stored, &state.durable) {
             stopped.exchange("0", Input::Timeout(Timer::Resend), Measurements::default(), &mut found);
             found.seen.extend(self.lost(&served).map(|_| ONLY_LEARNED));
         }
         let lost = stopped.lost(&served);
         found.require(KEEPS_SERVED, lost.is_none(), || format!("{}, after a clean stop", lost.unwrap_or_default()));
-        let older = Unsaved::default().stop(Mode::V0_3, stored, &state.durable);
+        let older = UnsavedDecisions::default().must_save_before_stop(Mode::V0_3, stored, &state.durable);
         found.require(KEEPS_SERVED, !older, || "a node in the mode of 0.3.0 saves at its stop".into());
 
         let slot = stored.decided;

@@ -181,7 +181,7 @@ fn backoff(cluster: &Cluster<'_>) -> Result<(), Broken> {
     }
     node.expect("its timeouts with caps of 40 s and 2 s", [40, 2].map(|cap| seconds(backoff, cap)), [40, 3])?;
     [12, 6, 3, 3].into_iter().try_for_each(|expected| {
-        backoff.on_stable();
+        backoff.on_stable_leader();
         node.expect("its timeout after a stable period", seconds(backoff, 99), expected)
     })
 }

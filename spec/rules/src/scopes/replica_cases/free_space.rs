@@ -8,7 +8,7 @@ use crate::scopes::cluster::current_replica;
 use crate::scopes::probe::{Broken, Tally};
 use paxos_model::kv::{Command, Kv, Put, Query};
 use paxos_model::replica::ballot::{Ballot, Slot};
-use paxos_model::replica::catching_up::has_skipped;
+use paxos_model::replica::catching_up::has_unstored_snapshot_data;
 use paxos_model::replica::configuration::{Configuration, Role as Member};
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::executor::Executor;
@@ -17,7 +17,7 @@ use paxos_model::replica::message::{
     Act, Entry, Message, MessageOf, Operation, OperationId, Outcome, SessionId, entry_bytes,
 };
 use paxos_model::replica::registration::Promotion;
-use paxos_model::replica::retained::Retained;
+use paxos_model::replica::retained::RetainedState;
 use paxos_model::replica::room::{Credit, CreditGrant, Report, Room, SpaceReports};
 use paxos_model::replica::settings::Settings;
 use paxos_model::replica::snapshot::Arriving;
@@ -355,9 +355,10 @@ fn proposals(c: &Cases<'_>) -> Result<(), Broken> {
         let executor = Executor { applied, ..Executor::default() };
         Durable { arriving: Some(Arriving { executor, after: None }), ..stored(0, 2) }
     };
-    let skips = [stored(2, 4), stored(3, 4), arriving(9)].map(|value| has_skipped(&stored(0, 2), &value));
+    let skips =
+        [stored(2, 4), stored(3, 4), arriving(9)].map(|value| has_unstored_snapshot_data(&stored(0, 2), &value));
     c.expect("a later log, one after a gap, and an arriving snapshot", skips, [false, true, true])?;
-    let skips = [9, 8].map(|slot| has_skipped(&arriving(9), &arriving(slot)));
+    let skips = [9, 8].map(|slot| has_unstored_snapshot_data(&arriving(9), &arriving(slot)));
     c.expect("the stored part of a snapshot, and one of another", skips, [false, true])
 }
 
@@ -444,11 +445,12 @@ fn retained(c: &Cases<'_>) -> Result<(), Broken> {
         state.gateway.current = current;
         state
     };
-    let shows = |retained: &Retained<Kv>, state: &State<Kv>| match retained.answer(state, &Query::Get("k".into())) {
+    let shows = |retained: &RetainedState<Kv>, state: &State<Kv>| match retained.answer(state, &Query::Get("k".into()))
+    {
         Some(Outcome::Answer { applied, .. }) => Some(applied),
         _ => None,
     };
-    let mut retained = Retained::default();
+    let mut retained = RetainedState::default();
     retained.keep(&state(5, false));
     c.expect(
         "a node that has served no local read",

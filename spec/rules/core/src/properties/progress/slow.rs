@@ -57,7 +57,7 @@ impl ElectionTimer {
         self.quiet_rounds = if is_quiet { self.quiet_rounds + 1 } else { 0 };
         if self.quiet_rounds == QUIET_ROUNDS {
             self.quiet_rounds = 0;
-            self.backoff.on_stable();
+            self.backoff.on_stable_leader();
         }
     }
 

@@ -152,7 +152,8 @@ impl<M: Workload> Cluster<M> {
             measured =
                 measurements::draw(&mut self.random, &peers, state.durable.decided, state.durable.snapshot.applied);
         } else if matches!(input, Input::Timeout(_)) {
-            measured.flow = Some(replica.flow_among(node.into(), state, &|peer| self.up.contains(&peer.into())));
+            measured.flow =
+                Some(replica.flow_among_reachable(node.into(), state, &|peer| self.up.contains(&peer.into())));
         }
         if !replica.mode().controls_flow {
             measured.flow = None;

@@ -54,7 +54,7 @@ impl<M: Workload> Features<M> {
             scope
                 .modes
                 .iter_mut()
-                .for_each(|mode| *mode = random.pick(&[Mode::V0_3, Mode::WITHOUT_LINKS, Mode::CURRENT]));
+                .for_each(|mode| *mode = random.pick(&[Mode::V0_3, Mode::WITHOUT_LINK_MEASUREMENTS, Mode::CURRENT]));
         }
         Features {
             varies: !random.one_in(4),

@@ -6,12 +6,12 @@ use crate::scopes::sequences::lists;
 use paxos_model::kv::Kv;
 use paxos_model::replica::Timer;
 use paxos_model::replica::ballot::Ballot;
-use paxos_model::replica::catching_up::has_skipped;
+use paxos_model::replica::catching_up::has_unstored_snapshot_data;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::inputs::{Flow, Measurements};
 use paxos_model::replica::message::{Entry, Message, ReadId, SessionId};
-use paxos_model::replica::retained::Retained;
+use paxos_model::replica::retained::RetainedState;
 use paxos_model::replica::room::SpaceReports;
 use paxos_model::replica::snapshot::Arriving;
 use paxos_model::replica::snapshot_items::SnapshotKey;
@@ -96,7 +96,7 @@ fn large_votes(c: &Cases<'_>) -> Result<(), Broken> {
 
 fn retained(c: &Cases<'_>) -> Result<(), Broken> {
     for served in lists(&[3, 4, 5], 3) {
-        let mut retained = Retained::default();
+        let mut retained = RetainedState::default();
         for decided in &served {
             let mut state = KvNode::start(stored(0, *decided)).state;
             state.gateway.current = true;
@@ -140,7 +140,7 @@ fn skips(c: &Cases<'_>) -> Result<(), Broken> {
     for pair in lists(&[None, Some((5, 0)), Some((5, 1)), Some((6, 0))], 2) {
         c.expect(
             &format!("whether {pair:?} is a skip"),
-            has_skipped(&with(pair[0]), &with(pair[1])),
+            has_unstored_snapshot_data(&with(pair[0]), &with(pair[1])),
             pair[0] != pair[1],
         )?;
     }
