@@ -9,7 +9,7 @@ use crate::coverage::StorePoint;
 use std::collections::VecDeque;
 
 /// The interval between compactions under [`HistoryRetention::Revisions`], in milliseconds.
-const REVISIONS_PAUSE_MS: u64 = 300_000;
+const COMPACTION_INTERVAL_MS: u64 = 300_000;
 /// How often the revision is sampled in each retention period. A revision may be kept up to one
 /// sampling interval longer than required.
 const SAMPLES_PER_RETENTION: u64 = 10;
@@ -56,7 +56,7 @@ impl AutoCompaction {
     pub fn due(&mut self, now_ms: u64, store: &Mvcc) -> Option<Maintenance> {
         let (interval_ms, min_age_ms, revisions_kept) = match self.retention {
             HistoryRetention::Time(ms) => (ms / SAMPLES_PER_RETENTION, ms, 0),
-            HistoryRetention::Revisions(count) => (REVISIONS_PAUSE_MS, 0, count),
+            HistoryRetention::Revisions(count) => (COMPACTION_INTERVAL_MS, 0, count),
         };
         if now_ms - self.samples.back().map_or(0, |sample| sample.at_ms) < interval_ms {
             return None;

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The maximum number of events in a batch.
-pub const PAGE_EVENTS: usize = 1024;
+pub const EVENTS_PER_PAGE_MAX: usize = 1024;
 
 /// The store after a prefix of the log was applied. Two states that have applied the same number of
 /// slots are equal.
@@ -91,7 +91,7 @@ impl Dispatcher {
 impl Poll {
     /// Returns the next batch of events, of about `budget` bytes: see [`Mvcc::poll_page`].
     pub fn run(&self, budget: usize) -> Result<Batch, Error> {
-        self.state.machine.poll_page(&self.caller, &self.cursor, budget, PAGE_EVENTS)
+        self.state.machine.poll_page(&self.caller, &self.cursor, budget, EVENTS_PER_PAGE_MAX)
     }
 
     /// Whether this poll may reuse the result of `other` instead of running.

@@ -8,25 +8,25 @@ use super::{Mvcc, Record};
 use crate::coverage::StorePoint;
 
 /// The estimated memory of one lease, in bytes.
-const LEASE_BYTES: u64 = 448;
+const MEMORY_BYTES_PER_LEASE: u64 = 448;
 /// The memory that deleting a key allocates until the history is compacted, in bytes.
-const DELETION_BYTES: u64 = 448;
-/// Deleting a key of up to this many bytes costs [`DELETION_BYTES`] of memory. A longer
+const MEMORY_BYTES_PER_DELETION: u64 = 448;
+/// Deleting a key of up to this many bytes costs [`MEMORY_BYTES_PER_DELETION`] of memory. A longer
 /// key costs more: see [`long_key_bytes`].
-const SHORT_KEY_BYTES: usize = 32;
+const SHORT_KEY_BYTES_MAX: usize = 32;
 /// The bytes of memory that a deletion uses for each byte of its key beyond
-/// [`SHORT_KEY_BYTES`]. The factor is this large because the key is copied into two snapshot
+/// [`SHORT_KEY_BYTES_MAX`]. The factor is this large because the key is copied into two snapshot
 /// items, and these are held in half-empty pages until they are saved.
-const KEY_COPIES: u64 = 6;
+const DELETION_BYTES_PER_KEY_BYTE: u64 = 6;
 /// The memory that must remain free for the log and for other requests while one request deletes
 /// all keys, in bytes. If 3/8 of the memory quota is less, that amount applies instead.
-const WORKING_BYTES: u64 = 128 << 20;
+const WORKING_MEMORY_BYTES: u64 = 128 << 20;
 
 /// Returns how many more bytes of memory are needed to delete `key` than to delete a key of at most
 /// 32 bytes.
 pub fn long_key_bytes(key: &[u8]) -> u64 {
-    StorePoint::LongKey.hit_if(key.len() > SHORT_KEY_BYTES);
-    KEY_COPIES * key.len().saturating_sub(SHORT_KEY_BYTES) as u64
+    StorePoint::LongKey.hit_if(key.len() > SHORT_KEY_BYTES_MAX);
+    DELETION_BYTES_PER_KEY_BYTE * key.len().saturating_sub(SHORT_KEY_BYTES_MAX) as u64
 }
 
 /// The estimated memory of a set of keys and leases, in bytes.
@@ -43,7 +43,7 @@ impl Footprint {
     /// because the allocator may round allocations up by that much.
     fn add_keys(&mut self, totals: KeyTotals) {
         self.data += totals.bytes + totals.bytes / 4;
-        self.deletion += DELETION_BYTES * totals.keys + totals.long_key_bytes;
+        self.deletion += MEMORY_BYTES_PER_DELETION * totals.keys + totals.long_key_bytes;
     }
 
     /// Adds the memory of one existing key to the estimate.
@@ -56,7 +56,7 @@ impl Footprint {
     /// receives a snapshot. The limit is lower if too little memory would remain to delete all keys
     /// at once.
     pub fn data_max(self, quota: u64) -> u64 {
-        let working = WORKING_BYTES.min(quota.saturating_mul(3) / 8);
+        let working = WORKING_MEMORY_BYTES.min(quota.saturating_mul(3) / 8);
         StorePoint::DeletionLimitsData.hit_if((quota - working).saturating_sub(self.deletion) < quota / 2);
         (quota / 2).min((quota - working).saturating_sub(self.deletion))
     }
@@ -71,7 +71,7 @@ impl Footprint {
     /// inverse of [`Footprint::data_max`], apart from rounding.
     pub fn quota_needed(self) -> u64 {
         let peak = self.data + self.deletion;
-        (2 * self.data).max(peak + WORKING_BYTES.min(peak * 3 / 5))
+        (2 * self.data).max(peak + WORKING_MEMORY_BYTES.min(peak * 3 / 5))
     }
 
     /// Returns the most memory that the history may use, in bytes: normally a quarter of the memory
@@ -97,7 +97,7 @@ impl Mvcc {
     /// 2 are not included.
     #[doc(hidden)]
     pub fn footprint(&self) -> Footprint {
-        let mut footprint = Footprint { data: LEASE_BYTES * self.leases.len() as u64, deletion: 0 };
+        let mut footprint = Footprint { data: MEMORY_BYTES_PER_LEASE * self.leases.len() as u64, deletion: 0 };
         footprint.add_keys(self.keyspace.totals);
         footprint
     }

@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 /// The maximum number of records in a page. Pages are small because a page that is shared with a
 /// clone of the history must be copied before it is changed.
-const PAGE_RECORDS: usize = 32;
+const RECORDS_PER_PAGE_MAX: usize = 32;
 
 /// A record in the history.
 #[derive(Clone, Debug, Eq)]
@@ -125,18 +125,18 @@ impl History {
             Err(index) => index,
         };
         self.len += 1;
-        if page.len() < PAGE_RECORDS {
+        if page.len() < RECORDS_PER_PAGE_MAX {
             return page.insert(index, version);
         }
         // The page is full. An append starts a new page, so that sequential writes leave full
         // pages. Any other insert splits the page.
-        let next = if is_last && index == PAGE_RECORDS {
-            let mut next = Vec::with_capacity(PAGE_RECORDS);
+        let next = if is_last && index == RECORDS_PER_PAGE_MAX {
+            let mut next = Vec::with_capacity(RECORDS_PER_PAGE_MAX);
             next.push(version);
             next
         } else {
             page.insert(index, version);
-            page.split_off(PAGE_RECORDS / 2)
+            page.split_off(RECORDS_PER_PAGE_MAX / 2)
         };
         page.shrink_to_fit();
         self.pages.insert(next[0].position(), Arc::new(next));
@@ -158,7 +158,7 @@ impl History {
         }
         if left == 0 {
             self.pages.remove(&key);
-        } else if left <= PAGE_RECORDS / 4 {
+        } else if left <= RECORDS_PER_PAGE_MAX / 4 {
             self.join_neighbor(key, left);
         }
         Some(removed)
@@ -168,7 +168,7 @@ impl History {
     /// small. Without merging, a record that remains after compaction has freed its neighbors would
     /// occupy a whole page.
     fn join_neighbor(&mut self, key: Position, len: usize) {
-        let fits = |(other, page): (&Position, &Page)| (page.len() + len <= PAGE_RECORDS / 2).then_some(*other);
+        let fits = |(other, page): (&Position, &Page)| (page.len() + len <= RECORDS_PER_PAGE_MAX / 2).then_some(*other);
         let before = self.pages.range(..key).next_back().and_then(fits);
         let Some(other) = before.or_else(|| self.pages.range(key..).nth(1).and_then(fits)) else { return };
         if let Some((second, first)) = self.pages.remove(&key.max(other)).zip(self.pages.get_mut(&key.min(other))) {
@@ -303,7 +303,11 @@ mod tests {
     fn pages_are_full_after_writes_in_order_and_few_after_removals_in_any_order() {
         assert_eq!(size_of::<u64>() + size_of::<RecordVersion>(), 96);
         let full = history_of((0..3200).map(|number| version(nth_position(number), 0)));
-        assert!(full.pages.values().all(|page| (page.len(), page.capacity()) == (PAGE_RECORDS, PAGE_RECORDS)));
+        assert!(
+            full.pages
+                .values()
+                .all(|page| (page.len(), page.capacity()) == (RECORDS_PER_PAGE_MAX, RECORDS_PER_PAGE_MAX))
+        );
         for stride in [1, 3199, 1237] {
             let mut history = full.clone();
             let to_remove = (0..3200).map(|number| number * stride % 3200).filter(|number| number % 32 != 0);

@@ -133,7 +133,7 @@ pub struct HeadItem(Head, HistoryCounters);
 /// The value of the field `ver` that marks an encoded [`Item`] as a [`TableItem`]. All items are
 /// encoded like the legacy struct [`Versioned`], which has no enum tag that could tell them apart.
 /// No real key can have this version.
-const TABLE_FOLLOWS: u64 = u64::MAX;
+const TABLE_ITEM_MARKER: u64 = u64::MAX;
 
 impl Serialize for Item {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -142,7 +142,7 @@ impl Serialize for Item {
             Item::Table(item) => {
                 let mut fields = serializer.serialize_struct("Versioned", 3)?;
                 fields.serialize_field("val", "")?;
-                fields.serialize_field("ver", &TABLE_FOLLOWS)?;
+                fields.serialize_field("ver", &TABLE_ITEM_MARKER)?;
                 fields.serialize_field("table", item)?;
                 fields.end()
             }
@@ -168,7 +168,7 @@ impl<'de> Visitor<'de> for ItemVisitor {
     fn visit_seq<A: SeqAccess<'de>>(self, mut fields: A) -> Result<Item, A::Error> {
         let val = fields.next_element()?.ok_or_else(|| Error::missing_field("val"))?;
         match fields.next_element()?.ok_or_else(|| Error::missing_field("ver"))? {
-            TABLE_FOLLOWS => fields.next_element()?.map(Item::Table).ok_or_else(|| Error::missing_field("table")),
+            TABLE_ITEM_MARKER => fields.next_element()?.map(Item::Table).ok_or_else(|| Error::missing_field("table")),
             ver => Ok(Item::Released(Versioned { val, ver })),
         }
     }
@@ -260,11 +260,12 @@ fn record_item(version: &SharedVersion) -> Item {
     Item::Table(TableItem::Record(version.record.clone().into()))
 }
 
-const DELETED: RowToItem<Bytes, u64> = RowToItem { place: ItemKey::Deleted, item: TableItem::Deleted };
-const LEASES: RowToItem<LeaseId, Lease> = RowToItem { place: ItemKey::Lease, item: TableItem::Lease };
-const REMEMBERED: RowToItem<u64, Arc<Remembered>> =
+const TOMBSTONE_TO_ITEM: RowToItem<Bytes, u64> = RowToItem { place: ItemKey::Deleted, item: TableItem::Deleted };
+const LEASE_TO_ITEM: RowToItem<LeaseId, Lease> = RowToItem { place: ItemKey::Lease, item: TableItem::Lease };
+const REMEMBERED_TO_ITEM: RowToItem<u64, Arc<Remembered>> =
     RowToItem { place: ItemKey::Remembered, item: TableItem::Remembered };
-const OWNERS: RowToItem<LeaseId, Ownership> = RowToItem { place: ItemKey::Ownership, item: TableItem::Ownership };
+const OWNERSHIP_TO_ITEM: RowToItem<LeaseId, Ownership> =
+    RowToItem { place: ItemKey::Ownership, item: TableItem::Ownership };
 
 impl Mvcc {
     /// Returns the two items that precede the records in a snapshot: [`ItemKey::Head`] and
@@ -316,10 +317,10 @@ impl Mvcc {
         base.map(|(key, item)| (key.into(), Item::Released(item)))
             .chain(leading.filter_map(|(place, item)| Some((place, item?))))
             .chain(records.skip_while(move |(place, _)| Some(place) == after))
-            .chain(rows_after(&self.keyspace.deleted, DELETED, after, key))
-            .chain(rows_after(&self.leases, LEASES, after, lease))
-            .chain(rows_after(&self.remembered.requests, REMEMBERED, after, serial))
-            .chain(rows_after(&self.owners.leases, OWNERS, after, owned_lease))
+            .chain(rows_after(&self.keyspace.deleted, TOMBSTONE_TO_ITEM, after, key))
+            .chain(rows_after(&self.leases, LEASE_TO_ITEM, after, lease))
+            .chain(rows_after(&self.remembered.requests, REMEMBERED_TO_ITEM, after, serial))
+            .chain(rows_after(&self.owners.leases, OWNERSHIP_TO_ITEM, after, owned_lease))
             .chain(trailing.filter_map(|(place, item)| Some((place, item?))))
     }
 
@@ -333,10 +334,10 @@ impl Mvcc {
         base.map(|(key, item)| (key.into(), item.map(Item::Released)))
             .chain(leading.filter_map(|(now, before)| (now != before).then_some(now)))
             .chain(records.map(|(position, version)| (ItemKey::Record(position), version.map(record_item))))
-            .chain(changed_rows(&before.keyspace.deleted, &self.keyspace.deleted, DELETED))
-            .chain(changed_rows(&before.leases, &self.leases, LEASES))
-            .chain(changed_rows(&before.remembered.requests, &self.remembered.requests, REMEMBERED))
-            .chain(changed_rows(&before.owners.leases, &self.owners.leases, OWNERS))
+            .chain(changed_rows(&before.keyspace.deleted, &self.keyspace.deleted, TOMBSTONE_TO_ITEM))
+            .chain(changed_rows(&before.leases, &self.leases, LEASE_TO_ITEM))
+            .chain(changed_rows(&before.remembered.requests, &self.remembered.requests, REMEMBERED_TO_ITEM))
+            .chain(changed_rows(&before.owners.leases, &self.owners.leases, OWNERSHIP_TO_ITEM))
             .chain(trailing.filter_map(|(now, before)| (now != before).then_some(now)))
     }
 

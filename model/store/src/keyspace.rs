@@ -29,7 +29,7 @@ use std::sync::Arc;
 const LINKED_RECORDS_MAX: usize = 256;
 
 /// The approximate memory that a record uses in addition to [`Record::size`], in bytes.
-const OVERHEAD_BYTES: u64 = 128;
+const RECORD_OVERHEAD_BYTES: u64 = 128;
 
 /// The current revision, the progress of compaction, and the size of the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -116,7 +116,7 @@ impl KeyTotals {
 
 /// Returns the approximate memory that `record` uses, in bytes.
 fn record_memory_bytes(record: &Record) -> u64 {
-    record.size() as u64 + OVERHEAD_BYTES
+    record.size() as u64 + RECORD_OVERHEAD_BYTES
 }
 
 /// Wraps a byte string so that it can be looked up in a map whose keys are of type `Arc<str>`.

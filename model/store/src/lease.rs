@@ -13,7 +13,7 @@ use super::{Bytes, Mvcc};
 use serde::{Deserialize, Serialize};
 
 /// The start of automatically assigned lease IDs, far above the IDs that people usually choose.
-const FIRST_ASSIGNED_ID: LeaseId = 1 << 40;
+const FIRST_ASSIGNED_LEASE_ID: LeaseId = 1 << 40;
 
 /// A lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -82,7 +82,7 @@ impl Mvcc {
         let mut serial = self.next_serial();
         while id == 0 || self.leases.contains_key(&id) {
             serial = self.next_serial();
-            id = FIRST_ASSIGNED_ID.wrapping_add_unsigned(serial);
+            id = FIRST_ASSIGNED_LEASE_ID.wrapping_add_unsigned(serial);
         }
         let ttl = ttl.max(TTL_MIN);
         self.leases.insert(id, Lease { ttl, serial });

@@ -15,21 +15,21 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// The maximum number of ages in a report.
-pub const AGES_MAX: usize = 1 << 14;
+pub const AGES_PER_REPORT_MAX: usize = 1 << 14;
 /// How far a node's lease timers may fall behind, in milliseconds. A node whose timers have missed
 /// this much time reports them through the log. A node whose timers are this far ahead of a report
 /// answers with its own report.
-const LAG_MS_MAX: u64 = 1000;
+const TIMER_LAG_MS_MAX: u64 = 1000;
 /// To keep a report of lease ages small, renewals that are less than this many milliseconds apart
 /// share one entry in it.
-const RESOLUTION_MS: u64 = 250;
+const AGE_RESOLUTION_MS: u64 = 250;
 /// How long a node that has reported its lease timers waits for other nodes to answer with theirs,
 /// in milliseconds.
-const ANSWER_MS: u64 = 500;
+const ANSWER_WAIT_MS: u64 = 500;
 /// The number of leases that a node is assumed to examine per millisecond. A node that has reported
 /// its lease timers waits correspondingly longer for answers, because the other nodes compare the
 /// report with every lease.
-const LEASES_PER_MS: u64 = 64;
+const LEASES_EXAMINED_PER_MS: u64 = 64;
 
 /// States that every lease grant and renewal with a serial number up to `serial` happened at least
 /// `ms` milliseconds ago.
@@ -103,7 +103,7 @@ impl LeaseTimers {
         // A read barrier has confirmed that the cluster has no leases, so this node cannot be
         // missing any ages.
         if contact == Contact::Quorum && store.leases.is_empty() {
-            exchange.slack_ms = LAG_MS_MAX;
+            exchange.slack_ms = TIMER_LAG_MS_MAX;
             exchange.answered_at = Some(0);
         }
         exchange.slack_ms = exchange.slack_ms.saturating_sub(missed_ms);
@@ -121,7 +121,7 @@ impl LeaseTimers {
     /// Shortens each lease timer that has more time left than `report` allows. If the report in
     /// turn lags far behind this node's timers, schedules an answer with this node's own report.
     fn adopt_report(&mut self, report: &AgeReport) {
-        let lag_ms_max = LAG_MS_MAX.saturating_add(resolution_ms(&self.ages()));
+        let lag_ms_max = TIMER_LAG_MS_MAX.saturating_add(resolution_ms(&self.ages()));
         let mut lag_ms = 0;
         for (id, lease) in self.leases.clone() {
             let own = self.remaining_ms(id, lease);
@@ -169,7 +169,7 @@ impl LeaseTimers {
         }
         exchange.must_report = false;
         if has_missed {
-            exchange.slack_ms = LAG_MS_MAX;
+            exchange.slack_ms = TIMER_LAG_MS_MAX;
             exchange.answered_at = None;
         }
         let mut ages = self.ages();
@@ -183,7 +183,7 @@ impl LeaseTimers {
     #[doc(hidden)]
     pub fn reported(&mut self, is_applied: bool) {
         if is_applied {
-            let wait_ms = ANSWER_MS + self.allowance_ms / 2 + self.leases.len() as u64 / LEASES_PER_MS;
+            let wait_ms = ANSWER_WAIT_MS + self.allowance_ms / 2 + self.leases.len() as u64 / LEASES_EXAMINED_PER_MS;
             self.exchange.answered_at.get_or_insert(self.now.saturating_add(wait_ms));
         } else {
             self.exchange.must_report = true;
@@ -197,14 +197,14 @@ impl LeaseTimers {
     pub fn is_catching_up(&self, since_tick_ms: u64, level: u32) -> bool {
         let AgeExchange { slack_ms, answered_at, .. } = self.exchange;
         let may_have_missed =
-            self.unconfirmed_ms.saturating_add(since_tick_ms) >= slack_ms.saturating_add(RESOLUTION_MS);
+            self.unconfirmed_ms.saturating_add(since_tick_ms) >= slack_ms.saturating_add(AGE_RESOLUTION_MS);
         level >= LEVEL_3 && (slack_ms == 0 || may_have_missed || answered_at.is_none_or(|at| self.now < at))
     }
 }
 
 /// Returns how many milliseconds apart two of the `ages` must be to get separate entries in a
-/// report, so that the report has at most [`AGES_MAX`] entries.
+/// report, so that the report has at most [`AGES_PER_REPORT_MAX`] entries.
 fn resolution_ms(ages: &[Age]) -> u64 {
-    let oldest = ages.iter().map(|age| age.ms).max().filter(|_| ages.len() > AGES_MAX);
-    RESOLUTION_MS.max(oldest.unwrap_or(0) / AGES_MAX as u64 + 1)
+    let oldest = ages.iter().map(|age| age.ms).max().filter(|_| ages.len() > AGES_PER_REPORT_MAX);
+    AGE_RESOLUTION_MS.max(oldest.unwrap_or(0) / AGES_PER_REPORT_MAX as u64 + 1)
 }

@@ -31,7 +31,7 @@ use serde::{Deserialize, Serialize};
 
 /// The maximum number of abandoned leases: those that a write created for its own key, and that
 /// have since lost all keys. Beyond this number, the oldest abandoned lease is removed.
-const ABANDONED_MAX: usize = 1024;
+const ABANDONED_LEASES_MAX: usize = 1024;
 
 /// Who owns a lease, and how it was created. Restored leases and leases from before feature level 3
 /// have the default value, which has no owner.
@@ -176,13 +176,13 @@ impl Mvcc {
 
     /// Marks each lease in `implicit` as [`Origin::Abandoned`] if it has no keys, and as
     /// [`Origin::Implicit`] otherwise. Then removes the oldest abandoned leases until at most
-    /// [`ABANDONED_MAX`] remain.
+    /// [`ABANDONED_LEASES_MAX`] remain.
     pub(super) fn update_abandoned(&mut self, implicit: Vec<LeaseId>) {
         for id in implicit {
             let origin = if self.keyspace.leased(id).is_empty() { Origin::Abandoned } else { Origin::Implicit };
             self.owners.set_origin(id, origin);
         }
-        while self.owners.abandoned.len() > ABANDONED_MAX {
+        while self.owners.abandoned.len() > ABANDONED_LEASES_MAX {
             self.evict_abandoned();
         }
     }

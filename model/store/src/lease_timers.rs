@@ -37,7 +37,7 @@ pub const TICK_MS_MAX: u64 = 500;
 /// The longest time without evidence of a quorum (an applied slot or a passed read barrier) that
 /// still counts towards lease expiry, in milliseconds. A longer gap is treated as an outage, and
 /// none of it counts.
-const SILENCE_MS_MAX: u64 = 2000;
+const QUORUM_SILENCE_MS_MAX: u64 = 2000;
 
 /// What a node has heard from its cluster since its last tick.
 #[doc(hidden)]
@@ -132,8 +132,8 @@ impl LeaseTimers {
             self.unconfirmed_ms = silence_ms;
         } else {
             let before = self.now;
-            let has_quorum = contact != Contact::NoLeader && silence_ms <= SILENCE_MS_MAX + self.allowance_ms;
-            StorePoint::LongSilenceCounts.hit_if(has_quorum && silence_ms > SILENCE_MS_MAX);
+            let has_quorum = contact != Contact::NoLeader && silence_ms <= QUORUM_SILENCE_MS_MAX + self.allowance_ms;
+            StorePoint::LongSilenceCounts.hit_if(has_quorum && silence_ms > QUORUM_SILENCE_MS_MAX);
             self.tick(silence_ms, has_quorum, &state.machine);
             self.exchange_ages(silence_ms - (self.now - before), contact, &state.machine);
         }

@@ -83,7 +83,7 @@ pub use items::{HeadItem, Item, ItemKey, TableItem};
 pub use labels::{LABEL_BYTES_MAX, Label, LabelKind};
 pub use lease::{Expiry, Lease};
 #[doc(hidden)]
-pub use lease_ages::{AGES_MAX, Age, AgeReport};
+pub use lease_ages::{AGES_PER_REPORT_MAX, Age, AgeReport};
 #[doc(hidden)]
 pub use lease_owners::Ownership;
 #[doc(hidden)]
@@ -151,7 +151,7 @@ pub const OVERFLOW_CHECKS: Option<bool> = compiler_flags::overflow_checks!();
 /// The number of records that one compaction or [`Maintenance::Sweep`] visits in order to free the
 /// memory of compacted revisions. In addition, each write visits twice as many records as it adds,
 /// so that old records are freed at least as fast as new ones are written.
-const SWEEP_RECORDS: usize = 4096;
+const RECORDS_PER_SWEEP: usize = 4096;
 
 /// The multi-version key-value store, as a replicated state machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -494,7 +494,7 @@ impl Mvcc {
         }
         self.keyspace.counters.compacted_by_client = revision;
         self.keyspace.compact(revision);
-        self.keyspace.sweep(SWEEP_RECORDS);
+        self.keyspace.sweep(RECORDS_PER_SWEEP);
         Ok(())
     }
 
@@ -502,10 +502,10 @@ impl Mvcc {
         self.check_level()?;
         match maintenance {
             Maintenance::Expire(expiries) => self.expire(expiries),
-            Maintenance::Sweep => self.keyspace.sweep(SWEEP_RECORDS),
+            Maintenance::Sweep => self.keyspace.sweep(RECORDS_PER_SWEEP),
             Maintenance::Trim(revision) => {
                 self.keyspace.compact(self.revision().min(*revision).saturating_add(1));
-                self.keyspace.sweep(SWEEP_RECORDS);
+                self.keyspace.sweep(RECORDS_PER_SWEEP);
             }
             Maintenance::Forget(serial) => self.remembered.forget(*serial),
             Maintenance::FirstToken(token) if self.users.has_applied_token(token) => {}

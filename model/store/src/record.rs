@@ -9,7 +9,7 @@ pub type Revision = i64;
 pub type LeaseId = i64;
 
 /// The approximate encoded size of a record without its key and value, in bytes.
-const RECORD_BYTES: usize = 56;
+const RECORD_METADATA_BYTES: usize = 56;
 
 /// The state of a key after one write. A deleted or absent key has `version` 0 and no value.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -39,7 +39,7 @@ impl Record {
 
     /// Returns an upper bound on the encoded size, in bytes.
     pub fn size(&self) -> usize {
-        self.key.len() + self.value.len() + RECORD_BYTES
+        self.key.len() + self.value.len() + RECORD_METADATA_BYTES
     }
 }
 

@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 /// An upper bound on the encoded size of a call or its reply, without the variable-length parts, in
 /// bytes.
-const CALL_BYTES: usize = 96;
+const CALL_OVERHEAD_BYTES: usize = 96;
 
 /// A request with its caller. It is authorized when it is applied.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -223,7 +223,7 @@ impl Call {
 impl Request {
     /// Returns an upper bound on the encoded size, in bytes.
     pub fn size(&self) -> usize {
-        CALL_BYTES
+        CALL_OVERHEAD_BYTES
             + match self {
                 Request::Write(write) => write.size(),
                 Request::Txn(txn) => txn.size(),
@@ -259,7 +259,7 @@ impl Request {
     /// node checks a request before proposing it, and the store checks it again when applying it.
     #[doc(hidden)]
     pub fn validate_within(&self, limits: Option<RequestLimits>) -> Result<(), Error> {
-        let mut framing = CALL_BYTES;
+        let mut framing = CALL_OVERHEAD_BYTES;
         match self {
             Request::Write(write) => check_key(&write.key)?,
             Request::Txn(txn) => framing += txn.validate(limits.unwrap_or_default())?,

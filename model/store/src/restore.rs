@@ -32,14 +32,14 @@ use std::sync::Arc;
 const REVISION_GAP: Revision = 1 << 30;
 /// The earliest plausible time, in microseconds since 1970 (a date in 2005). A clock that shows an
 /// earlier time is assumed to be wrong.
-const CLOCK_MIN: i64 = 1 << 50;
+const PLAUSIBLE_CLOCK_US_MIN: i64 = 1 << 50;
 /// January 1, 2025, in microseconds since 1970. A revision that must have at most 14 digits is
 /// derived from the time since this date: see [`RevisionJump::short_clock`].
-const SHORT_EPOCH: i64 = 1_735_689_600_000_000;
+const START_OF_2025_US: i64 = 1_735_689_600_000_000;
 /// When a revision of at most 14 digits is derived from the time, it grows by one for this many
 /// microseconds. That is 100,000 revisions a second, more than any cluster creates on long-term
 /// average. At this rate, 14 digits last until 2056.
-const SHORT_TICK: i64 = 10;
+const MICROSECONDS_PER_TICK: i64 = 10;
 
 /// One of the requests by which a backup is restored, part by part.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -181,7 +181,7 @@ fn needs_restore(present: &Record, value: Option<&Bytes>, ver: u64) -> Option<bo
 /// comes from. A result above `clock` would break this guarantee, so it is returned only if the
 /// clock is evidently wrong.
 fn first_safe_revision(known: Revision, clock: i64) -> Revision {
-    if clock > known.max(CLOCK_MIN) { clock } else { with_gap(known, clock) }
+    if clock > known.max(PLAUSIBLE_CLOCK_US_MIN) { clock } else { with_gap(known, clock) }
 }
 
 /// Returns the revision [`REVISION_GAP`] above `known`, or `clock` if that is higher.
@@ -204,7 +204,7 @@ pub struct RevisionJump {
 
 impl RevisionJump {
     /// The lowest revision with 15 digits. Lua's JSON library preserves only 14.
-    pub const SHORT_END: Revision = 100_000_000_000_000;
+    pub const FIRST_15_DIGIT_REVISION: Revision = 100_000_000_000_000;
 
     /// Returns the highest value that is allowed for a backup's revision and for `floor`.
     pub fn known_revision_max() -> Revision {
@@ -214,7 +214,7 @@ impl RevisionJump {
     /// Converts `clock`, in microseconds since 1970, to the number of 10-microsecond ticks since
     /// January 1, 2025. Until 2056, the result has at most 14 digits.
     pub fn short_clock(clock: i64) -> Revision {
-        clock.saturating_sub(SHORT_EPOCH) / SHORT_TICK
+        clock.saturating_sub(START_OF_2025_US) / MICROSECONDS_PER_TICK
     }
 
     /// Returns the values for the fields `revision` and `clock` of [`Restore::Begin`], in that
@@ -231,10 +231,10 @@ impl RevisionJump {
         let gaps = if short > known { 0 } else { known.saturating_sub(short).min(JUMP_MAX) / REVISION_GAP + 2 };
         let target = short + gaps * REVISION_GAP;
         StorePoint::ShortJumpAhead.hit_if(self.is_short && gaps > 0);
-        StorePoint::ShortJumpTooHigh.hit_if(self.is_short && target >= Self::SHORT_END);
+        StorePoint::ShortJumpTooHigh.hit_if(self.is_short && target >= Self::FIRST_15_DIGIT_REVISION);
         // Pass the target as the clock, with revision 0. At every feature level, the store then
         // raises its revision to exactly the target.
-        if self.is_short && target < Self::SHORT_END { (0, target) } else { (known, clock) }
+        if self.is_short && target < Self::FIRST_15_DIGIT_REVISION { (0, target) } else { (known, clock) }
     }
 }
 

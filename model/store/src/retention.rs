@@ -17,13 +17,13 @@ use std::collections::VecDeque;
 /// The value of [`Mvcc::history_bytes_max`] that means "no fixed limit; trim the history by age".
 pub const RETAIN_BY_AGE: u64 = u64::MAX;
 /// The age at which a revision may be trimmed, in milliseconds.
-const AGE_MS: u64 = 300_000;
+const TRIM_AGE_MS: u64 = 300_000;
 /// The minimum age of a revision that is trimmed because the history is too large, in milliseconds.
 /// It gives watchers time to read the revision's events.
-const GRACE_MS: u64 = 1000;
+const WATCHER_GRACE_MS: u64 = 1000;
 /// The time that watchers get to read a revision before it is trimmed, in milliseconds, while the
 /// node is short of memory.
-const SHORT_GRACE_MS: u64 = 100;
+const LOW_MEMORY_GRACE_MS: u64 = 100;
 
 /// The revision that the store had when a node looked at it, and the time at which the node looked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -56,8 +56,8 @@ impl Retention {
         if self.samples.back().is_none_or(|last| last.revision < revision) {
             self.samples.push_back(RevisionSample { at_ms: now_ms, revision });
         }
-        // Of the samples that are older than `AGE_MS`, keep only the newest.
-        let expired = self.samples.partition_point(|&RevisionSample { at_ms: at, .. }| at + AGE_MS <= now_ms);
+        // Of the samples that are older than `TRIM_AGE_MS`, keep only the newest.
+        let expired = self.samples.partition_point(|&RevisionSample { at_ms: at, .. }| at + TRIM_AGE_MS <= now_ms);
         self.samples.drain(..expired.saturating_sub(1));
     }
 
@@ -77,18 +77,18 @@ impl Retention {
             Some(store.revision_that_frees(bytes.checked_sub(bytes_to_keep).filter(|excess| *excess > 0)?, last?))
         };
         let by_size = if is_low_on_memory {
-            revision_to_trim(Footprint::history_min(quota), self.revision_at(now_ms.checked_sub(SHORT_GRACE_MS)))
+            revision_to_trim(Footprint::history_min(quota), self.revision_at(now_ms.checked_sub(LOW_MEMORY_GRACE_MS)))
         } else {
             // Never trim the current revision, because the store would then advance to a new, empty
             // revision.
-            let last = self.revision_at(now_ms.checked_sub(GRACE_MS)).min(Some(store.revision() - 1));
+            let last = self.revision_at(now_ms.checked_sub(WATCHER_GRACE_MS)).min(Some(store.revision() - 1));
             let quota_share = store.footprint().history_max(quota, self.is_by_size_only);
             revision_to_trim(if limit == RETAIN_BY_AGE { quota_share } else { limit }, last)
         };
-        // Keep the revision that was current `AGE_MS` (five minutes) ago readable: trim only
+        // Keep the revision that was current `TRIM_AGE_MS` (five minutes) ago readable: trim only
         // the revisions before it.
         let oldest_kept = self
-            .revision_at(now_ms.checked_sub(AGE_MS))
+            .revision_at(now_ms.checked_sub(TRIM_AGE_MS))
             .filter(|_| limit == RETAIN_BY_AGE)
             .filter(|_| !self.is_by_size_only);
         let by_age = revision_to_trim(HISTORY_BYTES, oldest_kept).map(|revision| revision - 1);

@@ -145,7 +145,7 @@ pub enum OperationResponse {
 
 /// An upper bound on the encoded size of a compare, an operation or a response, without its keys,
 /// values and records, in bytes.
-const STEP_BYTES: usize = 80;
+const OPERATION_OVERHEAD_BYTES: usize = 80;
 
 pub(super) fn check_key(key: &[u8]) -> Result<(), Error> {
     match key.len() {
@@ -229,7 +229,7 @@ impl Txn {
             Operation::Delete(delete) => delete.keys.size(),
             Operation::Txn(_) => 0,
         });
-        compares.chain(operations).map(|bytes| bytes + STEP_BYTES).sum()
+        compares.chain(operations).map(|bytes| bytes + OPERATION_OVERHEAD_BYTES).sum()
     }
 
     /// Returns the permissions that the caller needs. They cover every branch, not only the one
@@ -279,7 +279,7 @@ impl Txn {
                 WriteSet::collect(operations)?;
             }
         }
-        Ok(steps * (STEP_BYTES + KeyRange::default().size()))
+        Ok(steps * (OPERATION_OVERHEAD_BYTES + KeyRange::default().size()))
     }
 
     /// Checks the keys and flags of all compares and operations. Also fails if `compares`,
@@ -375,6 +375,6 @@ impl TxnResponse {
             OperationResponse::Put { previous, .. } => previous.as_deref().map_or(0, Record::size),
             OperationResponse::Txn(nested) => nested.size(),
         });
-        sizes.map(|bytes| bytes + STEP_BYTES).sum()
+        sizes.map(|bytes| bytes + OPERATION_OVERHEAD_BYTES).sum()
     }
 }

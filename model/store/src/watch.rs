@@ -12,7 +12,7 @@ use super::record::{KeyRange, Position, Record, Revision};
 
 /// The number of bytes by which each examined record reduces the `budget` of [`Mvcc::poll`],
 /// whether or not the record yields an event.
-const VISIT_BYTES: usize = 16;
+const BUDGET_BYTES_PER_VISIT: usize = 16;
 
 /// The position of a watch in the history.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -109,7 +109,7 @@ impl Mvcc {
                 break;
             }
             last = Some(position.revision);
-            bytes += VISIT_BYTES;
+            bytes += BUDGET_BYTES_PER_VISIT;
             if let Some(event) = self.event(cursor, *position, &version.record) {
                 bytes += event.record.size() + event.previous.as_ref().map_or(0, Record::size);
                 events.push(event);

@@ -93,9 +93,9 @@ fn every_constant_has_a_mutant() {
         ("LEVEL", "a name; each scope begins with the raise to it"),
         ("LOWEST", "a bound below all positions"),
         ("ANONYMOUS_OWNER", "a marker"),
-        ("PAGE_RECORDS", "only decides how much memory the history takes"),
-        ("TABLE_FOLLOWS", "a marker; the stores of the releases fix it"),
-        ("VISIT_BYTES", "only decides where a batch of events ends"),
+        ("RECORDS_PER_PAGE_MAX", "only decides how much memory the history takes"),
+        ("TABLE_ITEM_MARKER", "a marker; the stores of the releases fix it"),
+        ("BUDGET_BYTES_PER_VISIT", "only decides where a batch of events ends"),
     ];
     assert_constants("constants", "model/store/src", &exempt);
 }

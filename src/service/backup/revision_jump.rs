@@ -33,7 +33,7 @@ pub(crate) fn log(jump: RevisionJump, revision: Revision) {
     if !jump.is_short {
         return;
     }
-    if revision >= RevisionJump::SHORT_END {
+    if revision >= RevisionJump::FIRST_15_DIGIT_REVISION {
         return tracing::warn!(
             revision,
             "the revision has more than 14 digits, which clients in Lua, such as APISIX, round: see `kv doctor`"

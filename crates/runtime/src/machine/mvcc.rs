@@ -11,8 +11,8 @@ use paxos_model::kv::{Kv, Versioned};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::limits::{DEPTH_MAX, KEY_BYTES_MAX, LEASE_BATCH_MAX};
 use paxos_model::mvcc::{
-    AGES_MAX, AlarmKind, Command, FRAMING_BYTES_MAX, Item, ItemKey, Maintenance, Mvcc, Position, Query, RequestLimits,
-    TableItem, Users,
+    AGES_PER_REPORT_MAX, AlarmKind, Command, FRAMING_BYTES_MAX, Item, ItemKey, Maintenance, Mvcc, Position, Query,
+    RequestLimits, TableItem, Users,
 };
 use paxos_model::replica::executor::Executor;
 use stateright::actor::Id;
@@ -131,7 +131,7 @@ impl Hosted for Mvcc {
             Command::Call(call) => call.request.validate_within(Some(RequestLimits::CEILING)).is_ok() && fits(),
             Command::Maintain(maintenance) => match &**maintenance {
                 Maintenance::Expire(expiries) => expiries.len() <= LEASE_BATCH_MAX,
-                Maintenance::Ages(ages) => ages.len() <= AGES_MAX,
+                Maintenance::Ages(ages) => ages.len() <= AGES_PER_REPORT_MAX,
                 _ => fits(),
             },
             _ => command.released().is_some_and(|command| Kv::is_allowed(&command)),

@@ -9,7 +9,7 @@ pub(super) fn check_revision_length(overview: &Overview) -> Option<Finding> {
     // revision of more than 14 digits by default.
     let of_etcd = overview.statuses().filter(|status| status.setup().is_etcd());
     let revision = of_etcd.filter_map(|status| status.revision).max()?;
-    (revision >= RevisionJump::SHORT_END).then(|| Finding {
+    (revision >= RevisionJump::FIRST_15_DIGIT_REVISION).then(|| Finding {
         severity: Severity::Note,
         code: "long_revisions",
         nodes: Vec::new(),

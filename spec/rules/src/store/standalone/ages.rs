@@ -8,7 +8,7 @@
 use super::requests::call;
 use super::{Check, Commands, Found, Step, raised};
 use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::{AGES_MAX, Age, Contact, LeaseTimers, Maintenance, Mvcc, NEWEST_LEVEL, Request};
+use paxos_model::mvcc::{AGES_PER_REPORT_MAX, Age, Contact, LeaseTimers, Maintenance, Mvcc, NEWEST_LEVEL, Request};
 use paxos_model::replica::executor::Executor;
 use paxos_rules_core::{ensure, same};
 
@@ -232,14 +232,19 @@ pub(super) fn thresholds() -> Check {
 
 /// A report stays within its limit, and has as many ages as that allows.
 pub(super) fn large_reports() -> Check {
-    for (leases, apart_ms, wanted) in [(5, 249, 3), (5, 250, 5), (AGES_MAX, 500, AGES_MAX), (AGES_MAX + 1, 500, 8193)] {
+    for (leases, apart_ms, wanted) in [
+        (5, 249, 3),
+        (5, 250, 5),
+        (AGES_PER_REPORT_MAX, 500, AGES_PER_REPORT_MAX),
+        (AGES_PER_REPORT_MAX + 1, 500, 8193),
+    ] {
         let (mut state, mut timers) = idle();
         for id in 1..=leases as i64 {
             apply(&mut state, call(Request::Grant { id, ttl: 86_400 }));
             timers.observe(apart_ms, Contact::Quorum, &state);
         }
         // The oldest age now calls for a coarser resolution, which only too many leases may get.
-        if leases == AGES_MAX {
+        if leases == AGES_PER_REPORT_MAX {
             timers.observe(apart_ms, Contact::Quorum, &state);
         }
         timers.observe(1000, Contact::NoLeader, &state);

@@ -55,7 +55,8 @@ fn logins() -> Check {
 
 fn recoveries() -> Check {
     let now: i64 = 1_800_000_000_000_000;
-    let values = [0, 1 << 40, RevisionJump::short_clock(now), RevisionJump::SHORT_END, now - 1, now, 2 * now];
+    let values =
+        [0, 1 << 40, RevisionJump::short_clock(now), RevisionJump::FIRST_15_DIGIT_REVISION, now - 1, now, 2 * now];
     for (index, numbers) in lists(&values, 3).into_iter().enumerate() {
         for is_short in [false, true] {
             let jump = RevisionJump { is_short, floor: numbers[0] };

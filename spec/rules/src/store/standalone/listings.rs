@@ -4,7 +4,7 @@ use super::capacity::leased_keys;
 use super::requests::{call, call_by, delete, first_token, keys, put, put_leased, set_user, txn};
 use super::{Case, Check, raised};
 use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::dispatcher::{PAGE_EVENTS, Poll};
+use paxos_model::mvcc::dispatcher::{EVENTS_PER_PAGE_MAX, Poll};
 use paxos_model::mvcc::{
     Caller, Error, KeyRange, Mvcc, Range, Read, Reply, Request, Response, SortOrder, TokenChange, Txn, TxnResponse,
 };
@@ -40,7 +40,7 @@ fn ranges() -> Check {
 }
 
 fn events() -> Check {
-    let mut store = leased_keys(raised(), PAGE_EVENTS + 4);
+    let mut store = leased_keys(raised(), EVENTS_PER_PAGE_MAX + 4);
     store.apply(&call(Request::Revoke(1)));
     let cursor = store.watch(KeyRange::all(), store.revision());
     let state = Executor { machine: store.clone(), ..Executor::default() }.into();
@@ -50,7 +50,7 @@ fn events() -> Check {
         store.next_events_page(&mut batch, 2);
         lengths.push(batch.events.len());
     }
-    same!(lengths, [PAGE_EVENTS, 2, 1], "the numbers of events in each page");
+    same!(lengths, [EVENTS_PER_PAGE_MAX, 2, 1], "the numbers of events in each page");
     Ok(())
 }
 

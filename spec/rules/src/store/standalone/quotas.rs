@@ -9,7 +9,7 @@ use super::{Case, Check, Pair, at_level_2, raised, snapshot};
 use crate::scopes::sequences::lists;
 use paxos_model::kv::{self, Kv};
 use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::dispatcher::{PAGE_EVENTS, Poll};
+use paxos_model::mvcc::dispatcher::{EVENTS_PER_PAGE_MAX, Poll};
 use paxos_model::mvcc::limits::{HISTORY_BYTES, KEYS_MAX, REPLY_BYTES_MAX};
 use paxos_model::mvcc::{
     Bytes, Call, Caller, Command, Compare, Declaration, Delete, Error, IdempotencyKey, KeyRange, LEVEL_3, Maintenance,
@@ -287,7 +287,7 @@ fn pages() -> Check {
         store.next_events_page(&mut batch, 900);
         lengths.push(batch.events.len());
     }
-    same!((lengths, PAGE_EVENTS), (vec![1024, 900, 76], 1024), "the pages of 2,000 events");
+    same!((lengths, EVENTS_PER_PAGE_MAX), (vec![1024, 900, 76], 1024), "the pages of 2,000 events");
     // Old records count as visits, too.
     let mut store = raised();
     (0..10).for_each(|_| drop(store.apply(&txn([put("a", ""), put("b", ""), put("c", "")]))));
