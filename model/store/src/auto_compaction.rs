@@ -40,7 +40,7 @@ impl AutoCompaction {
     /// Returns the oldest revision that the configured retention keeps readable. For a retention by
     /// time, the result is the newest sampled revision that is old enough, or 0 if there is none
     /// yet.
-    pub fn oldest_wanted(&self, now_ms: u64, store: &Mvcc) -> Revision {
+    pub fn oldest_revision_to_keep(&self, now_ms: u64, store: &Mvcc) -> Revision {
         StorePoint::OldestWanted.hit();
         match self.retention {
             HistoryRetention::Time(ms) => {

@@ -12,14 +12,14 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Barriers<R> {
     /// The reads of each barrier in progress, by barrier number.
-    under_way: BTreeMap<u64, Vec<R>>,
+    in_progress: BTreeMap<u64, Vec<R>>,
     /// The reads that wait for the next barrier to begin.
     next: Vec<R>,
 }
 
 impl<R> Default for Barriers<R> {
     fn default() -> Self {
-        Barriers { under_way: BTreeMap::new(), next: Vec::new() }
+        Barriers { in_progress: BTreeMap::new(), next: Vec::new() }
     }
 }
 
@@ -38,14 +38,14 @@ impl<R> Barriers<R> {
     /// Assigns the queued reads to a new barrier, and returns its number and its reads. The caller
     /// must begin the barrier only after this call.
     pub fn begin(&mut self) -> (u64, &[R]) {
-        let number = self.under_way.last_key_value().map_or(0, |(last, _)| last + 1);
-        (number, self.under_way.entry(number).or_insert(std::mem::take(&mut self.next)))
+        let number = self.in_progress.last_key_value().map_or(0, |(last, _)| last + 1);
+        (number, self.in_progress.entry(number).or_insert(std::mem::take(&mut self.next)))
     }
 
     /// Ends a barrier, and returns the reads that get its result. Call it once, when the barrier
     /// has passed or failed.
     pub fn end(&mut self, number: u64) -> Vec<R> {
-        StorePoint::ThirdBarrier.hit_if(self.under_way.len() >= 3);
-        self.under_way.remove(&number).unwrap_or_default()
+        StorePoint::ThirdBarrier.hit_if(self.in_progress.len() >= 3);
+        self.in_progress.remove(&number).unwrap_or_default()
     }
 }

@@ -5,7 +5,7 @@
 //! completely or not at all, whichever error it runs into.
 
 use super::error::Error;
-use super::keyspace::overlay;
+use super::keyspace::merge_by_key;
 use super::limits::{ANSWER_BYTES_MAX, KEYS_MAX, REPLY_BYTES_MAX};
 use super::range::{Range, RangeResponse};
 use super::record::{KeyRange, LeaseId, Position, Record, Revision};
@@ -24,7 +24,7 @@ const VISITS_PER_KEY: usize = 4;
 
 /// The kind of request that a draft evaluates, which determines the limits that apply.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Purpose {
+enum DraftMode {
     /// A write below feature level 3, or a read with a limit on visited keys
     /// ([`Draft::for_bounded_read`]). The request fails if it visits too many keys or if its reply
     /// is too large.
@@ -36,7 +36,7 @@ enum Purpose {
     Read,
     /// A read whose response leaves the record lists empty. [`super::listing`] fetches the records
     /// later, page by page.
-    Outline,
+    LazyRead,
 }
 
 /// The uncommitted writes of one request, layered over the store.
@@ -51,10 +51,10 @@ pub(super) struct Draft<'a> {
     indexed: usize,
     /// The net change that the writes make to each lease's number of keys.
     lease_key_changes: BTreeMap<LeaseId, isize>,
-    purpose: Purpose,
+    mode: DraftMode,
     /// The number of keys and old records that the request may still visit.
     keys_left: Cell<usize>,
-    /// In a [`Purpose::WriteAnySize`], the number of keys that the transaction's range reads may
+    /// In a [`DraftMode::WriteAnySize`], the number of keys that the transaction's range reads may
     /// still visit, or `None` once they have exceeded the limit. Further range reads are then
     /// skipped: every node applies the write, but only one node needs the records for its client.
     range_keys_left: Option<usize>,
@@ -84,7 +84,7 @@ impl ChosenBranch<'_> {
 }
 
 /// Returns the record that results from writing `value` to a key whose current record is `present`.
-pub(super) fn put_record(present: &Record, value: Bytes, lease: LeaseId, revision: Revision, ver: u64) -> Record {
+pub(super) fn record_after_put(present: &Record, value: Bytes, lease: LeaseId, revision: Revision, ver: u64) -> Record {
     let create_revision = if present.exists() { present.create_revision } else { revision };
     let key = present.key.clone();
     let version = present.version.saturating_add(1);
@@ -92,7 +92,7 @@ pub(super) fn put_record(present: &Record, value: Bytes, lease: LeaseId, revisio
 }
 
 /// Returns the record that marks `key` as deleted.
-pub(super) fn deletion(key: Bytes, revision: Revision, ver: u64) -> Record {
+pub(super) fn deletion_record(key: Bytes, revision: Revision, ver: u64) -> Record {
     Record { key, mod_revision: revision, ver, ..Record::default() }
 }
 
@@ -106,9 +106,9 @@ pub(super) fn next_ver(present: &Record) -> u64 {
 impl<'a> Draft<'a> {
     /// Creates a draft for a write request that is being applied from the log.
     pub(super) fn for_write(store: &'a Mvcc) -> Draft<'a> {
-        let (purpose, more_keys) = match store.ceiling() {
-            Some(_) => (Purpose::WriteAnySize, VISITS_PER_KEY * store.keyspace.key_count()),
-            None => (Purpose::Write, 0),
+        let (mode, more_keys) = match store.request_ceiling() {
+            Some(_) => (DraftMode::WriteAnySize, VISITS_PER_KEY * store.keyspace.key_count_upper_bound()),
+            None => (DraftMode::Write, 0),
         };
         let keys_left = (KEYS_MAX + more_keys).into();
         Draft {
@@ -117,7 +117,7 @@ impl<'a> Draft<'a> {
             written: BTreeMap::new(),
             indexed: 0,
             lease_key_changes: BTreeMap::new(),
-            purpose,
+            mode,
             keys_left,
             range_keys_left: Some(KEYS_MAX),
             reply_bytes: 0,
@@ -128,28 +128,28 @@ impl<'a> Draft<'a> {
     /// Creates a draft for a read without a limit on visited keys. Such a read runs on a clone of
     /// the store, so it delays no other request.
     pub(super) fn for_read(store: &'a Mvcc) -> Draft<'a> {
-        Draft { purpose: Purpose::Read, ..Draft::for_bounded_read(store, usize::MAX) }
+        Draft { mode: DraftMode::Read, ..Draft::for_bounded_read(store, usize::MAX) }
     }
 
     /// Creates a draft for a read that fails once it has visited more than `visits` keys and older
     /// records of keys.
     pub(super) fn for_bounded_read(store: &'a Mvcc, visits: usize) -> Draft<'a> {
         let keys_left = visits.into();
-        Draft { purpose: Purpose::Write, keys_left, reply_bytes_max: ANSWER_BYTES_MAX, ..Draft::for_write(store) }
+        Draft { mode: DraftMode::Write, keys_left, reply_bytes_max: ANSWER_BYTES_MAX, ..Draft::for_write(store) }
     }
 
-    pub(super) fn for_outline(store: &'a Mvcc) -> Draft<'a> {
-        Draft { purpose: Purpose::Outline, ..Draft::for_read(store) }
+    pub(super) fn for_lazy_read(store: &'a Mvcc) -> Draft<'a> {
+        Draft { mode: DraftMode::LazyRead, ..Draft::for_read(store) }
     }
 
     /// Converts the `response` of a transaction to a [`Response`]. If its records are too large, or
     /// its range reads visited too many keys, removes the records and returns
     /// [`Response::Abridged`].
-    pub(super) fn reply(&self, mut response: TxnResponse) -> Response {
+    pub(super) fn build_bounded_response(&self, mut response: TxnResponse) -> Response {
         if self.reply_bytes <= self.reply_bytes_max && self.range_keys_left.is_some() {
             return Response::Txn(response);
         }
-        response.abridge();
+        response.drop_records();
         Response::Abridged(response)
     }
 
@@ -158,7 +158,7 @@ impl<'a> Draft<'a> {
         self.store.revision() + Revision::from(!self.records.is_empty())
     }
 
-    fn push(&mut self, present: &Record, record: Record) {
+    fn push_record(&mut self, present: &Record, record: Record) {
         if record.lease != present.lease {
             *self.lease_key_changes.entry(present.lease).or_default() -= 1;
             *self.lease_key_changes.entry(record.lease).or_default() += 1;
@@ -181,7 +181,7 @@ impl<'a> Draft<'a> {
         let stored = self.store.keyspace.scan_until(keys, self.last_visible_position(revision), visit);
         let uncommitted = self.written.range::<Bytes, _>((Included(&keys.key), Unbounded));
         let uncommitted = uncommitted.take_while(move |(key, _)| revision.is_none() && keys.contains(key));
-        overlay(stored, uncommitted.map(|(_, index)| self.records[*index].clone())).filter_map(|record| {
+        merge_by_key(stored, uncommitted.map(|(_, index)| self.records[*index].clone())).filter_map(|record| {
             let Some(left) = self.keys_left.get().checked_sub(1) else { return Some(Err(Error::TooManyKeys)) };
             self.keys_left.set(left);
             record.exists().then_some(Ok(record))
@@ -191,7 +191,7 @@ impl<'a> Draft<'a> {
     /// Counts `records` towards the size of the reply.
     fn count_reply_bytes<'r>(&mut self, records: impl IntoIterator<Item = &'r Record>) -> Result<(), Error> {
         self.reply_bytes += records.into_iter().map(Record::size).sum::<usize>();
-        let is_refused = self.reply_bytes > self.reply_bytes_max && self.purpose != Purpose::WriteAnySize;
+        let is_refused = self.reply_bytes > self.reply_bytes_max && self.mode != DraftMode::WriteAnySize;
         if is_refused { Err(Error::ReplyTooLarge(self.reply_bytes_max as u64)) } else { Ok(()) }
     }
 
@@ -199,15 +199,15 @@ impl<'a> Draft<'a> {
         let revision = Some(range.revision).filter(|revision| *revision > 0);
         revision.map_or(Ok(()), |revision| self.store.check_revision(revision))?;
         let outline = RangeResponse { revision: self.revision(), ..RangeResponse::default() };
-        match (self.purpose, self.range_keys_left) {
-            (Purpose::Outline, _) | (_, None) => Ok(outline),
-            (Purpose::WriteAnySize, Some(left)) => {
+        match (self.mode, self.range_keys_left) {
+            (DraftMode::LazyRead, _) | (_, None) => Ok(outline),
+            (DraftMode::WriteAnySize, Some(left)) => {
                 let other_keys_left = self.keys_left.replace(left);
                 let found = self.read_range(range, revision).ok();
                 self.range_keys_left = Some(self.keys_left.replace(other_keys_left)).filter(|_| found.is_some());
                 Ok(found.unwrap_or(outline))
             }
-            (Purpose::Write | Purpose::Read, _) => self.read_range(range, revision),
+            (DraftMode::Write | DraftMode::Read, _) => self.read_range(range, revision),
         }
     }
 
@@ -215,14 +215,14 @@ impl<'a> Draft<'a> {
         // Only a read may count the keys separately and stop its scan early. A write must scan them
         // all: each key counts towards its limit on visited keys, and its own earlier operations
         // may have added or deleted keys.
-        let count = (self.purpose == Purpose::Read && range.stops_early())
+        let count = (self.mode == DraftMode::Read && range.can_stop_early())
             .then(|| self.store.keyspace.count(&range.keys, self.last_visible_position(revision)));
-        let response = range.select(self.revision(), self.scan(&range.keys, revision), count)?;
+        let response = range.build_response(self.revision(), self.scan(&range.keys, revision), count)?;
         self.count_reply_bytes(&response.records)?;
         Ok(response)
     }
 
-    fn holds(&self, compare: &Compare) -> Result<bool, Error> {
+    fn compare_holds(&self, compare: &Compare) -> Result<bool, Error> {
         let mut is_empty = true;
         for record in self.scan(&compare.keys, None) {
             is_empty = false;
@@ -233,14 +233,14 @@ impl<'a> Draft<'a> {
         Ok(!is_empty || compare.holds(&Record::default()))
     }
 
-    fn choose<'t>(&self, txn: &'t Txn) -> Result<ChosenBranch<'t>, Error> {
+    fn choose_branch<'t>(&self, txn: &'t Txn) -> Result<ChosenBranch<'t>, Error> {
         let mut succeeded = true;
         for compare in &txn.compares {
-            succeeded = succeeded && self.holds(compare)?;
+            succeeded = succeeded && self.compare_holds(compare)?;
         }
         let operations = if succeeded { &txn.success } else { &txn.failure };
         let nested = operations.iter().filter_map(|operation| match operation {
-            Operation::Txn(nested) => Some(self.choose(nested)),
+            Operation::Txn(nested) => Some(self.choose_branch(nested)),
             Operation::Range(_) | Operation::Put(_) | Operation::Delete(_) => None,
         });
         Ok(ChosenBranch { succeeded, operations, nested: nested.collect::<Result<_, _>>()? })
@@ -249,7 +249,7 @@ impl<'a> Draft<'a> {
     /// Evaluates a validated transaction. If the transaction has several errors, returns the error
     /// that etcd would return.
     pub(super) fn txn(&mut self, txn: &Txn) -> Result<TxnResponse, Error> {
-        let chosen = self.choose(txn)?;
+        let chosen = self.choose_branch(txn)?;
         let store = self.store;
         chosen.check_each(&|operation| match operation {
             Operation::Put(put) if (put.ignore_value || put.ignore_lease) && !store.get(&put.key).exists() => {
@@ -262,10 +262,10 @@ impl<'a> Draft<'a> {
             Operation::Range(range) if range.revision != 0 => store.check_revision(range.revision),
             _ => Ok(()),
         })?;
-        self.perform(&chosen)
+        self.execute_branch(&chosen)
     }
 
-    fn perform(&mut self, chosen: &ChosenBranch<'_>) -> Result<TxnResponse, Error> {
+    fn execute_branch(&mut self, chosen: &ChosenBranch<'_>) -> Result<TxnResponse, Error> {
         let mut responses = Vec::with_capacity(chosen.operations.len());
         let mut nested = chosen.nested.iter();
         for operation in chosen.operations {
@@ -276,7 +276,9 @@ impl<'a> Draft<'a> {
                 Operation::Range(range) => Some(OperationResponse::Range(self.range(range)?)),
                 Operation::Put(put) => Some(self.put(put)?),
                 Operation::Delete(delete) => Some(self.delete(delete)?),
-                Operation::Txn(_) => nested.next().map(|it| self.perform(it)).transpose()?.map(OperationResponse::Txn),
+                Operation::Txn(_) => {
+                    nested.next().map(|it| self.execute_branch(it)).transpose()?.map(OperationResponse::Txn)
+                }
             });
         }
         Ok(TxnResponse { succeeded: chosen.succeeded, responses })
@@ -298,7 +300,7 @@ impl<'a> Draft<'a> {
             self.store.check_lease_capacity(lease, self.lease_key_changes.get(&lease).copied().unwrap_or(0))?;
         }
         let revision = self.store.revision() + 1;
-        self.push(&present, put_record(&present, value.clone(), lease, revision, next_ver(&present)));
+        self.push_record(&present, record_after_put(&present, value.clone(), lease, revision, next_ver(&present)));
         let previous = Some(present).filter(|present| put.previous && present.exists());
         self.count_reply_bytes(&previous)?;
         Ok(OperationResponse::Put { revision, previous: previous.map(Box::new) })
@@ -307,7 +309,7 @@ impl<'a> Draft<'a> {
     fn delete(&mut self, delete: &Delete) -> Result<OperationResponse, Error> {
         let mut previous = self.scan(&delete.keys, None).collect::<Result<Vec<_>, _>>()?;
         for record in &previous {
-            self.push(record, deletion(record.key.clone(), self.store.revision() + 1, next_ver(record)));
+            self.push_record(record, deletion_record(record.key.clone(), self.store.revision() + 1, next_ver(record)));
         }
         let deleted = previous.len() as i64;
         if !delete.previous {

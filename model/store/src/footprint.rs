@@ -63,7 +63,7 @@ impl Footprint {
 
     /// Whether the keys and leases use all the memory that [`Footprint::data_max`] allows under
     /// this memory `quota`.
-    pub fn fills(self, quota: u64) -> bool {
+    pub fn fills_quota(self, quota: u64) -> bool {
         self.data >= self.data_max(quota)
     }
 

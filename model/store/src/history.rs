@@ -69,7 +69,7 @@ pub(super) struct History {
     len: usize,
 }
 
-fn search(page: &[SharedVersion], position: Position) -> Result<usize, usize> {
+fn search_page(page: &[SharedVersion], position: Position) -> Result<usize, usize> {
     // Most searches are for the end of the history.
     if page.last().is_none_or(|last| last.position() < position) {
         return Err(page.len());
@@ -90,12 +90,12 @@ impl History {
 
     pub(super) fn get(&self, position: Position) -> Option<&SharedVersion> {
         let (_, page) = self.page(position)?;
-        page.get(search(page, position).ok()?)
+        page.get(search_page(page, position).ok()?)
     }
 
     /// Returns the records at and after position `first`, in order.
     pub(super) fn since(&self, first: Position) -> impl Iterator<Item = &SharedVersion> {
-        let in_page = self.page(first).map(|(_, page)| &page[search(page, first).unwrap_or_else(|index| index)..]);
+        let in_page = self.page(first).map(|(_, page)| &page[search_page(page, first).unwrap_or_else(|index| index)..]);
         // Search for the later pages lazily, because most callers stop within the first page.
         let later = std::iter::once_with(move || self.pages.range((Excluded(first), Unbounded))).flatten();
         in_page.unwrap_or_default().iter().chain(later.flat_map(|(_, page)| page.iter()))
@@ -120,7 +120,7 @@ impl History {
             self.len += 1;
             return;
         };
-        let index = match search(page, position) {
+        let index = match search_page(page, position) {
             Ok(index) => return page[index] = version,
             Err(index) => index,
         };
@@ -148,7 +148,7 @@ impl History {
         predicate: impl FnOnce(&RecordVersion) -> bool,
     ) -> Option<SharedVersion> {
         let (key, page) = self.page(position)?;
-        let index = search(page, position).ok().filter(|index| predicate(&page[*index]))?;
+        let index = search_page(page, position).ok().filter(|index| predicate(&page[*index]))?;
         let page = Arc::make_mut(self.pages.get_mut(&key)?);
         let removed = page.remove(index);
         let left = page.len();
@@ -159,7 +159,7 @@ impl History {
         if left == 0 {
             self.pages.remove(&key);
         } else if left <= RECORDS_PER_PAGE_MAX / 4 {
-            self.join_neighbor(key, left);
+            self.merge_with_neighbor(key, left);
         }
         Some(removed)
     }
@@ -167,7 +167,7 @@ impl History {
     /// Merges the page at `key`, which has `len` records, with a neighboring page if both are
     /// small. Without merging, a record that remains after compaction has freed its neighbors would
     /// occupy a whole page.
-    fn join_neighbor(&mut self, key: Position, len: usize) {
+    fn merge_with_neighbor(&mut self, key: Position, len: usize) {
         let fits = |(other, page): (&Position, &Page)| (page.len() + len <= RECORDS_PER_PAGE_MAX / 2).then_some(*other);
         let before = self.pages.range(..key).next_back().and_then(fits);
         let Some(other) = before.or_else(|| self.pages.range(key..).nth(1).and_then(fits)) else { return };

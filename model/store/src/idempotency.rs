@@ -66,7 +66,7 @@ impl IdempotencyTable {
 
     /// Forgets the requests with serial numbers up to `until`, and then the oldest ones until at
     /// most [`REMEMBERED_MAX`] remain.
-    pub(super) fn forget(&mut self, until: u64) {
+    pub(super) fn forget_up_to(&mut self, until: u64) {
         while let Some((serial, oldest)) = self.requests.get_min().cloned()
             && (serial <= until || self.requests.len() > REMEMBERED_MAX)
         {
@@ -83,7 +83,7 @@ impl Mvcc {
     }
 
     /// Returns the ID under which the idempotency keys of `caller` are stored.
-    pub(super) fn owner(&self, caller: &Caller) -> u64 {
+    pub(super) fn idempotency_owner(&self, caller: &Caller) -> u64 {
         self.users.user_of(caller).or(self.users.former_user_of(caller)).map_or(ANONYMOUS_OWNER, |user| user.serial)
     }
 
@@ -95,7 +95,7 @@ impl Mvcc {
         key: &IdempotencyKey,
         request: &Request,
     ) -> Result<Option<(Revision, Response)>, Error> {
-        let own = self.remembered.get(self.owner(caller), key);
+        let own = self.remembered.get(self.idempotency_owner(caller), key);
         if own.is_some_and(|own| own.key != *key) {
             return Err(Error::IdempotencyKeyReused);
         }
@@ -115,7 +115,7 @@ impl Mvcc {
     /// Stores the `response` for retries with the same idempotency `key`. A write that failed on a
     /// version conflict or a condition is not stored, so its retry is executed again. For a large
     /// transaction, only whether its compares succeeded is stored.
-    pub(super) fn remember(&mut self, owner: u64, key: IdempotencyKey, response: &Response) {
+    pub(super) fn remember_response(&mut self, owner: u64, key: IdempotencyKey, response: &Response) {
         let response = match response {
             Response::Conflict(_) | Response::ConditionFailed(_) => return,
             Response::Written(record) => {
@@ -132,6 +132,6 @@ impl Mvcc {
         let request = Remembered { owner, key, revision: self.revision(), response };
         let serial = self.next_serial();
         self.remembered.insert(serial, Arc::new(request));
-        self.remembered.forget(0);
+        self.remembered.forget_up_to(0);
     }
 }

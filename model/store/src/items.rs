@@ -275,7 +275,7 @@ impl Mvcc {
         let head = || TableItem::Head(Arc::new(HeadItem(self.head, self.keyspace.counters)));
         let users = || match *self.users.roles == Roles::default() {
             true => self.users.clone(),
-            false => Arc::new(Users::clone(&self.users).attach_roles(Arc::default())),
+            false => Arc::new(Users::clone(&self.users).with_roles(Arc::default())),
         };
         [
             (ItemKey::Head, exists.then(|| Item::Table(head()))),
@@ -290,7 +290,7 @@ impl Mvcc {
         [
             (ItemKey::AgeReport, self.age_report.clone().map(TableItem::AgeReport).map(Item::Table)),
             (ItemKey::Quotas, quotas.map(TableItem::Quotas).map(Item::Table)),
-            (ItemKey::Spared, self.keyspace.spared.map(TableItem::Spared).map(Item::Table)),
+            (ItemKey::Spared, self.keyspace.exempt_write.map(TableItem::Spared).map(Item::Table)),
             (ItemKey::Labels, (!self.labels.is_empty()).then(|| Item::Table(TableItem::Labels(self.labels.clone())))),
             (ItemKey::Alarms, (!self.alarms.is_empty()).then(|| Item::Table(TableItem::Alarms(self.alarms.clone())))),
             (ItemKey::Roles, roles.map(TableItem::Roles).map(Item::Table)),
@@ -351,13 +351,13 @@ impl Mvcc {
         match (place, item) {
             (ItemKey::Head, TableItem::Head(head)) => (self.head, self.keyspace.counters) = (head.0, head.1),
             (ItemKey::Users, TableItem::Users(users)) => {
-                self.set_users(Arc::unwrap_or_clone(users).attach_roles(self.users.roles.clone()));
+                self.set_users(Arc::unwrap_or_clone(users).with_roles(self.users.roles.clone()));
             }
-            (ItemKey::Roles, TableItem::Roles(roles)) => self.set_users(Users::clone(&self.users).attach_roles(roles)),
+            (ItemKey::Roles, TableItem::Roles(roles)) => self.set_users(Users::clone(&self.users).with_roles(roles)),
             (ItemKey::Record(position), TableItem::Record(record)) if record.mod_revision == position.revision => {
                 drop(self.keyspace.insert(position, Arc::unwrap_or_clone(record)))
             }
-            (ItemKey::Deleted(key), TableItem::Deleted(ver)) => self.keyspace.put_deleted(key, ver),
+            (ItemKey::Deleted(key), TableItem::Deleted(ver)) => self.keyspace.insert_tombstone(key, ver),
             (ItemKey::Lease(id), TableItem::Lease(lease)) => drop(self.leases.insert(id, lease)),
             (ItemKey::Remembered(serial), TableItem::Remembered(request)) => self.remembered.insert(serial, request),
             (ItemKey::Ownership(id), TableItem::Ownership(ownership)) => self.owners.set(id, ownership),
@@ -365,7 +365,7 @@ impl Mvcc {
             (ItemKey::Quotas, TableItem::Quotas(quotas)) => self.quotas = quotas,
             (ItemKey::Labels, TableItem::Labels(labels)) => self.labels = labels,
             (ItemKey::Alarms, TableItem::Alarms(alarms)) => self.alarms = alarms,
-            (ItemKey::Spared, TableItem::Spared(spared)) => self.keyspace.spared = Some(spared),
+            (ItemKey::Spared, TableItem::Spared(exempt_write)) => self.keyspace.exempt_write = Some(exempt_write),
             _ => {}
         }
     }

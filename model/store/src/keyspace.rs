@@ -83,15 +83,15 @@ struct LatestRecord {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Keyspace {
     pub(super) counters: HistoryCounters,
-    pub(super) spared: Option<ExemptWrite>,
+    pub(super) exempt_write: Option<ExemptWrite>,
     pub(super) base: Kv,
     pub(super) history: History,
     /// The tombstones: the last version ([`Record::ver`]) of each deleted key. Compaction does not
-    /// remove them; only [`Keyspace::collect`] does.
+    /// remove them; only [`Keyspace::collect_tombstones`] does.
     pub(super) deleted: OrdMap<Bytes, u64>,
     latest: OrdMap<Bytes, LatestRecord>,
-    deleted_by_ver: OrdSet<(u64, Bytes)>,
-    leased: OrdMap<LeaseId, OrdSet<Bytes>>,
+    tombstones_by_ver: OrdSet<(u64, Bytes)>,
+    leased_keys: OrdMap<LeaseId, OrdSet<Bytes>>,
     /// The number and the total size of the keys in `latest` that are not deleted.
     pub(super) totals: KeyTotals,
 }
@@ -137,7 +137,7 @@ impl equivalent::Comparable<Arc<str>> for BytesKey<'_> {
 
 /// Converts an entry that was written before feature level 2, and so has no revisions, to a record
 /// of revision 1. An empty value stands for a deleted key.
-fn record_of_base(key: &Arc<str>, entry: &Versioned) -> Record {
+fn record_from_legacy_entry(key: &Arc<str>, entry: &Versioned) -> Record {
     let key = key.clone().into();
     let ver = entry.ver;
     if entry.val.is_empty() {
@@ -147,7 +147,7 @@ fn record_of_base(key: &Arc<str>, entry: &Versioned) -> Record {
 }
 
 /// Merges two sequences that are ordered by key. If both have a key, the record in `upper` wins.
-pub(super) fn overlay(
+pub(super) fn merge_by_key(
     lower: impl Iterator<Item = Record>,
     upper: impl Iterator<Item = Record>,
 ) -> impl Iterator<Item = Record> {
@@ -162,7 +162,7 @@ pub(super) fn overlay(
 
 impl Keyspace {
     fn base_record(&self, key: &[u8]) -> Option<Record> {
-        self.base.entries().get_key_value(&BytesKey(key)).map(|(key, entry)| record_of_base(key, entry))
+        self.base.entries().get_key_value(&BytesKey(key)).map(|(key, entry)| record_from_legacy_entry(key, entry))
     }
 
     /// Returns the current record of `key`. For an absent key, only the fields `key` and `ver` are
@@ -232,7 +232,7 @@ impl Keyspace {
     }
 
     /// Returns an upper bound on the number of keys. Deleted keys count, and a key may count twice.
-    pub(super) fn key_count(&self) -> usize {
+    pub(super) fn key_count_upper_bound(&self) -> usize {
         self.latest.len() + self.base.entries().len()
     }
 
@@ -256,14 +256,15 @@ impl Keyspace {
         let key_range = single_key.is_none().then(|| {
             let written = self.latest.range::<_, Bytes>((Included(&range.key), Unbounded));
             let written = written.take_while(|(key, _)| range.contains(key)).map(move |(_, latest)| as_of(latest));
-            overlay(self.base_records(range), written)
+            merge_by_key(self.base_records(range), written)
         });
         single_key.flatten().into_iter().chain(key_range.into_iter().flatten())
     }
 
     fn base_records<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = Record> + 'a {
         let base = self.base.entries().range((Included(BytesKey(&range.key)), Bound::<BytesKey<'_>>::Unbounded));
-        base.take_while(|(key, _)| range.contains(key.as_bytes())).map(|(key, entry)| record_of_base(key, entry))
+        base.take_while(|(key, _)| range.contains(key.as_bytes()))
+            .map(|(key, entry)| record_from_legacy_entry(key, entry))
     }
 
     /// Counts the keys in `range` that existed as of position `until`. It avoids loading records
@@ -283,7 +284,7 @@ impl Keyspace {
     }
 
     /// Returns the current record of each key in `range` that exists or has a tombstone.
-    pub(super) fn with_deleted<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = Record> + 'a {
+    pub(super) fn records_with_tombstones<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = Record> + 'a {
         // Take deleted keys from the tombstones and not from the history, because a deletion can
         // stay in the history after its tombstone was removed. The exception is a key deleted
         // before feature level 2 (`mod_revision` 0): its entry in `base` is its tombstone.
@@ -291,12 +292,12 @@ impl Keyspace {
             self.scan(range, self.counters.revision).filter(|record| record.exists() || record.mod_revision == 0);
         let deleted = self.deleted.range::<_, Bytes>((Included(&range.key), Unbounded));
         let deleted = deleted.take_while(|(key, _)| range.contains(key));
-        overlay(found, deleted.map(|(key, ver)| Record { key: key.clone(), ver: *ver, ..Record::default() }))
+        merge_by_key(found, deleted.map(|(key, ver)| Record { key: key.clone(), ver: *ver, ..Record::default() }))
     }
 
     /// Returns the keys that are attached to `lease`.
-    pub(super) fn leased(&self, lease: LeaseId) -> OrdSet<Bytes> {
-        self.leased.get(&lease).cloned().unwrap_or_default()
+    pub(super) fn leased_keys(&self, lease: LeaseId) -> OrdSet<Bytes> {
+        self.leased_keys.get(&lease).cloned().unwrap_or_default()
     }
 
     /// Applies `records`, whose `mod_revision` must be the current revision plus one. If `records`
@@ -315,7 +316,7 @@ impl Keyspace {
                 None => self.base_record(&key).filter(Record::exists).map(|replaced| record_memory_bytes(&replaced)),
             };
             self.counters.history_bytes += replaced.unwrap_or(0);
-            self.set_deleted(&key, (!exists).then_some(ver));
+            self.set_tombstone(&key, (!exists).then_some(ver));
         }
     }
 
@@ -323,7 +324,7 @@ impl Keyspace {
     /// added to the history exceed half of the limit. See [`ExemptWrite`] for the reason.
     pub(super) fn exempt_large_write(&mut self, bytes: u64) {
         if bytes > self.counters.history_bytes_max / 2 {
-            self.spared = Some(ExemptWrite { revision: self.counters.revision, bytes });
+            self.exempt_write = Some(ExemptWrite { revision: self.counters.revision, bytes });
         }
     }
 
@@ -348,7 +349,7 @@ impl Keyspace {
         let indexed = self.latest.get_mut(&key);
         let previous = indexed.as_ref().map(|latest| latest.version.position()).unwrap_or_default();
         if previous > position {
-            self.insert_before(previous, position, record);
+            self.insert_older_record(previous, position, record);
             return None;
         }
         let latest = LatestRecord {
@@ -371,7 +372,7 @@ impl Keyspace {
     /// `latest`, and repairs the links between the key's records. Only the copies in `history` are
     /// repaired. The copy in `self.latest` may keep an outdated link, so always read links from
     /// `history`.
-    fn insert_before(&mut self, latest: Position, position: Position, record: Record) {
+    fn insert_older_record(&mut self, latest: Position, position: Position, record: Record) {
         let next =
             self.older_records(latest).map(|older| older.position()).take_while(|older| *older > position).last();
         let mut previous = Position::default();
@@ -387,35 +388,35 @@ impl Keyspace {
         if from == to {
             return;
         }
-        if let Some(keys) = self.leased.get_mut(&from) {
+        if let Some(keys) = self.leased_keys.get_mut(&from) {
             keys.remove(key);
             if keys.is_empty() {
-                self.leased.remove(&from);
+                self.leased_keys.remove(&from);
             }
         }
         if to != 0 {
-            self.leased.entry(to).or_default().insert(key.clone());
+            self.leased_keys.entry(to).or_default().insert(key.clone());
         }
     }
 
     /// Sets the tombstone of `key` to `ver`, or removes the tombstone if `ver` is `None`.
-    pub(super) fn set_deleted(&mut self, key: &Bytes, ver: Option<u64>) {
+    pub(super) fn set_tombstone(&mut self, key: &Bytes, ver: Option<u64>) {
         if self.base.tombstones() > 0 && self.base_record(key).is_some_and(|record| !record.exists()) {
             self.remove_from_base(key);
         }
         // Look the key up first, because `remove` copies tree nodes even if the key is absent.
         if let Some(before) = self.deleted.get(key).copied() {
             self.deleted.remove(key);
-            self.deleted_by_ver.remove(&(before, key.clone()));
+            self.tombstones_by_ver.remove(&(before, key.clone()));
         }
         if let Some(ver) = ver {
-            self.put_deleted(key.clone(), ver);
+            self.insert_tombstone(key.clone(), ver);
         }
     }
 
-    pub(super) fn put_deleted(&mut self, key: Bytes, ver: u64) {
+    pub(super) fn insert_tombstone(&mut self, key: Bytes, ver: u64) {
         self.deleted.insert(key.clone(), ver);
-        self.deleted_by_ver.insert((ver, key));
+        self.tombstones_by_ver.insert((ver, key));
     }
 
     fn remove_from_base(&mut self, key: &Bytes) {
@@ -432,12 +433,12 @@ impl Keyspace {
 
     /// Removes the tombstones with the lowest `ver` until at most `keep` remain: see
     /// [`paxos_consensus::kv::Command::Collect`].
-    pub(super) fn collect(&mut self, keep: u64) {
+    pub(super) fn collect_tombstones(&mut self, keep: u64) {
         while self.tombstones() as u64 > keep {
             let base_record = self.base.lowest_tombstone().map(|(ver, key)| (ver, key.into()));
-            let lowest = base_record.into_iter().chain(self.deleted_by_ver.get_min().cloned()).min();
+            let lowest = base_record.into_iter().chain(self.tombstones_by_ver.get_min().cloned()).min();
             let Some((ver, key)) = lowest.filter(|(ver, _)| *ver <= FLOOR_MAX) else { return };
-            self.set_deleted(&key, None);
+            self.set_tombstone(&key, None);
             self.base.raise_floor(ver);
         }
     }
@@ -454,7 +455,7 @@ impl Keyspace {
     /// records below the current revision.
     pub(super) fn next_to_sweep(&self) -> Option<SharedVersion> {
         let HistoryCounters { revision, compacted, swept, history_bytes, history_bytes_max, .. } = self.counters;
-        let exempt_bytes = self.spared.filter(|write| write.revision >= compacted).map_or(0, |write| write.bytes);
+        let exempt_bytes = self.exempt_write.filter(|write| write.revision >= compacted).map_or(0, |write| write.bytes);
         let end = if history_bytes.saturating_sub(exempt_bytes) > history_bytes_max { revision } else { compacted };
         if swept.revision >= end {
             return None;
@@ -473,9 +474,9 @@ impl Keyspace {
             let record = &version.record;
             self.compact(position.revision + 1);
             self.counters.swept = Position { index: position.index.saturating_add(1), ..position };
-            self.free_before(version.clone());
+            self.free_older_records(version.clone());
             if !record.exists() {
-                self.free_last(&record.key, position);
+                self.free_and_unindex(&record.key, position);
             }
         }
     }
@@ -486,7 +487,7 @@ impl Keyspace {
         let mut freed = 0;
         let mut next = self.history.since(self.counters.swept).take_while(|version| version.position().revision < last);
         let enough = next.find(|version| {
-            freed += self.freed_by(version);
+            freed += self.bytes_freed_by(version);
             freed >= bytes
         });
         enough.map_or(last, |version| version.position().revision)
@@ -494,7 +495,7 @@ impl Keyspace {
 
     /// Returns the number of bytes that [`Keyspace::sweep`] frees when it visits the record
     /// `version`.
-    fn freed_by(&self, version: &SharedVersion) -> u64 {
+    fn bytes_freed_by(&self, version: &SharedVersion) -> u64 {
         let record = &version.record;
         let older = self.older_records(version.position()).next().map(|older| older.record.clone());
         let replaced = older.or_else(|| self.base_record(&record.key)).filter(Record::exists);
@@ -505,14 +506,14 @@ impl Keyspace {
         StorePoint::CompactedRevisionCounted.hit();
         let first = Position { revision: self.counters.compacted, index: 0 };
         let versions = self.history.since(first).take_while(|version| version.position().revision == first.revision);
-        versions.map(|version| self.freed_by(version)).sum()
+        versions.map(|version| self.bytes_freed_by(version)).sum()
     }
 
     /// Frees all records of a key that are older than its record `version`. `version` must come
     /// from `history`, because the copy in `latest` may have an outdated link to its predecessor.
     /// Once the history is at its size limit, this runs for every write, so each record is looked
     /// up only once.
-    fn free_before(&mut self, mut version: SharedVersion) {
+    fn free_older_records(&mut self, mut version: SharedVersion) {
         while let Some(older) = self.free_if(version.previous, |older| version.is_successor_of(older)) {
             version = older;
         }
@@ -533,7 +534,7 @@ impl Keyspace {
 
     /// Frees the record at `position`. If it was the latest record of `key`, also removes `key`
     /// from the index `latest`.
-    fn free_last(&mut self, key: &Bytes, position: Position) {
+    fn free_and_unindex(&mut self, key: &Bytes, position: Position) {
         self.free_if(position, |_| true);
         if self.latest.get(key).is_some_and(|latest| latest.version.position() == position) {
             self.latest.remove(key);
@@ -543,23 +544,23 @@ impl Keyspace {
     /// Replaces all records of a key with `record`, which keeps its `create_revision` and
     /// `mod_revision`. These revisions must already be compacted, or a read of an old revision
     /// could return different data than before.
-    pub(super) fn replace(&mut self, record: &Record) {
+    pub(super) fn replace_all_records(&mut self, record: &Record) {
         let key = &record.key;
         if let Some(version) =
             self.latest.get(key).and_then(|entry| self.history.get(entry.version.position())).cloned()
         {
             let position = version.position();
             let latest = &version.record;
-            self.free_before(version.clone());
+            self.free_older_records(version.clone());
             if latest.exists() {
                 self.counters.history_bytes += record_memory_bytes(latest);
             }
             self.update_totals(latest, -1);
             self.move_to_lease(key, latest.lease, 0);
-            self.free_last(key, position);
+            self.free_and_unindex(key, position);
         }
         self.remove_from_base(key);
-        self.set_deleted(key, (!record.exists()).then_some(record.ver));
+        self.set_tombstone(key, (!record.exists()).then_some(record.ver));
         if record.exists() {
             let last =
                 self.history.last_at_or_before(Position::last_of(record.mod_revision)).map(|last| last.position());

@@ -4,9 +4,9 @@
 //! nodes time the leases ([`super::LeaseTimers`]), and propose an expiry that names this number. If
 //! the lease was renewed in the meantime, the expiry has no effect.
 
-use super::draft::{deletion, next_ver};
+use super::draft::{deletion_record, next_ver};
 use super::error::Error;
-use super::lease_owners::{Origin, Ownership};
+use super::lease_owners::{LeaseOrigin, Ownership};
 use super::limits::{KEYS_MAX, TTL_MAX, TTL_MIN};
 use super::record::LeaseId;
 use super::{Bytes, Mvcc};
@@ -54,14 +54,16 @@ impl Mvcc {
 
     /// Returns the keys that are attached to a lease, in order.
     pub fn keys_of(&self, id: LeaseId) -> Vec<Bytes> {
-        self.keyspace.leased(id).into_iter().collect()
+        self.keyspace.leased_keys(id).into_iter().collect()
     }
 
     /// Fails if the lease does not exist or cannot take another key. `added` is the net number of
     /// keys that the request has already attached to it.
     pub(super) fn check_lease_capacity(&self, id: LeaseId, added: isize) -> Result<(), Error> {
         self.lease(id).ok_or(Error::LeaseNotFound)?;
-        if self.ceiling().is_some() || self.keyspace.leased(id).len().saturating_add_signed(added) < KEYS_MAX {
+        if self.request_ceiling().is_some()
+            || self.keyspace.leased_keys(id).len().saturating_add_signed(added) < KEYS_MAX
+        {
             Ok(())
         } else {
             Err(Error::LeaseFull)
@@ -94,21 +96,21 @@ impl Mvcc {
         let ttl = self.lease(id)?.ttl;
         let serial = self.next_serial();
         self.leases.insert(id, Lease { ttl, serial });
-        self.owners.set_origin(id, Origin::Explicit);
+        self.owners.set_origin(id, LeaseOrigin::Explicit);
         Some(ttl)
     }
 
     /// Removes a lease, but not its keys.
-    pub(super) fn forget_lease(&mut self, id: LeaseId) -> Option<Lease> {
+    pub(super) fn remove_lease_entry(&mut self, id: LeaseId) -> Option<Lease> {
         self.owners.set(id, Ownership::default());
         self.leases.remove(&id)
     }
 
     /// Revokes a lease, and deletes all its keys in one revision.
     pub(super) fn revoke(&mut self, id: LeaseId) -> Result<(), Error> {
-        self.forget_lease(id).ok_or(Error::LeaseNotFound)?;
+        self.remove_lease_entry(id).ok_or(Error::LeaseNotFound)?;
         let revision = self.revision() + 1;
-        let delete = |key: Bytes| deletion(key.clone(), revision, next_ver(&self.get(&key)));
+        let delete = |key: Bytes| deletion_record(key.clone(), revision, next_ver(&self.get(&key)));
         self.commit(self.keys_of(id).into_iter().map(delete).collect());
         Ok(())
     }
@@ -125,7 +127,7 @@ impl Mvcc {
                     self.renew(*lease);
                     continue;
                 }
-                keys += self.keyspace.leased(*lease).len();
+                keys += self.keyspace.leased_keys(*lease).len();
                 let _ = self.revoke(*lease);
             }
         }

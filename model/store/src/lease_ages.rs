@@ -67,7 +67,7 @@ pub(super) struct AgeExchange {
     pub(super) is_enabled: bool,
     /// How many more milliseconds may pass uncounted by the lease timers before the node must
     /// report its timers. It is 0 when the node starts, so a restarted node reports at once.
-    pub(super) slack_ms: u64,
+    pub(super) ms_until_report: u64,
     /// Whether the node must propose a report of its lease timers, either because another node's
     /// report lags behind them, or because its own last report was not applied.
     must_report: bool,
@@ -75,10 +75,10 @@ pub(super) struct AgeExchange {
     /// that is always tolerated. It is `Some` only while slow links or disks
     /// ([`LeaseTimers::set_allowance`]) can explain that excess, so that the node need not answer
     /// yet.
-    excused_ms: Option<u64>,
+    tolerated_lag_ms: Option<u64>,
     /// The time on the lease timers' clock at which the node stops waiting for other nodes to
     /// answer its report. `None` until that report is applied.
-    answered_at: Option<u64>,
+    answer_deadline_ms: Option<u64>,
     /// The serial number of the last report that the node has seen, or 0 if there was none. `None`
     /// until the node first looks at the store.
     last_report_serial: Option<u64>,
@@ -103,10 +103,10 @@ impl LeaseTimers {
         // A read barrier has confirmed that the cluster has no leases, so this node cannot be
         // missing any ages.
         if contact == Contact::Quorum && store.leases.is_empty() {
-            exchange.slack_ms = TIMER_LAG_MS_MAX;
-            exchange.answered_at = Some(0);
+            exchange.ms_until_report = TIMER_LAG_MS_MAX;
+            exchange.answer_deadline_ms = Some(0);
         }
-        exchange.slack_ms = exchange.slack_ms.saturating_sub(missed_ms);
+        exchange.ms_until_report = exchange.ms_until_report.saturating_sub(missed_ms);
         // Ignore the report that is already in the store when the node starts. Otherwise a restart
         // of all nodes would not give the leases their full TTL again, as it is meant to.
         let report = store.age_report.as_deref();
@@ -127,12 +127,12 @@ impl LeaseTimers {
             let own = self.remaining_ms(id, lease);
             let reported = report.remaining_ms(lease);
             if reported < own {
-                self.start(id, reported);
+                self.start_timer(id, reported);
             }
             lag_ms = reported.saturating_sub(own).max(lag_ms);
         }
-        self.exchange.excused_ms = lag_ms.checked_sub(lag_ms_max);
-        self.answer_unless_excused();
+        self.exchange.tolerated_lag_ms = lag_ms.checked_sub(lag_ms_max);
+        self.answer_report_unless_lag_tolerated();
     }
 
     /// Schedules a report of this node's lease timers if another node's last report lagged behind
@@ -142,9 +142,9 @@ impl LeaseTimers {
     /// nodes would answer each other for ever. But a single stall can raise the tolerance far too
     /// much, and the lagging node does not report a second time. The answer is therefore only
     /// postponed, and is sent once the tolerance has fallen again.
-    pub(super) fn answer_unless_excused(&mut self) {
-        StorePoint::LagExcused.hit_if(self.exchange.excused_ms.is_some_and(|ms| ms < self.allowance_ms));
-        self.exchange.must_report |= self.exchange.excused_ms.take_if(|ms| *ms >= self.allowance_ms).is_some();
+    pub(super) fn answer_report_unless_lag_tolerated(&mut self) {
+        StorePoint::LagExcused.hit_if(self.exchange.tolerated_lag_ms.is_some_and(|ms| ms < self.allowance_ms));
+        self.exchange.must_report |= self.exchange.tolerated_lag_ms.take_if(|ms| *ms >= self.allowance_ms).is_some();
     }
 
     /// Returns the age of each lease's last renewal, newest first.
@@ -163,14 +163,14 @@ impl LeaseTimers {
     #[doc(hidden)]
     pub fn take_report(&mut self) -> Option<Maintenance> {
         let exchange = &mut self.exchange;
-        let has_missed = exchange.slack_ms == 0;
+        let has_missed = exchange.ms_until_report == 0;
         if !exchange.is_enabled || self.leases.is_empty() || !(has_missed || exchange.must_report) {
             return None;
         }
         exchange.must_report = false;
         if has_missed {
-            exchange.slack_ms = TIMER_LAG_MS_MAX;
-            exchange.answered_at = None;
+            exchange.ms_until_report = TIMER_LAG_MS_MAX;
+            exchange.answer_deadline_ms = None;
         }
         let mut ages = self.ages();
         let resolution_ms = resolution_ms(&ages);
@@ -184,7 +184,7 @@ impl LeaseTimers {
     pub fn reported(&mut self, is_applied: bool) {
         if is_applied {
             let wait_ms = ANSWER_WAIT_MS + self.allowance_ms / 2 + self.leases.len() as u64 / LEASES_EXAMINED_PER_MS;
-            self.exchange.answered_at.get_or_insert(self.now.saturating_add(wait_ms));
+            self.exchange.answer_deadline_ms.get_or_insert(self.lease_clock_ms.saturating_add(wait_ms));
         } else {
             self.exchange.must_report = true;
         }
@@ -195,10 +195,11 @@ impl LeaseTimers {
     /// since the last tick, and `level` is the cluster's feature level.
     #[doc(hidden)]
     pub fn is_catching_up(&self, since_tick_ms: u64, level: u32) -> bool {
-        let AgeExchange { slack_ms, answered_at, .. } = self.exchange;
+        let AgeExchange { ms_until_report, answer_deadline_ms, .. } = self.exchange;
         let may_have_missed =
-            self.unconfirmed_ms.saturating_add(since_tick_ms) >= slack_ms.saturating_add(AGE_RESOLUTION_MS);
-        level >= LEVEL_3 && (slack_ms == 0 || may_have_missed || answered_at.is_none_or(|at| self.now < at))
+            self.unconfirmed_ms.saturating_add(since_tick_ms) >= ms_until_report.saturating_add(AGE_RESOLUTION_MS);
+        level >= LEVEL_3
+            && (ms_until_report == 0 || may_have_missed || answer_deadline_ms.is_none_or(|at| self.lease_clock_ms < at))
     }
 }
 

@@ -41,12 +41,12 @@ pub struct Ownership {
     owner: Option<u64>,
     /// Whether a user other than the owner has attached a key to the lease.
     is_lent: bool,
-    origin: Origin,
+    origin: LeaseOrigin,
 }
 
 /// How a lease was created, which decides whether the store may remove it before it expires.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub(super) enum Origin {
+pub(super) enum LeaseOrigin {
     /// A client has asked for the lease, or has renewed it.
     #[default]
     Explicit,
@@ -61,7 +61,7 @@ pub(super) enum Origin {
 pub(super) struct OwnershipTable {
     /// The ownership of each lease. Leases with the default [`Ownership`] are omitted.
     pub(super) leases: OrdMap<LeaseId, Ownership>,
-    /// The leases whose origin is [`Origin::Abandoned`]. The store assigns their IDs in rising
+    /// The leases whose origin is [`LeaseOrigin::Abandoned`]. The store assigns their IDs in rising
     /// order, so the lowest ID belongs to the oldest lease.
     abandoned: OrdSet<LeaseId>,
 }
@@ -77,14 +77,14 @@ impl OwnershipTable {
         } else {
             self.leases.insert(id, ownership);
         }
-        if ownership.origin == Origin::Abandoned {
+        if ownership.origin == LeaseOrigin::Abandoned {
             self.abandoned.insert(id);
         } else {
             self.abandoned.remove(&id);
         }
     }
 
-    pub(super) fn set_origin(&mut self, id: LeaseId, origin: Origin) {
+    pub(super) fn set_origin(&mut self, id: LeaseId, origin: LeaseOrigin) {
         let present = self.get(id);
         if present.origin != origin {
             self.set(id, Ownership { origin, ..present });
@@ -101,7 +101,7 @@ struct LeaseUsers<'a> {
 }
 
 /// Returns each key that `request` may attach to a lease in any branch, with the ID of that lease.
-fn attachments(request: &Request) -> Vec<(LeaseId, &Bytes)> {
+fn lease_attachments(request: &Request) -> Vec<(LeaseId, &Bytes)> {
     match request {
         Request::Write(Write { key, lease: WithLease::Existing(id), .. }) => vec![(*id, key)],
         Request::Txn(txn) => Vec::from_iter(txn.all_operations().filter_map(|operation| match operation {
@@ -117,7 +117,7 @@ fn attachments(request: &Request) -> Vec<(LeaseId, &Bytes)> {
 
 impl Mvcc {
     /// Records `caller` as the owner of a new lease.
-    pub(super) fn set_owner(&mut self, id: LeaseId, caller: &Caller, origin: Origin) {
+    pub(super) fn set_lease_owner(&mut self, id: LeaseId, caller: &Caller, origin: LeaseOrigin) {
         if self.head.level >= LEVEL_3 {
             let owner = self.users.user_of(caller).map(|user| user.serial);
             self.owners.set(id, Ownership { owner, is_lent: false, origin });
@@ -139,16 +139,20 @@ impl Mvcc {
     /// Fails if `request` revokes another user's lease or attaches a key to it in a way that is not
     /// allowed: see [`Error::LeaseOfAnotherUser`]. Otherwise returns each key that the request may
     /// attach to another user's lease, with the lease's ID. Pass the list to
-    /// [`Mvcc::mark_lent`] after executing the request.
-    pub(super) fn check_owners(&self, caller: &Caller, request: &Request) -> Result<Vec<(LeaseId, Bytes)>, Error> {
+    /// [`Mvcc::mark_leases_lent`] after executing the request.
+    pub(super) fn check_lease_ownership(
+        &self,
+        caller: &Caller,
+        request: &Request,
+    ) -> Result<Vec<(LeaseId, Bytes)>, Error> {
         if let Request::Revoke(id) = *request
             && let Some(LeaseUsers { non_owner, .. }) = self.non_owner_and_owner(id, caller)
-            && (self.owners.get(id).is_lent || self.keyspace.leased(id).is_empty())
+            && (self.owners.get(id).is_lent || self.keyspace.leased_keys(id).is_empty())
         {
             return Err(Error::LeaseOfAnotherUser(non_owner.name.clone(), id));
         }
         let mut borrowed = Vec::new();
-        for (id, key) in attachments(request) {
+        for (id, key) in lease_attachments(request) {
             let Some(LeaseUsers { non_owner, owner }) = self.non_owner_and_owner(id, caller) else { continue };
             if !Required::Write(KeyRange::one(key.clone())).is_granted_by(&owner.permissions) {
                 return Err(Error::LeaseOfAnotherUser(non_owner.name.clone(), id));
@@ -161,41 +165,42 @@ impl Mvcc {
     /// Records which leases now have a key that a user other than their owner has attached.
     /// `borrowed` lists the keys that the request might attach, and only those that it did attach
     /// count.
-    pub(super) fn mark_lent(&mut self, borrowed: Vec<(LeaseId, Bytes)>) {
+    pub(super) fn mark_leases_lent(&mut self, borrowed: Vec<(LeaseId, Bytes)>) {
         for (id, _) in borrowed.into_iter().filter(|(id, key)| self.keyspace.get(key).lease == *id) {
             self.owners.set(id, Ownership { is_lent: true, ..self.owners.get(id) });
         }
     }
 
     /// Returns the leases that gain or lose a key when `key` is written with `lease`, except those
-    /// of [`Origin::Explicit`], which never count as abandoned.
-    pub(super) fn implicit_leases(&self, key: &Bytes, lease: LeaseId) -> impl Iterator<Item = LeaseId> {
+    /// of [`LeaseOrigin::Explicit`], which never count as abandoned.
+    pub(super) fn implicit_leases_touched_by(&self, key: &Bytes, lease: LeaseId) -> impl Iterator<Item = LeaseId> {
         let touched = (!self.owners.leases.is_empty()).then(|| [self.get(key).lease, lease]);
-        touched.into_iter().flatten().filter(|id| self.owners.get(*id).origin != Origin::Explicit)
+        touched.into_iter().flatten().filter(|id| self.owners.get(*id).origin != LeaseOrigin::Explicit)
     }
 
-    /// Marks each lease in `implicit` as [`Origin::Abandoned`] if it has no keys, and as
-    /// [`Origin::Implicit`] otherwise. Then removes the oldest abandoned leases until at most
+    /// Marks each lease in `implicit` as [`LeaseOrigin::Abandoned`] if it has no keys, and as
+    /// [`LeaseOrigin::Implicit`] otherwise. Then removes the oldest abandoned leases until at most
     /// [`ABANDONED_LEASES_MAX`] remain.
-    pub(super) fn update_abandoned(&mut self, implicit: Vec<LeaseId>) {
+    pub(super) fn update_abandoned_leases(&mut self, implicit: Vec<LeaseId>) {
         for id in implicit {
-            let origin = if self.keyspace.leased(id).is_empty() { Origin::Abandoned } else { Origin::Implicit };
+            let origin =
+                if self.keyspace.leased_keys(id).is_empty() { LeaseOrigin::Abandoned } else { LeaseOrigin::Implicit };
             self.owners.set_origin(id, origin);
         }
         while self.owners.abandoned.len() > ABANDONED_LEASES_MAX {
-            self.evict_abandoned();
+            self.evict_oldest_abandoned_lease();
         }
     }
 
-    /// Removes the oldest lease of [`Origin::Abandoned`]. Returns false if there is no such
+    /// Removes the oldest lease of [`LeaseOrigin::Abandoned`]. Returns false if there is no such
     /// lease.
-    fn evict_abandoned(&mut self) -> bool {
-        self.owners.abandoned.remove_min().map(|id| self.forget_lease(id)).is_some()
+    fn evict_oldest_abandoned_lease(&mut self) -> bool {
+        self.owners.abandoned.remove_min().map(|id| self.remove_lease_entry(id)).is_some()
     }
 
     /// Returns whether the store can take another lease. If it already has [`LEASES_MAX`] leases,
-    /// tries to make space by removing one of [`Origin::Abandoned`].
+    /// tries to make space by removing one of [`LeaseOrigin::Abandoned`].
     pub(super) fn make_space_for_lease(&mut self) -> bool {
-        self.leases.len() < LEASES_MAX || self.evict_abandoned()
+        self.leases.len() < LEASES_MAX || self.evict_oldest_abandoned_lease()
     }
 }

@@ -54,7 +54,7 @@ pub enum Contact {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeaseTimers {
     /// The timers' clock: the total time that has counted towards expiry, in milliseconds.
-    pub(super) now: u64,
+    pub(super) lease_clock_ms: u64,
     /// The leases in the newest state that the timers have seen.
     pub(super) leases: OrdMap<LeaseId, Lease>,
     /// The [`Mvcc::last_serial`] of the newest state that the timers have seen.
@@ -75,7 +75,7 @@ pub struct LeaseTimers {
 /// for each lease and its length is hashed.
 impl Hash for LeaseTimers {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        (self.now, &self.deadlines, &self.leases, self.last_serial).hash(state);
+        (self.lease_clock_ms, &self.deadlines, &self.leases, self.last_serial).hash(state);
         (self.unconfirmed_ms, self.applied, &self.exchange, self.allowance_ms).hash(state);
     }
 }
@@ -86,7 +86,7 @@ impl LeaseTimers {
     #[doc(hidden)]
     pub fn set_allowance(&mut self, ms: u32) {
         self.allowance_ms = ms.into();
-        self.answer_unless_excused();
+        self.answer_report_unless_lag_tolerated();
     }
 
     /// Returns the lease with this ID, as of the last tick.
@@ -104,7 +104,7 @@ impl LeaseTimers {
     pub fn tick(&mut self, elapsed_ms: u64, has_quorum: bool, store: &Mvcc) {
         if has_quorum {
             StorePoint::LongTickCounts.hit_if(elapsed_ms > TICK_MS_MAX && self.allowance_ms > 0);
-            self.now = self.now.saturating_add(elapsed_ms.min(TICK_MS_MAX + self.allowance_ms));
+            self.lease_clock_ms = self.lease_clock_ms.saturating_add(elapsed_ms.min(TICK_MS_MAX + self.allowance_ms));
         }
         // After a full disk, the node can fall back to an older applied state. Ignore such a state,
         // because its leases would look newly renewed, and their timers would restart.
@@ -115,8 +115,10 @@ impl LeaseTimers {
         self.last_serial = store.head.last_serial;
         for change in before.diff(&store.leases) {
             match change {
-                DiffItem::Add(id, lease) | DiffItem::Update { new: (id, lease), .. } => self.start(*id, lease.ttl_ms()),
-                DiffItem::Remove(id, _) => self.stop(*id),
+                DiffItem::Add(id, lease) | DiffItem::Update { new: (id, lease), .. } => {
+                    self.start_timer(*id, lease.ttl_ms())
+                }
+                DiffItem::Remove(id, _) => self.stop_timer(*id),
             }
         }
     }
@@ -131,11 +133,11 @@ impl LeaseTimers {
         if contact == Contact::Leader && !has_applied && !self.deadlines.is_empty() {
             self.unconfirmed_ms = silence_ms;
         } else {
-            let before = self.now;
+            let before = self.lease_clock_ms;
             let has_quorum = contact != Contact::NoLeader && silence_ms <= QUORUM_SILENCE_MS_MAX + self.allowance_ms;
             StorePoint::LongSilenceCounts.hit_if(has_quorum && silence_ms > QUORUM_SILENCE_MS_MAX);
             self.tick(silence_ms, has_quorum, &state.machine);
-            self.exchange_ages(silence_ms - (self.now - before), contact, &state.machine);
+            self.exchange_ages(silence_ms - (self.lease_clock_ms - before), contact, &state.machine);
         }
     }
 
@@ -145,17 +147,17 @@ impl LeaseTimers {
     /// all leases.
     #[doc(hidden)]
     pub fn needs_barrier(&self) -> bool {
-        self.unconfirmed_ms > 0 || self.exchange.is_enabled && self.exchange.slack_ms == 0
+        self.unconfirmed_ms > 0 || self.exchange.is_enabled && self.exchange.ms_until_report == 0
     }
 
-    pub(super) fn start(&mut self, id: LeaseId, remaining_ms: u64) {
-        self.stop(id);
-        let deadline = self.now.saturating_add(remaining_ms);
+    pub(super) fn start_timer(&mut self, id: LeaseId, remaining_ms: u64) {
+        self.stop_timer(id);
+        let deadline = self.lease_clock_ms.saturating_add(remaining_ms);
         self.deadlines.insert(id, deadline);
         self.by_deadline.insert((deadline, id));
     }
 
-    fn stop(&mut self, id: LeaseId) {
+    fn stop_timer(&mut self, id: LeaseId) {
         if let Some(deadline) = self.deadlines.remove(&id) {
             self.by_deadline.remove(&(deadline, id));
         }
@@ -167,7 +169,8 @@ impl LeaseTimers {
         StorePoint::ExpiryDelayed.hit_if(self.allowance_ms > 0 && !self.deadlines.is_empty());
         // A renewal that was sent in time may still be on its way to the leader.
         let delay = self.allowance_ms / 2 + if leads { 0 } else { FOLLOWER_DELAY_MS };
-        let due = self.by_deadline.iter().take_while(|(deadline, _)| deadline.saturating_add(delay) <= self.now);
+        let due =
+            self.by_deadline.iter().take_while(|(deadline, _)| deadline.saturating_add(delay) <= self.lease_clock_ms);
         let expiry = |(_, id): &(u64, LeaseId)| Some(Expiry { lease: *id, serial: self.leases.get(id)?.serial });
         due.take(LEASE_BATCH_MAX).filter_map(expiry).collect()
     }
@@ -176,7 +179,7 @@ impl LeaseTimers {
     /// have not seen its last renewal yet, returns the whole TTL.
     pub fn remaining_ms(&self, id: LeaseId, lease: Lease) -> u64 {
         match self.deadlines.get(&id) {
-            Some(deadline) if self.leases.get(&id) == Some(&lease) => deadline.saturating_sub(self.now),
+            Some(deadline) if self.leases.get(&id) == Some(&lease) => deadline.saturating_sub(self.lease_clock_ms),
             _ => lease.ttl_ms(),
         }
     }

@@ -109,7 +109,7 @@ pub use retention::{RETAIN_BY_AGE, Retention};
 #[doc(hidden)]
 pub use role_change::{RoleChange, RoleError};
 #[doc(hidden)]
-pub use roles::{Access, Grant, Holder, ROOT, Role, Roles};
+pub use roles::{Access, Grant, ROOT, Role, RoleHolder, Roles};
 #[doc(hidden)]
 pub use seed::{EtcdDirectory, EtcdWal};
 pub use txn::{Compare, Delete, Operation, OperationResponse, Put, Relation, Target, Txn, TxnResponse};
@@ -121,7 +121,7 @@ pub use write::{Versions, WithLease, Write};
 use draft::Draft;
 use imbl::OrdMap;
 use keyspace::Keyspace;
-use lease_owners::Origin;
+use lease_owners::LeaseOrigin;
 use paxos_consensus::kv::Kv;
 use paxos_consensus::machine::StateMachine;
 use serde::{Deserialize, Serialize};
@@ -168,7 +168,7 @@ pub struct Mvcc {
     users: Arc<Users>,
     /// `users` serialized as JSON. It is cached because the node calls [`Mvcc::permissions`] after
     /// every step.
-    users_record: Arc<str>,
+    serialized_users: Arc<str>,
 }
 
 /// The store's feature level, serial number counter and restore flag.
@@ -188,11 +188,11 @@ struct Head {
 /// indexes are not hashed, because they can be derived from the fields that are.
 impl Hash for Mvcc {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        let Keyspace { counters, spared, base, history, deleted, .. } = &self.keyspace;
+        let Keyspace { counters, exempt_write, base, history, deleted, .. } = &self.keyspace;
         let requests = &self.remembered.requests;
         (history.len(), deleted.len(), self.leases.len(), requests.len()).hash(state);
         (self.head, counters, base, history, deleted, &self.leases, requests, &self.users).hash(state);
-        (self.owners.leases.len(), &self.owners.leases, &self.age_report, &self.quotas, spared).hash(state);
+        (self.owners.leases.len(), &self.owners.leases, &self.age_report, &self.quotas, exempt_write).hash(state);
         (&self.labels, &self.alarms).hash(state);
     }
 }
@@ -296,7 +296,7 @@ impl Mvcc {
     /// Like [`Mvcc::records`], but also returns the deleted keys whose last version
     /// ([`Record::ver`]) is remembered. A backup consists of these records.
     pub fn records_with_deleted<'a>(&'a self, keys: &'a KeyRange) -> impl Iterator<Item = Record> + 'a {
-        self.keyspace.with_deleted(keys)
+        self.keyspace.records_with_tombstones(keys)
     }
 
     /// Returns the user table. It is empty below feature level 2.
@@ -308,12 +308,13 @@ impl Mvcc {
     /// serialized as JSON. Pass both to [`Users::parse`]. The call is cheap, and works at any
     /// feature level.
     pub fn permissions(&self) -> (u64, Arc<str>) {
-        let record = self.released().map_or_else(|| self.users_record.clone(), |base| base.get(&Arc::default()).val);
+        let record =
+            self.released().map_or_else(|| self.serialized_users.clone(), |base| base.get(&Arc::default()).val);
         (self.permissions_version(), record)
     }
 
     fn set_users(&mut self, users: Users) {
-        self.users_record = users.record();
+        self.serialized_users = users.to_json();
         self.users = Arc::new(users);
     }
 
@@ -328,13 +329,13 @@ impl Mvcc {
     fn commit(&mut self, records: Vec<Record>) {
         let count = records.len();
         let implicit_leases_touched =
-            records.iter().flat_map(|record| self.implicit_leases(&record.key, record.lease)).collect();
+            records.iter().flat_map(|record| self.implicit_leases_touched_by(&record.key, record.lease)).collect();
         let history_bytes_before = self.history_bytes();
         self.keyspace.commit(records);
         if self.head.level >= LEVEL_3 {
             self.keyspace.exempt_large_write(self.history_bytes() - history_bytes_before);
         }
-        self.update_abandoned(implicit_leases_touched);
+        self.update_abandoned_leases(implicit_leases_touched);
         self.keyspace.sweep(2 * count);
     }
 
@@ -349,23 +350,23 @@ impl Mvcc {
         self.authorize_all(caller, &reply.required)
     }
 
-    fn returned(&self, result: Result<Response, Error>) -> Returned {
+    fn make_reply(&self, result: Result<Response, Error>) -> Returned {
         Returned { revision: self.revision(), result, repeated: false, attempt: 0, required: Vec::new() }
     }
 
     /// Answers a read from this state, after checking the permissions of `caller`.
     pub fn read(&self, caller: &Caller, read: &Read) -> Returned {
-        self.answer(caller, read, Draft::for_read(self))
+        self.answer_with_draft(caller, read, Draft::for_read(self))
     }
 
-    fn answer(&self, caller: &Caller, read: &Read, mut draft: Draft<'_>) -> Returned {
+    fn answer_with_draft(&self, caller: &Caller, read: &Read, mut draft: Draft<'_>) -> Returned {
         let required = if self.users.are_enforced() { self.required_for_read(caller, read) } else { Vec::new() };
         let allowed = self.check_level().and_then(|()| self.authorize_all(caller, &required));
         let allowed = allowed.and_then(|()| self.check_restored());
         let reads_keys = matches!(read, Read::Get(_) | Read::Range(_) | Read::Txn(_));
         let allowed = allowed.and_then(|()| if reads_keys { self.check_alarm(AlarmKind::Corrupt) } else { Ok(()) });
-        let valid = allowed.and_then(|()| read.validate_within(self.ceiling()));
-        self.returned(valid.and_then(|()| match read {
+        let valid = allowed.and_then(|()| read.validate_within(self.request_ceiling()));
+        self.make_reply(valid.and_then(|()| match read {
             Read::Get(key) => Ok(Response::Record(self.get(key))),
             Read::Range(range) => draft.range(range).map(Response::Range),
             Read::Txn(txn) if txn.is_read_only() => draft.txn(txn).map(Response::Txn),
@@ -389,44 +390,44 @@ impl Mvcc {
         let allowed = self.check_level().and_then(|()| self.check_seed_caller(caller, request));
         let allowed = allowed.and_then(|()| self.authorize_all(caller, &required));
         let allowed = allowed.and_then(|()| self.check_restored_for(request));
-        let valid = allowed.and_then(|()| request.validate_within(self.ceiling()));
+        let valid = allowed.and_then(|()| request.validate_within(self.request_ceiling()));
         let earlier_attempt = valid.and_then(|()| match idempotency_key {
             Some(key) => self.find_earlier_attempt(caller, key, request),
             None => Ok(None),
         });
         let returned = match earlier_attempt {
-            Ok(Some((revision, response))) => Returned { revision, repeated: true, ..self.returned(Ok(response)) },
+            Ok(Some((revision, response))) => Returned { revision, repeated: true, ..self.make_reply(Ok(response)) },
             Ok(None) => {
                 // Look up the user who owns the idempotency key before executing the request,
                 // because the request may remove that user or the user's token.
-                let owned = idempotency_key.map(|key| (self.owner(caller), key));
-                let result = self.perform(caller, request);
+                let owned = idempotency_key.map(|key| (self.idempotency_owner(caller), key));
+                let result = self.execute_request(caller, request);
                 if let (Some((owner, key)), Ok(response)) = (owned, &result) {
-                    self.remember(owner, key, response);
+                    self.remember_response(owner, key, response);
                 }
-                self.returned(result)
+                self.make_reply(result)
             }
-            Err(error) => self.returned(Err(error)),
+            Err(error) => self.make_reply(Err(error)),
         };
         Returned { attempt: *attempt, required: if *attempt == 0 { Vec::new() } else { required }, ..returned }
     }
 
     /// Applies a request that has been validated and authorized.
-    fn perform(&mut self, caller: &Caller, request: &Request) -> Result<Response, Error> {
+    fn execute_request(&mut self, caller: &Caller, request: &Request) -> Result<Response, Error> {
         self.check_alarms_for(request)?;
-        let borrowed = self.check_owners(caller, request)?;
+        let borrowed = self.check_lease_ownership(caller, request)?;
         let result = match request {
             Request::Write(write) => self.write(caller, write),
             Request::Txn(txn) => {
                 let mut draft = Draft::for_write(self);
-                let response = draft.txn(txn).map(|response| draft.reply(response))?;
+                let response = draft.txn(txn).map(|response| draft.build_bounded_response(response))?;
                 self.commit(draft.records);
                 Ok(response)
             }
             Request::Compact(revision) => self.compact(*revision).map(|()| Response::Done),
             Request::Grant { id, ttl } => {
                 let (id, ttl) = self.grant(*id, *ttl)?;
-                self.set_owner(id, caller, Origin::Explicit);
+                self.set_lease_owner(id, caller, LeaseOrigin::Explicit);
                 Ok(Response::Granted { id, ttl })
             }
             Request::Renew(ids) => Ok(Response::Renewed(ids.iter().map(|id| self.renew(*id)).collect())),
@@ -435,7 +436,7 @@ impl Mvcc {
                 self.check_administrator(caller)?;
                 self.set_users(self.users.with_change(|users| users.apply_change(change, *takes_certificates))?);
                 let UserChange::Set { name, .. } = change else { return Ok(Response::Done) };
-                Ok(self.users.named(name).map_or(Response::Done, |user| Response::User(user.account.clone())))
+                Ok(self.users.user_named(name).map_or(Response::Done, |user| Response::User(user.account.clone())))
             }
             Request::SetHistory(bytes) => {
                 self.keyspace.counters.history_bytes_max = *bytes;
@@ -468,7 +469,7 @@ impl Mvcc {
                 self.restore(part)
             }
         };
-        self.mark_lent(borrowed);
+        self.mark_leases_lent(borrowed);
         result
     }
 
@@ -498,7 +499,7 @@ impl Mvcc {
         Ok(())
     }
 
-    fn maintain(&mut self, maintenance: &Maintenance) -> Result<Response, Error> {
+    fn apply_maintenance(&mut self, maintenance: &Maintenance) -> Result<Response, Error> {
         self.check_level()?;
         match maintenance {
             Maintenance::Expire(expiries) => self.expire(expiries),
@@ -507,7 +508,7 @@ impl Mvcc {
                 self.keyspace.compact(self.revision().min(*revision).saturating_add(1));
                 self.keyspace.sweep(RECORDS_PER_SWEEP);
             }
-            Maintenance::Forget(serial) => self.remembered.forget(*serial),
+            Maintenance::Forget(serial) => self.remembered.forget_up_to(*serial),
             Maintenance::FirstToken(token) if self.users.has_applied_token(token) => {}
             Maintenance::FirstToken(token) => {
                 self.set_users(self.users.with_change(|users| users.add_first_token(token))?)
@@ -515,7 +516,7 @@ impl Mvcc {
             Maintenance::Ages(_) | Maintenance::Declare(..) | Maintenance::Label(_) if self.head.level < LEVEL_3 => {
                 return Err(Error::LevelTooLow);
             }
-            Maintenance::Declare(node, declaration) => self.declare(*node, *declaration),
+            Maintenance::Declare(node, declaration) => self.record_declaration(*node, *declaration),
             Maintenance::Label(labels) => self.set_labels(labels),
             Maintenance::Ages(ages) => self.store_age_report(ages),
         }
@@ -535,11 +536,11 @@ impl StateMachine for Mvcc {
         match command {
             Command::Call(call) => Reply::Returned(Arc::new(self.apply_call(call))),
             Command::Maintain(maintenance) => {
-                let result = self.maintain(maintenance);
-                Reply::Returned(Arc::new(self.returned(result)))
+                let result = self.apply_maintenance(maintenance);
+                Reply::Returned(Arc::new(self.make_reply(result)))
             }
             Command::Collect { keep } if self.released().is_none() => {
-                self.keyspace.collect(*keep);
+                self.keyspace.collect_tombstones(*keep);
                 Reply::Collected(self.floor())
             }
             _ => match self.released().and_then(|_| command.released()) {
@@ -644,7 +645,8 @@ impl StateMachine for Mvcc {
             // already be in use. Clear the flag, or level 3 would lock those clients out.
             self.head.level = LEVEL_3;
             self.head.is_restoring = false;
-            Arc::make_mut(&mut self.quotas).is_upgraded = self.revision() > 1 || self.keyspace.key_count() > 0;
+            Arc::make_mut(&mut self.quotas).is_upgraded =
+                self.revision() > 1 || self.keyspace.key_count_upper_bound() > 0;
             if self.history_bytes_max() == limits::HISTORY_BYTES {
                 self.keyspace.counters.history_bytes_max = RETAIN_BY_AGE;
             }

@@ -22,9 +22,9 @@ pub struct Listing {
     /// The number of records that remain to be read.
     left: usize,
     /// The records, if they are in memory. The last `left` of them remain to be read.
-    listed: Option<Arc<Vec<Record>>>,
+    loaded_records: Option<Arc<Vec<Record>>>,
     /// The scan that will produce the records, if they have not been loaded into memory.
-    stored: Option<Box<PendingScan>>,
+    pending_scan: Option<Box<PendingScan>>,
 }
 
 /// An unfinished scan of a clone of the keyspace.
@@ -38,7 +38,11 @@ struct PendingScan {
 
 impl From<Vec<Record>> for Listing {
     fn from(records: Vec<Record>) -> Listing {
-        Listing { left: records.len(), listed: (!records.is_empty()).then(|| Arc::new(records)), stored: None }
+        Listing {
+            left: records.len(),
+            loaded_records: (!records.is_empty()).then(|| Arc::new(records)),
+            pending_scan: None,
+        }
     }
 }
 
@@ -50,16 +54,19 @@ impl Listing {
 
     /// Returns the memory that [`Listing::sort`] will need, in bytes.
     pub fn sort_bytes(&self) -> usize {
-        let is_unsorted = self.stored.as_ref().is_some_and(|stored| !stored.range.is_in_key_order());
+        let is_unsorted = self.pending_scan.as_ref().is_some_and(|pending_scan| !pending_scan.range.is_in_key_order());
         if is_unsorted { 2 * self.left * size_of::<Record>() } else { 0 }
     }
 
     /// Loads and sorts all records, if the range asks for an order other than ascending keys.
     /// [`Listing::next_page`] does this itself if it has not been done.
     pub fn sort(&mut self) {
-        if let Some(stored) = self.stored.take_if(|stored| !stored.range.is_in_key_order()) {
-            let found = stored.keyspace.scan_until(&stored.range.keys, stored.until, || ()).filter(Record::exists);
-            *self = stored.range.select(0, found.map(Ok), None).unwrap_or_default().records.into();
+        if let Some(pending_scan) = self.pending_scan.take_if(|pending_scan| !pending_scan.range.is_in_key_order()) {
+            let found = pending_scan
+                .keyspace
+                .scan_until(&pending_scan.range.keys, pending_scan.until, || ())
+                .filter(Record::exists);
+            *self = pending_scan.range.build_response(0, found.map(Ok), None).unwrap_or_default().records.into();
         }
     }
 
@@ -71,9 +78,9 @@ impl Listing {
         if self.left == 0 {
             return None;
         }
-        let (page, is_last) = match (&self.listed, &mut self.stored) {
+        let (page, is_last) = match (&self.loaded_records, &mut self.pending_scan) {
             (Some(all), _) => (all[all.len() - self.left..].iter().take(visits).cloned().collect(), false),
-            (None, stored) => stored.as_mut()?.next_page(visits, self.left)?,
+            (None, pending_scan) => pending_scan.as_mut()?.next_page(visits, self.left)?,
         };
         self.left = if is_last { 0 } else { self.left - page.len() };
         Some(page)
@@ -106,13 +113,13 @@ impl PendingScan {
 
 impl TxnResponse {
     /// Drops all records from the response. [`Mvcc::expand`] can find them again.
-    pub(super) fn abridge(&mut self) {
+    pub(super) fn drop_records(&mut self) {
         for response in &mut self.responses {
             match response {
                 OperationResponse::Range(RangeResponse { records, .. })
                 | OperationResponse::Delete { previous: records, .. } => *records = Vec::new(),
                 OperationResponse::Put { previous, .. } => *previous = None,
-                OperationResponse::Txn(nested) => nested.abridge(),
+                OperationResponse::Txn(nested) => nested.drop_records(),
             }
         }
     }
@@ -120,14 +127,14 @@ impl TxnResponse {
 
 /// Walks the operations of an executed transaction, and creates a [`Listing`] for each list of
 /// records that its response omits.
-struct Expansion<'a> {
+struct ListingBuilder<'a> {
     store: &'a Mvcc,
     /// The number of records that the operations so far have written.
     writes: u32,
     listings: Vec<Listing>,
 }
 
-impl Expansion<'_> {
+impl ListingBuilder<'_> {
     /// Returns the position of the last record in the history that the current operation could see.
     /// `revision` is the revision in the operation's response. `has_written` is true for a put or a
     /// deletion, whose `revision` is that of its own write.
@@ -139,8 +146,9 @@ impl Expansion<'_> {
     }
 
     fn add_listing(&mut self, range: Range, until: Position, left: usize) {
-        let stored = (left > 0).then(|| Box::new(PendingScan { keyspace: self.store.keyspace.clone(), range, until }));
-        self.listings.push(Listing { left, listed: None, stored });
+        let pending_scan =
+            (left > 0).then(|| Box::new(PendingScan { keyspace: self.store.keyspace.clone(), range, until }));
+        self.listings.push(Listing { left, loaded_records: None, pending_scan });
     }
 
     fn range(&mut self, range: &Range, response: &mut RangeResponse) -> Result<(), Error> {
@@ -203,8 +211,8 @@ impl Expansion<'_> {
 }
 
 impl Mvcc {
-    fn expansion(&self) -> Expansion<'_> {
-        Expansion { store: self, writes: 0, listings: Vec::new() }
+    fn listing_builder(&self) -> ListingBuilder<'_> {
+        ListingBuilder { store: self, writes: 0, listings: Vec::new() }
     }
 
     /// Counts the current keys in `keys`, without checking permissions.
@@ -217,7 +225,7 @@ impl Mvcc {
     /// and older records of keys.
     #[doc(hidden)]
     pub fn read_bounded(&self, caller: &Caller, read: &Read, visits: usize) -> Option<Returned> {
-        Some(self.answer(caller, read, Draft::for_bounded_read(self, visits)))
+        Some(self.answer_with_draft(caller, read, Draft::for_bounded_read(self, visits)))
             .filter(|returned| returned.result != Err(Error::TooManyKeys))
     }
 
@@ -226,14 +234,14 @@ impl Mvcc {
     /// any size.
     #[doc(hidden)]
     pub fn read_lazily(&self, caller: &Caller, read: &Read) -> (Returned, Vec<Listing>) {
-        let mut returned = self.answer(caller, read, Draft::for_outline(self));
-        let mut expansion = self.expansion();
+        let mut returned = self.answer_with_draft(caller, read, Draft::for_lazy_read(self));
+        let mut listing_builder = self.listing_builder();
         let expanded = match (read, &mut returned.result) {
-            (Read::Range(range), Ok(Response::Range(response))) => expansion.range(range, response),
-            (Read::Txn(txn), Ok(Response::Txn(response))) => expansion.txn(txn, response),
+            (Read::Range(range), Ok(Response::Range(response))) => listing_builder.range(range, response),
+            (Read::Txn(txn), Ok(Response::Txn(response))) => listing_builder.txn(txn, response),
             _ => Ok(()),
         };
-        (Returned { result: expanded.and(returned.result), ..returned }, expansion.listings)
+        (Returned { result: expanded.and(returned.result), ..returned }, listing_builder.listings)
     }
 
     /// Finds the records that the `response` to `txn` omits because they were too large: see
@@ -251,11 +259,11 @@ impl Mvcc {
         // Skip the permission checks on leases. A lease may have expired since the transaction, and
         // the records do not depend on it.
         required.retain(|required| !matches!(required, Required::Lease(_)));
-        required.extend(txn.required_for_previous());
+        required.extend(txn.permissions_for_previous_records());
         self.authorize_all(caller, &required)?;
         self.check_revision(revision)?;
-        let mut expansion = self.expansion();
-        expansion.txn(txn, response)?;
-        Ok(expansion.listings)
+        let mut listing_builder = self.listing_builder();
+        listing_builder.txn(txn, response)?;
+        Ok(listing_builder.listings)
     }
 }

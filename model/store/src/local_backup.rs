@@ -17,7 +17,7 @@ pub const ELECTION_WAIT: Duration = Duration::from_secs(30);
 
 /// The conditions at a node that determine whether it serves a local backup.
 #[derive(Clone, Copy, Debug)]
-pub struct Facts {
+pub struct LocalBackupConditions {
     /// Whether the node was removed from the cluster, or is fenced (barred from voting and
     /// serving). Such a node never learns that a user was removed.
     pub is_excluded: bool,
@@ -32,25 +32,25 @@ pub struct Facts {
 
 /// The decision on a request for a local backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum LocalBackupDecision {
     /// Serve the backup, provided that the caller may read all keys in the node's state.
-    Give,
+    Serve,
     /// Keep the request waiting. It fails if its deadline passes first.
     Wait,
     /// Refuse the request, whoever the caller is.
     Refuse,
 }
 
-impl Facts {
+impl LocalBackupConditions {
     /// Decides what to do with a request under these conditions.
-    pub fn verdict(self) -> Verdict {
+    pub fn decide(self) -> LocalBackupDecision {
         let wait = if self.reaches_quorum { ELECTION_WAIT } else { LEADER_WAIT };
         if self.is_excluded {
-            Verdict::Refuse
+            LocalBackupDecision::Refuse
         } else if self.has_caught_up || self.leaderless >= wait {
-            Verdict::Give
+            LocalBackupDecision::Serve
         } else {
-            Verdict::Wait
+            LocalBackupDecision::Wait
         }
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! Each contender puts the key `NAME/LEASE`. The key that was created first holds the lock, and its
 //! `create_revision` is the fencing token. A contender runs
-//! [`enter`], and then repeats [`look`] until [`turn`] says that
-//! it has won. To give up, it runs [`withdraw`].
+//! [`join_queue_txn`], and then repeats [`read_predecessor_txn`] until [`status_from_response`] says that
+//! it has won. To give up, it runs [`withdraw_txn`].
 //!
 //! A client may retry with the same lease while an earlier call is still running or has already
 //! won. All these calls share one key.
@@ -14,9 +14,9 @@ use super::{
 };
 
 /// Whether a client that contends for a lock has acquired it, according to the response to the
-/// transaction from [`look`].
+/// transaction from [`read_predecessor_txn`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Turn {
+pub enum LockStatus {
     /// The contender holds the lock.
     Won,
     /// The contender's key was deleted.
@@ -27,13 +27,18 @@ pub enum Turn {
 }
 
 /// Returns the range that contains the keys of all contenders for the lock `name`.
-pub fn contenders(name: &[u8]) -> KeyRange {
+pub fn contender_keys(name: &[u8]) -> KeyRange {
     KeyRange::prefix(&[name, b"/"].concat())
 }
 
 /// Builds a read of the key that holds the lock.
-pub fn holder(name: &[u8]) -> Range {
-    Range { limit: 1, sort_order: SortOrder::Ascend, sort_target: SortTarget::Create, ..Range::of(contenders(name)) }
+pub fn holder_range(name: &[u8]) -> Range {
+    Range {
+        limit: 1,
+        sort_order: SortOrder::Ascend,
+        sort_target: SortTarget::Create,
+        ..Range::of(contender_keys(name))
+    }
 }
 
 /// Builds a transaction that runs `operation` only if a field of `key` equals `target`.
@@ -51,16 +56,16 @@ fn delete(key: &Bytes) -> Operation {
 }
 
 /// Builds a transaction that joins the queue for the lock `name`: it puts the key `NAME/LEASE` and
-/// reads it back. Get the record from the response with [`found`]. If the key
+/// reads it back. Get the record from the response with [`last_read_record`]. If the key
 /// already exists, it keeps its place in the queue.
-pub fn enter(name: &[u8], lease: LeaseId, value: Bytes) -> Txn {
+pub fn join_queue_txn(name: &[u8], lease: LeaseId, value: Bytes) -> Txn {
     let sign = if lease.is_negative() { "-" } else { "" };
     let key = Bytes::from([name, format!("/{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat());
     Txn::of(vec![put(&key, lease, value), Operation::Range(Range::of(KeyRange::one(key)).into())])
 }
 
 /// Returns the first record that the last operation of a transaction has read.
-pub fn found(mut response: TxnResponse) -> Option<Record> {
+pub fn last_read_record(mut response: TxnResponse) -> Option<Record> {
     match response.responses.pop()? {
         OperationResponse::Range(range) => range.records.into_iter().next(),
         _ => None,
@@ -70,29 +75,30 @@ pub fn found(mut response: TxnResponse) -> Option<Record> {
 /// Builds a transaction that reads the key directly ahead of `own`, this contender's key, in the
 /// queue for the lock `name`. Each contender waits only for its predecessor, so releasing the lock
 /// wakes only one contender.
-pub fn look(name: &[u8], own: &Record) -> Txn {
+pub fn read_predecessor_txn(name: &[u8], own: &Record) -> Txn {
     let predecessor =
-        Range { max_create_revision: own.create_revision - 1, sort_order: SortOrder::Descend, ..holder(name) };
+        Range { max_create_revision: own.create_revision - 1, sort_order: SortOrder::Descend, ..holder_range(name) };
     txn_if_equal(&own.key, Target::Create(own.create_revision), Operation::Range(predecessor.into()))
 }
 
 /// Returns whether the contender with the key `own` holds the lock, given the `response` to the
-/// transaction from [`look`].
-pub fn turn(own: &Record, response: TxnResponse) -> Turn {
+/// transaction from [`read_predecessor_txn`].
+pub fn status_from_response(own: &Record, response: TxnResponse) -> LockStatus {
     if !response.succeeded {
-        return Turn::Lost;
+        return LockStatus::Lost;
     }
-    found(response).map_or(Turn::Won, |predecessor| Turn::Wait([predecessor.key, own.key.clone()]))
+    last_read_record(response)
+        .map_or(LockStatus::Won, |predecessor| LockStatus::Wait([predecessor.key, own.key.clone()]))
 }
 
 /// Builds a transaction that deletes `own`, the key of a lock call that gives up. Calls with the
 /// same lease share one key, and none of them may hold the lock without that key. The key is
 /// therefore kept if a later call has put it again, or if an earlier call may have acquired the
 /// lock with it.
-pub fn withdraw(name: &[u8], own: &Record) -> Txn {
+pub fn withdraw_txn(name: &[u8], own: &Record) -> Txn {
     let operation = if own.version > 1 {
         let target = Target::Create(own.create_revision - 1);
-        let is_first = Compare { keys: contenders(name), relation: Relation::Greater, target };
+        let is_first = Compare { keys: contender_keys(name), relation: Relation::Greater, target };
         let unless_first = Txn { compares: vec![is_first], success: Vec::new(), failure: vec![delete(&own.key)] };
         Operation::Txn(unless_first.into())
     } else {

@@ -29,8 +29,8 @@ pub struct LoginAges(VecDeque<TimedBarrier>);
 
 impl LoginAges {
     /// Appends `barrier`. Of the barriers that are older than `lifetime`, keeps only the newest.
-    pub fn note(&mut self, barrier: TimedBarrier, lifetime: LoginLifetime) {
-        let expired = self.0.partition_point(|old| !lifetime.admits(barrier.passed - old.passed, None));
+    pub fn record_barrier(&mut self, barrier: TimedBarrier, lifetime: LoginLifetime) {
+        let expired = self.0.partition_point(|old| !lifetime.is_token_valid(barrier.passed - old.passed, None));
         StorePoint::OldBarriersDropped.hit_if(expired > 1);
         self.0.drain(..expired.saturating_sub(1));
         self.0.push_back(barrier);

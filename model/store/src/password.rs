@@ -36,7 +36,7 @@ impl PasswordHash {
         &self.bytes
     }
 
-    pub(super) fn fill(&mut self, bytes: Bytes) {
+    pub(super) fn set_hash_bytes(&mut self, bytes: Bytes) {
         self.bytes = bytes;
     }
 
@@ -116,7 +116,7 @@ impl LoginLifetime {
     /// Whether a login token that was issued `age` milliseconds ago is still valid. `unused` is the
     /// number of milliseconds since this node last accepted the token, or `None` if the node has no
     /// record of a use.
-    pub fn admits(self, age: u64, unused: Option<u64>) -> bool {
+    pub fn is_token_valid(self, age: u64, unused: Option<u64>) -> bool {
         match self {
             LoginLifetime::Unused(limit) => unused.unwrap_or(age) < limit,
             LoginLifetime::Fixed(most) => age < most,

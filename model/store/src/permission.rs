@@ -4,7 +4,7 @@ use super::error::Error;
 use super::record::{KeyRange, LeaseId, prefix_end};
 use super::request::{Read, Request};
 use super::restore::Restore;
-use super::roles::{Access, ROOT, Span};
+use super::roles::{Access, KeyInterval, ROOT};
 use super::users::Users;
 use super::{Bytes, Mvcc};
 use serde::{Deserialize, Serialize};
@@ -38,7 +38,7 @@ pub enum Caller {
     /// directory: see [`Mvcc::is_seeded`]. Needs feature level 3.
     #[doc(hidden)]
     #[serde(rename = "Founder")]
-    Founder,
+    InitialMember,
 }
 
 /// What a user may do. It is written as `read:PREFIX`, `write:PREFIX`, `health` or `admin`.
@@ -130,7 +130,7 @@ impl Users {
             (_, Some(user)) => Ok((&user.name, &user.permissions)),
             (Caller::Node, None) => Ok(("a node", &[Permission::Health])),
             (Caller::Anonymous, None) => Err(Error::NoCredentials),
-            (Caller::Token(_) | Caller::Certificate(_) | Caller::Login(..) | Caller::Founder, None) => {
+            (Caller::Token(_) | Caller::Certificate(_) | Caller::Login(..) | Caller::InitialMember, None) => {
                 Err(Error::UnknownCaller)
             }
         }
@@ -158,7 +158,7 @@ impl Users {
     }
 
     /// Whether `caller` is a user of etcd's API who has no permissions apart from its roles.
-    fn lacks_permissions(&self, caller: &Caller) -> bool {
+    fn has_only_roles(&self, caller: &Caller) -> bool {
         self.holder_of(caller).and(self.user_of(caller)).is_some_and(|user| user.permissions.is_empty())
     }
 
@@ -167,7 +167,7 @@ impl Users {
     /// even if its roles allow it to read all keys.
     #[doc(hidden)]
     pub fn authorize_hash(&self, caller: &Caller) -> Result<(), Error> {
-        self.authorize(caller, if self.lacks_permissions(caller) { &Required::Admin } else { &Required::User })
+        self.authorize(caller, if self.has_only_roles(caller) { &Required::Admin } else { &Required::User })
     }
 
     /// Fails if permissions are enforced and `caller` lacks the `required` one.
@@ -189,9 +189,9 @@ impl Mvcc {
             self.users.require_permission(caller, &Required::WriteAny)?;
         }
         let (name, permissions) = self.users.identify(caller)?;
-        let keys = self.keyspace.leased(id);
+        let keys = self.keyspace.leased_keys(id);
         let spans = match self.users.holder_of(caller) {
-            Some(holder) if holder.has(ROOT) => return Ok(()),
+            Some(holder) if holder.has_role(ROOT) => return Ok(()),
             Some(holder) => self.users.roles.spans(holder, access, &KeyRange::all()),
             None => Vec::new(),
         };
@@ -205,7 +205,7 @@ impl Mvcc {
                     prefix_end(prefix.as_bytes()).and_then(|end| keys.get_next(&Bytes::from(end)))
                 }
                 Some(Permission::Health | Permission::Admin) => None,
-                None => match Span::find(&spans, key) {
+                None => match KeyInterval::find(&spans, key) {
                     Some(span) => span.end.as_ref().and_then(|end| keys.get_next(end)),
                     // The error must not name a key that the caller may not see.
                     None => return Err(Error::Denied(name.into(), required.clone())),
@@ -218,7 +218,7 @@ impl Mvcc {
     /// Returns the permissions that `caller` needs for `read`.
     pub(super) fn required_for_read(&self, caller: &Caller, read: &Read) -> Vec<Required> {
         let mut required = read.required();
-        if *read == Read::Leases && self.users.lacks_permissions(caller) {
+        if *read == Read::Leases && self.users.has_only_roles(caller) {
             required.extend(self.leases.keys().copied().map(Required::ReadLease));
         }
         required
@@ -230,7 +230,7 @@ impl Mvcc {
     /// user with roles, this method therefore adds the missing requirements.
     pub(super) fn required_for_request(&self, caller: &Caller, request: &Request) -> Vec<Required> {
         let mut required = request.required();
-        let Some(user) = self.users.holder_of(caller).and_then(|holder| self.users.named(&holder.name)) else {
+        let Some(user) = self.users.holder_of(caller).and_then(|holder| self.users.user_named(&holder.name)) else {
             return required;
         };
         let read = |key: Bytes| Required::Read(KeyRange::one(key));
@@ -240,7 +240,7 @@ impl Mvcc {
             Request::Restore(Restore::Entries(entries)) if !entries.is_empty() => {
                 required.extend(entries.iter().map(|entry| read(entry.key.clone().into())));
             }
-            Request::Txn(txn) => required.extend(txn.required_for_previous()),
+            Request::Txn(txn) => required.extend(txn.permissions_for_previous_records()),
             Request::Compact(_) | Request::Restore(_) => {
                 required.extend(
                     (!Required::Write(KeyRange::all()).is_granted_by(&user.permissions)).then_some(Required::Admin),

@@ -83,7 +83,7 @@ impl Mvcc {
     /// the nodes are configured to accept. Returns `None` below feature level 3: see
     /// [`super::Request::validate_within`].
     #[doc(hidden)]
-    pub fn ceiling(&self) -> Option<RequestLimits> {
+    pub fn request_ceiling(&self) -> Option<RequestLimits> {
         (self.head.level >= LEVEL_3).then_some(RequestLimits::CEILING)
     }
 
@@ -91,7 +91,7 @@ impl Mvcc {
     /// Returns `None` below feature level 3.
     #[doc(hidden)]
     pub fn request_limits(&self) -> Option<RequestLimits> {
-        self.ceiling().and(Some(self.quotas.requests))
+        self.request_ceiling().and(Some(self.quotas.requests))
     }
 
     /// Returns the size of the largest request that any node accepts, in bytes.
@@ -120,7 +120,7 @@ impl Mvcc {
             .unwrap_or_default()
     }
 
-    pub(super) fn declare(&mut self, node: u64, declaration: Declaration) {
+    pub(super) fn record_declaration(&mut self, node: u64, declaration: Declaration) {
         let declared = &mut Arc::make_mut(&mut self.quotas).declared;
         declared.retain(|(declarer, _)| *declarer != node);
         declared.push((node, declaration));
@@ -137,7 +137,7 @@ impl Mvcc {
     }
 
     /// Returns the memory quota of `node`, or `u64::MAX` if it has declared none.
-    fn memory_of(&self, node: u64) -> u64 {
+    fn memory_quota_of(&self, node: u64) -> u64 {
         self.declaration(node).memory_bytes.unwrap_or(u64::MAX)
     }
 
@@ -146,7 +146,7 @@ impl Mvcc {
     #[doc(hidden)]
     pub fn memory_quota(state: &Executor<Mvcc>) -> Option<u64> {
         let mut quotas =
-            smallvec::SmallVec::<[u64; 9]>::from_iter(voters(state).map(|node| state.machine.memory_of(node)));
+            smallvec::SmallVec::<[u64; 9]>::from_iter(voters(state).map(|node| state.machine.memory_quota_of(node)));
         quotas.sort_unstable();
         StorePoint::QuotaOfQuorum.hit_if(quotas.first() != quotas.last());
         quotas.get(state.settings.as_ref()?.latest().may_fail()).copied().filter(|quota| *quota < u64::MAX)
@@ -155,10 +155,11 @@ impl Mvcc {
     /// Whether the keys and leases have outgrown `node`: they fill its memory quota, and the
     /// cluster's quota is larger, so the data may grow further.
     #[doc(hidden)]
-    pub fn has_outgrown(state: &Executor<Mvcc>, node: u64) -> bool {
-        let node_quota = state.machine.memory_of(node);
+    pub fn data_has_outgrown_node(state: &Executor<Mvcc>, node: u64) -> bool {
+        let node_quota = state.machine.memory_quota_of(node);
         StorePoint::MemberFilled.hit_if(state.machine.footprint().data >= node_quota / 2);
-        state.machine.footprint().fills(node_quota) && Mvcc::memory_quota(state).is_none_or(|quota| node_quota < quota)
+        state.machine.footprint().fills_quota(node_quota)
+            && Mvcc::memory_quota(state).is_none_or(|quota| node_quota < quota)
     }
 
     /// Whether `learner` has enough memory to become a voter. If the cluster has a memory quota,
@@ -167,9 +168,9 @@ impl Mvcc {
     #[doc(hidden)]
     pub fn may_promote(state: &Executor<Mvcc>, learner: u64) -> bool {
         let will_declare = !state.machine.is_upgraded() && Mvcc::memory_quota(state).is_some();
-        let is_unknown = will_declare && state.machine.memory_of(learner) == u64::MAX;
+        let is_unknown = will_declare && state.machine.memory_quota_of(learner) == u64::MAX;
         StorePoint::LearnerUndeclared.hit_if(is_unknown);
-        !is_unknown && !Mvcc::has_outgrown(state, learner)
+        !is_unknown && !Mvcc::data_has_outgrown_node(state, learner)
     }
 
     /// Returns the other voters whose memory quota exceeds `quota`. A `leader` that is out of
@@ -177,7 +178,7 @@ impl Mvcc {
     #[doc(hidden)]
     pub fn voters_with_more_memory(state: &Executor<Mvcc>, leader: u64, quota: u64) -> Vec<u64> {
         StorePoint::LargerVotersSought.hit();
-        voters(state).filter(|node| *node != leader && state.machine.memory_of(*node) > quota).collect()
+        voters(state).filter(|node| *node != leader && state.machine.memory_quota_of(*node) > quota).collect()
     }
 
     /// Returns the value of [`Mvcc::data_bytes`] at which the cluster's memory quota is full, and

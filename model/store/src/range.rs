@@ -103,7 +103,7 @@ impl Range {
             && is_between(record.create_revision, self.min_create_revision, self.max_create_revision)
     }
 
-    fn order(&self, a: &Record, b: &Record) -> Ordering {
+    fn compare_records(&self, a: &Record, b: &Record) -> Ordering {
         let order = match self.sort_target {
             SortTarget::Key => a.key.cmp(&b.key),
             SortTarget::Version => a.version.cmp(&b.version),
@@ -116,27 +116,27 @@ impl Range {
 
     /// Whether the response can be built from the first `limit` + 1 matching keys, without looking
     /// at the rest of the range.
-    fn takes_first_keys(&self) -> bool {
+    fn needs_only_first_keys(&self) -> bool {
         self.is_in_key_order() || self.sort_order == SortOrder::None && !self.has_filter()
     }
 
     /// Whether the scan can stop before the end of the range, provided that the caller counts the
     /// keys for [`RangeResponse::count`] separately.
-    pub(super) fn stops_early(&self) -> bool {
-        self.count_only || self.limit > 0 && self.takes_first_keys()
+    pub(super) fn can_stop_early(&self) -> bool {
+        self.count_only || self.limit > 0 && self.needs_only_first_keys()
     }
 
     /// Builds the response from `found`, the records of the range in key order. If `known_count`
     /// gives the number of keys in the range, consumes only as much of `found` as the response
     /// needs.
-    pub(super) fn select(
+    pub(super) fn build_response(
         &self,
         revision: Revision,
         found: impl Iterator<Item = Result<Record, Error>>,
         known_count: Option<usize>,
     ) -> Result<RangeResponse, Error> {
         let limit = self.records_max();
-        let wanted = if self.takes_first_keys() { limit.saturating_add(1) } else { usize::MAX };
+        let wanted = if self.needs_only_first_keys() { limit.saturating_add(1) } else { usize::MAX };
         let mut records = Vec::new();
         let mut count = 0;
         for record in found {
@@ -148,14 +148,14 @@ impl Range {
                 // Trim the list from time to time, so that finding the first few of a million keys
                 // needs little memory.
                 if records.len() / 2 > limit {
-                    records.sort_by(|a, b| self.order(a, b));
+                    records.sort_by(|a, b| self.compare_records(a, b));
                     records.truncate(limit + 1);
                 }
             } else if !wants_more && known_count.is_some() {
                 break;
             }
         }
-        records.sort_by(|a, b| self.order(a, b));
+        records.sort_by(|a, b| self.compare_records(a, b));
         let more = records.len() > limit;
         records.truncate(limit);
         if self.keys_only {

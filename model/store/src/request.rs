@@ -204,7 +204,7 @@ impl Call {
         let caller = match &self.caller {
             Caller::Token(text) | Caller::Certificate(text) => text.len(),
             Caller::Login(name, _) => name.len() + 10,
-            Caller::Anonymous | Caller::Node | Caller::Founder => 0,
+            Caller::Anonymous | Caller::Node | Caller::InitialMember => 0,
         };
         caller + self.request.size()
     }
@@ -212,7 +212,7 @@ impl Call {
     /// Whether the call uses a variant that a node of feature level 2 cannot decode.
     pub(super) fn needs_level_3(&self) -> bool {
         use Request::{Alarm, LimitRequests, Roles};
-        matches!(self.caller, Caller::Login(..) | Caller::Founder)
+        matches!(self.caller, Caller::Login(..) | Caller::InitialMember)
             || matches!(
                 self.request,
                 LimitRequests(_) | Alarm { .. } | Roles { .. } | Request::Restore(Restore::Roles { .. })

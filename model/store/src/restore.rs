@@ -7,7 +7,7 @@
 //! From feature level 3 on, the store serves no client between the first part and the last. Nobody
 //! can renew a lease during that time, so no lease expires, and the last part restarts all TTLs.
 
-use super::draft::{deletion, put_record};
+use super::draft::{deletion_record, record_after_put};
 use super::error::Error;
 use super::limits::{JUMP_MAX, LEASE_BATCH_MAX, LEASES_MAX, RESTORE_BATCH_MAX, TTL_MAX, USERS_MAX};
 use super::permission::{Permission, Required};
@@ -34,7 +34,7 @@ const REVISION_GAP: Revision = 1 << 30;
 /// earlier time is assumed to be wrong.
 const PLAUSIBLE_CLOCK_US_MIN: i64 = 1 << 50;
 /// January 1, 2025, in microseconds since 1970. A revision that must have at most 14 digits is
-/// derived from the time since this date: see [`RevisionJump::short_clock`].
+/// derived from the time since this date: see [`RevisionJump::ticks_since_2025`].
 const START_OF_2025_US: i64 = 1_735_689_600_000_000;
 /// When a revision of at most 14 digits is derived from the time, it grows by one for this many
 /// microseconds. That is 100,000 revisions a second, more than any cluster creates on long-term
@@ -181,11 +181,11 @@ fn needs_restore(present: &Record, value: Option<&Bytes>, ver: u64) -> Option<bo
 /// comes from. A result above `clock` would break this guarantee, so it is returned only if the
 /// clock is evidently wrong.
 fn first_safe_revision(known: Revision, clock: i64) -> Revision {
-    if clock > known.max(PLAUSIBLE_CLOCK_US_MIN) { clock } else { with_gap(known, clock) }
+    if clock > known.max(PLAUSIBLE_CLOCK_US_MIN) { clock } else { revision_after_gap(known, clock) }
 }
 
 /// Returns the revision [`REVISION_GAP`] above `known`, or `clock` if that is higher.
-fn with_gap(known: Revision, clock: i64) -> Revision {
+fn revision_after_gap(known: Revision, clock: i64) -> Revision {
     known.saturating_add(REVISION_GAP).max(clock)
 }
 
@@ -194,9 +194,9 @@ fn with_gap(known: Revision, clock: i64) -> Revision {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RevisionJump {
     /// Whether to choose a revision of at most 14 digits if possible, for clients that cannot
-    /// handle longer numbers. The revision is then derived from [`Self::short_clock`] instead
+    /// handle longer numbers. The revision is then derived from [`Self::ticks_since_2025`] instead
     /// of from the microseconds since 1970.
-    pub is_short: bool,
+    pub prefers_14_digits: bool,
     /// A revision that the new cluster's first revision must exceed. The operator sets it if
     /// clients may have seen revisions that are far above the revision of the restored data.
     pub floor: Revision,
@@ -213,7 +213,7 @@ impl RevisionJump {
 
     /// Converts `clock`, in microseconds since 1970, to the number of 10-microsecond ticks since
     /// January 1, 2025. Until 2056, the result has at most 14 digits.
-    pub fn short_clock(clock: i64) -> Revision {
+    pub fn ticks_since_2025(clock: i64) -> Revision {
         clock.saturating_sub(START_OF_2025_US) / MICROSECONDS_PER_TICK
     }
 
@@ -223,18 +223,18 @@ impl RevisionJump {
     pub fn begin_fields(self, known: Revision, clock: i64) -> (Revision, i64) {
         StorePoint::JumpFromFloor.hit_if(self.floor > known);
         let known = known.max(self.floor);
-        let short = Self::short_clock(clock);
+        let short = Self::ticks_since_2025(clock);
         // The data's revision may already be above `short`, the revision derived from the time, for
         // example after `--bump-revision`. In that case, add a whole multiple of `REVISION_GAP` to
         // `short`. The target then still grows with the time, so a later restore gets a higher one,
         // unless it needs a smaller multiple.
         let gaps = if short > known { 0 } else { known.saturating_sub(short).min(JUMP_MAX) / REVISION_GAP + 2 };
         let target = short + gaps * REVISION_GAP;
-        StorePoint::ShortJumpAhead.hit_if(self.is_short && gaps > 0);
-        StorePoint::ShortJumpTooHigh.hit_if(self.is_short && target >= Self::FIRST_15_DIGIT_REVISION);
+        StorePoint::ShortJumpAhead.hit_if(self.prefers_14_digits && gaps > 0);
+        StorePoint::ShortJumpTooHigh.hit_if(self.prefers_14_digits && target >= Self::FIRST_15_DIGIT_REVISION);
         // Pass the target as the clock, with revision 0. At every feature level, the store then
         // raises its revision to exactly the target.
-        if self.is_short && target < Self::FIRST_15_DIGIT_REVISION { (0, target) } else { (known, clock) }
+        if self.prefers_14_digits && target < Self::FIRST_15_DIGIT_REVISION { (0, target) } else { (known, clock) }
     }
 }
 
@@ -246,11 +246,15 @@ impl Mvcc {
     pub fn leave_revisions_behind(&mut self, known: Revision, clock: i64) {
         // Feature level 2 must behave as in older releases, which use `clock` only if it is at
         // least `REVISION_GAP` above `known`.
-        let to = if self.head.level >= LEVEL_3 { first_safe_revision(known, clock) } else { with_gap(known, clock) };
-        self.jump(to);
+        let to = if self.head.level >= LEVEL_3 {
+            first_safe_revision(known, clock)
+        } else {
+            revision_after_gap(known, clock)
+        };
+        self.jump_to_revision(to);
     }
 
-    fn jump(&mut self, to: Revision) {
+    fn jump_to_revision(&mut self, to: Revision) {
         if self.check_level().is_ok() {
             let to = to.min(JUMP_MAX);
             self.keyspace.compact(to.max(self.revision() + 1));
@@ -289,7 +293,7 @@ impl Mvcc {
         let Executor { settings, machine, .. } = &mut recovered.snapshot;
         settings.iter_mut().for_each(|settings| Arc::make_mut(settings).begin_again(cluster_id, added));
         let (known, target) = jump.begin_fields(machine.revision(), clock);
-        machine.jump(first_safe_revision(known, target));
+        machine.jump_to_revision(first_safe_revision(known, target));
         // Lease IDs are derived from the serial number counter, and must differ from those of the
         // lost cluster. Normally the counter now equals the current time in microseconds, which
         // ensures that. If it does not (the clock is wrong, or a 14-digit revision was chosen), add
@@ -398,9 +402,10 @@ impl Mvcc {
             // missed changes.
             self.keyspace.compact(self.revision() + 2);
         }
-        let implicit = to_write.iter().flat_map(|record| self.implicit_leases(&record.key, record.lease)).collect();
-        to_write.iter().for_each(|record| self.keyspace.replace(record));
-        self.update_abandoned(implicit);
+        let implicit =
+            to_write.iter().flat_map(|record| self.implicit_leases_touched_by(&record.key, record.lease)).collect();
+        to_write.iter().for_each(|record| self.keyspace.replace_all_records(record));
+        self.update_abandoned_leases(implicit);
         Ok(Response::Restored { written: to_write.len() as u64, present: (records.len() - to_write.len()) as u64 })
     }
 
@@ -414,8 +419,8 @@ impl Mvcc {
             let stored = self.get(&key);
             let present = to_write.get(&key).unwrap_or(&stored);
             let record = match needs_restore(present, Some(&value).filter(|value| !value.is_empty()), *ver) {
-                Some(true) if value.is_empty() => deletion(key.clone(), revision, *ver),
-                Some(true) => put_record(&stored, value, 0, revision, *ver),
+                Some(true) if value.is_empty() => deletion_record(key.clone(), revision, *ver),
+                Some(true) => record_after_put(&stored, value, 0, revision, *ver),
                 Some(false) => continue,
                 None => return Response::Conflict(stored),
             };
@@ -424,7 +429,7 @@ impl Mvcc {
         }
         let (changes, absent): (Vec<_>, Vec<_>) =
             to_write.into_values().partition(|record| record.exists() || self.get(&record.key).exists());
-        absent.iter().for_each(|record| self.keyspace.set_deleted(&record.key, Some(record.ver)));
+        absent.iter().for_each(|record| self.keyspace.set_tombstone(&record.key, Some(record.ver)));
         self.commit(changes);
         Response::Restored { written: count, present: entries.len() as u64 - count }
     }

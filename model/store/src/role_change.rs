@@ -5,7 +5,7 @@ use super::limits::KEY_BYTES_MAX;
 use super::password::PasswordHash;
 use super::permission::{Caller, Required};
 use super::record::KeyRange;
-use super::roles::{Grant, Holder, ROOT, Role, Roles};
+use super::roles::{Grant, ROOT, Role, RoleHolder, Roles};
 use super::users::{Account, Users};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -107,11 +107,11 @@ impl Users {
 
     /// Returns the entry that holds the roles and the password of the user `name`, and creates the
     /// entry if the user has none. Fails if there is no such user.
-    fn holder_mut(&mut self, name: &Arc<str>) -> Result<&mut Holder, Error> {
-        self.named(name).ok_or(Error::NoSuchUser)?;
+    fn holder_mut(&mut self, name: &Arc<str>) -> Result<&mut RoleHolder, Error> {
+        self.user_named(name).ok_or(Error::NoSuchUser)?;
         let holders = &mut Arc::make_mut(&mut self.roles).holders;
         let at = holders.binary_search_by(|holder| holder.name.cmp(name)).unwrap_or_else(|at| {
-            holders.insert(at, Holder { name: name.clone(), ..Holder::default() });
+            holders.insert(at, RoleHolder { name: name.clone(), ..RoleHolder::default() });
             at
         });
         Ok(&mut holders[at])
@@ -128,7 +128,7 @@ impl Users {
     fn add_holder(&mut self, account: Account, has_no_password: bool) -> Result<(), Error> {
         let name = account.name.clone();
         check_name(&name, RoleError::EmptyUser)?;
-        refuse_if(self.named(&name).is_some(), RoleError::UserExists)?;
+        refuse_if(self.user_named(&name).is_some(), RoleError::UserExists)?;
         self.insert(account)?;
         self.holder_mut(&name).map(|holder| holder.has_no_password = has_no_password)
     }
@@ -157,7 +157,7 @@ impl Users {
             RoleChange::TakeRole(user, role) => {
                 refuse_if(is_protected_root(user) && user == role, RoleError::Invalid)?;
                 let holder = self.holder_mut(user)?;
-                refuse_if(!holder.has(role), RoleError::RoleNotGranted)?;
+                refuse_if(!holder.has_role(role), RoleError::RoleNotGranted)?;
                 holder.roles.retain(|own| own != role);
             }
             RoleChange::AddRole(name) => {
@@ -193,8 +193,8 @@ impl Users {
             }
             RoleChange::Enforce(enforced) => {
                 if *enforced && !self.are_enforced() {
-                    refuse_if(self.named(ROOT).is_none(), RoleError::NoRootUser)?;
-                    refuse_if(!self.roles.holder(ROOT).is_some_and(|root| root.has(ROOT)), RoleError::NoRootRole)?;
+                    refuse_if(self.user_named(ROOT).is_none(), RoleError::NoRootUser)?;
+                    refuse_if(!self.roles.holder(ROOT).is_some_and(|root| root.has_role(ROOT)), RoleError::NoRootRole)?;
                 }
                 // Turning enforcement off gives each password a new serial number, which
                 // invalidates all login tokens.
@@ -208,7 +208,7 @@ impl Users {
     }
 
     /// Adds each role of `restored`, unless a role with its name exists. Also adds each of the
-    /// `accounts` for which `restored` has roles and a password (a [`Holder`] entry), unless a
+    /// `accounts` for which `restored` has roles and a password (a [`RoleHolder`] entry), unless a
     /// user with its name exists.
     pub(super) fn restore_roles(&mut self, accounts: &[Account], restored: &Roles) -> Result<(), Error> {
         for Role { name, grants } in &restored.roles {
@@ -220,7 +220,7 @@ impl Users {
             }
         }
         for account in accounts {
-            let Some(holder) = restored.holder(&account.name).filter(|holder| self.named(&holder.name).is_none())
+            let Some(holder) = restored.holder(&account.name).filter(|holder| self.user_named(&holder.name).is_none())
             else {
                 continue;
             };
@@ -238,14 +238,14 @@ impl Users {
         if self.user_of(caller).is_none_or(|user| *user.name != *name) {
             self.authorize(caller, &Required::Admin)?;
         }
-        self.named(name).ok_or(Error::NoSuchUser)?;
+        self.user_named(name).ok_or(Error::NoSuchUser)?;
         Ok(self.roles.holder(name).map_or(&[], |holder| &holder.roles))
     }
 
     /// Returns the permissions of the role `name`. The caller must have that role or be an
     /// administrator.
     pub fn grants_of(&self, caller: &Caller, name: &str) -> Result<&[Grant], Error> {
-        if !self.holder_of(caller).is_some_and(|holder| holder.has(name)) {
+        if !self.holder_of(caller).is_some_and(|holder| holder.has_role(name)) {
             self.authorize(caller, &Required::Admin)?;
         }
         self.roles.role(name).map(|role| &role.grants[..]).ok_or(Error::Roles(RoleError::NoSuchRole))

@@ -1,7 +1,7 @@
 //! etcd's roles, from feature level 3 on, and what they allow.
 //!
 //! There is a single user table. A user who was created or changed through etcd's API also has a
-//! [`Holder`] entry, and may do whatever either its permissions or its roles allow. The two
+//! [`RoleHolder`] entry, and may do whatever either its permissions or its roles allow. The two
 //! differ as follows:
 //!
 //! | | with permissions | with roles |
@@ -60,7 +60,7 @@ pub struct Role {
 
 /// The part of a user that etcd's API manages: the roles and the password.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Holder {
+pub struct RoleHolder {
     /// The name of the user.
     pub name: Arc<str>,
     /// The names of the user's roles, in sorted order.
@@ -80,22 +80,22 @@ pub struct Roles {
     /// The roles.
     pub roles: Vec<Role>,
     /// The users who were created or changed through etcd's API.
-    pub holders: Vec<Holder>,
+    pub holders: Vec<RoleHolder>,
 }
 
 /// A half-open interval of keys. It is unbounded if `end` is `None`.
 #[derive(Clone)]
-pub(super) struct Span {
+pub(super) struct KeyInterval {
     start: Bytes,
     pub(super) end: Option<Bytes>,
 }
 
-impl Span {
+impl KeyInterval {
     /// Converts a [`KeyRange`] to an interval. A range that is a single key, or whose end is not
     /// after its first key, becomes an interval of only that key.
-    fn of(keys: &KeyRange) -> Span {
+    fn from_key_range(keys: &KeyRange) -> KeyInterval {
         let end = if keys.end > keys.key { keys.end.clone() } else { [&keys.key[..], &[0]].concat().into() };
-        Span { start: keys.key.clone(), end: (*keys.end != [0]).then_some(end) }
+        KeyInterval { start: keys.key.clone(), end: (*keys.end != [0]).then_some(end) }
     }
 
     fn ends_before(&self, end: Option<&Bytes>) -> bool {
@@ -103,15 +103,15 @@ impl Span {
     }
 
     /// Returns the span that contains `key`, if any. `spans` must be sorted.
-    pub(super) fn find<'a>(spans: &'a [Span], key: &Bytes) -> Option<&'a Span> {
+    pub(super) fn find<'a>(spans: &'a [KeyInterval], key: &Bytes) -> Option<&'a KeyInterval> {
         let last = spans[..spans.partition_point(|span| span.start <= *key)].last();
         last.filter(|span| span.end.as_ref().is_none_or(|end| key < end))
     }
 }
 
-impl Holder {
+impl RoleHolder {
     /// Whether the user has this role.
-    pub fn has(&self, role: &str) -> bool {
+    pub fn has_role(&self, role: &str) -> bool {
         self.roles.binary_search_by(|own| (**own).cmp(role)).is_ok()
     }
 }
@@ -123,7 +123,7 @@ impl Roles {
     }
 
     /// Returns the roles and the password of the user with this name.
-    pub fn holder(&self, name: &str) -> Option<&Holder> {
+    pub fn holder(&self, name: &str) -> Option<&RoleHolder> {
         self.holders.binary_search_by(|holder| (*holder.name).cmp(name)).ok().map(|at| &self.holders[at])
     }
 
@@ -138,11 +138,11 @@ impl Roles {
 
     /// Returns the key intervals for which the roles of `holder` grant this `access`, sorted and
     /// merged. Only permissions whose range overlaps `keys` are considered.
-    pub(super) fn spans(&self, holder: &Holder, access: Access, keys: &KeyRange) -> Vec<Span> {
+    pub(super) fn spans(&self, holder: &RoleHolder, access: Access, keys: &KeyRange) -> Vec<KeyInterval> {
         let grants = holder.roles.iter().filter_map(|name| self.role(name)).flat_map(|role| &role.grants);
         let overlaps = |own: &KeyRange| own.contains(&keys.key) || keys.contains(&own.key);
         let grants = grants.filter(|it| (it.access == access || it.access == Access::ReadWrite) && overlaps(&it.keys));
-        let mut spans = Vec::from_iter(grants.map(|grant| Span::of(&grant.keys)));
+        let mut spans = Vec::from_iter(grants.map(|grant| KeyInterval::from_key_range(&grant.keys)));
         spans.sort_by(|one, other| one.start.cmp(&other.start));
         spans.dedup_by(|next, last| {
             let is_joined = !last.ends_before(Some(&next.start));
@@ -161,9 +161,10 @@ impl Roles {
         let Some(holder) = self.holder(name) else { return false };
         let covers = |access, keys: &KeyRange| {
             let spans = self.spans(holder, access, keys);
-            Span::find(&spans, &keys.key).is_some_and(|span| !span.ends_before(Span::of(keys).end.as_ref()))
+            KeyInterval::find(&spans, &keys.key)
+                .is_some_and(|span| !span.ends_before(KeyInterval::from_key_range(keys).end.as_ref()))
         };
-        holder.has(ROOT)
+        holder.has_role(ROOT)
             || match required {
                 Required::User | Required::WriteAny => true,
                 Required::Read(keys) => covers(Access::Read, keys),

@@ -71,7 +71,7 @@ impl Mvcc {
     /// deleted since a faster member finished.
     #[doc(hidden)]
     pub fn is_seeded(&self) -> bool {
-        !self.head.is_restoring && (self.revision() > 1 || self.keyspace.key_count() > 0)
+        !self.head.is_restoring && (self.revision() > 1 || self.keyspace.key_count_upper_bound() > 0)
     }
 
     /// Fails if a request of `caller` must wait, because the restore of the etcd snapshot from
@@ -81,14 +81,14 @@ impl Mvcc {
     #[doc(hidden)]
     pub fn check_seeding_begun(&self, caller: &Caller) -> Result<(), Error> {
         let has_begun = self.head.is_restoring || self.is_seeded();
-        if has_begun || *caller == Caller::Founder { Ok(()) } else { Err(Error::RestoreUnfinished) }
+        if has_begun || *caller == Caller::InitialMember { Ok(()) } else { Err(Error::RestoreUnfinished) }
     }
 
-    /// Limits what an initial member ([`Caller::Founder`]) may do: it may begin a restore if
+    /// Limits what an initial member ([`Caller::InitialMember`]) may do: it may begin a restore if
     /// the store has never had data, and send requests while a restore is in progress. All
     /// other callers pass this check.
     pub(super) fn check_seed_caller(&self, caller: &Caller, request: &Request) -> Result<(), Error> {
         let begins = matches!(request, Request::Restore(Restore::Begin { .. })) && !self.is_seeded();
-        if *caller != Caller::Founder || begins || self.head.is_restoring { Ok(()) } else { Err(Error::Seeded) }
+        if *caller != Caller::InitialMember || begins || self.head.is_restoring { Ok(()) } else { Err(Error::Seeded) }
     }
 }

@@ -183,7 +183,7 @@ impl Txn {
 
     /// Returns this transaction and all transactions nested in either branch, each with its depth.
     /// The traversal is iterative, so it is safe before the depth has been checked.
-    fn with_nested(&self) -> impl Iterator<Item = (&Txn, usize)> {
+    fn self_and_nested_txns(&self) -> impl Iterator<Item = (&Txn, usize)> {
         // The root is kept outside the stack, so that the common case without nesting allocates
         // nothing.
         let mut root = Some((self, 1));
@@ -200,12 +200,12 @@ impl Txn {
     }
 
     fn all_compares(&self) -> impl Iterator<Item = &Compare> {
-        self.with_nested().flat_map(|(txn, _)| &txn.compares)
+        self.self_and_nested_txns().flat_map(|(txn, _)| &txn.compares)
     }
 
     /// Returns the operations of all branches, including nested ones.
     pub fn all_operations(&self) -> impl Iterator<Item = &Operation> {
-        self.with_nested().flat_map(|(txn, _)| txn.success.iter().chain(&txn.failure))
+        self.self_and_nested_txns().flat_map(|(txn, _)| txn.success.iter().chain(&txn.failure))
     }
 
     /// Whether no branch writes. Such a transaction need not go through the log.
@@ -214,11 +214,11 @@ impl Txn {
     }
 
     pub(super) fn size(&self) -> usize {
-        self.with_nested().map(|(txn, _)| txn.own_size()).sum()
+        self.self_and_nested_txns().map(|(txn, _)| txn.size_without_nested()).sum()
     }
 
     /// Returns the encoded size without the contents of nested transactions.
-    fn own_size(&self) -> usize {
+    fn size_without_nested(&self) -> usize {
         let compares = self.compares.iter().map(|compare| match &compare.target {
             Target::Value(value) => compare.keys.size() + value.len(),
             Target::Version(_) | Target::Create(_) | Target::Mod(_) | Target::Lease(_) => compare.keys.size(),
@@ -251,7 +251,7 @@ impl Txn {
     }
 
     /// Returns the read permissions for the keys whose previous records the transaction asks for.
-    pub(super) fn required_for_previous(&self) -> impl Iterator<Item = Required> {
+    pub(super) fn permissions_for_previous_records(&self) -> impl Iterator<Item = Required> {
         self.all_operations().filter_map(|operation| match operation {
             Operation::Put(put) if put.previous => Some(Required::Read(KeyRange::one(put.key.clone()))),
             Operation::Delete(delete) if delete.previous => Some(Required::Read(delete.keys.clone())),
@@ -263,7 +263,7 @@ impl Txn {
     /// encoded size are overhead, that is, neither keys nor values.
     pub(super) fn validate(&self, limits: RequestLimits) -> Result<usize, Error> {
         let mut steps = 0;
-        for (txn, depth) in self.with_nested() {
+        for (txn, depth) in self.self_and_nested_txns() {
             if depth > DEPTH_MAX {
                 return Err(Error::TooDeep);
             }
@@ -321,35 +321,39 @@ impl<'a> WriteSet<'a> {
             if let Operation::Delete(delete) = operation
                 && *delete.keys.end != [0]
             {
-                writes.delete(&delete.keys);
+                writes.add_delete(&delete.keys);
             }
         }
         for operation in operations {
             if let Operation::Txn(nested) = operation {
                 let success = WriteSet::collect(&nested.success)?;
                 let failure = WriteSet::collect(&nested.failure)?;
-                success.puts.union(&failure.puts).try_for_each(|key| writes.put(key))?;
-                success.deletes.into_values().chain(failure.deletes.into_values()).for_each(|keys| writes.delete(keys));
+                success.puts.union(&failure.puts).try_for_each(|key| writes.add_put(key))?;
+                success
+                    .deletes
+                    .into_values()
+                    .chain(failure.deletes.into_values())
+                    .for_each(|keys| writes.add_delete(keys));
             }
         }
         for operation in operations {
             if let Operation::Put(put) = operation {
-                writes.put(&put.key)?;
+                writes.add_put(&put.key)?;
             }
         }
         Ok(writes)
     }
 
     /// Returns the deleted range that extends furthest among those that begin at or before `key`.
-    fn deletion_at(&self, key: &'a Bytes) -> Option<&'a KeyRange> {
+    fn furthest_deleted_range(&self, key: &'a Bytes) -> Option<&'a KeyRange> {
         self.deletes.range::<&Bytes, _>(..=key).next_back().map(|(_, keys)| *keys)
     }
 
-    fn delete(&mut self, keys: &'a KeyRange) {
+    fn add_delete(&mut self, keys: &'a KeyRange) {
         // Computes where a range ends, for comparisons. The single key `k` ends at `(k, true)`,
         // which is after `(k, false)`, the end of a range that excludes `k`.
         let end = |keys: &'a KeyRange| if keys.is_one() { (&keys.key, true) } else { (&keys.end, false) };
-        if self.deletion_at(&keys.key).is_some_and(|earlier| end(earlier) >= end(keys)) {
+        if self.furthest_deleted_range(&keys.key).is_some_and(|earlier| end(earlier) >= end(keys)) {
             return;
         }
         while let Some((key, later)) = self.deletes.range::<&Bytes, _>(&keys.key..).next()
@@ -360,8 +364,8 @@ impl<'a> WriteSet<'a> {
         self.deletes.insert(&keys.key, keys);
     }
 
-    fn put(&mut self, key: &'a Bytes) -> Result<(), Error> {
-        let is_deleted = self.deletion_at(key).is_some_and(|keys| keys.contains(key));
+    fn add_put(&mut self, key: &'a Bytes) -> Result<(), Error> {
+        let is_deleted = self.furthest_deleted_range(key).is_some_and(|keys| keys.contains(key));
         if is_deleted || !self.puts.insert(key) { Err(Error::DuplicateKey) } else { Ok(()) }
     }
 }

@@ -7,7 +7,7 @@ use super::Bytes;
 use super::error::Error;
 use super::limits::{PERMISSIONS_MAX, USERS_BYTES_MAX, USERS_MAX};
 use super::permission::{Caller, Permission, Required};
-use super::roles::{Holder, Roles};
+use super::roles::{RoleHolder, Roles};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -152,7 +152,7 @@ fn find_user<'a>(users: &'a [User], caller: &Caller) -> Option<&'a User> {
     match caller {
         Caller::Token(hash) => users.iter().find(|user| user.tokens.contains(hash)),
         Caller::Certificate(name) => users.iter().find(|user| user.name == *name),
-        Caller::Anonymous | Caller::Node | Caller::Login(..) | Caller::Founder => None,
+        Caller::Anonymous | Caller::Node | Caller::Login(..) | Caller::InitialMember => None,
     }
 }
 
@@ -184,7 +184,7 @@ impl Users {
         self.roles
             .holder(name)
             .filter(|holder| holder.serial == *serial && holder.password.is_some())
-            .and(self.named(name))
+            .and(self.user_named(name))
     }
 
     /// Returns the roles, and the users who have roles or passwords.
@@ -193,11 +193,11 @@ impl Users {
         &self.roles
     }
 
-    pub(super) fn attach_roles(self, roles: Arc<Roles>) -> Users {
+    pub(super) fn with_roles(self, roles: Arc<Roles>) -> Users {
         Users { roles, ..self }
     }
 
-    pub(super) fn holder_of(&self, caller: &Caller) -> Option<&Holder> {
+    pub(super) fn holder_of(&self, caller: &Caller) -> Option<&RoleHolder> {
         self.user_of(caller).and_then(|user| self.roles.holder(&user.name))
     }
 
@@ -213,7 +213,7 @@ impl Users {
         find_user(&self.former, caller)
     }
 
-    pub(super) fn named(&self, name: &str) -> Option<&User> {
+    pub(super) fn user_named(&self, name: &str) -> Option<&User> {
         self.users.binary_search_by(|user| (*user.name).cmp(name)).ok().map(|at| &self.users[at])
     }
 
@@ -241,7 +241,7 @@ impl Users {
         Ok(next)
     }
 
-    fn set(&mut self, account: Account) -> Result<(), Error> {
+    fn insert_if_name_valid(&mut self, account: Account) -> Result<(), Error> {
         if account.has_valid_name() { self.insert(account) } else { Err(Error::InvalidUser) }
     }
 
@@ -251,7 +251,7 @@ impl Users {
     }
 
     pub(super) fn remove(&mut self, name: &str) -> Result<(), Error> {
-        self.named(name).ok_or(Error::NoSuchUser)?;
+        self.user_named(name).ok_or(Error::NoSuchUser)?;
         self.users.retain(|user| *user.name != *name);
         Arc::make_mut(&mut self.roles).holders.retain(|holder| *holder.name != *name);
         Ok(())
@@ -286,7 +286,7 @@ impl Users {
     pub(super) fn apply_change(&mut self, change: &UserChange, takes_certificates: bool) -> Result<(), Error> {
         match change {
             UserChange::Set { name, permissions, token } => {
-                let before = self.named(name);
+                let before = self.user_named(name);
                 let kept = before.map(|user| user.permissions.clone());
                 let permissions = permissions.clone().or(kept).ok_or(Error::NoSuchUser)?;
                 let old = before.map_or(&[][..], |user| &user.tokens);
@@ -297,7 +297,7 @@ impl Users {
                     TokenChange::DropOld => old.last().into_iter().cloned().collect(),
                     TokenChange::None => Vec::new(),
                 };
-                self.set(Account { name: name.clone(), permissions, tokens })?;
+                self.insert_if_name_valid(Account { name: name.clone(), permissions, tokens })?;
             }
             UserChange::Remove(name) => self.remove(name)?,
             UserChange::RemoveAll => {
@@ -323,20 +323,20 @@ impl Users {
         self.first_tokens.retain(|(node, _)| *node != token.node);
         self.first_tokens.drain(..(self.first_tokens.len() + 1).saturating_sub(FIRST_TOKENS_MAX));
         self.first_tokens.push((token.node, token.number.clone()));
-        let mut permissions = self.named(&token.name).map_or_else(Vec::new, |user| user.permissions.clone());
+        let mut permissions = self.user_named(&token.name).map_or_else(Vec::new, |user| user.permissions.clone());
         if !permissions.contains(&Permission::Admin) {
             permissions.push(Permission::Admin);
         }
         self.set_secret_if_empty(&token.secret);
         self.enforced |= token.enforce;
-        self.set(Account { name: token.name.clone(), permissions, tokens: vec![token.hash.clone()] })
+        self.insert_if_name_valid(Account { name: token.name.clone(), permissions, tokens: vec![token.hash.clone()] })
     }
 
     /// Adds those `accounts` whose names are not in use.
     pub(super) fn restore(&mut self, accounts: &[Account], enforced: bool, secret: &Arc<str>) -> Result<(), Error> {
         for account in accounts {
-            if self.named(&account.name).is_none() {
-                self.set(account.clone())?;
+            if self.user_named(&account.name).is_none() {
+                self.insert_if_name_valid(account.clone())?;
             }
         }
         self.set_secret_if_empty(secret);
@@ -355,7 +355,7 @@ impl Users {
     /// Serializes the table as one line of JSON, for [`Users::parse`]. If there are roles, a second
     /// line holds the roles and a list of the password hashes. The list is needed because a
     /// `PasswordHash` serializes only its checksum to JSON.
-    pub(super) fn record(&self) -> Arc<str> {
+    pub(super) fn to_json(&self) -> Arc<str> {
         let users = serde_json::to_string(self).expect("users can be serialized as JSON");
         if *self.roles == Roles::default() {
             return users.into();
@@ -370,7 +370,12 @@ impl Users {
     fn parse_with_roles(record: &str) -> Option<Users> {
         let (users, roles) = record.split_once('\n')?;
         let (mut roles, hashes): (Roles, Vec<Bytes>) = serde_json::from_str(roles).ok()?;
-        roles.holders.iter_mut().flat_map(|it| &mut it.password).zip(hashes).for_each(|(it, hash)| it.fill(hash));
+        roles
+            .holders
+            .iter_mut()
+            .flat_map(|it| &mut it.password)
+            .zip(hashes)
+            .for_each(|(it, hash)| it.set_hash_bytes(hash));
         Some(Users { roles: roles.into(), ..serde_json::from_str(users).ok()? })
     }
 

@@ -21,7 +21,7 @@ pub struct Waiting {
     by_prefix: BTreeMap<Bytes, BTreeMap<KeyRange, BTreeSet<u64>>>,
     /// For each length of a prefix in `by_prefix`, the number of watches filed under prefixes of
     /// that length.
-    lengths: BTreeMap<usize, usize>,
+    watches_per_prefix_length: BTreeMap<usize, usize>,
 }
 
 /// Returns a prefix that all keys in `range` share.
@@ -58,7 +58,7 @@ impl Waiting {
         }
         self.remove(number);
         let prefix = common_prefix(&cursor.keys);
-        *self.lengths.entry(prefix.len()).or_default() += 1;
+        *self.watches_per_prefix_length.entry(prefix.len()).or_default() += 1;
         self.by_prefix.entry(prefix).or_default().entry(cursor.keys.clone()).or_default().insert(number);
         self.cursors.insert(number, cursor);
         Ok(())
@@ -69,7 +69,7 @@ impl Waiting {
         let cursor = self.cursors.remove(&number)?;
         let keys = &cursor.keys;
         let prefix = common_prefix(&cursor.keys);
-        update_or_remove(&mut self.lengths, &prefix.len(), |count| *count -= 1);
+        update_or_remove(&mut self.watches_per_prefix_length, &prefix.len(), |count| *count -= 1);
         update_or_remove(&mut self.by_prefix, &prefix, |ranges| {
             update_or_remove(ranges, keys, |numbers| _ = numbers.remove(&number))
         });
@@ -105,7 +105,8 @@ impl Waiting {
         }
         let records = store.keyspace.history.since(Position::first_of(self.checked_revision + 1));
         let keys: BTreeSet<&Bytes> = records.map(|version| &version.record.key).collect();
-        let prefixes = keys.iter().flat_map(|key| self.lengths.keys().map_while(|length| key.get(..*length)));
+        let prefixes =
+            keys.iter().flat_map(|key| self.watches_per_prefix_length.keys().map_while(|length| key.get(..*length)));
         let ranges: BTreeMap<_, _> = if keys.len() > self.cursors.len() {
             self.by_prefix.iter().collect()
         } else {

@@ -110,7 +110,7 @@ impl Mvcc {
             }
             last = Some(position.revision);
             bytes += BUDGET_BYTES_PER_VISIT;
-            if let Some(event) = self.event(cursor, *position, &version.record) {
+            if let Some(event) = self.event_for_record(cursor, *position, &version.record) {
                 bytes += event.record.size() + event.previous.as_ref().map_or(0, Record::size);
                 events.push(event);
             }
@@ -129,13 +129,15 @@ impl Mvcc {
         let mut records =
             self.keyspace.history.since(first).take_while(|version| version.position().revision == first.revision);
         let page = records.by_ref().take(visits);
-        batch.events.extend(page.filter_map(|version| self.event(&batch.cursor, version.position(), &version.record)));
+        batch.events.extend(
+            page.filter_map(|version| self.event_for_record(&batch.cursor, version.position(), &version.record)),
+        );
         batch.rest = records.next().map(|version| version.position());
     }
 
-    fn event(&self, cursor: &Cursor, position: Position, record: &Record) -> Option<Event> {
+    fn event_for_record(&self, cursor: &Cursor, position: Position, record: &Record) -> Option<Event> {
         if cursor.keys.contains(&record.key) && !self.is_hidden_by_compaction(record) {
-            let previous = cursor.wants_previous.then(|| self.previous(position, record)).flatten();
+            let previous = cursor.wants_previous.then(|| self.previous_record(position, record)).flatten();
             return Some(Event { record: record.clone(), previous });
         }
         None
@@ -150,7 +152,7 @@ impl Mvcc {
             && !self.keyspace.scan(&KeyRange::one(record.key.clone()), revision).any(|last| last.exists())
     }
 
-    fn previous(&self, position: Position, record: &Record) -> Option<Record> {
+    fn previous_record(&self, position: Position, record: &Record) -> Option<Record> {
         let revision = record.mod_revision;
         let has_previous = record.create_revision != revision && revision > self.keyspace.counters.compacted_by_client;
         let until = Position::last_of(revision - 1);

@@ -1,9 +1,9 @@
 //! The single-key write of the HTTP API `/kvstore/`. Its `ver` follows the rules of
 //! [`paxos_consensus::kv`].
 
-use super::draft::{deletion, next_ver, put_record};
+use super::draft::{deletion_record, next_ver, record_after_put};
 use super::error::Error;
-use super::lease_owners::Origin;
+use super::lease_owners::LeaseOrigin;
 use super::record::{LeaseId, Record};
 use super::request::Response;
 use super::{Bytes, Caller, Mvcc};
@@ -96,11 +96,11 @@ impl Mvcc {
         if write.value.is_empty() && !present.exists() {
             // Deleting an absent key only raises its `ver`. It creates no revision and no watch
             // event.
-            self.keyspace.set_deleted(&write.key, Some(ver));
+            self.keyspace.set_tombstone(&write.key, Some(ver));
             return Ok(Response::Written(Record { ver, ..present }));
         }
         let record = if write.value.is_empty() {
-            deletion(write.key.clone(), revision, ver)
+            deletion_record(write.key.clone(), revision, ver)
         } else {
             let lease = match write.lease {
                 WithLease::None => 0,
@@ -108,11 +108,11 @@ impl Mvcc {
                 WithLease::Existing(lease) => self.check_lease_capacity(lease, 0).map(|()| lease)?,
                 WithLease::New(ttl) => {
                     let (id, _) = self.grant(0, ttl)?;
-                    self.set_owner(id, caller, Origin::Implicit);
+                    self.set_lease_owner(id, caller, LeaseOrigin::Implicit);
                     id
                 }
             };
-            put_record(&present, write.value.clone(), lease, revision, ver)
+            record_after_put(&present, write.value.clone(), lease, revision, ver)
         };
         self.commit(vec![record.clone()]);
         Ok(Response::Written(record))

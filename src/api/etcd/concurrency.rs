@@ -12,7 +12,7 @@ use super::status::{COMPACTED, Code, OUTCOME_UNKNOWN, Status};
 use super::watch_requests::wait_for_read_barrier;
 use crate::api::body::to_shared_bytes;
 use crate::service::{AtRevision, Consistency, DeferredRecords, Error, Events, Paged};
-use paxos_model::mvcc::lock::{self, Turn};
+use paxos_model::mvcc::lock::{self, LockStatus};
 use paxos_model::mvcc::{self, Bytes, KeyRange, OperationResponse, Range, Record, Revision, Txn, TxnResponse};
 use tokio::sync::oneshot;
 
@@ -61,11 +61,11 @@ async fn until_changed(call: &Call, keys: KeyRange, revision: Revision) -> Resul
 /// `name`, which makes the client the holder. Returns a revision at which that was true.
 async fn until_first(call: &Call, name: &[u8], own: &Record) -> Result<Revision, Status> {
     loop {
-        let seen = transact(call, lock::look(name, own)).await?;
-        let [predecessor_key, own_key] = match lock::turn(own, seen.value) {
-            Turn::Won => return Ok(seen.revision),
-            Turn::Lost => return Err(Code::Unknown.with_text("mutex: session is expired")),
-            Turn::Wait(keys) => keys.map(KeyRange::one),
+        let seen = transact(call, lock::read_predecessor_txn(name, own)).await?;
+        let [predecessor_key, own_key] = match lock::status_from_response(own, seen.value) {
+            LockStatus::Won => return Ok(seen.revision),
+            LockStatus::Lost => return Err(Code::Unknown.with_text("mutex: session is expired")),
+            LockStatus::Wait(keys) => keys.map(KeyRange::one),
         };
         tokio::select! {
             changed = until_changed(call, predecessor_key, seen.revision) => changed?,
@@ -116,13 +116,13 @@ async fn create_contender_key(call: &Call, request: &CampaignRequest) -> Result<
         0 => call.service().store.grant_lease(&call.context(), 0, DEFAULT_LEASE_TTL, None).await?.value.0,
         lease => lease,
     };
-    let entered = transact(call, lock::enter(&request.name, lease, request.value[..].into())).await?;
-    lock::found(entered.value).ok_or(OUTCOME_UNKNOWN)
+    let entered = transact(call, lock::join_queue_txn(&request.name, lease, request.value[..].into())).await?;
+    lock::last_read_record(entered.value).ok_or(OUTCOME_UNKNOWN)
 }
 
 /// Removes the client from the queue of the lock or election `name`, by deleting its key `own`.
 async fn withdraw(call: &Call, name: &[u8], own: &Record) {
-    let txn = lock::withdraw(name, own);
+    let txn = lock::withdraw_txn(name, own);
     // If all attempts fail, the key is deleted when its lease expires.
     let attempt = || async {
         call.service()
@@ -180,7 +180,7 @@ pub(super) async fn resign(call: &Call, request: ProclaimRequest) -> Result<Head
 /// Returns the record of the leader of the election `name` at `revision` (0 means the latest), and
 /// the store's current revision.
 async fn leader_at(call: &Call, name: &[u8], revision: Revision) -> Result<(Option<Record>, Revision), Status> {
-    let first = Range { revision, ..lock::holder(name) };
+    let first = Range { revision, ..lock::holder_range(name) };
     // A local read suffices for a past revision, whose content never changes.
     let consistency = if revision > 0 { Consistency::Local } else { Consistency::Linearizable };
     let found = call.service().store.range(&call.context(), first, consistency).await?;
@@ -217,7 +217,7 @@ async fn stream_leaders(
 ) -> Result<(), Status> {
     let mut group = call.service().watches.group();
     let confirmed = wait_for_read_barrier(call).await?;
-    let mut revision = group.add(&call.context(), confirmed, lock::contenders(name), 0, false).await?.revision;
+    let mut revision = group.add(&call.context(), confirmed, lock::contender_keys(name), 0, false).await?.revision;
     let mut leader = call.retry_transient(|| true, || leader_at(call, name, revision)).await?.0;
     call.note_authorized();
     let _long_lived = call.mark_long_lived()?;

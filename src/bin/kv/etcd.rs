@@ -5,7 +5,7 @@
 use super::import_options::{EtcdEndpoint, EtcdLogin, ImportTask};
 use super::output::Exit;
 use paxos::backup::format2::role_of;
-use paxos::model::mvcc::{Holder, KeyRange, LeaseId, Record, Revision, Roles};
+use paxos::model::mvcc::{KeyRange, LeaseId, Record, Revision, RoleHolder, Roles};
 use paxos_client::answer::Failure;
 use paxos_client::nodes::{Client, Credentials, from_base64, to_base64};
 use serde_json::{Value, json};
@@ -153,7 +153,7 @@ impl EtcdClient {
         for name in parse_list(&user_list["users"], text).ok_or_else(|| self.malformed())? {
             let answer = self.call("/v3/auth/user/get", |_| json!({"name": name}))?;
             let roles = parse_list(&answer["roles"], text).ok_or_else(|| self.malformed())?;
-            all.holders.push(Holder { name, roles, ..Holder::default() });
+            all.holders.push(RoleHolder { name, roles, ..RoleHolder::default() });
         }
         Ok(all)
     }

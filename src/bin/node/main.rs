@@ -322,7 +322,7 @@ fn run(cli: Cli) -> Result<(), String> {
     let watch_progress = Duration::from_millis(cli.watch_progress_ms.max(1));
     let memory = memory::Gauge::new(cli.limits.memory_max_mib.map(|mib| mib << 20));
     let own_limits = OwnLimits { operations: cli.limits.max_txn_ops, bytes: cli.limits.max_request_bytes };
-    let revision_jump = RevisionJump { is_short: cli.etcd_revisions, floor: cli.revision_floor.unwrap_or(0) };
+    let revision_jump = RevisionJump { prefers_14_digits: cli.etcd_revisions, floor: cli.revision_floor.unwrap_or(0) };
     let with_flags = |config: Options| {
         let tls = TlsRules { requires_client_certificate: cli.client_cert_auth, ..TlsRules::default() };
         let serving = Serving {

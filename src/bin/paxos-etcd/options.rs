@@ -104,7 +104,7 @@ fn revision_jump(flags: &Flags) -> Result<RevisionJump, String> {
     let max = RevisionJump::known_revision_max();
     let floor = flags.number("revision-floor")?.try_into().ok().filter(|floor| *floor <= max);
     let floor = floor.ok_or_else(|| flags.invalid_value("revision-floor", &format!("at most {max}")))?;
-    Ok(RevisionJump { is_short: true, floor })
+    Ok(RevisionJump { prefers_14_digits: true, floor })
 }
 
 fn password_login(flags: &Flags) -> PasswordLogin {

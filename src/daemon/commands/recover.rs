@@ -108,7 +108,7 @@ impl Recovery {
         let settings = Settings {
             config: config.clone(),
             initial_member_count: config.nodes.len(),
-            jump: RevisionJump { is_short: jump.is_short || target.is_etcd_member, ..jump },
+            jump: RevisionJump { prefers_14_digits: jump.prefers_14_digits || target.is_etcd_member, ..jump },
             ..Settings::default()
         };
         let request = Request::Recover { accepts_loss: self.accept_lost_writes };
@@ -161,7 +161,7 @@ impl Recovery {
         next.extend(self.index.map(|index| format!(" {index}")));
         next += &option("into", &path(&self.into));
         next.extend(self.config.as_ref().map(|config| option("config", &path(config))));
-        next.extend(jump.is_short.then_some(" --etcd-revisions"));
+        next.extend(jump.prefers_14_digits.then_some(" --etcd-revisions"));
         next.extend((jump.floor > 0).then(|| option("revision-floor", &jump.floor.to_string())));
         next += " --accept-lost-writes";
         next.extend(added.iter().map(|Addresses { rpc, http }| option("add", &format!("{rpc},{http}"))));

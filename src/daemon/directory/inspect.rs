@@ -161,7 +161,7 @@ fn inspect_new_store(
         // the new store.
         from: source.unwrap_or_else(|| Source::of(disk, &stored, retired_for(&paths.store))),
         command: digest(command.as_bytes()),
-        has_same_options: jump == Some((settings.jump.is_short, settings.jump.floor)),
+        has_same_options: jump == Some((settings.jump.prefers_14_digits, settings.jump.floor)),
         has_run,
     };
     Ok((facts, Some(BuiltStore { identity, settings: stored.snapshot.settings.clone() })))

@@ -69,7 +69,7 @@ impl Settings {
                 data: absolute(&old.data),
                 store: store.to_string(),
                 source: Some(old.facts.source.clone()),
-                jump: Some((jump.is_short, jump.floor)),
+                jump: Some((jump.prefers_14_digits, jump.floor)),
                 ..Origin::default()
             },
             started: StartedWith::default(),

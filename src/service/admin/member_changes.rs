@@ -272,7 +272,7 @@ impl Cluster {
         let state = self.state_for_administrator(context, confirmed).await?;
         if let Desired::Votes(node) = desired
             && let MemberState::Learner(_) = member_state(&self.gate.membership(state.settings.clone()), node)
-            && Mvcc::has_outgrown(&state, usize::from(node) as u64)
+            && Mvcc::data_has_outgrown_node(&state, usize::from(node) as u64)
         {
             return Err(Error::invalid(
                 "the learner has too little memory for the data: raise its memory quota before you promote it",

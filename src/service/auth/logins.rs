@@ -16,7 +16,7 @@ use crate::service::node::{INTERNAL_TIMEOUT, Node};
 use crate::service::request::Caller;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use paxos_model::mvcc::{self, Holder, LoginAges, LoginLifetime, Maintenance, TimedBarrier, Users};
+use paxos_model::mvcc::{self, LoginAges, LoginLifetime, Maintenance, RoleHolder, TimedBarrier, Users};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::message::Act;
 use paxos_runtime::machine::users::{hash, mark};
@@ -67,7 +67,7 @@ fn now_ms() -> u64 {
 
 /// Builds and signs a login token for the user `holder`. Returns `None` if that user has no
 /// password.
-fn sign_token(users: &Users, holder: &Holder, time: u64, number: u64) -> Option<String> {
+fn sign_token(users: &Users, holder: &RoleHolder, time: u64, number: u64) -> Option<String> {
     let key = format!("{} {}", users.secret(), holder.password.as_ref()?.reveal().escape_ascii());
     let text = format!("{PREFIX}{}.{}.{time}.{number}", URL_SAFE_NO_PAD.encode(&*holder.name), holder.serial);
     Some(format!("{text}.{}", mark(&key, "login", &text)))
@@ -99,7 +99,7 @@ pub(crate) async fn issue_login_token(
     node: &Node,
     deadline: Instant,
     users: &Users,
-    holder: &Holder,
+    holder: &RoleHolder,
 ) -> Option<String> {
     // If `new_number` fails within half of the remaining time, use a random number instead.
     // `new_number` commits a log entry, and an administrator must be able to log in even if the
@@ -115,7 +115,7 @@ pub(super) fn is_login_token(token: &str) -> bool {
 
 /// The contents of a login token whose signature is valid.
 struct VerifiedToken<'a> {
-    holder: &'a Holder,
+    holder: &'a RoleHolder,
     /// The time of issue, in milliseconds since 1970.
     time: u64,
     number: u64,
@@ -155,7 +155,7 @@ impl Logins {
             return sleep(PAUSE_MIN).await;
         };
         let barrier = TimedBarrier { began, passed: self.uptime_ms(), applied };
-        self.usage.lock().unwrap_or_else(PoisonError::into_inner).ages.note(barrier, self.lifetime);
+        self.usage.lock().unwrap_or_else(PoisonError::into_inner).ages.record_barrier(barrier, self.lifetime);
         let (LoginLifetime::Unused(ms) | LoginLifetime::Fixed(ms)) = self.lifetime;
         sleep(PAUSE_MIN.max(Duration::from_millis(ms / BARRIERS_PER_LIFETIME))).await;
     }
@@ -187,12 +187,12 @@ impl Logins {
         let idle_ms = |last: &Instant| Some((now - *last).as_millis() as u64);
         let by_wall_clocks = now_ms().saturating_sub(time);
         let age = slot.map_or(by_wall_clocks, |slot| usage.ages.age(self.uptime_ms(), slot, by_wall_clocks));
-        if !self.lifetime.admits(age, usage.last_use.get(&key).and_then(idle_ms)) {
+        if !self.lifetime.is_token_valid(age, usage.last_use.get(&key).and_then(idle_ms)) {
             return;
         }
         caller.recognise(mvcc::Caller::Login(holder.name.clone(), holder.serial));
         if (now - usage.swept_at).as_secs() >= 10 {
-            usage.last_use.retain(|_, last| self.lifetime.admits(u64::MAX, idle_ms(last)));
+            usage.last_use.retain(|_, last| self.lifetime.is_token_valid(u64::MAX, idle_ms(last)));
             usage.swept_at = now;
         }
         if usage.last_use.len() < TRACKED_TOKENS_MAX || usage.last_use.contains_key(&key) {

@@ -5,7 +5,7 @@
 use crate::service::level::LevelGate;
 use crate::service::node::Node;
 use crate::service::request::{Error, Unavailable};
-use paxos_model::mvcc::local_backup::{Facts, Verdict};
+use paxos_model::mvcc::local_backup::{LocalBackupConditions, LocalBackupDecision};
 use paxos_runtime::node::Consistency;
 use stateright::actor::Id;
 use std::sync::Arc;
@@ -51,13 +51,13 @@ impl LocalBackups {
         let mut has_caught_up = false;
         loop {
             let serving = self.node.check_serving();
-            match self.facts(serving.is_err(), has_caught_up, uptime()).verdict() {
-                Verdict::Give => return Ok(()),
-                Verdict::Refuse => return serving,
-                Verdict::Wait if Instant::now() >= deadline => {
+            match self.facts(serving.is_err(), has_caught_up, uptime()).decide() {
+                LocalBackupDecision::Serve => return Ok(()),
+                LocalBackupDecision::Refuse => return serving,
+                LocalBackupDecision::Wait if Instant::now() >= deadline => {
                     return Err(Unavailable::NotReady.because("this node has not caught up since its start: try again"));
                 }
-                Verdict::Wait => tokio::select! {
+                LocalBackupDecision::Wait => tokio::select! {
                     () = &mut caught_up, if !has_caught_up => has_caught_up = true,
                     () = sleep_until(deadline.min(Instant::now() + POLL_INTERVAL)) => {}
                 },
@@ -65,7 +65,7 @@ impl LocalBackups {
         }
     }
 
-    fn facts(&self, is_excluded: bool, has_caught_up: bool, uptime: Duration) -> Facts {
+    fn facts(&self, is_excluded: bool, has_caught_up: bool, uptime: Duration) -> LocalBackupConditions {
         let node = &self.node;
         let leader_known_until = match node.status().borrow().leader {
             Some(_) => uptime,
@@ -75,6 +75,11 @@ impl LocalBackups {
         let connected = connected.map(|number| Id::from(number as usize)).collect();
         let settings = node.common().borrow().settings.clone();
         let reaches_quorum = self.gate.membership(settings).latest().is_quorum(&connected);
-        Facts { is_excluded, has_caught_up, leaderless: uptime.saturating_sub(leader_known_until), reaches_quorum }
+        LocalBackupConditions {
+            is_excluded,
+            has_caught_up,
+            leaderless: uptime.saturating_sub(leader_known_until),
+            reaches_quorum,
+        }
     }
 }

@@ -30,7 +30,7 @@ pub(crate) fn recover(
 /// Logs only if `jump` prefers revisions of at most 14 digits: clients may then have seen a higher
 /// revision in the old cluster, and the node cannot detect that.
 pub(crate) fn log(jump: RevisionJump, revision: Revision) {
-    if !jump.is_short {
+    if !jump.prefers_14_digits {
         return;
     }
     if revision >= RevisionJump::FIRST_15_DIGIT_REVISION {
@@ -44,7 +44,7 @@ pub(crate) fn log(jump: RevisionJump, revision: Revision) {
         "the revision is raised. If clients have seen a higher one, as after a restore or recovery by version 0.3.0 \
          (16 digits), restore again with --revision-floor set to that revision, or restart all clients"
     );
-    if revision > RevisionJump::short_clock(clock_us()) {
+    if revision > RevisionJump::ticks_since_2025(clock_us()) {
         tracing::warn!(
             "the revision is ahead of this host's clock. Until the clock catches up, another restore needs \
              --revision-floor to stay above it"

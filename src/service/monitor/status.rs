@@ -290,7 +290,7 @@ impl Monitor {
             data_bytes: store.data_bytes(),
             data_limit_bytes: Mvcc::data_bytes_max(state),
             quota_needed_bytes: store.footprint().quota_needed(),
-            is_outgrown: Mvcc::has_outgrown(state, self.node.about.node),
+            is_outgrown: Mvcc::data_has_outgrown_node(state, self.node.about.node),
         }))
     }
 

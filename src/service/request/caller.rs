@@ -107,7 +107,7 @@ impl Caller {
             return login.clone();
         }
         match &self.credentials {
-            Credentials::InitialMember => mvcc::Caller::Founder,
+            Credentials::InitialMember => mvcc::Caller::InitialMember,
             Credentials::Token(_)
                 if self.cached_identity.get().is_some_and(|cached| cached.caller == mvcc::Caller::Node) =>
             {

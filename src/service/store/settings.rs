@@ -49,7 +49,7 @@ impl Store {
             return Err(Error::invalid(format!("{names} cannot be set in the same request as other settings")));
         }
         if let Some(mib) = wanted.get(HISTORY_MIB) {
-            let mib = check_bounds(HISTORY_MIB, *mib, store.ceiling().map_or(1, |_| 0), HISTORY_MIB_MAX)?;
+            let mib = check_bounds(HISTORY_MIB, *mib, store.request_ceiling().map_or(1, |_| 0), HISTORY_MIB_MAX)?;
             return Ok(Some(Request::SetHistory(if mib == 0 { RETAIN_BY_AGE } else { mib << 20 })));
         }
         let current = require_request_limits(store, names)?;

@@ -128,17 +128,18 @@ impl Policy {
     /// Returns the compaction that the operator's retention setting requires, if one is due and
     /// this node leads. Also publishes the oldest revision that the operator wants to keep.
     fn due_for_retention(&mut self, node: &NodeHandle<Mvcc>, store: &Mvcc, now_ms: u64) -> DueCommand {
-        store.ceiling()?;
+        store.request_ceiling()?;
         self.ages.observe(now_ms, store.revision());
         let due = self.auto_compaction.as_mut().and_then(|it| it.due(now_ms, store));
-        let oldest_wanted = self.auto_compaction.as_ref().map(|it| it.oldest_wanted(now_ms, store));
-        node.vitals().set_retention(oldest_wanted.or((store.history_bytes_max() != RETAIN_BY_AGE).then_some(0)));
+        let oldest_revision_to_keep = self.auto_compaction.as_ref().map(|it| it.oldest_revision_to_keep(now_ms, store));
+        node.vitals()
+            .set_retention(oldest_revision_to_keep.or((store.history_bytes_max() != RETAIN_BY_AGE).then_some(0)));
         Some((due.filter(|_| self.is_leader)?, None))
     }
 
     /// Returns the command that keeps the history within the memory quota, if one is due.
     async fn due_for_memory(&mut self, node: &NodeHandle<Mvcc>, state: AppliedState, now_ms: u64) -> DueCommand {
-        let number = state.machine.ceiling().and(self.number)?;
+        let number = state.machine.request_ceiling().and(self.number)?;
         let pressure = node.memory.pressure();
         if pressure >= Pressure::Short || Mvcc::lacks_memory(&state) {
             let detail =
@@ -149,7 +150,7 @@ impl Policy {
         // within it, and trying would keep the history of all nodes empty. So such a node compacts
         // only when it comes close to the system's memory limit, to avoid dropping out of the
         // cluster.
-        let may_help = !Mvcc::has_outgrown(&state, number) || node.memory.headroom() != Headroom::Enough;
+        let may_help = !Mvcc::data_has_outgrown_node(&state, number) || node.memory.headroom() != Headroom::Enough;
         let is_short = pressure >= Pressure::Short && may_help;
         let quota = Mvcc::memory_quota(&state).filter(|_| !is_short).unwrap_or(node.memory.quota());
         let shortage = (is_short || state.machine.history_bytes_max() == RETAIN_BY_AGE).then_some(Shortage::Memory);

@@ -60,7 +60,7 @@ async fn hand_over_when_out_of_memory(node: &NodeHandle<Mvcc>, this_node: u64) {
         // treat the memory in use as the quota.
         let granted = memory::used().filter(|_| node.memory.headroom() == Headroom::Exhausted);
         let quota = node.memory.quota().min(granted.unwrap_or(u64::MAX));
-        let is_outgrown = Mvcc::has_outgrown(&state, this_node);
+        let is_outgrown = Mvcc::data_has_outgrown_node(&state, this_node);
         let mut larger = Mvcc::voters_with_more_memory(&state, this_node, quota);
         let peers = node.vitals().read().peers;
         drop(state);
@@ -82,7 +82,7 @@ async fn declare_limits(node: &NodeHandle<Mvcc>, number: u64, limits: OwnLimits)
     loop {
         let state = node.applied_states().next().await.ok()?;
         let memory = node.memory;
-        let declaration = state.machine.ceiling().map(|_| Declaration {
+        let declaration = state.machine.request_ceiling().map(|_| Declaration {
             memory_bytes: memory.enforce_default_quota(!state.machine.is_upgraded()),
             request_bytes: limits.bytes,
         });

@@ -103,7 +103,7 @@ impl Hosted for Mvcc {
             lacks_memory: Mvcc::lacks_memory(state),
             lacks_headroom: state.machine.is_upgraded()
                 && Mvcc::memory_quota(state)
-                    .is_none_or(|quota| state.machine.footprint().fills(quota.saturating_add(quota / 16))),
+                    .is_none_or(|quota| state.machine.footprint().fills_quota(quota.saturating_add(quota / 16))),
             alarms: [AlarmKind::NoSpace, AlarmKind::Corrupt]
                 .map(|kind| state.machine.alarms().iter().any(|it| it.kind == kind)),
             limits: state.machine.request_limits(),

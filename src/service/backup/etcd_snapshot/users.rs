@@ -12,7 +12,7 @@ use crate::service::backup::format::format2::{Preamble, role_of};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::limits::{KEY_BYTES_MAX, USERS_BYTES_MAX};
 use paxos_model::mvcc::{
-    Account, Call, Caller, Error, Holder, KeyRange, Mvcc, PasswordHash, ROOT, Reply, Request, Restore, Roles,
+    Account, Call, Caller, Error, KeyRange, Mvcc, PasswordHash, ROOT, Reply, Request, Restore, RoleHolder, Roles,
 };
 use std::fs::File;
 use std::sync::Arc;
@@ -64,7 +64,7 @@ pub(super) fn users_of(file: &Reader<File>) -> Result<(Vec<Account>, Roles), Str
         let user: messages::User = count(value).and_then(|()| decode(value, "a user"))?;
         let Some(name) = text("user", user.name) else { return Ok(()) };
         let held = user.roles.iter().filter_map(|role| std::str::from_utf8(role).ok());
-        let holder = Holder {
+        let holder = RoleHolder {
             name: name.into(),
             roles: held.filter(|role| *role == ROOT || roles.role(role).is_some()).map(Arc::from).collect(),
             has_no_password: user.options.is_some_and(|options| options.no_password),
@@ -97,7 +97,7 @@ fn try_restore(accounts: Vec<Account>, roles: Roles, enforced: bool) -> Result<(
 /// restored on its own.
 fn individually_refused(all: &Roles) -> Vec<String> {
     let is_refused = |accounts, roles, holders| try_restore(accounts, Roles { roles, holders }, false).is_err();
-    let without_roles = |holder: &Holder| Holder { roles: Vec::new(), ..holder.clone() };
+    let without_roles = |holder: &RoleHolder| RoleHolder { roles: Vec::new(), ..holder.clone() };
     let users = all
         .holders
         .iter()

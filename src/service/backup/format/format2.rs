@@ -28,7 +28,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use crc32fast::Hasher;
 use paxos_model::kv::Entry;
-use paxos_model::mvcc::{Access, Grant, Holder, KeyRange, PasswordHash, Role, Roles};
+use paxos_model::mvcc::{Access, Grant, KeyRange, PasswordHash, Role, RoleHolder, Roles};
 use paxos_model::mvcc::{Account, Bytes, Caller, LeaseId, Mvcc, Permission, Record, RequestLimits};
 use paxos_model::mvcc::{Request, Required, Restore, Revision};
 use paxos_model::replica::ballot::Slot;
@@ -114,7 +114,7 @@ struct HolderFields {
 
 impl From<&Roles> for RolesLine {
     fn from(Roles { roles, holders }: &Roles) -> RolesLine {
-        let fields = |it: &Holder| HolderFields {
+        let fields = |it: &RoleHolder| HolderFields {
             user: it.name.clone(),
             roles: it.roles.clone(),
             no_password: it.has_no_password,
@@ -131,7 +131,13 @@ impl TryFrom<RolesLine> for Roles {
         let holder = |HolderFields { user, roles, no_password, password_hash }| {
             let password =
                 password_hash.map(|hash| PasswordHash::new(&hash).ok_or("has a password hash that is too long"));
-            Ok(Holder { name: user, roles, has_no_password: no_password, password: password.transpose()?, serial: 0 })
+            Ok(RoleHolder {
+                name: user,
+                roles,
+                has_no_password: no_password,
+                password: password.transpose()?,
+                serial: 0,
+            })
         };
         Ok(Roles { roles, holders: holders.into_iter().map(holder).collect::<Result<_, String>>()? })
     }

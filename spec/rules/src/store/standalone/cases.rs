@@ -266,7 +266,7 @@ fn short_revision_jumps() -> Check {
         (gap, long, now, time_of(now)),
     ] {
         for level in LEVEL..=NEWEST_LEVEL {
-            let jump = RevisionJump { is_short: true, floor };
+            let jump = RevisionJump { prefers_14_digits: true, floor };
             let mut restored = Mvcc::default();
             restored.raise_level(level);
             let mut recovered = Durable::<Mvcc>::default();

@@ -33,12 +33,13 @@ fn logins() -> Check {
             let began = passed + 2;
             passed = began + takes;
             let barrier = TimedBarrier { began, passed, applied: began + sees };
-            ages.note(barrier, lifetime);
+            ages.record_barrier(barrier, lifetime);
             all.push(barrier);
             for (now, slot) in (passed..passed + 3).flat_map(|now| (1..=now).map(move |slot| (now, slot))) {
                 let is_old = all.iter().any(|it| it.applied >= slot && now - it.passed >= TTL);
                 let is_young = all.iter().any(|it| it.applied < slot && now - it.began < TTL);
-                let counts = [0, now - slot, u64::MAX].map(|age| lifetime.admits(ages.age(now, slot, age), None));
+                let counts =
+                    [0, now - slot, u64::MAX].map(|age| lifetime.is_token_valid(ages.age(now, slot, age), None));
                 ensure!(
                     counts == [!is_old, now - slot < TTL, is_young],
                     "at {now}, after {all:?}, a login of {slot} counts {counts:?} by a slow, a right and a fast clock"
@@ -47,7 +48,7 @@ fn logins() -> Check {
         }
         let mut recent = LoginAges::default();
         let needed = all.iter().rposition(|it| passed - it.passed >= TTL).unwrap_or(0);
-        all[needed..].iter().for_each(|barrier| recent.note(*barrier, lifetime));
+        all[needed..].iter().for_each(|barrier| recent.record_barrier(*barrier, lifetime));
         same!(format!("{ages:?}"), format!("{recent:?}"), "the barriers that are kept");
     }
     Ok(())
@@ -56,10 +57,10 @@ fn logins() -> Check {
 fn recoveries() -> Check {
     let now: i64 = 1_800_000_000_000_000;
     let values =
-        [0, 1 << 40, RevisionJump::short_clock(now), RevisionJump::FIRST_15_DIGIT_REVISION, now - 1, now, 2 * now];
+        [0, 1 << 40, RevisionJump::ticks_since_2025(now), RevisionJump::FIRST_15_DIGIT_REVISION, now - 1, now, 2 * now];
     for (index, numbers) in lists(&values, 3).into_iter().enumerate() {
-        for is_short in [false, true] {
-            let jump = RevisionJump { is_short, floor: numbers[0] };
+        for prefers_14_digits in [false, true] {
+            let jump = RevisionJump { prefers_14_digits, floor: numbers[0] };
             let clock = numbers[1];
             let mut stored = Durable::default();
             stored.snapshot.machine = raised();

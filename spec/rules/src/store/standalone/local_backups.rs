@@ -2,7 +2,7 @@
 //! a user, and that user keeps asking for a backup.
 
 use super::{Check, Commands, Found, Step};
-use paxos_model::mvcc::local_backup::{Facts, Verdict};
+use paxos_model::mvcc::local_backup::{LocalBackupConditions, LocalBackupDecision};
 use paxos_rules_core::ensure;
 use std::time::Duration;
 
@@ -52,11 +52,14 @@ impl BackupNode {
         let BackupNode { is_excluded, has_caught_up, reaches_quorum, seconds_alone, .. } = *self;
         let leaderless = Duration::from_secs(seconds_alone);
         let may_catch_up = !has_caught_up && (seconds_alone < 4 || reaches_quorum && seconds_alone < 30);
-        let (is_right, otherwise) = match (Facts { is_excluded, has_caught_up, leaderless, reaches_quorum }).verdict() {
-            Verdict::Give => (!is_excluded && !may_catch_up, "a user who may have been removed gets a backup"),
-            Verdict::Wait => (!is_excluded && may_catch_up, "a request waits needlessly"),
-            Verdict::Refuse => (is_excluded, "a member refuses everybody"),
-        };
+        let (is_right, otherwise) =
+            match (LocalBackupConditions { is_excluded, has_caught_up, leaderless, reaches_quorum }).decide() {
+                LocalBackupDecision::Serve => {
+                    (!is_excluded && !may_catch_up, "a user who may have been removed gets a backup")
+                }
+                LocalBackupDecision::Wait => (!is_excluded && may_catch_up, "a request waits needlessly"),
+                LocalBackupDecision::Refuse => (is_excluded, "a member refuses everybody"),
+            };
         ensure!(is_right, "{otherwise}");
         Ok(())
     }

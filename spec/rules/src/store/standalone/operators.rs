@@ -108,11 +108,11 @@ fn auto_compaction() -> Check {
     let wanted = [20, 21].map(|ms| {
         let mut compaction = AutoCompaction::new(HistoryRetention::Time(10));
         compaction.due(11, &store);
-        compaction.oldest_wanted(ms, &store)
+        compaction.oldest_revision_to_keep(ms, &store)
     });
     same!(wanted, [0, 12], "the oldest revision of a retention by time");
     same!(
-        AutoCompaction::new(HistoryRetention::Revisions(2)).oldest_wanted(0, &store),
+        AutoCompaction::new(HistoryRetention::Revisions(2)).oldest_revision_to_keep(0, &store),
         10,
         "the oldest revision of a retention by revisions"
     );

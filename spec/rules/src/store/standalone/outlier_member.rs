@@ -54,7 +54,7 @@ fn check_quotas(state: &Executor<Mvcc>, members: &Configuration, declared: &[Opt
     same!(Mvcc::lacks_memory(state), !quorum_exceeds(full), "whether values are refused");
     let is_too_small = |node| own(node) <= full && quorum_exceeds(own(node));
     for node in 0..=learner {
-        same!(Mvcc::has_outgrown(state, node as u64), is_too_small(node), "whether node {node} is too small");
+        same!(Mvcc::data_has_outgrown_node(state, node as u64), is_too_small(node), "whether node {node} is too small");
     }
     let is_awaited = declared[learner].is_none() && !state.machine.is_upgraded() && !quorum_exceeds(u64::MAX - 1);
     same!(Mvcc::may_promote(state, learner as u64), !is_too_small(learner) && !is_awaited, "whether the learner votes");
@@ -87,10 +87,13 @@ fn check_clock(login: u64, pace: u64, offset: i64, start: u64) -> Check {
     let lifetime = LoginLifetime::Fixed(TTL);
     for now in start + 1..login + 4 * TTL {
         if (now - 1 - start).is_multiple_of(pace) {
-            ages.note(TimedBarrier { began: now - 1, passed: now, applied: u64::from(now > login) }, lifetime);
+            ages.record_barrier(
+                TimedBarrier { began: now - 1, passed: now, applied: u64::from(now > login) },
+                lifetime,
+            );
         }
         let Some(age) = now.checked_sub(login) else { continue };
-        let counts = lifetime.admits(ages.age(now, 1, age.saturating_add_signed(offset)), None);
+        let counts = lifetime.is_token_valid(ages.age(now, 1, age.saturating_add_signed(offset)), None);
         ensure!(offset != 0 || counts == (age < TTL), "with right clocks, its validity is wrong at the age of {age}");
         ensure!(counts || age + pace >= TTL || start > login, "it has expired at the age of {age}");
         ensure!(!counts || now < login.max(start) + TTL + pace, "it still counts at the age of {age}");

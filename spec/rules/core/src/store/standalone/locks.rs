@@ -8,7 +8,7 @@ use super::requests::{call, put, txn};
 use super::{Check, Commands, Found, Step, raised};
 use crate::collections::VecSet;
 use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::lock::{self, Turn};
+use paxos_model::mvcc::lock::{self, LockStatus};
 use paxos_model::mvcc::{
     Bytes, Caller, KeyRange, LeaseId, Maintenance, Mvcc, Read, Record, Reply, Request, Response, Revision, Txn,
     TxnResponse,
@@ -85,28 +85,34 @@ impl LockWorld {
     fn look(&mut self, lease: LeaseId, own: Record) -> Result<CallStage, String> {
         let queue = self.queue();
         let position = queue.iter().position(|record| record.create_revision == own.create_revision);
-        Ok(match lock::turn(&own, self.transact(lock::look(NAME, &own)).ok_or("the store refuses a look")?) {
-            Turn::Won => {
-                self.tokens.extend(self.holders.insert((lease, own.create_revision)).then_some(own.create_revision));
-                CallStage::Won(own)
-            }
-            Turn::Lost => {
-                ensure!(position.is_none(), "the call fails, although its key exists");
-                CallStage::Failed
-            }
-            Turn::Wait(keys) => {
-                let before = position.and_then(|at| queue.get(at.checked_sub(1)?)).map(|record| record.key.clone());
-                same!(keys.map(Some), [before, Some(own.key.clone())], "the keys on which the call waits");
-                CallStage::Contending(own)
-            }
-        })
+        Ok(
+            match lock::status_from_response(
+                &own,
+                self.transact(lock::read_predecessor_txn(NAME, &own)).ok_or("the store refuses a look")?,
+            ) {
+                LockStatus::Won => {
+                    self.tokens
+                        .extend(self.holders.insert((lease, own.create_revision)).then_some(own.create_revision));
+                    CallStage::Won(own)
+                }
+                LockStatus::Lost => {
+                    ensure!(position.is_none(), "the call fails, although its key exists");
+                    CallStage::Failed
+                }
+                LockStatus::Wait(keys) => {
+                    let before = position.and_then(|at| queue.get(at.checked_sub(1)?)).map(|record| record.key.clone());
+                    same!(keys.map(Some), [before, Some(own.key.clone())], "the keys on which the call waits");
+                    CallStage::Contending(own)
+                }
+            },
+        )
     }
 
     fn apply(&mut self, &LockStep { number, action }: &LockStep) -> Check {
         let (lease, stage) = self.calls[number].clone();
         match (action, stage) {
             (LockAction::Enter, CallStage::New) => {
-                let own = self.transact(lock::enter(NAME, lease, "v".into())).and_then(lock::found);
+                let own = self.transact(lock::join_queue_txn(NAME, lease, "v".into())).and_then(lock::last_read_record);
                 // etcd's clients name their keys in this way.
                 let key = Bytes::from(format!("l/{lease}").replace("26", "1a").as_str());
                 let wanted = self.store.lease(lease).map(|_| (key, Bytes::from("v"), lease));
@@ -119,7 +125,7 @@ impl LockWorld {
             }
             (LockAction::Look, CallStage::Contending(own)) => self.calls[number].1 = self.look(lease, own)?,
             (LockAction::GiveUp, CallStage::Contending(own)) => {
-                self.transact(lock::withdraw(NAME, &own));
+                self.transact(lock::withdraw_txn(NAME, &own));
                 self.calls[number].1 = CallStage::Failed;
                 let may_be_held = own.version > 1 && self.queue().first() == Some(&own);
                 ensure!(may_be_held || self.store.get(&own.key) != own, "the key of a failed call blocks the queue");
@@ -150,7 +156,7 @@ impl LockWorld {
     fn has_one_holder(&self) -> Check {
         ensure!(self.holders.len() <= 1, "these leases hold the lock, with their tokens: {:?}", self.holders);
         let Some(holder) = self.holders.first() else { return Ok(()) };
-        let shown = match self.store.read(&Caller::Anonymous, &Read::Range(lock::holder(NAME))).result {
+        let shown = match self.store.read(&Caller::Anonymous, &Read::Range(lock::holder_range(NAME))).result {
             Ok(Response::Range(found)) => {
                 Vec::from_iter(found.records.iter().map(|record| (record.lease, record.create_revision)))
             }

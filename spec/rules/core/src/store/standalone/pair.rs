@@ -156,7 +156,7 @@ impl Pair {
         let needs = match command {
             Command::Maintain(work) if matches!(**work, Maintenance::Ages(_) | Maintenance::Declare(..)) => 3,
             Command::Maintain(work) if matches!(**work, Maintenance::Label(_)) => 3,
-            Command::Call(record) if matches!(record.caller, Caller::Login(..) | Caller::Founder) => 3,
+            Command::Call(record) if matches!(record.caller, Caller::Login(..) | Caller::InitialMember) => 3,
             Command::Call(record) => level_of(&record.request),
             _ => 2 * u32::from(command.released().is_none()),
         };

@@ -345,7 +345,7 @@ impl<'a> Generator<'a> {
             let roles = if self.choose.sometimes() { self.list(Self::role) } else { all };
             let has_no_password = self.choose.sometimes();
             let serial = self.high_bit();
-            Holder { name: account.name.clone(), roles, has_no_password, password: self.password(), serial }
+            RoleHolder { name: account.name.clone(), roles, has_no_password, password: self.password(), serial }
         }));
         if !self.choose.rarely() {
             holders.sort();
@@ -363,7 +363,7 @@ impl<'a> Generator<'a> {
             "Certificate" => Caller::Certificate(self.user()),
             "Node" => Caller::Node,
             "Login" => Caller::Login(self.user(), self.unsigned(&[2])),
-            "Founder" => Caller::Founder,
+            "Founder" => Caller::InitialMember,
             other => missing(other),
         }
     }

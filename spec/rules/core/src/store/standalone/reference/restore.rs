@@ -57,7 +57,7 @@ impl Reference {
     pub(super) fn refuse_late_bootstrap_restore(&self, call: &Call) -> Result<(), Error> {
         let begins = matches!(call.request, Request::Restore(Restore::Begin { .. }));
         let is_in_time = self.is_restoring || begins && self.revision == 1 && self.keys.is_empty();
-        refuse_if(call.caller == Caller::Founder && !is_in_time, Error::Seeded)
+        refuse_if(call.caller == Caller::InitialMember && !is_in_time, Error::Seeded)
     }
 
     pub(super) fn restart_lease(&mut self, id: i64) {

@@ -69,7 +69,7 @@ fn limits() -> Check {
     let names = Vec::from_iter((0..1001).map(|number| Arc::<str>::from(format!("{number:04}"))));
     let accounts =
         names.iter().map(|name| Account { name: name.clone(), permissions: vec![], tokens: vec![] }).collect();
-    let holders = names.into_iter().map(|name| paxos_model::mvcc::Holder { name, ..Default::default() }).collect();
+    let holders = names.into_iter().map(|name| paxos_model::mvcc::RoleHolder { name, ..Default::default() }).collect();
     let many =
         Restore::Roles { accounts, enforced: false, secret: "".into(), roles: Roles { roles: vec![], holders }.into() };
     let mut machine = raised();
@@ -91,9 +91,13 @@ fn limits() -> Check {
 fn lifetimes() -> Check {
     let asked = [(9, None), (10, None), (50, Some(9)), (50, Some(10))];
     let found = [LoginLifetime::Unused(10), LoginLifetime::Fixed(10)]
-        .map(|lifetime| asked.map(|(age, unused)| lifetime.admits(age, unused)));
+        .map(|lifetime| asked.map(|(age, unused)| lifetime.is_token_valid(age, unused)));
     same!(found, [[true, false, true, false], [true, false, false, false]], "which tokens count");
-    same!([299_999, 300_000].map(|age| LoginLifetime::default().admits(age, None)), [true, false], "which by default");
+    same!(
+        [299_999, 300_000].map(|age| LoginLifetime::default().is_token_valid(age, None)),
+        [true, false],
+        "which by default"
+    );
     Ok(())
 }
 
@@ -128,7 +132,7 @@ fn concurrent_restores() -> Check {
     let end = Restore::Users { accounts: Vec::new(), enforced: false, secret: "".into() };
     let parts =
         [Restore::Begin { revision: 2, clock: 0 }, Restore::Leases(vec![(7, 5)]), Restore::Records(vec![record]), end];
-    let parts = parts.map(|part| Command::from(Call::new(Caller::Founder, Request::Restore(part))));
+    let parts = parts.map(|part| Command::from(Call::new(Caller::InitialMember, Request::Restore(part))));
     same!(Mvcc::command_level(&parts[0]), 3, "the level of a founder's call");
     // Each bit says which member sends the next part.
     for turns in (0..256_u32).filter(|turns| turns.count_ones() == 4) {
@@ -139,7 +143,7 @@ fn concurrent_restores() -> Check {
             let is_open = machine.check_seeding_begun(&Caller::Anonymous).is_ok();
             ensure!(is_open || !has_ended, "clients are kept from the restored store");
             ensure!(is_open || next == [0, 0], "a founder holds back what the store itself can judge");
-            ensure!(machine.check_seeding_begun(&Caller::Founder).is_ok(), "a founder is kept from the store");
+            ensure!(machine.check_seeding_begun(&Caller::InitialMember).is_ok(), "a founder is kept from the store");
             if is_open {
                 machine.apply(&txn([put("k", "v")]));
             }
