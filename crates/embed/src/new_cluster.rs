@@ -17,7 +17,7 @@ use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::settings::Settings;
-use paxos_model::storage::planner::{Facts, Refusal, Request, plan};
+use paxos_model::storage::planner::{HostState, Refusal, Request, plan};
 use paxos_runtime::cluster::recovery::{OldStore, RETIRED_FILE};
 use paxos_runtime::machine::Hosted;
 use paxos_runtime::options::Options;
@@ -81,7 +81,8 @@ impl<M: Hosted> Node<M> {
         let initial_members = if has_joined_in(survivor) == Ok(true) { 0 } else { config.addresses.len() };
         let read = || OldStore::<Shared<M>>::read(survivor, initial_members, &Options::from(&config.options));
         let old = (!is_in_use).then(read).transpose().map_err(peek_error)?;
-        let facts = Facts { is_in_use, survivor: old.as_ref().map(|old| old.facts.clone()), ..Facts::default() };
+        let facts =
+            HostState { is_in_use, survivor: old.as_ref().map(|old| old.facts.clone()), ..HostState::default() };
         let old = match (plan(Request::Recover { accepts_loss: true }, &facts), old) {
             (Ok(_), Some(old)) => old,
             (Err(Refusal::InUse), _) => return Err(open_error(OpenError::InUse(survivor.into()))),

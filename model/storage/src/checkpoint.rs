@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 /// Returns `value` with a shortened log: of the entries that its snapshot covers, at most
 /// `bytes_max` bytes remain.
-pub(crate) fn with_short_tail<S: StateMachine>(value: &Stored<S>, bytes_max: usize) -> Stored<S> {
+pub(crate) fn with_shortened_log<S: StateMachine>(value: &Stored<S>, bytes_max: usize) -> Stored<S> {
     let mut bytes = 0;
     let last_left_out = value.log.range(..value.snapshot.applied).rev().find(|(_, entry)| {
         bytes += entry_bytes::<S>(entry);

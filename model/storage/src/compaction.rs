@@ -95,7 +95,7 @@ impl<S: StateMachine> Compaction<S> {
         let new_slot = value.snapshot.applied;
         let mut postpones_snapshot = || match pace {
             SnapshotPace::AtOnce => false,
-            SnapshotPace::InParts => self.is_gradual(disk, stored, value),
+            SnapshotPace::InParts => self.is_written_in_parts(disk, stored, value),
             SnapshotPace::Compacting(_) => true,
         };
         let keeps_stored_snapshot = new_slot < stored_slot || (new_slot > stored_slot && postpones_snapshot());
@@ -121,7 +121,7 @@ impl<S: StateMachine> Compaction<S> {
     /// Whether the snapshot in the durable state `value` is to be written in parts, over several
     /// transactions. Once this has returned true, it does so for all later calls with the same
     /// snapshot.
-    fn is_gradual(&mut self, disk: &dyn Disk<S>, stored: &Stored<S>, value: &Stored<S>) -> bool {
+    fn is_written_in_parts(&mut self, disk: &dyn Disk<S>, stored: &Stored<S>, value: &Stored<S>) -> bool {
         let to = value.snapshot.applied;
         if self.gradual.as_ref().is_none_or(|gradual| gradual.to != to) {
             self.gradual = disk.gradual_step(stored, value).map(|step| GradualSnapshot { to, step });

@@ -26,16 +26,16 @@ pub struct Delta<S: StateMachine> {
 
 impl<S: StateMachine> Delta<S> {
     /// Returns the change from `before` to `after`, or `None` if their snapshots differ.
-    pub fn of(before: &Durable<S>, after: &Durable<S>) -> Option<Delta<S>> {
+    pub fn between(before: &Durable<S>, after: &Durable<S>) -> Option<Delta<S>> {
         (!changes_snapshots(before, after)).then(|| Delta::without_snapshots(before, after))
     }
 
-    /// Like [`Delta::of`], but ignores a new snapshot and the log truncation that goes with it,
+    /// Like [`Delta::between`], but ignores a new snapshot and the log truncation that goes with it,
     /// which a later checkpoint writes. Returns `None` if the snapshot comes from a peer, because
     /// applying the stored log would not reproduce such a snapshot.
-    pub(crate) fn before_checkpoint(before: &Durable<S>, after: &Durable<S>) -> Option<Delta<S>> {
+    pub(crate) fn ignoring_own_snapshot(before: &Durable<S>, after: &Durable<S>) -> Option<Delta<S>> {
         let first = after.first();
-        if first > before.decided || changes_arriving(before, after) {
+        if first > before.decided || changes_incoming_snapshot(before, after) {
             return None;
         }
         let mut delta = Delta::without_snapshots(before, after);
@@ -69,11 +69,11 @@ impl<S: StateMachine> Delta<S> {
 
 /// Whether two durable states differ in their snapshot, or in a partly received snapshot.
 pub fn changes_snapshots<S: StateMachine>(before: &Durable<S>, after: &Durable<S>) -> bool {
-    before.snapshot.applied != after.snapshot.applied || changes_arriving(before, after)
+    before.snapshot.applied != after.snapshot.applied || changes_incoming_snapshot(before, after)
 }
 
 /// Whether two durable states differ in their partly received snapshot.
-pub fn changes_arriving<S: StateMachine>(before: &Durable<S>, after: &Durable<S>) -> bool {
+pub fn changes_incoming_snapshot<S: StateMachine>(before: &Durable<S>, after: &Durable<S>) -> bool {
     let arriving = |value: &Durable<S>| {
         value.arriving.as_ref().map(|arriving| (arriving.executor.applied, arriving.after.clone()))
     };

@@ -189,9 +189,9 @@ pub trait Disk<S: StateMachine> {
     /// Decodes a record that [`Disk::encode`] has produced.
     fn decode(&self, record: &[u8]) -> Result<Delta<S>, String>;
 
-    /// Returns how much space would be left if the journal had the contents `held`: a number of
+    /// Returns how much space would be left if the journal had the contents `records_and_bytes`: a number of
     /// records, and their total size in bytes.
-    fn space(&self, held: (u64, usize)) -> Space;
+    fn space(&self, records_and_bytes: (u64, usize)) -> Space;
     /// Returns the [`SpaceClass`] of a commit that changes the stored state from `before` to
     /// `value`.
     fn class(&self, before: &Durable<S>, value: &Durable<S>) -> SpaceClass;
@@ -208,5 +208,5 @@ pub trait Disk<S: StateMachine> {
     /// transaction should apply to the stored snapshot.
     fn gradual_step(&self, stored: &Durable<S>, value: &Durable<S>) -> Option<u64>;
     /// Reports an event, for logs and metrics.
-    fn note(&mut self, event: Event);
+    fn report_event(&mut self, event: Event);
 }

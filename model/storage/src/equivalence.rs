@@ -1,7 +1,7 @@
 //! Defines how a stored state may differ from the one that the replica saved. The simulation and
 //! the replay of traces check storage against this rule.
 
-use crate::recovery::check_value;
+use crate::recovery::check_durable_state;
 use paxos_consensus::machine::StateMachine;
 use paxos_consensus::replica::configuration::Configurations;
 use paxos_consensus::replica::durable::Durable;
@@ -23,6 +23,6 @@ pub fn starts_alike<S: StateMachine>(found: &Durable<S>, saved: &Durable<S>, con
     found == saved
         || without_log_and_snapshot(found) == without_log_and_snapshot(saved)
             && found.log.range(first..).eq(saved.log.range(first..))
-            && check_value(found).and(check_value(saved)).is_ok()
+            && check_durable_state(found).and(check_durable_state(saved)).is_ok()
             && applied_state(found) == applied_state(saved)
 }

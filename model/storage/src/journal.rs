@@ -15,7 +15,7 @@
 //! - The sectors after the last record are erased, or hold only records from before the start.
 
 use crate::recovery::{Scan, SectorContent};
-use crate::sector::{ERASED, Header, Sectors};
+use crate::sector::{ERASED_HEADER, Header, SectorCodec};
 use crate::{Disk, Event, Fault};
 use paxos_consensus::machine::StateMachine;
 use std::ops::Range;
@@ -50,7 +50,7 @@ impl Start {
 /// The write-ahead log of one data directory: where its records begin and end.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Journal {
-    pub(crate) sectors: Sectors,
+    pub(crate) sectors: SectorCodec,
     start: Start,
     /// The number of the next record.
     next_record: u32,
@@ -58,13 +58,13 @@ pub(crate) struct Journal {
     end: usize,
     /// Whether appends are refused, because a failed write may have left a partial record. The next
     /// commit to the database empties the journal and clears this flag.
-    pub(crate) is_closed: bool,
+    pub(crate) refuses_appends: bool,
     /// Whether every sector is known to be synced with a checksum.
     pub(crate) is_checksummed: bool,
 }
 
 /// Returns the fault that reports a corrupt journal.
-pub(crate) fn damaged(why: String) -> Fault {
+pub(crate) fn journal_damage_fault(why: String) -> Fault {
     Fault::Damaged(format!("journal: {why}"))
 }
 
@@ -80,21 +80,21 @@ impl Journal {
     /// that this process has already synced them.
     pub(crate) fn open<S: StateMachine>(
         disk: &mut dyn Disk<S>,
-        sectors: Sectors,
+        sectors: SectorCodec,
         is_synced: bool,
     ) -> Result<(Journal, Vec<Vec<u8>>), Fault> {
         let start = disk.start();
         let mut file = disk.read()?;
-        let scan = Scan::of(&file, sectors, start, disk.format()).map_err(damaged)?;
-        scan.check_remaining_sectors().map_err(damaged)?;
+        let scan = Scan::from_file(&file, sectors, start, disk.format()).map_err(journal_damage_fault)?;
+        scan.check_remaining_sectors().map_err(journal_damage_fault)?;
         let end = scan.end;
         let next_record = scan.next_record_number();
         let rest = &scan.contents[scan.end..];
         if rest.iter().any(|content| matches!(content, SectorContent::Part(..))) {
-            disk.note(Event::Torn);
+            disk.report_event(Event::Torn);
         }
         if rest.contains(&SectorContent::Unreadable) {
-            disk.note(Event::DeadSector);
+            disk.report_event(Event::DeadSector);
         }
         let to_erase: Vec<usize> =
             (end..start.sectors).filter(|at| scan.contents[*at] != SectorContent::Older).collect();
@@ -102,16 +102,19 @@ impl Journal {
         for at in to_erase.into_iter().map(|offset| start.index(offset)) {
             file[at * sectors.bytes..][..sectors.bytes].copy_from_slice(&erased_sectors(sectors, at..at + 1));
         }
-        let is_closed = match disk.write(0, &file[..start.sectors * sectors.bytes]) {
+        let refuses_appends = match disk.write(0, &file[..start.sectors * sectors.bytes]) {
             Err(Fault::Full(_)) if is_synced || end == 0 => true,
             written => written.map(|()| false)?,
         };
         disk.sync()?;
-        Ok((Journal { sectors, start, next_record, end, is_closed, is_checksummed: !is_closed }, whole_records))
+        Ok((
+            Journal { sectors, start, next_record, end, refuses_appends, is_checksummed: !refuses_appends },
+            whole_records,
+        ))
     }
 
     /// Returns the space that `record` takes in the file, in bytes.
-    pub(crate) fn bytes_for(&self, record: &[u8]) -> usize {
+    pub(crate) fn bytes_on_disk(&self, record: &[u8]) -> usize {
         record.len().div_ceil(self.sectors.payload()) * self.sectors.bytes
     }
 
@@ -124,8 +127,8 @@ impl Journal {
         record: &[u8],
         spare: usize,
     ) -> Result<bool, Fault> {
-        let bytes = self.bytes_for(record);
-        if self.is_closed || self.used_bytes() + bytes + spare > self.capacity() || self.next_record == u32::MAX {
+        let bytes = self.bytes_on_disk(record);
+        if self.refuses_appends || self.used_bytes() + bytes + spare > self.capacity() || self.next_record == u32::MAX {
             return Ok(false);
         }
         let mut buffer = Vec::with_capacity(bytes);
@@ -139,7 +142,7 @@ impl Journal {
         let (head, wrapped) = buffer.split_at(bytes.min(self.capacity() - at));
         match disk.write(at, head).and_then(|()| disk.write(0, wrapped)) {
             Err(Fault::Full(_)) => {
-                self.is_closed = true;
+                self.refuses_appends = true;
                 return Ok(false);
             }
             written => written?,
@@ -148,7 +151,7 @@ impl Journal {
         self.end += count;
         self.next_record += 1;
         if at + bytes >= self.capacity() {
-            disk.note(Event::Wrapped);
+            disk.report_event(Event::Wrapped);
         }
         Ok(true)
     }
@@ -162,7 +165,7 @@ impl Journal {
     }
 
     /// Returns the number and the size of the records that are not yet in the database.
-    pub(crate) fn held(&self) -> (u64, usize) {
+    pub(crate) fn records_and_bytes(&self) -> (u64, usize) {
         ((self.next_record - self.start.record).into(), self.used_bytes())
     }
 
@@ -185,7 +188,7 @@ impl Journal {
     pub(crate) fn advance(&mut self, start: Start) {
         if start.base != self.start.base {
             self.next_record = start.record;
-            self.is_closed = false;
+            self.refuses_appends = false;
         }
         let freed_sectors = (start.sector + self.start.sectors - self.start.sector) % self.start.sectors;
         self.end = if start.record == self.next_record { 0 } else { self.end - freed_sectors };
@@ -193,8 +196,8 @@ impl Journal {
     }
 }
 
-fn erased_sectors(sectors: Sectors, indexes: Range<usize>) -> Vec<u8> {
+fn erased_sectors(sectors: SectorCodec, indexes: Range<usize>) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(indexes.len() * sectors.bytes);
-    indexes.for_each(|at| sectors.write(at, ERASED, &[], &mut bytes));
+    indexes.for_each(|at| sectors.write(at, ERASED_HEADER, &[], &mut bytes));
     bytes
 }

@@ -16,7 +16,7 @@
 //! records and, in formats before [`Format::Checksummed`], a disk that returns zeros for them.
 
 use crate::delta::Delta;
-use crate::sector::{Header, Sectors};
+use crate::sector::{Header, SectorCodec};
 use crate::{Format, Start, Stored};
 use paxos_consensus::machine::StateMachine;
 use paxos_consensus::replica::durable::Durable;
@@ -49,7 +49,7 @@ impl<'a> Scan<'a> {
     /// Finds the completely written records in `file`, and checks the first sector after them. This
     /// is safe while another process is appending, unlike [`Scan::check_remaining_sectors`]. An
     /// error describes the damage.
-    pub fn of(file: &'a [u8], sectors: Sectors, start: Start, format: Format) -> Result<Scan<'a>, String> {
+    pub fn from_file(file: &'a [u8], sectors: SectorCodec, start: Start, format: Format) -> Result<Scan<'a>, String> {
         let length = start.sectors.saturating_mul(sectors.bytes);
         // The file of a ring buffer may be longer than expected, if the node stopped while it was
         // growing the journal.
@@ -81,8 +81,8 @@ impl<'a> Scan<'a> {
             scan.records.push(parts.concat());
         }
         match scan.contents.get(scan.end) {
-            Some(SectorContent::Unreadable) => return Err(scan.unreadable(0)),
-            Some(SectorContent::Part(header, _)) => scan.check_is_next(0, *header)?,
+            Some(SectorContent::Unreadable) => return Err(scan.unreadable_sector_error(0)),
+            Some(SectorContent::Part(header, _)) => scan.check_belongs_to_next_record(0, *header)?,
             Some(SectorContent::Older | SectorContent::Zeros) | None => {}
         }
         Ok(scan)
@@ -94,7 +94,7 @@ impl<'a> Scan<'a> {
         let rest = &self.contents[self.end..];
         for (offset, content) in rest.iter().enumerate() {
             if let SectorContent::Part(header, _) = content {
-                self.check_is_next(offset, *header)?;
+                self.check_belongs_to_next_record(offset, *header)?;
             }
         }
         let Some(SectorContent::Part(first, _)) = rest.first() else { return Ok(()) };
@@ -102,7 +102,9 @@ impl<'a> Scan<'a> {
         if torn_record.clone().any(|content| matches!(content, SectorContent::Older | SectorContent::Zeros)) {
             return Ok(());
         }
-        Err(self.unreadable(torn_record.position(|content| *content == SectorContent::Unreadable).unwrap_or_default()))
+        Err(self.unreadable_sector_error(
+            torn_record.position(|content| *content == SectorContent::Unreadable).unwrap_or_default(),
+        ))
     }
 
     /// Returns the number of the record after the last complete record.
@@ -125,7 +127,7 @@ impl<'a> Scan<'a> {
 
     /// Checks the `header` of the sector that is `offset` sectors after the last complete record.
     /// Fails unless that sector is the part of the next record that belongs at this position.
-    fn check_is_next(&self, offset: usize, header: Header) -> Result<(), String> {
+    fn check_belongs_to_next_record(&self, offset: usize, header: Header) -> Result<(), String> {
         let at = self.start.index(self.end + offset);
         let number = self.next_record_number();
         if (header.record, header.index as usize) != (number, offset) {
@@ -134,7 +136,7 @@ impl<'a> Scan<'a> {
         Ok(())
     }
 
-    fn unreadable(&self, offset: usize) -> String {
+    fn unreadable_sector_error(&self, offset: usize) -> String {
         let at = self.start.index(self.end + offset);
         let number = self.next_record_number();
         format!(
@@ -157,12 +159,12 @@ pub fn replay<S: StateMachine>(
     for (number, record) in records.iter().enumerate() {
         decode(record).map_err(|why| format!("record {number}: {why}"))?.apply(&mut value);
     }
-    check_value(&value)?;
+    check_durable_state(&value)?;
     Ok(Some(Arc::new(value)))
 }
 
 /// Fails if the durable state `value` is inconsistent, so that no replica can have saved it.
-pub fn check_value<S: StateMachine>(value: &Durable<S>) -> Result<(), String> {
+pub fn check_durable_state<S: StateMachine>(value: &Durable<S>) -> Result<(), String> {
     let applied = value.snapshot.applied;
     let decided = value.decided;
     let first = value.first();

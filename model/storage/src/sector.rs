@@ -25,11 +25,11 @@ pub(crate) struct Header {
 }
 
 /// The header of an unused sector.
-pub(crate) const ERASED: Header = Header { base: 0, record: 0, index: 0, sectors: 1 };
+pub(crate) const ERASED_HEADER: Header = Header { base: 0, record: 0, index: 0, sectors: 1 };
 
 /// Encodes and decodes the sectors of one journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Sectors {
+pub struct SectorCodec {
     /// The ID of the data directory. Each checksum covers it, so that sectors of another
     /// directory's journal are rejected.
     pub store: u128,
@@ -37,7 +37,7 @@ pub struct Sectors {
     pub bytes: usize,
 }
 
-impl Sectors {
+impl SectorCodec {
     /// Returns the number of record bytes that fit in one sector.
     pub(crate) fn payload(self) -> usize {
         self.bytes - HEADER_BYTES

@@ -17,12 +17,12 @@
 //! of it, and [`Storage::load`] shows which. After any other failure, storage refuses commits
 //! permanently.
 
-use crate::checkpoint::{EarlySnapshots, with_short_tail};
+use crate::checkpoint::{EarlySnapshots, with_shortened_log};
 use crate::compaction::{Compaction, SnapshotPace};
 use crate::delta::{Delta, changes_snapshots};
-use crate::journal::{Journal, damaged};
+use crate::journal::{Journal, journal_damage_fault};
 use crate::recovery::replay;
-use crate::sector::Sectors;
+use crate::sector::SectorCodec;
 use crate::{Disk, Event, Fault, Format, Limits, Space, SpaceClass, Stored};
 use paxos_consensus::machine::StateMachine;
 use paxos_consensus::replica::configuration::Configurations;
@@ -45,13 +45,13 @@ pub struct Storage<S: StateMachine> {
     /// Lets storage keep a different snapshot and a shorter log than the replica saves. `None`
     /// until [`Storage::allow_compaction`] is called.
     compaction: Option<Compaction<S>>,
-    early: EarlySnapshots<S>,
+    early_snapshots: EarlySnapshots<S>,
     /// Whether a checkpoint has begun whose result has not been collected yet.
     is_checkpoint_pending: bool,
     /// Whether the next commit must bypass the journal and go to the database. This is set when a
     /// checkpoint runs out of space. The disk has then released its reserved space, and the commit
     /// should use that space before other programs do.
-    is_checkpoint_owed: bool,
+    needs_database_commit: bool,
     /// Whether it is unknown if the last failed commit reached the disk.
     is_unsettled: bool,
     /// The fatal fault, if any, after which all commits are refused.
@@ -67,7 +67,7 @@ struct JournalRecord {
 impl<S: StateMachine> Storage<S> {
     /// Opens the storage of the disk with the ID `store`, and recovers its journal.
     pub fn open(disk: &mut dyn Disk<S>, store: u128, limits: Limits) -> Result<Self, Fault> {
-        let (journal, records) = Journal::open(disk, Sectors { store, bytes: limits.sector }, false)?;
+        let (journal, records) = Journal::open(disk, SectorCodec { store, bytes: limits.sector }, false)?;
         let ring = if disk.format() == Format::Linear { limits.ring } else { journal.capacity() };
         Ok(Storage {
             limits,
@@ -76,9 +76,9 @@ impl<S: StateMachine> Storage<S> {
             unread_records: Some(records),
             committed: None,
             compaction: None,
-            early: EarlySnapshots::default(),
+            early_snapshots: EarlySnapshots::default(),
             is_checkpoint_pending: false,
-            is_checkpoint_owed: false,
+            needs_database_commit: false,
             is_unsettled: false,
             fatal_fault: None,
         })
@@ -147,20 +147,20 @@ impl<S: StateMachine> Storage<S> {
     /// extra one. If so, the caller should pass the replica's applied state to
     /// [`Storage::offer_applied`].
     pub fn wants_applied(&self, disk: &dyn Disk<S>) -> bool {
-        let is_due = self.early.bytes >= self.limits.early_snapshot && self.early.offered.is_none();
-        is_due && self.compaction.is_some() && self.takes_checkpoints(disk)
+        let is_due = self.early_snapshots.bytes >= self.limits.early_snapshot && self.early_snapshots.offered.is_none();
+        is_due && self.compaction.is_some() && self.can_checkpoint(disk)
     }
 
     /// Offers the replica's applied state as the next snapshot. Storage uses it in the first commit
     /// in which all the slots that it covers are decided.
     pub fn offer_applied(&mut self, applied: Executor<S>) {
-        self.early.offered = Some(Box::new(applied));
+        self.early_snapshots.offered = Some(Box::new(applied));
     }
 
     /// Whether the store is nearly full, and committing the same state again would free space.
     pub fn can_free_space(&self, disk: &dyn Disk<S>) -> bool {
         let has_decided_entries = self.committed.as_ref().is_some_and(|stored| stored.first() < stored.decided);
-        self.compaction.is_some() && has_decided_entries && disk.space(self.held()) == Space::NearlyFull
+        self.compaction.is_some() && has_decided_entries && disk.space(self.records_and_bytes()) == Space::NearlyFull
     }
 
     /// Returns the space class of a commit of `value`, and the smallest state that this commit can
@@ -168,12 +168,12 @@ impl<S: StateMachine> Storage<S> {
     /// falls back to it when space runs out.
     pub fn smallest_commit(&mut self, disk: &dyn Disk<S>, value: &Stored<S>) -> (SpaceClass, Stored<S>) {
         let next = self.state_to_store(disk, value);
-        (disk.class(&self.committed.clone().unwrap_or_default(), &next), self.without_decided(&next).unwrap_or(next))
+        (disk.class(&self.committed.clone().unwrap_or_default(), &next), self.fully_compacted(&next).unwrap_or(next))
     }
 
     /// Returns the number and the size of the journal's records that are not yet in the database.
-    pub fn held(&self) -> (u64, usize) {
-        self.journal.held()
+    pub fn records_and_bytes(&self) -> (u64, usize) {
+        self.journal.records_and_bytes()
     }
 
     /// Returns the state stored by the last commit, which may differ from what the replica saved.
@@ -190,9 +190,9 @@ impl<S: StateMachine> Storage<S> {
         match disk.end_checkpoint() {
             Ok(()) => {
                 self.journal.advance(disk.start());
-                disk.note(Event::Checkpointed);
+                disk.report_event(Event::Checkpointed);
             }
-            Err(Fault::Full(_)) => self.is_checkpoint_owed = true,
+            Err(Fault::Full(_)) => self.needs_database_commit = true,
             Err(fault) => return Err(self.record_fault(fault)),
         }
         Ok(true)
@@ -230,9 +230,9 @@ impl<S: StateMachine> Storage<S> {
                 records
             }
         };
-        self.committed = replay(stored, &records, |record| disk.decode(record)).map_err(damaged)?;
+        self.committed = replay(stored, &records, |record| disk.decode(record)).map_err(journal_damage_fault)?;
         if std::mem::take(&mut self.is_unsettled) {
-            disk.note(Event::Settled);
+            disk.report_event(Event::Settled);
         }
         Ok(())
     }
@@ -245,15 +245,15 @@ impl<S: StateMachine> Storage<S> {
             self.end_checkpoint(disk)?;
         }
         let mut next = self.state_to_store(disk, value);
-        if self.compaction.is_some() && self.takes_checkpoints(disk) {
-            next = self.early.with_offered_snapshot(next);
+        if self.compaction.is_some() && self.can_checkpoint(disk) {
+            next = self.early_snapshots.with_offered_snapshot(next);
         } else {
-            self.early.offered = None;
+            self.early_snapshots.offered = None;
         }
         if self.committed.as_ref().is_some_and(|committed| changes_snapshots(committed, &next)) {
-            self.early.bytes = 0;
+            self.early_snapshots.bytes = 0;
         }
-        if !std::mem::take(&mut self.is_checkpoint_owed) && self.write_to_journal(disk, &next)? {
+        if !std::mem::take(&mut self.needs_database_commit) && self.write_to_journal(disk, &next)? {
             self.committed = Some(next);
             self.begin_checkpoint_if_due(disk);
             return Ok(());
@@ -263,28 +263,28 @@ impl<S: StateMachine> Storage<S> {
         if self.journal.used_bytes() > self.limits.linear
             || disk.snapshot_slot().is_some_and(|at| at != before.snapshot.applied)
         {
-            disk.note(Event::LongCommit);
+            disk.report_event(Event::LongCommit);
         }
         let class = disk.class(&before, &next);
         let advanced =
             self.compaction.as_ref().and_then(|compaction| compaction.with_advanced_snapshot(&next, self.pace(disk)));
         let mut written = self.write_to_database(disk, class, advanced.as_ref().unwrap_or(&next));
-        if is_full(&written) && self.compact(disk)? {
+        if is_out_of_space(&written) && self.compact(disk)? {
             next = self.state_to_store(disk, value);
             written = self.write_to_database(disk, class, &next);
         }
         // Try again with all decided entries applied to the snapshot and dropped from the log. That
         // state may be smaller, because the entries may delete more data than they add.
-        if is_full(&written)
+        if is_out_of_space(&written)
             && class > SpaceClass::Entries
-            && let Some(compacted) = self.without_decided(&next)
+            && let Some(compacted) = self.fully_compacted(&next)
         {
             written = self.write_to_database(disk, class, &compacted);
         }
         // The database is full, but the journal may still have space for a commit without values.
         // Use it only if the database transaction has certainly failed. A transaction with an
         // unknown outcome may have emptied the journal, and recovery would then ignore the record.
-        if is_full(&written)
+        if is_out_of_space(&written)
             && class <= SpaceClass::Entries
             && let Some(record) = self.journal_record_for(disk, &next)
             && self.append(disk, &record)?
@@ -298,7 +298,7 @@ impl<S: StateMachine> Storage<S> {
     /// Commits `value` to the journal. Returns false if it must go to the database.
     fn write_to_journal(&mut self, disk: &mut dyn Disk<S>, value: &Stored<S>) -> Result<bool, Fault> {
         let Some(record) = self.journal_record_for(disk, value) else { return Ok(false) };
-        if self.is_half_full(self.journal.bytes_for(&record.bytes)) && self.grow(disk)? {
+        if self.is_journal_half_full(self.journal.bytes_on_disk(&record.bytes)) && self.try_grow_journal(disk)? {
             return Ok(false);
         }
         Ok(self.append_if_database_has_space(disk, &record)?
@@ -310,18 +310,18 @@ impl<S: StateMachine> Storage<S> {
     fn journal_record_for(&self, disk: &mut dyn Disk<S>, value: &Durable<S>) -> Option<JournalRecord> {
         let committed = self.committed.as_ref()?;
         let may_lag = self.compaction.is_some() && disk.format() >= Format::Ring;
-        let delta = if may_lag && (self.takes_checkpoints(disk) || !changes_snapshots(committed, value)) {
-            Delta::before_checkpoint(committed, value)?
+        let delta = if may_lag && (self.can_checkpoint(disk) || !changes_snapshots(committed, value)) {
+            Delta::ignoring_own_snapshot(committed, value)?
         } else {
-            Delta::of(committed, value)?
+            Delta::between(committed, value)?
         };
         Some(JournalRecord { bytes: disk.encode(&delta)?, has_entries: delta.entries().next().is_some() })
     }
 
     /// Appends `record`, unless the database might have no space for the journal's content later.
     fn append_if_database_has_space(&mut self, disk: &mut dyn Disk<S>, record: &JournalRecord) -> Result<bool, Fault> {
-        let (records, bytes) = self.held();
-        let bytes = bytes + self.journal.bytes_for(&record.bytes);
+        let (records, bytes) = self.records_and_bytes();
+        let bytes = bytes + self.journal.bytes_on_disk(&record.bytes);
         let database_has_space = disk.space((records + 1, bytes)) != Space::NearlyFull
             && (bytes <= self.limits.linear || self.may_fill_journal(disk, self.journal.capacity()));
         Ok(database_has_space && self.append(disk, record)?)
@@ -332,12 +332,13 @@ impl<S: StateMachine> Storage<S> {
         let spare = if record.has_entries { self.limits.for_marks } else { 0 };
         match self.journal.append(disk, &record.bytes, spare) {
             Ok(true) => {
-                self.early.bytes = self.limits.early_snapshot.min(self.early.bytes + record.bytes.len());
-                disk.note(Event::Appended);
+                self.early_snapshots.bytes =
+                    self.limits.early_snapshot.min(self.early_snapshots.bytes + record.bytes.len());
+                disk.report_event(Event::Appended);
                 Ok(true)
             }
             Err(Fault::Full(why)) => {
-                disk.note(Event::SyncFull(record.bytes.len()));
+                disk.report_event(Event::SyncFull(record.bytes.len()));
                 Err(Fault::Unsettled(why))
             }
             other => other,
@@ -347,17 +348,17 @@ impl<S: StateMachine> Storage<S> {
     /// Extends the journal's file, if the size limits and the free space allow it. Returns true if
     /// the current commit must then go to the database, because only such a commit makes the
     /// journal use the new size.
-    fn grow(&mut self, disk: &mut dyn Disk<S>) -> Result<bool, Fault> {
+    fn try_grow_journal(&mut self, disk: &mut dyn Disk<S>) -> Result<bool, Fault> {
         let bytes = (self.limits.growth * self.journal.capacity()).min(self.limits.ring_max).min(disk.journal_max());
         let sectors = bytes / self.limits.sector;
         if sectors <= self.next_sectors || !self.may_fill_journal(disk, bytes) {
             return Ok(false);
         }
-        disk.note(Event::LongCommit);
+        disk.report_event(Event::LongCommit);
         match self.journal.extend(disk, self.next_sectors..sectors) {
             Ok(()) => {
                 self.next_sectors = sectors;
-                disk.note(Event::Grown);
+                disk.report_event(Event::Grown);
             }
             // Ignore the failure: the commit to the database will find out how full the disk is.
             Err(Fault::Full(_)) => {}
@@ -369,23 +370,23 @@ impl<S: StateMachine> Storage<S> {
     /// Whether a journal whose size is `bytes` may be filled completely. That requires checkpoints,
     /// and enough database space for all its records. This function reserves that space.
     fn may_fill_journal(&self, disk: &mut dyn Disk<S>, bytes: usize) -> bool {
-        self.takes_checkpoints(disk) && disk.reserve(bytes)
+        self.can_checkpoint(disk) && disk.reserve(bytes)
     }
 
-    fn takes_checkpoints(&self, disk: &dyn Disk<S>) -> bool {
-        disk.format() >= Format::Ring && disk.space(self.held()) == Space::Ample
+    fn can_checkpoint(&self, disk: &dyn Disk<S>) -> bool {
+        disk.format() >= Format::Ring && disk.space(self.records_and_bytes()) == Space::Ample
     }
 
-    fn is_half_full(&self, extra_bytes: usize) -> bool {
+    fn is_journal_half_full(&self, extra_bytes: usize) -> bool {
         2 * (self.journal.used_bytes() + extra_bytes) >= self.journal.capacity()
     }
 
     fn begin_checkpoint_if_due(&mut self, disk: &mut dyn Disk<S>) {
         let Some(value) = self.committed.as_ref().filter(|_| !self.is_checkpoint_pending) else { return };
-        let is_due = disk.snapshot_slot() != Some(value.snapshot.applied) || self.is_half_full(0);
-        if is_due && self.takes_checkpoints(disk) {
+        let is_due = disk.snapshot_slot() != Some(value.snapshot.applied) || self.is_journal_half_full(0);
+        if is_due && self.can_checkpoint(disk) {
             let value =
-                if self.compaction.is_some() { with_short_tail(value, self.limits.tail) } else { value.clone() };
+                if self.compaction.is_some() { with_shortened_log(value, self.limits.tail) } else { value.clone() };
             self.is_checkpoint_pending = disk.begin_checkpoint(&value, self.journal.next());
             self.committed = Some(value);
         }
@@ -416,14 +417,14 @@ impl<S: StateMachine> Storage<S> {
 
     /// Returns `value` with all its decided entries moved into the snapshot, or `None` if it has
     /// none or compaction is not possible.
-    fn without_decided(&self, value: &Stored<S>) -> Option<Stored<S>> {
+    fn fully_compacted(&self, value: &Stored<S>) -> Option<Stored<S>> {
         self.compaction.as_ref()?.compacted(value, u64::MAX)
     }
 
     fn pace(&self, disk: &dyn Disk<S>) -> SnapshotPace {
         match disk.tight_step() {
             Some(bytes) => SnapshotPace::Compacting(bytes),
-            None if disk.space(self.held()) == Space::NearlyFull || self.takes_checkpoints(disk) => {
+            None if disk.space(self.records_and_bytes()) == Space::NearlyFull || self.can_checkpoint(disk) => {
                 SnapshotPace::AtOnce
             }
             None => SnapshotPace::InParts,
@@ -452,12 +453,12 @@ impl<S: StateMachine> Storage<S> {
                 has_failed = false;
                 continue;
             }
-            if is_full(&written) && !has_failed {
+            if is_out_of_space(&written) && !has_failed {
                 // LMDB reuses freed pages only two commits later. This empty commit makes the freed
                 // pages available.
                 written = self.write_to_database(disk, SpaceClass::Marks, &stored);
             }
-            if is_full(&written) {
+            if is_out_of_space(&written) {
                 break;
             }
             written?;
@@ -469,6 +470,6 @@ impl<S: StateMachine> Storage<S> {
 }
 
 /// Whether a transaction has failed for lack of space, and has certainly changed nothing.
-fn is_full(written: &Result<(), Fault>) -> bool {
+fn is_out_of_space(written: &Result<(), Fault>) -> bool {
     matches!(written, Err(Fault::Full(_)))
 }

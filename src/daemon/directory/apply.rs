@@ -73,7 +73,7 @@ pub async fn apply(plan: &Plan, found: Inspection, inputs: PlanInputs<'_>) -> Re
             let place = if step == Step::Retire { &operation.found.paths.store } else { operation.target_directory() };
             let why = format!("{} cannot be written: {error}", place.display());
             if !plan.may_fail(step) {
-                let is_before_activation = matches!(step, Step::BeginNew | Step::FillNew | Step::LinkSeed);
+                let is_before_activation = matches!(step, Step::CreateNewStore | Step::FillNewStore | Step::LinkSeed);
                 operation.remove_unfinished_store();
                 return Err(if is_before_activation { format!("{why}. The old data is unchanged") } else { why });
             }
@@ -137,7 +137,7 @@ impl PlanExecution<'_> {
             Precondition::Space => {
                 let (bytes, freed) = match &self.inputs.new {
                     // The size of the current keys and values is only a lower bound for the new
-                    // store. `Step::FillNew` checks the real size, before the new store is
+                    // store. `Step::FillNewStore` checks the real size, before the new store is
                     // activated.
                     Some(new) => (new.state.snapshot.machine.present_bytes(), self.discarded_bytes()),
                     None => (self.inputs.seed_bytes, self.etcd_data().freed_bytes(self.etcd_directory())),
@@ -186,10 +186,10 @@ impl PlanExecution<'_> {
         let StorePaths { store, new, etcd } = &self.found.paths;
         match step {
             Step::Check(_) => {}
-            Step::DiscardNew => files::remove(new)?,
-            Step::SetNewAside => self.set_new_aside()?,
-            Step::BeginNew => self.begin_new()?,
-            Step::FillNew => {
+            Step::DeleteNewStore => files::remove(new)?,
+            Step::MoveNewStoreAside => self.set_new_aside()?,
+            Step::CreateNewStore => self.begin_new()?,
+            Step::FillNewStore => {
                 let (cluster, building) =
                     self.inputs.new.take().zip(self.building.as_mut()).expect("`BeginNew` precedes `FillNew`");
                 building.commit(&cluster.state)?;
@@ -204,7 +204,7 @@ impl PlanExecution<'_> {
                 self.building = None;
                 revision_jump::log(cluster.jump, cluster.state.snapshot.machine.revision());
             }
-            Step::SetStoreAside => {
+            Step::MoveOldStoreAside => {
                 let aside = files::unused_name(self.target_directory(), BEFORE_RECOVERY_PREFIX);
                 files::rename(store, &aside)?;
                 tracing::warn!(
@@ -212,7 +212,7 @@ impl PlanExecution<'_> {
                     "--force-new-cluster has made a new cluster of this member alone. Writes that only other members had are lost"
                 );
             }
-            Step::ActivateNew => {
+            Step::ActivateNewStore => {
                 // The rename needs an empty target directory, but a failed start may have left
                 // `bootstrap.json` in it.
                 files::remove(&store.join(BOOTSTRAP_FILE))?;

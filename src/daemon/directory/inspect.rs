@@ -10,7 +10,7 @@ use crate::storage::disk::peek_locked;
 use crate::storage::identity::Identity;
 use paxos_model::mvcc::Mvcc;
 use paxos_model::replica::settings::Settings as ClusterSettings;
-use paxos_model::storage::planner::{Facts, NewStore, Request, Source};
+use paxos_model::storage::planner::{HostState, NewStore, Request, Source};
 use paxos_runtime::cluster::recovery::{digest, retired_for};
 use paxos_runtime::storage::{
     BOOTSTRAP_FILE, ETCD_SUBDIRECTORY, STORE_FILE, can_create_store, is_in_use, lock_for_reading,
@@ -51,7 +51,7 @@ pub struct Inspection {
     pub old: Option<OldStore>,
     pub etcd: Option<EtcdData>,
     pub(crate) built: Option<BuiltStore>,
-    pub(crate) facts: Facts,
+    pub(crate) facts: HostState,
     pub(super) request: Request,
 }
 
@@ -76,12 +76,12 @@ pub fn has_store(data: &Path) -> bool {
 /// `request`. Fails if a file on which the plan depends cannot be read.
 pub fn inspect(request: Request, paths: StorePaths, settings: &Settings) -> Result<Inspection, String> {
     let store = &paths.store;
-    let mut facts = Facts {
+    let mut facts = HostState {
         has_store: has_store(store),
         is_in_use: is_in_use(store),
         is_retired: retired_for(store).is_some(),
         uses_seed: settings.uses_seed,
-        ..Facts::default()
+        ..HostState::default()
     };
     let built;
     (facts.new, built) = inspect_new_store(&paths, facts.has_store, settings)?;
@@ -159,7 +159,7 @@ fn inspect_new_store(
         // Releases up to 0.4.0 did not record how far the old node's log went. But a store that
         // they built begins with the old node's decided slot and votes, so derive the position from
         // the new store.
-        from: source.unwrap_or_else(|| Source::of(disk, &stored, retired_for(&paths.store))),
+        from: source.unwrap_or_else(|| Source::from_state(disk, &stored, retired_for(&paths.store))),
         command: digest(command.as_bytes()),
         has_same_options: jump == Some((settings.jump.prefers_14_digits, settings.jump.floor)),
         has_run,
@@ -177,5 +177,5 @@ fn stores_set_aside(member: &Path) -> Vec<Source> {
     let folders = fs::read_dir(member).into_iter().flatten().flatten();
     let folders = folders.filter(|it| it.file_name().to_string_lossy().starts_with(BEFORE_RECOVERY_PREFIX));
     let stores = folders.filter_map(|folder| read_stored_state(&folder.path()).ok());
-    stores.map(|(identity, stored)| Source::of(identity.store.0, &stored.unwrap_or_default(), None)).collect()
+    stores.map(|(identity, stored)| Source::from_state(identity.store.0, &stored.unwrap_or_default(), None)).collect()
 }

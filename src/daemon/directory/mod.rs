@@ -45,7 +45,7 @@ pub async fn retire_survivor(config: &Options, index: usize, number: u64, start:
     let found = inspect(Request::StartRecovered, paths, &Settings::default())?;
     // The old directory has been used since the recovery. At a different address, only warn: this
     // may be a recovery drill, during which the real cluster keeps serving.
-    if !takes_address && plan(Request::StartRecovered, &found.facts) == Err(Refusal::NewIsOutdated) {
+    if !takes_address && plan(Request::StartRecovered, &found.facts) == Err(Refusal::NewStoreIsOutdated) {
         tracing::warn!(
             "{} has been in use since this store was recovered from it. Unless this is a drill, stop this node, and run \
              `node recover` again, into another directory",

@@ -26,29 +26,29 @@ impl Inspection {
                 "nothing was done; --accept-lost-writes accepts these losses and creates the new cluster".into()
             }
             Refusal::Retired => retirement_message(&self.paths.store),
-            Refusal::NewIsUsed if self.paths.new.join(STORE_FILE).exists() => format!(
+            Refusal::NewStoreIsUsed if self.paths.new.join(STORE_FILE).exists() => format!(
                 "nothing was changed: {new} holds a store that has run. Give --into an unused directory. If that store \
                  has the latest data, recover from it: `node recover {} --into DIRECTORY`",
                 word(&new.to_string())
             ),
-            Refusal::NewIsUsed => {
+            Refusal::NewStoreIsUsed => {
                 format!(
                     "nothing was changed: {new} holds other files, or cannot be read. Give --into an unused directory"
                 )
             }
-            Refusal::NewIsUnfinished => {
+            Refusal::NewStoreIsUnfinished => {
                 format!("{new} is left from an interrupted `node recover`: run that command again")
             }
-            Refusal::NewIsOutdated if matches!(self.facts.new, NewStore::Built { has_run: true, .. }) => format!(
+            Refusal::NewStoreIsOutdated if matches!(self.facts.new, NewStore::Built { has_run: true, .. }) => format!(
                 "nothing was changed: {new} was recovered from {store}, and both have been in use since, so each may \
                  have writes that the other lacks. `kv backup --data` shows their keys. To keep {new}, stop the old \
                  cluster, and move {store} aside. Otherwise run `node recover` again, into another directory"
             ),
-            Refusal::NewIsOutdated if self.request == Request::StartRecovered => format!(
+            Refusal::NewStoreIsOutdated if self.request == Request::StartRecovered => format!(
                 "nothing was changed: {new} was recovered from {store}, whose data has been in use since. Run `node recover` \
                  again. To start without the later writes, move {store} aside"
             ),
-            Refusal::NewIsOutdated => format!(
+            Refusal::NewStoreIsOutdated => format!(
                 "nothing was changed: {store} is missing, and {new} is left from an interrupted --force-new-cluster, so it \
                  may lack later writes. Put {store} back, or move {new} aside. To start a new cluster from the \
                  possibly outdated data, rename {new} to {store}"
@@ -58,7 +58,7 @@ impl Inspection {
                  later writes. Put etcd's files back, or move that leftover folder aside",
                 self.paths.store.with_file_name("restore").display()
             ),
-            Refusal::TwoStores => {
+            Refusal::StoreAndEtcdData => {
                 let ours = if self.facts.has_store { store } else { new };
                 let why = format!("{ours} has data, too. Move aside either that directory or etcd's files");
                 self.paths.etcd.as_ref().map_or(why.clone(), |etcd| etcd.refusal(&why))

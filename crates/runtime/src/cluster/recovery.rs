@@ -64,7 +64,7 @@ impl<M: Hosted> OldStore<M> {
         let decided = replica.on_start(id, &Some(stored.clone()), &mut Out::new());
         let voted = replica.state_after_votes(id, stored.clone());
         let facts = Survivor {
-            source: Source::of(identity.store.0, &stored, retired_for(data)),
+            source: Source::from_state(identity.store.0, &stored, retired_for(data)),
             ancestors: PredecessorFile::open(data).get().survivor_disk_ids(),
             has_data: History::of_stored(&stored) != History::Blank || stored.snapshot.machine != M::default(),
             has_peers: [&decided.executor, &voted].into_iter().any(|state| {

@@ -130,7 +130,7 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
     }
 
     fn usage(&self) -> Usage {
-        self.files.usage(self.storage.held())
+        self.files.usage(self.storage.records_and_bytes())
     }
 
     fn has_room(&mut self) -> bool {
@@ -153,11 +153,11 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
     }
 
     fn room(&self) -> Option<Room> {
-        Some(self.files.room(self.storage.held()))
+        Some(self.files.room(self.storage.records_and_bytes()))
     }
 
     fn compacts(&self) -> bool {
-        self.files.lmdb.budget.compacts(self.files.usage(self.storage.held()))
+        self.files.lmdb.budget.compacts(self.files.usage(self.storage.records_and_bytes()))
     }
 
     fn owe(&mut self, credit: Credit) {

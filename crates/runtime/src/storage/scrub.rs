@@ -132,7 +132,7 @@ impl Scrub {
         };
         let check_record_sequence = || {
             let bytes = self.read_journal(start.sectors, pause, &is_valid_sector)?;
-            Ok(Scan::of(&bytes, sectors, start, format).and_then(|scan| scan.check_remaining_sectors()).err())
+            Ok(Scan::from_file(&bytes, sectors, start, format).and_then(|scan| scan.check_remaining_sectors()).err())
         };
         // Guard against two false alarms. First, a read during appends may miss one record, yet see
         // the next. A second read would find both records, so the same error must occur twice.

@@ -27,7 +27,7 @@ pub enum Request {
 /// What a node finds in its data directory and in the directory of the new store, before it plans
 /// an operation.
 #[derive(Clone, Debug, Default)]
-pub struct Facts {
+pub struct HostState {
     /// Whether the node's data directory has a store.
     pub has_store: bool,
     /// Whether a running process uses the store in the data directory.
@@ -89,7 +89,7 @@ pub struct Source {
 
 impl Source {
     /// Builds the value for the store with the disk ID `disk` and the durable state `stored`.
-    pub fn of<S: StateMachine>(disk: StoreNumber, stored: &Durable<S>, retired_for: Option<u32>) -> Source {
+    pub fn from_state<S: StateMachine>(disk: StoreNumber, stored: &Durable<S>, retired_for: Option<u32>) -> Source {
         let votes = stored.accepted.iter().map(|(slot, ballot)| (*slot, *ballot)).collect();
         Source { disk, decided: stored.decided, votes, retired_for }
     }

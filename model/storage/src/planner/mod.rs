@@ -3,7 +3,7 @@
 //! a restored etcd snapshot.
 //!
 //! Operators may run these operations twice, interrupt them, or leave a flag set by mistake. A node
-//! therefore first inspects its files, and describes them as [`Facts`]. [`plan`] turns that
+//! therefore first inspects its files, and describes them as [`HostState`]. [`plan`] turns that
 //! description into a [`Refusal`] or a list of steps, which the node then carries out.
 //!
 //! Invariants:
@@ -17,12 +17,12 @@
 mod facts;
 mod steps;
 
-pub use facts::{EtcdFiles, Facts, NewStore, Request, Source, Survivor};
+pub use facts::{EtcdFiles, HostState, NewStore, Request, Source, Survivor};
 pub use steps::{Outcome, Plan, Precondition, Refusal, Step};
 
 use Step::{
-    ActivateNew, BeginNew, BlockEtcd, Check, ClearEtcd, DiscardNew, DiscardSeed, FillNew, ForgetSurvivor, LinkSeed,
-    RecordFlag, RecordMember, Retire, SetNewAside, SetStoreAside,
+    ActivateNewStore, BlockEtcd, Check, ClearEtcd, CreateNewStore, DeleteNewStore, DiscardSeed, FillNewStore,
+    ForgetSurvivor, LinkSeed, MoveNewStoreAside, MoveOldStoreAside, RecordFlag, RecordMember, Retire,
 };
 use paxos_consensus::coverage::LaterPoint;
 
@@ -40,43 +40,43 @@ impl Request {
 }
 
 /// Returns the steps that carry out `request`, or the reason to refuse it.
-pub fn plan(request: Request, facts: &Facts) -> Result<Plan, Refusal> {
+pub fn plan(request: Request, facts: &HostState) -> Result<Plan, Refusal> {
     match request {
         Request::Recover { accepts_loss } => recover(accepts_loss, facts),
-        Request::StartRecovered => start_recovered(facts),
-        Request::Start { force_new_cluster } => start(force_new_cluster, facts),
+        Request::StartRecovered => plan_recovered_start(facts),
+        Request::Start { force_new_cluster } => plan_start(force_new_cluster, facts),
     }
 }
 
-fn recover(accepts_loss: bool, facts: &Facts) -> Result<Plan, Refusal> {
+fn recover(accepts_loss: bool, facts: &HostState) -> Result<Plan, Refusal> {
     if facts.is_in_use {
         return Err(Refusal::InUse);
     }
     let survivor = facts.survivor.as_ref().filter(|it| it.has_data).ok_or(Refusal::NoData)?;
     let mut steps = vec![Check(Precondition::Permission), Check(Precondition::Space)];
     match &facts.new {
-        NewStore::Built { has_run: true, .. } | NewStore::Used { .. } => return Err(Refusal::NewIsUsed),
+        NewStore::Built { has_run: true, .. } | NewStore::Used { .. } => return Err(Refusal::NewStoreIsUsed),
         _ if !accepts_loss => return Err(Refusal::LossNotAccepted),
         NewStore::Built { from, has_same_options: true, .. } if *from == survivor.source => {
             return Ok(Plan { result: Outcome::Resumed, steps: Vec::new() });
         }
-        NewStore::Built { .. } | NewStore::Unfinished => steps.push(SetNewAside),
+        NewStore::Built { .. } | NewStore::Unfinished => steps.push(MoveNewStoreAside),
         NewStore::Absent => {}
     }
-    steps.extend([BeginNew, FillNew]);
+    steps.extend([CreateNewStore, FillNewStore]);
     Ok(Plan { result: Outcome::Recovered, steps })
 }
 
 /// Plans the first start of a node on a store that `node recover` has built. Until this node takes
 /// over the surviving node's address, the old cluster may keep accepting writes. So the new store
 /// may have become outdated.
-fn start_recovered(facts: &Facts) -> Result<Plan, Refusal> {
+fn plan_recovered_start(facts: &HostState) -> Result<Plan, Refusal> {
     let disk = match &facts.new {
-        NewStore::Absent | NewStore::Unfinished => return Err(Refusal::NewIsUnfinished),
+        NewStore::Absent | NewStore::Unfinished => return Err(Refusal::NewStoreIsUnfinished),
         NewStore::Built { from, command, .. } => {
             if may_lack_writes(facts, from, *command) {
                 LaterPoint::AttemptOutdated.hit();
-                return Err(Refusal::NewIsOutdated);
+                return Err(Refusal::NewStoreIsOutdated);
             }
             Some(from.disk)
         }
@@ -96,7 +96,7 @@ fn start_recovered(facts: &Facts) -> Result<Plan, Refusal> {
 /// Whether the new store may lack writes that were made after it was built. `from` is the state of
 /// the surviving store at that time. `command` is the digest of the command line that starts the
 /// new store.
-fn may_lack_writes(facts: &Facts, from: &Source, command: u32) -> bool {
+fn may_lack_writes(facts: &HostState, from: &Source, command: u32) -> bool {
     let Some(survivor) = &facts.survivor else { return facts.set_aside.iter().any(|old| old.disk == from.disk) };
     let now = &survivor.source;
     if now.disk != from.disk {
@@ -106,7 +106,7 @@ fn may_lack_writes(facts: &Facts, from: &Source, command: u32) -> bool {
     (now.decided, &now.votes) != (from.decided, &from.votes) || has_other_successor
 }
 
-fn start(force_new_cluster: bool, facts: &Facts) -> Result<Plan, Refusal> {
+fn plan_start(force_new_cluster: bool, facts: &HostState) -> Result<Plan, Refusal> {
     if facts.is_retired {
         return Err(Refusal::Retired);
     }
@@ -116,13 +116,16 @@ fn start(force_new_cluster: bool, facts: &Facts) -> Result<Plan, Refusal> {
         let unchanged = Plan { result: Outcome::Unchanged, steps: Vec::new() };
         return if force_new_cluster == facts.had_force_flag { Ok(unchanged) } else { Err(Refusal::InUse) };
     }
-    let (result, mut changes) =
-        if facts.has_store { with_store(facts)? } else { without_store(force_new_cluster, facts)? };
+    let (result, mut changes) = if facts.has_store {
+        plan_start_with_store(facts)?
+    } else {
+        plan_start_without_store(force_new_cluster, facts)?
+    };
     match facts.new {
         _ if result == Outcome::Resumed => {}
         NewStore::Absent => {}
-        NewStore::Unfinished => changes.insert(0, DiscardNew),
-        NewStore::Built { .. } | NewStore::Used { .. } => changes.insert(0, SetNewAside),
+        NewStore::Unfinished => changes.insert(0, DeleteNewStore),
+        NewStore::Built { .. } | NewStore::Used { .. } => changes.insert(0, MoveNewStoreAside),
     }
     let needs_seed = matches!(result, Outcome::Seeded { .. }) || result == Outcome::Unchanged && facts.uses_seed;
     if facts.has_seed && !needs_seed {
@@ -134,7 +137,7 @@ fn start(force_new_cluster: bool, facts: &Facts) -> Result<Plan, Refusal> {
         // as left over.
         (Precondition::Start, !changes.is_empty() || force_new_cluster != facts.had_force_flag),
         (Precondition::Permission, result != Outcome::Unchanged),
-        (Precondition::Space, changes.contains(&FillNew) || changes.contains(&LinkSeed)),
+        (Precondition::Space, changes.contains(&FillNewStore) || changes.contains(&LinkSeed)),
         // Restoring a snapshot erases the record of whether the previous start had
         // `--force-new-cluster`. So the flag may be left over, and other members may be starting
         // from the same snapshot.
@@ -145,24 +148,24 @@ fn start(force_new_cluster: bool, facts: &Facts) -> Result<Plan, Refusal> {
 }
 
 /// Plans a start of `paxos-etcd` on a data directory that has a store.
-fn with_store(facts: &Facts) -> Result<(Outcome, Vec<Step>), Refusal> {
+fn plan_start_with_store(facts: &HostState) -> Result<(Outcome, Vec<Step>), Refusal> {
     if facts.etcd == EtcdFiles::Data {
-        return Err(Refusal::TwoStores);
+        return Err(Refusal::StoreAndEtcdData);
     }
     let Some(survivor) = &facts.survivor else { return Ok((Outcome::Unchanged, Vec::new())) };
     if !survivor.has_peers {
         Ok((Outcome::Unchanged, Vec::new()))
     } else if facts.has_seed && facts.uses_seed && !survivor.is_seeded {
-        Ok((Outcome::Seeded { is_alone: true }, vec![SetStoreAside]))
+        Ok((Outcome::Seeded { is_alone: true }, vec![MoveOldStoreAside]))
     } else if survivor.has_data {
-        Ok((Outcome::Recovered, vec![BeginNew, FillNew, SetStoreAside, ActivateNew]))
+        Ok((Outcome::Recovered, vec![CreateNewStore, FillNewStore, MoveOldStoreAside, ActivateNewStore]))
     } else {
         Err(Refusal::NoData)
     }
 }
 
 /// Plans a start of `paxos-etcd` on a data directory that has no store.
-fn without_store(force_new_cluster: bool, facts: &Facts) -> Result<(Outcome, Vec<Step>), Refusal> {
+fn plan_start_without_store(force_new_cluster: bool, facts: &HostState) -> Result<(Outcome, Vec<Step>), Refusal> {
     let seeded = Outcome::Seeded { is_alone: force_new_cluster };
     let is_committed = match &facts.new {
         NewStore::Built { from, .. } => Some(facts.set_aside.contains(from)),
@@ -170,13 +173,13 @@ fn without_store(force_new_cluster: bool, facts: &Facts) -> Result<(Outcome, Vec
         NewStore::Absent | NewStore::Unfinished => None,
     };
     match (facts.etcd, is_committed) {
-        (EtcdFiles::Data, Some(true)) => Err(Refusal::TwoStores),
+        (EtcdFiles::Data, Some(true)) => Err(Refusal::StoreAndEtcdData),
         (EtcdFiles::Data, _) => Ok((seeded, vec![LinkSeed, BlockEtcd, ClearEtcd])),
         (_, Some(true)) => {
             LaterPoint::OperationFinished.hit();
-            Ok((Outcome::Resumed, vec![ActivateNew]))
+            Ok((Outcome::Resumed, vec![ActivateNewStore]))
         }
-        (_, Some(false)) => Err(Refusal::NewIsOutdated),
+        (_, Some(false)) => Err(Refusal::NewStoreIsOutdated),
         (_, None) if !facts.has_seed => Ok((Outcome::Unchanged, Vec::new())),
         (EtcdFiles::Blocked, None) => Ok((seeded, vec![BlockEtcd, ClearEtcd])),
         (EtcdFiles::Absent, None) => Err(Refusal::SeedIsOutdated),

@@ -43,25 +43,25 @@ pub enum Precondition {
 }
 
 /// One step of a plan. Each step is durable once it ends. Three steps *commit* an operation, so
-/// that it can no longer be abandoned: [`Step::SetStoreAside`], [`Step::Retire`] and
+/// that it can no longer be abandoned: [`Step::MoveOldStoreAside`], [`Step::Retire`] and
 /// [`Step::BlockEtcd`]. These steps are atomic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Step {
     /// Fails unless this precondition holds.
     Check(Precondition),
     /// Deletes a new store that has no data.
-    DiscardNew,
+    DeleteNewStore,
     /// Moves the new store that an earlier attempt has left out of the way, without deleting it.
-    SetNewAside,
+    MoveNewStoreAside,
     /// Creates the new store without data, and records the state of the old store from which it is
     /// built.
-    BeginNew,
+    CreateNewStore,
     /// Commits the recovered state to the new store.
-    FillNew,
+    FillNewStore,
     /// Moves the old store aside. This step commits `--force-new-cluster`.
-    SetStoreAside,
+    MoveOldStoreAside,
     /// Moves the new store to where the old one was.
-    ActivateNew,
+    ActivateNewStore,
     /// Marks the surviving node's old data directory, so that no node starts on it again. Then does
     /// the same as [`Step::ForgetSurvivor`]. This step commits `node recover`.
     Retire,
@@ -89,7 +89,7 @@ impl Plan {
     /// up, or if the disk with the surviving node's old data directory has become read-only.
     pub fn may_fail(&self, step: Step) -> bool {
         match step {
-            Step::DiscardNew | Step::SetNewAside => self.result == Outcome::Unchanged,
+            Step::DeleteNewStore | Step::MoveNewStoreAside => self.result == Outcome::Unchanged,
             _ => matches!(step, Step::DiscardSeed | Step::Retire | Step::ForgetSurvivor),
         }
     }
@@ -107,14 +107,14 @@ pub enum Refusal {
     /// This store is out of service, because a node that was recovered from it has taken its place.
     Retired,
     /// The new store's directory holds a store that has been used, or unrelated files.
-    NewIsUsed,
+    NewStoreIsUsed,
     /// The new store has no data yet.
-    NewIsUnfinished,
+    NewStoreIsUnfinished,
     /// The new store may lack writes that were made after it was built.
-    NewIsOutdated,
+    NewStoreIsOutdated,
     /// The copy of etcd's database (the seed) is left over from a takeover or a restore that never
     /// reached its commit step. etcd may have accepted writes since the copy was made.
     SeedIsOutdated,
     /// The directory has both a store and etcd's data.
-    TwoStores,
+    StoreAndEtcdData,
 }

@@ -5,7 +5,9 @@
 use super::probe::{Broken, Tally};
 use super::standalone::Alone;
 use paxos_model::identity::StoreNumber;
-use paxos_model::storage::planner::{Facts, NewStore, Outcome, Plan, Refusal, Request, Source, Step, Survivor, plan};
+use paxos_model::storage::planner::{
+    HostState, NewStore, Outcome, Plan, Refusal, Request, Source, Step, Survivor, plan,
+};
 use std::fmt::Debug;
 
 pub(crate) const SCOPE: Alone = Alone {
@@ -38,7 +40,12 @@ fn expect<T: PartialEq + Debug>(tally: &Tally, situation: &dyn Debug, actual: T,
     Err((vec![format!("{situation:?}")], format!("the planner says {actual:?}, but it should say {expected:?}")))
 }
 
-fn outcome(tally: &Tally, request: Request, facts: &Facts, expected: Result<Outcome, Refusal>) -> Result<(), Broken> {
+fn outcome(
+    tally: &Tally,
+    request: Request,
+    facts: &HostState,
+    expected: Result<Outcome, Refusal>,
+) -> Result<(), Broken> {
     expect(tally, &(request, facts), plan(request, facts).map(|plan| plan.result), expected)
 }
 
@@ -47,7 +54,7 @@ fn outcome(tally: &Tally, request: Request, facts: &Facts, expected: Result<Outc
 fn successors(tally: &Tally) -> Result<(), Broken> {
     let new = NewStore::Built { from: source(OLD), command: 1, has_same_options: true, has_run: false };
     let starts = Ok(Outcome::Resumed);
-    let is_outdated = Err(Refusal::NewIsOutdated);
+    let is_outdated = Err(Refusal::NewStoreIsOutdated);
     for (survivor, set_aside, expected) in [
         (None, vec![source(OTHER)], starts),
         (None, vec![source(OTHER), source(OLD)], is_outdated),
@@ -57,7 +64,7 @@ fn successors(tally: &Tally) -> Result<(), Broken> {
         outcome(
             tally,
             Request::StartRecovered,
-            &Facts { survivor, set_aside, new: new.clone(), ..Facts::default() },
+            &HostState { survivor, set_aside, new: new.clone(), ..HostState::default() },
             expected,
         )?;
     }
@@ -73,23 +80,24 @@ fn starts(tally: &Tally) -> Result<(), Broken> {
         outcome(
             tally,
             plain,
-            &Facts { has_store: true, is_in_use: true, had_force_flag, ..Facts::default() },
+            &HostState { has_store: true, is_in_use: true, had_force_flag, ..HostState::default() },
             expected,
         )?;
     }
     // A forced start is finished only if it has set aside the source of the new store.
-    for (disks, expected) in [([OTHER, OLD], Ok(Outcome::Resumed)), ([OTHER, OTHER], Err(Refusal::NewIsOutdated))] {
+    for (disks, expected) in [([OTHER, OLD], Ok(Outcome::Resumed)), ([OTHER, OTHER], Err(Refusal::NewStoreIsOutdated))]
+    {
         let new = NewStore::Used { from: Some(OLD) };
         let set_aside = disks.map(source).into();
-        outcome(tally, plain, &Facts { new, set_aside, ..Facts::default() }, expected)?;
+        outcome(tally, plain, &HostState { new, set_aside, ..HostState::default() }, expected)?;
     }
     // A seed takes the place of a store's data only if that store was made for it.
     for (has_seed, uses_seed) in [(true, true), (true, false), (false, true)] {
-        let facts = Facts { has_store: true, has_seed, uses_seed, ..Facts::default() };
+        let facts = HostState { has_store: true, has_seed, uses_seed, ..HostState::default() };
         let discards = plan(plain, &facts).map(|plan| plan.steps.contains(&Step::DiscardSeed));
         expect(tally, &("whether it deletes the seed", &facts), discards, Ok(has_seed && !uses_seed))?;
         let expected = if has_seed && uses_seed { Outcome::Seeded { is_alone: true } } else { Outcome::Recovered };
-        outcome(tally, forced, &Facts { survivor: survivor(source(OLD), &[]), ..facts }, Ok(expected))?;
+        outcome(tally, forced, &HostState { survivor: survivor(source(OLD), &[]), ..facts }, Ok(expected))?;
     }
     Ok(())
 }
@@ -98,11 +106,11 @@ fn starts(tally: &Tally) -> Result<(), Broken> {
 /// store needs their directory.
 fn failures(tally: &Tally) -> Result<(), Broken> {
     for (result, step, expected) in [
-        (Outcome::Unchanged, Step::DiscardNew, true),
-        (Outcome::Unchanged, Step::SetNewAside, true),
-        (Outcome::Recovered, Step::SetNewAside, false),
+        (Outcome::Unchanged, Step::DeleteNewStore, true),
+        (Outcome::Unchanged, Step::MoveNewStoreAside, true),
+        (Outcome::Recovered, Step::MoveNewStoreAside, false),
         (Outcome::Recovered, Step::DiscardSeed, true),
-        (Outcome::Recovered, Step::FillNew, false),
+        (Outcome::Recovered, Step::FillNewStore, false),
         (Outcome::Resumed, Step::Retire, true),
     ] {
         let plan = Plan { result, steps: vec![step] };

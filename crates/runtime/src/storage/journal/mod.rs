@@ -15,7 +15,7 @@ use crate::util::private_files;
 use paxos_model::replica::operation::entry_bytes;
 use paxos_model::storage::delta::Delta;
 use paxos_model::storage::recovery::{self, Scan};
-use paxos_model::storage::sector::Sectors;
+use paxos_model::storage::sector::SectorCodec;
 use paxos_model::storage::{Format, Limits, Start};
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -45,8 +45,8 @@ pub(super) fn format_of(format: u32) -> Format {
     }
 }
 
-pub(super) fn sectors_of(store: StoreId) -> Sectors {
-    Sectors { store: store.0, bytes: SECTOR_BYTES }
+pub(super) fn sectors_of(store: StoreId) -> SectorCodec {
+    SectorCodec { store: store.0, bytes: SECTOR_BYTES }
 }
 
 /// Encodes `delta` as a journal record.
@@ -127,7 +127,7 @@ pub(super) fn records(
         return Ok(Vec::new());
     }
     let bytes = read(path)?;
-    let scan = Scan::of(&bytes, sectors_of(identity.store), start, format_of(identity.format))
+    let scan = Scan::from_file(&bytes, sectors_of(identity.store), start, format_of(identity.format))
         .map_err(|why| damaged(path, &why))?;
     if !has_writer {
         scan.check_remaining_sectors().map_err(|why| damaged(path, &why))?;

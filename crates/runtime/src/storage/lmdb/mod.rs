@@ -43,7 +43,7 @@ use paxos_model::kv::Kv;
 use paxos_model::replica::durable::Durable;
 use paxos_model::storage::Fault;
 use paxos_model::storage::Start;
-use paxos_model::storage::delta::changes_arriving;
+use paxos_model::storage::delta::changes_incoming_snapshot;
 use schema::{TableSizes, Tables, level_of_change};
 use std::cmp::Ordering;
 use std::path::{Path, PathBuf};
@@ -445,7 +445,7 @@ impl<M: Hosted> LmdbStore<M> {
         let before = self.committed.clone().unwrap_or_default();
         let format = self.format_with(value);
         let mut limit = self.budget.limit_for_class(class, value.snapshot.machine.history_bytes());
-        if value.arriving.is_some() && changes_arriving(&before, value) {
+        if value.arriving.is_some() && changes_incoming_snapshot(&before, value) {
             limit = limit.min(self.budget.limit_for_incoming_snapshot());
         }
         let raised_identity = (format > self.identity.format).then(|| Identity { format, ..self.identity.clone() });

@@ -40,7 +40,7 @@ use paxos_model::replica::snapshot::Arriving;
 use paxos_model::replica::snapshot_items::SnapshotKeyOf;
 use paxos_model::storage::Start;
 use paxos_model::storage::delta::changes;
-use paxos_model::storage::recovery::check_value;
+use paxos_model::storage::recovery::check_durable_state;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -366,7 +366,7 @@ impl Tables {
             }
         };
         let value = Durable { promised, promised_at, accepted, log, decided, incarnation, snapshot, arriving };
-        check_value(&value)?;
+        check_durable_state(&value)?;
         Ok(Some(Loaded { value, in_second }))
     }
 

@@ -9,7 +9,7 @@ use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::{Act, Entry, Operation};
 use paxos_model::replica::room::Credit;
 use paxos_model::storage::SpaceClass;
-use paxos_model::storage::delta::changes_arriving;
+use paxos_model::storage::delta::changes_incoming_snapshot;
 
 /// Classifies a commit of the durable state `value` by what it adds to `before`, the stored state.
 ///
@@ -33,7 +33,7 @@ pub(crate) fn space_class<M: Hosted>(before: &Durable<M>, value: &Durable<M>, ow
     let last_value = entries().flatten().filter(|(_, entry)| has_values::<M>(entry)).last();
     if last_value.is_some_and(|(slot, _)| !owed.covers(value, slot)) {
         SpaceClass::Values
-    } else if value.snapshot.applied > before.snapshot.applied || changes_arriving(before, value) {
+    } else if value.snapshot.applied > before.snapshot.applied || changes_incoming_snapshot(before, value) {
         SpaceClass::Snapshot
     } else if entries().next().is_some() {
         SpaceClass::Entries

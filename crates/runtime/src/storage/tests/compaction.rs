@@ -10,7 +10,7 @@ use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::configuration::{Configuration, Configurations};
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::Entry;
-use paxos_model::storage::recovery::check_value;
+use paxos_model::storage::recovery::check_durable_state;
 use proptest::prelude::*;
 use std::path::Path;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ fn open_compacting(path: &Path) -> DiskStore {
 
 /// Checks that a replica which starts from `loaded` has everything that `replica` has committed.
 fn assert_equivalent(loaded: &Durable<Kv>, replica: &ReplicaFixture) {
-    assert_eq!(check_value(loaded), Ok(()));
+    assert_eq!(check_durable_state(loaded), Ok(()));
     let configuration = Configuration::of_voters(3);
     let mut executor = loaded.snapshot.clone();
     (executor.applied..loaded.decided).for_each(|slot| drop(executor.apply(slot, &loaded.log[&slot], &configuration)));

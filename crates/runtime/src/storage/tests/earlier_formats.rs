@@ -65,7 +65,7 @@ fn create_format_2_or_3(path: &Path, identity: &Identity, value: Option<&Durable
     });
     if has_journal {
         // Encode the journal as earlier releases did: unused sectors are all zeros.
-        let record = journal::encode(&Delta::of(&before, value).unwrap());
+        let record = journal::encode(&Delta::between(&before, value).unwrap());
         let mut file = Vec::new();
         for (index, part) in record.chunks(484).enumerate() {
             let fields = [0, index, record.len().div_ceil(484), part.len()].map(|field| (field as u32).to_le_bytes());

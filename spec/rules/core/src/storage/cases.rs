@@ -15,8 +15,8 @@ use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::{Configuration, Configurations};
 use paxos_model::replica::durable::Durable;
 use paxos_model::storage::equivalence::starts_alike;
-use paxos_model::storage::recovery::{Scan, check_value, replay};
-use paxos_model::storage::sector::Sectors;
+use paxos_model::storage::recovery::{Scan, check_durable_state, replay};
+use paxos_model::storage::sector::SectorCodec;
 use paxos_model::storage::{Disk, Fault, Format, Limits, Storage};
 
 pub(super) const SCOPE: Alone = Alone {
@@ -28,7 +28,7 @@ pub(super) const SCOPE: Alone = Alone {
     explore,
 };
 
-const SECTORS: Sectors = Sectors { store: STORE, bytes: SECTOR };
+const SECTORS: SectorCodec = SectorCodec { store: STORE, bytes: SECTOR };
 
 /// A list of steps, each with the disk's choices and the expected disk actions.
 type Script = &'static [(StorageStep, &'static [usize], &'static str)];
@@ -307,11 +307,12 @@ fn altered_files() -> Check {
         let mut run = DiskRun::new(sound.clone(), Choices::default(), &mut codec);
         alter(&mut run.files);
         let file = run.read().expect("no read fails");
-        let found =
-            Scan::of(&file, SECTORS, run.start(), run.format()).map(|scan| match scan.check_remaining_sectors() {
+        let found = Scan::from_file(&file, SECTORS, run.start(), run.format()).map(|scan| {
+            match scan.check_remaining_sectors() {
                 Ok(()) => format!("{} records", scan.records.len()),
                 Err(why) => format!("later, {why}"),
-            });
+            }
+        });
         let (Ok(found) | Err(found)) = found;
         if found.starts_with(expected) {
             Ok(())
@@ -321,7 +322,7 @@ fn altered_files() -> Check {
     })?;
     let mut run = DiskRun::new(sound, Choices::default(), &mut codec);
     let file = run.read().expect("no read fails");
-    let records = Scan::of(&file, SECTORS, run.start(), run.format())?.records;
+    let records = Scan::from_file(&file, SECTORS, run.start(), run.format())?.records;
     let ahead = PeerSnapshot.after(&Durable::default());
     match replay(Some(ahead), &records, |record| run.decode(record)) {
         Ok(_) => Err("records are applied to a database that they do not continue".into()),
@@ -452,7 +453,7 @@ fn impossible_values() -> Check {
     for (number, change) in changes.iter().enumerate() {
         let mut value = Durable::clone(&sound);
         change(&mut value);
-        check_value(&value).err().ok_or(format!("impossible value {number} is taken"))?;
+        check_durable_state(&value).err().ok_or(format!("impossible value {number} is taken"))?;
     }
-    check_value(&sound)
+    check_durable_state(&sound)
 }

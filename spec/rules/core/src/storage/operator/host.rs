@@ -4,7 +4,7 @@
 use super::actions::{Command, Fault};
 use paxos_model::kv::Kv;
 use paxos_model::replica::durable::Durable;
-use paxos_model::storage::planner::{EtcdFiles, Facts, NewStore, Outcome, Request, Source, Step, Survivor};
+use paxos_model::storage::planner::{EtcdFiles, HostState, NewStore, Outcome, Request, Source, Step, Survivor};
 
 /// A set of writes, one bit for each.
 pub(super) type Writes = u8;
@@ -30,7 +30,7 @@ impl Disk {
         let end = self.data.count_ones().into();
         let mut stored = Durable::<Kv> { decided, ..Durable::default() };
         (decided..end).for_each(|slot| _ = stored.accepted.insert(slot, stored.promised));
-        Source::of(self.id.into(), &stored, self.retired_for.map(u32::from))
+        Source::from_state(self.id.into(), &stored, self.retired_for.map(u32::from))
     }
 }
 
@@ -72,7 +72,7 @@ pub(super) struct Host {
 }
 
 impl Host {
-    pub(super) fn facts(&self, command: Command, request: Request, fault: Fault) -> Facts {
+    pub(super) fn facts(&self, command: Command, request: Request, fault: Fault) -> HostState {
         let survivor = self.store.filter(|_| request.reads_store(self.has_marker)).map(|disk| Survivor {
             source: disk.source(),
             ancestors: (0..8).filter(|id| disk.ancestors >> id & 1 == 1).collect(),
@@ -92,7 +92,7 @@ impl Host {
             },
         };
         let without_data = if self.is_blocked { EtcdFiles::Blocked } else { EtcdFiles::Absent };
-        Facts {
+        HostState {
             has_store: self.store.is_some(),
             is_in_use: fault == Fault::StillRuns,
             is_retired: self.store.is_some_and(|disk| disk.retired_for.is_some()),
@@ -117,19 +117,19 @@ impl Host {
         let attempt = self.attempts[command.attempt()];
         match step {
             Step::Check(_) => {}
-            Step::DiscardNew | Step::SetNewAside => self.attempts[at] = None,
-            Step::BeginNew => {
+            Step::DeleteNewStore | Step::MoveNewStoreAside => self.attempts[at] = None,
+            Step::CreateNewStore => {
                 let from = self.store.filter(|_| attempt.is_none())?;
                 let has_floor = command.has_floor();
                 self.attempts[at] = Some(Attempt { from, has_floor, names_survivor: true, ..Attempt::default() });
             }
-            Step::FillNew => {
+            Step::FillNewStore => {
                 let Disk { id, ancestors, data, .. } = attempt?.from;
                 self.attempts[at].as_mut()?.disk =
                     Some(Disk { ancestors: ancestors | 1 << id, data, ..self.new_disk() });
             }
-            Step::SetStoreAside => self.set_aside = [Some(self.store.take()?), self.set_aside[0]],
-            Step::ActivateNew => {
+            Step::MoveOldStoreAside => self.set_aside = [Some(self.store.take()?), self.set_aside[0]],
+            Step::ActivateNewStore => {
                 self.store = Some(attempt?.disk.filter(|_| self.store.is_none())?);
                 self.attempts[at] = None;
             }
@@ -150,7 +150,7 @@ impl Host {
     pub(super) fn begin(&mut self, step: Step, command: Command) -> Option<()> {
         let attempt = &mut self.attempts[command.attempt()];
         match step {
-            Step::SetNewAside if command.attempt() != IN_PLACE => attempt.as_mut()?.disk = None,
+            Step::MoveNewStoreAside if command.attempt() != IN_PLACE => attempt.as_mut()?.disk = None,
             Step::Retire => self.store.as_mut()?.retired_for = Some(attempt.as_ref()?.disk?.id),
             Step::ForgetSurvivor => {}
             Step::LinkSeed => self.seed = None,

@@ -49,7 +49,7 @@ impl Host {
             // A missing prerequisite that no check has found causes a failure only after the first
             // change.
             let fails = fault == Fault::Lacks(Precondition::Permission) && is_operation && has_changed;
-            if fails || fault == Fault::Lacks(Precondition::Space) && step == Step::FillNew {
+            if fails || fault == Fault::Lacks(Precondition::Space) && step == Step::FillNewStore {
                 return Ending::Refused;
             }
             has_changed = true;
