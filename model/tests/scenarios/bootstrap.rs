@@ -31,10 +31,10 @@ fn initial_members_that_all_answer_bootstrap_the_cluster_at_once() {
 fn a_majority_of_initial_members_waits_one_resend_tick_for_the_others() {
     let mut cluster = with_initial_members(&[0, 1]);
     cluster.isolated.insert(2);
-    cluster.timeout(0, Timer::Election);
-    cluster.settle();
-    assert!(!cluster.leads(0));
-    cluster.settle_after_resend();
+    cluster.fire_timer(0, Timer::Election);
+    cluster.run_until_idle();
+    assert!(!cluster.is_leader(0));
+    cluster.run_until_idle_with_resend();
     assert_eq!([0, 1].map(|node| cluster.nodes[node].executor.level()), [1, 1]);
 }
 

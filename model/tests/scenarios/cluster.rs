@@ -46,10 +46,10 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     pub(crate) fn new(count: usize, options: Options) -> Self {
-        Cluster::of(Configuration::of_voters(count), options)
+        Cluster::with_configuration(Configuration::of_voters(count), options)
     }
 
-    pub(crate) fn of(configuration: Configuration, options: Options) -> Self {
+    pub(crate) fn with_configuration(configuration: Configuration, options: Options) -> Self {
         let count = configuration.members.len();
         let mut cluster = Cluster {
             joining: Replica::new(Configuration::of_voters(0), options.clone()),
@@ -61,18 +61,18 @@ impl Cluster {
             replies: Vec::new(),
             isolated: BTreeSet::new(),
         };
-        cluster.start_up_to(count);
+        cluster.add_nodes_up_to(count);
         cluster
     }
 
     /// Starts nodes with empty disks until the cluster has `count` nodes.
-    pub(crate) fn start_up_to(&mut self, count: usize) {
+    pub(crate) fn add_nodes_up_to(&mut self, count: usize) {
         for node in self.nodes.len()..count {
             let started = step(self.replica_of(node), node.into(), None, &None, &Input::Start);
             self.nodes.push(started.state.expect("starting a replica always returns a state"));
             self.disks.push(None);
             self.timers.push(BTreeSet::new());
-            self.take_outputs(node, started.outputs);
+            self.apply_outputs(node, started.outputs);
         }
     }
 
@@ -85,10 +85,10 @@ impl Cluster {
         if let Some(state) = done.state {
             self.nodes[node] = state;
         }
-        self.take_outputs(node, done.outputs)
+        self.apply_outputs(node, done.outputs)
     }
 
-    pub(crate) fn take_outputs(
+    pub(crate) fn apply_outputs(
         &mut self,
         node: usize,
         commands: Vec<Command<Msg, Timer, (), Arc<Durable<Kv>>>>,
@@ -125,7 +125,7 @@ impl Cluster {
         self.run(dst, Input::Deliver { src: src.into(), msg })
     }
 
-    pub(crate) fn timeout(&mut self, node: usize, timer: Timer) -> Outputs {
+    pub(crate) fn fire_timer(&mut self, node: usize, timer: Timer) -> Outputs {
         assert!(self.timers[node].remove(&timer), "{timer:?} of node {node} is not set");
         self.run(node, Input::Timeout(timer))
     }
@@ -135,7 +135,7 @@ impl Cluster {
         self.timers[node].clear();
         let started = step(self.replica_of(node), node.into(), None, &self.disks[node], &Input::Start);
         self.nodes[node] = started.state.expect("starting a replica always returns a state");
-        self.take_outputs(node, started.outputs);
+        self.apply_outputs(node, started.outputs);
     }
 
     /// Removes the matching messages from the network and returns them, so that the test can delay
@@ -147,30 +147,30 @@ impl Cluster {
     }
 
     /// Delivers all messages, fires the resend timer of node 0, and delivers all messages again.
-    pub(crate) fn settle_after_resend(&mut self) {
-        self.settle();
-        self.timeout(0, Timer::Resend);
-        self.settle();
+    pub(crate) fn run_until_idle_with_resend(&mut self) {
+        self.run_until_idle();
+        self.fire_timer(0, Timer::Resend);
+        self.run_until_idle();
     }
 
     /// Fires the resend timer of each node 20 times, and delivers all messages after each firing.
     pub(crate) fn run_resend_rounds(&mut self) {
         for _ in 0..20 {
             for node in 0..self.nodes.len() {
-                self.timeout(node, Timer::Resend);
-                self.settle();
+                self.fire_timer(node, Timer::Resend);
+                self.run_until_idle();
             }
         }
     }
 
     /// Delivers all messages in order and fires the zero-delay timers, until nothing is left to do.
     /// Drops the messages from and to nodes that are cut off. Returns the delivered messages.
-    pub(crate) fn settle(&mut self) -> Vec<Envelope> {
-        self.settle_losing(|_| false)
+    pub(crate) fn run_until_idle(&mut self) -> Vec<Envelope> {
+        self.run_until_idle_dropping(|_| false)
     }
 
-    /// Like [`Cluster::settle`], but also drops the messages for which `is_lost` is true.
-    pub(crate) fn settle_losing(&mut self, is_lost: impl Fn(&Envelope) -> bool) -> Vec<Envelope> {
+    /// Like [`Cluster::run_until_idle`], but also drops the messages for which `is_lost` is true.
+    pub(crate) fn run_until_idle_dropping(&mut self, is_lost: impl Fn(&Envelope) -> bool) -> Vec<Envelope> {
         let mut delivered = Vec::new();
         loop {
             assert!(delivered.len() < 10_000, "the nodes never stop sending messages");
@@ -183,7 +183,7 @@ impl Cluster {
                     delivered.push(envelope);
                 }
             } else if let Some(node) = (0..self.nodes.len()).find(|node| self.timers[*node].contains(&Timer::Flush)) {
-                self.timeout(node, Timer::Flush);
+                self.fire_timer(node, Timer::Flush);
             } else {
                 return delivered;
             }
@@ -193,16 +193,16 @@ impl Cluster {
     /// Fires the election timer of `node` until it becomes leader. Panics after five attempts.
     pub(crate) fn elect(&mut self, node: usize) {
         for _ in 0..5 {
-            self.timeout(node, Timer::Election);
-            self.settle();
-            if self.leads(node) {
+            self.fire_timer(node, Timer::Election);
+            self.run_until_idle();
+            if self.is_leader(node) {
                 return;
             }
         }
         panic!("node {node} is not elected");
     }
 
-    pub(crate) fn leads(&self, node: usize) -> bool {
+    pub(crate) fn is_leader(&self, node: usize) -> bool {
         matches!(self.nodes[node].role, Role::Leading(_))
     }
 

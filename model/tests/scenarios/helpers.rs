@@ -30,7 +30,7 @@ pub(crate) fn write(key: &str, val: &str) -> Request<KvCommand, Query> {
     Request::Write { session: None, act: put(key, val) }
 }
 
-pub(crate) fn write_in(session: SessionId, sequence: u64, key: &str, val: &str) -> Request<KvCommand, Query> {
+pub(crate) fn write_in_session(session: SessionId, sequence: u64, key: &str, val: &str) -> Request<KvCommand, Query> {
     Request::Write { session: Some((OperationId { session, sequence }, 1)), act: put(key, val) }
 }
 
@@ -64,7 +64,7 @@ pub(crate) fn is_applied(outcome: Option<&OutcomeOf<Kv>>) -> bool {
 }
 
 /// Returns the ID of the session that `outcome` reports as opened. Panics for any other outcome.
-pub(crate) fn opened(outcome: Option<&OutcomeOf<Kv>>) -> SessionId {
+pub(crate) fn opened_session(outcome: Option<&OutcomeOf<Kv>>) -> SessionId {
     match outcome {
         Some(Outcome::Done(Done::Opened(session))) => *session,
         other => panic!("no session: {other:?}"),

@@ -15,13 +15,13 @@ fn a_pre_vote_does_not_depose_a_working_leader() {
     let before: Vec<Ballot> = cluster.nodes.iter().map(|node| node.durable.promised).collect();
     cluster.isolated.insert(2);
     for _ in 0..3 {
-        cluster.timeout(2, Timer::Election);
-        cluster.settle();
+        cluster.fire_timer(2, Timer::Election);
+        cluster.run_until_idle();
     }
     cluster.isolated.clear();
-    cluster.timeout(2, Timer::Resend);
-    cluster.settle();
-    assert!(cluster.leads(0) && !cluster.leads(2));
+    cluster.fire_timer(2, Timer::Resend);
+    cluster.run_until_idle();
+    assert!(cluster.is_leader(0) && !cluster.is_leader(2));
     assert_eq!(cluster.nodes.iter().map(|node| node.durable.promised).collect::<Vec<_>>(), before);
 }
 
@@ -29,15 +29,15 @@ fn a_pre_vote_does_not_depose_a_working_leader() {
 fn a_leader_that_lost_its_quorum_steps_down() {
     let mut cluster = Cluster::new(3, options());
     cluster.elect(0);
-    cluster.timeout(0, Timer::Resend);
-    cluster.settle();
-    cluster.timeout(0, Timer::Election);
-    assert!(cluster.leads(0), "the leader has heard from a quorum");
+    cluster.fire_timer(0, Timer::Resend);
+    cluster.run_until_idle();
+    cluster.fire_timer(0, Timer::Election);
+    assert!(cluster.is_leader(0), "the leader has heard from a quorum");
     cluster.isolated.insert(0);
-    cluster.timeout(0, Timer::Resend);
-    cluster.settle();
-    cluster.timeout(0, Timer::Election);
-    assert!(!cluster.leads(0));
+    cluster.fire_timer(0, Timer::Resend);
+    cluster.run_until_idle();
+    cluster.fire_timer(0, Timer::Election);
+    assert!(!cluster.is_leader(0));
 }
 
 #[test]
@@ -45,9 +45,9 @@ fn a_write_costs_one_save_per_replica() {
     let mut cluster = Cluster::new(3, options());
     cluster.elect(0);
     cluster.request(0, 1, write("k", "1"));
-    cluster.settle();
+    cluster.run_until_idle();
     assert_eq!(cluster.request(0, 2, write("k", "2")).saves, 0, "only the first request after a start causes a save");
-    let flush = cluster.timeout(0, Timer::Flush);
+    let flush = cluster.fire_timer(0, Timer::Flush);
     assert_eq!(flush.saves, 0, "proposing saves nothing");
     for envelope in cluster.take_messages(|envelope| matches!(envelope.msg, Message::Accept { .. })) {
         assert_eq!(cluster.deliver(envelope.src, envelope.dst, envelope.msg).saves, 1, "a vote is saved");
@@ -63,12 +63,12 @@ fn requests_that_arrive_together_are_proposed_as_one_entry() {
     let mut cluster = Cluster::new(3, options());
     cluster.elect(0);
     cluster.request(0, 1, write("k", "1"));
-    cluster.settle();
+    cluster.run_until_idle();
     let slot = cluster.nodes[0].durable.decided;
     for number in 2..=4 {
         cluster.request(0, number, write("k", &number.to_string()));
     }
-    cluster.settle();
+    cluster.run_until_idle();
     assert!((2..=4).all(|number| is_applied(cluster.reply(number))));
     assert_eq!(cluster.entry(0, slot).map(|entry| entry.operations().len()), Some(3));
     assert_eq!(cluster.nodes[0].durable.decided, slot + 1);
@@ -81,15 +81,15 @@ fn a_lagging_replica_catches_up_in_chunks() {
     cluster.isolated.insert(2);
     for number in 1..=5 {
         cluster.request(0, number, write("k", &number.to_string()));
-        cluster.settle();
+        cluster.run_until_idle();
         assert!(is_applied(cluster.reply(number)));
     }
     let decided = cluster.nodes[0].durable.decided;
     assert_eq!(cluster.nodes[2].durable.decided, 0);
     cluster.isolated.clear();
-    cluster.timeout(0, Timer::Resend);
+    cluster.fire_timer(0, Timer::Resend);
     let chunks = cluster
-        .settle()
+        .run_until_idle()
         .into_iter()
         .filter(|envelope| envelope.dst == 2 && matches!(envelope.msg, Message::Decided { .. }))
         .count();
@@ -114,7 +114,7 @@ fn with_open_session(count: usize, options: Options) -> Cluster {
     let mut cluster = Cluster::new(count, options);
     cluster.elect(0);
     cluster.request(0, 1, write("k", "1"));
-    cluster.settle();
+    cluster.run_until_idle();
     assert!(is_applied(cluster.reply(1)));
     cluster
 }
@@ -125,9 +125,9 @@ fn a_batch_that_reaches_the_byte_limit_is_proposed_at_once() {
     for number in 2..=9 {
         cluster.request(0, number, write("k", &"v".repeat(200)));
     }
-    cluster.timeout(0, Timer::Flush);
+    cluster.fire_timer(0, Timer::Flush);
     assert!(accepts_in_flight(&cluster).len() > 2, "{:?}", accepts_in_flight(&cluster));
-    cluster.settle();
+    cluster.run_until_idle();
     assert!((2..=9).all(|number| is_applied(cluster.reply(number))));
 }
 
@@ -137,9 +137,9 @@ fn queued_operations_are_proposed_as_soon_as_the_window_has_a_free_slot() {
     for number in 2..=5 {
         cluster.request(0, number, write("k", "v"));
     }
-    cluster.timeout(0, Timer::Flush);
+    cluster.fire_timer(0, Timer::Flush);
     assert_eq!(accepts_in_flight(&cluster).len(), 1);
-    cluster.settle();
+    cluster.run_until_idle();
     assert!((2..=5).all(|number| is_applied(cluster.reply(number))));
 }
 
@@ -147,14 +147,14 @@ fn queued_operations_are_proposed_as_soon_as_the_window_has_a_free_slot() {
 fn a_leader_that_inherited_more_undecided_slots_than_its_window_proposes_nothing_new() {
     let mut cluster = Cluster::new(3, Options { window: 2, horizon: 4, batch_max: 1, ..options() });
     cluster.request(0, 1, write("k", "v"));
-    cluster.timeout(0, Timer::Election);
+    cluster.fire_timer(0, Timer::Election);
     let vote = |slot| Vote { slot, ballot: ballot(0, 2), entry: Entry::Noop };
     let promise = Message::Promise { ballot: ballot(1, 0), first: 0, votes: (0..4).map(vote).collect() };
     cluster.deliver(1, 0, promise);
-    assert!(cluster.leads(0));
-    cluster.timeout(0, Timer::Flush);
+    assert!(cluster.is_leader(0));
+    cluster.fire_timer(0, Timer::Flush);
     assert!(accepts_in_flight(&cluster).keys().copied().eq(0..4), "{:?}", accepts_in_flight(&cluster));
-    cluster.settle();
+    cluster.run_until_idle();
     assert!(is_applied(cluster.reply(1)));
 }
 
@@ -162,11 +162,11 @@ fn a_leader_that_inherited_more_undecided_slots_than_its_window_proposes_nothing
 fn a_voter_that_has_voted_is_not_asked_again() {
     let mut cluster = with_open_session(5, options());
     cluster.request(0, 2, write("k", "v"));
-    cluster.timeout(0, Timer::Flush);
+    cluster.fire_timer(0, Timer::Flush);
     deliver_where(&mut cluster, |envelope| envelope.dst < 2 && matches!(envelope.msg, Message::Accept { .. }));
     deliver_where(&mut cluster, |envelope| matches!(envelope.msg, Message::Accepted { .. }));
     cluster.in_flight.clear();
-    cluster.timeout(0, Timer::Resend);
+    cluster.fire_timer(0, Timer::Resend);
     assert!(
         accepts_in_flight(&cluster).values().all(|asked| asked.iter().eq(&[2, 3, 4])),
         "{:?}",
@@ -187,20 +187,20 @@ fn a_deposed_leader_does_not_announce_its_own_proposal_as_decided() {
     // 1. A client writes at `old_leader`. That node knows no leader yet, and so sends every member
     //    a `Fetch` for decided entries. The `Fetch` to `shared_voter` is delayed.
     cluster.request(old_leader, 1, write("k", "p"));
-    cluster.timeout(old_leader, Timer::Resend);
+    cluster.fire_timer(old_leader, Timer::Resend);
     let late =
         cluster.take_messages(|envelope| envelope.dst == shared_voter && matches!(envelope.msg, Message::Fetch { .. }));
     assert_eq!(late.len(), 1);
     cluster.in_flight.clear();
     // 2. `old_leader` wins ballot 1.0, with promises from `follower` and `shared_voter`.
-    cluster.timeout(old_leader, Timer::Election);
+    cluster.fire_timer(old_leader, Timer::Election);
     deliver_where(&mut cluster, |envelope| {
         [follower, shared_voter].contains(&envelope.dst) && matches!(envelope.msg, Message::Prepare { .. })
     });
     deliver_where(&mut cluster, |envelope| matches!(envelope.msg, Message::Promise { .. }));
-    assert!(cluster.leads(old_leader));
+    assert!(cluster.is_leader(old_leader));
     cluster.in_flight.clear();
-    cluster.timeout(old_leader, Timer::Flush);
+    cluster.fire_timer(old_leader, Timer::Flush);
     // Only `old_leader` and `follower` vote for the proposed entry. All other messages are lost.
     deliver_where(&mut cluster, |envelope| {
         [old_leader, follower].contains(&envelope.dst) && matches!(envelope.msg, Message::Accept { .. })
@@ -211,8 +211,8 @@ fn a_deposed_leader_does_not_announce_its_own_proposal_as_decided() {
     cluster.isolated.extend([old_leader, follower]);
     cluster.request(new_leader, 2, write("k", "v"));
     cluster.elect(new_leader);
-    cluster.timeout(new_leader, Timer::Resend);
-    cluster.settle();
+    cluster.fire_timer(new_leader, Timer::Resend);
+    cluster.run_until_idle();
     assert_eq!(cluster.nodes[shared_voter].durable.promised.node, Id::from(new_leader));
     assert!(cluster.nodes[shared_voter].durable.decided >= 1);
     // 4. The delayed `Fetch` reaches `shared_voter`, which sends `old_leader` the decided entry.
@@ -227,7 +227,7 @@ fn a_deposed_leader_does_not_announce_its_own_proposal_as_decided() {
     assert!(cluster.nodes[old_leader].durable.decided >= 1);
     // 5. A heartbeat from `old_leader` reaches `follower`, which voted for the entry that lost.
     cluster.in_flight.clear();
-    cluster.timeout(old_leader, Timer::Resend);
+    cluster.fire_timer(old_leader, Timer::Resend);
     deliver_where(&mut cluster, |envelope| {
         envelope.dst == follower && matches!(envelope.msg, Message::Heartbeat { .. })
     });

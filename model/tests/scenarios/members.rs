@@ -2,7 +2,7 @@
 //! change invalidates.
 
 use crate::cluster::Cluster;
-use crate::helpers::{is_applied, opened, put, write, write_in};
+use crate::helpers::{is_applied, opened_session, put, write, write_in_session};
 use paxos_model::kv::Command as KvCommand;
 use paxos_model::replica::configuration::{Configuration, Role};
 use paxos_model::replica::message::{Act, Done, Message, Operation, Outcome, Request};
@@ -20,8 +20,8 @@ impl Cluster {
     /// Starts `count` nodes at feature level 0, and elects node 0. Nodes that the configuration
     /// does not list are not members yet.
     pub(crate) fn with_leader(configuration: Configuration, count: usize, options: Options) -> Cluster {
-        let mut cluster = Cluster::of(configuration, options);
-        cluster.start_up_to(count);
+        let mut cluster = Cluster::with_configuration(configuration, options);
+        cluster.add_nodes_up_to(count);
         cluster.elect(0);
         cluster
     }
@@ -42,21 +42,21 @@ impl Cluster {
     }
 
     /// Fires `timer` at each node that is not isolated.
-    fn timeout_everywhere(&mut self, timer: Timer) {
+    fn fire_timer_everywhere(&mut self, timer: Timer) {
         for node in 0..self.nodes.len() {
             if !self.isolated.contains(&node) {
-                self.timeout(node, timer.clone());
-                self.settle();
+                self.fire_timer(node, timer.clone());
+                self.run_until_idle();
             }
         }
     }
 
     /// Submits `act` at `node`, and fires resend and election timers until it is answered. Returns
     /// the number of the request. No other node may have a pending request.
-    pub(crate) fn perform(&mut self, node: usize, act: Act<KvCommand>) -> u64 {
+    pub(crate) fn submit_and_wait(&mut self, node: usize, act: Act<KvCommand>) -> u64 {
         let number = self.submit(node, act);
         for tick in 1..40 {
-            self.settle();
+            self.run_until_idle();
             if let Some(outcome) = self.reply(number) {
                 assert!(
                     !matches!(outcome, Outcome::Done(Done::Set { allowed: false, .. })),
@@ -64,21 +64,21 @@ impl Cluster {
                 );
                 return number;
             }
-            self.timeout_everywhere(if tick % 4 == 0 { Timer::Election } else { Timer::Resend });
+            self.fire_timer_everywhere(if tick % 4 == 0 { Timer::Election } else { Timer::Resend });
         }
         panic!("node {node} does not answer");
     }
 
     /// Submits a write at `node`, and returns whether it was applied.
     pub(crate) fn can_write_at(&mut self, node: usize) -> bool {
-        let number = self.perform(node, put("k", "v"));
+        let number = self.submit_and_wait(node, put("k", "v"));
         is_applied(self.reply(number))
     }
 
     fn raise_level(&mut self) {
         let Replica { configurations, options, .. } = &self.replica;
         let settings = Settings { horizon: options.horizon, ..Settings::of_file(configurations.at(0), options) };
-        self.perform(0, Act::RaiseLevel(settings.into()));
+        self.submit_and_wait(0, Act::RaiseLevel(settings.into()));
     }
 
     /// Builds the operation that makes `voters` and `learners` the cluster's members. It is based
@@ -92,7 +92,7 @@ impl Cluster {
 
     /// Submits a membership change at `node`, and waits for the answer.
     pub(crate) fn change_members(&mut self, node: usize, voters: &[usize], learners: &[usize]) {
-        self.perform(node, self.membership_change(node, voters, learners));
+        self.submit_and_wait(node, self.membership_change(node, voters, learners));
     }
 }
 
@@ -136,16 +136,16 @@ fn a_higher_promise_is_reported_to_a_candidate_that_is_known_as_a_learner() {
     cluster.change_members(0, &[0, 1, 2], &[3, 4, 5]);
     // Node 5 reports that it has caught up, and is then cut off.
     cluster.submit(0, cluster.membership_change(0, &[3, 4, 5], &[]));
-    cluster.settle();
+    cluster.run_until_idle();
     cluster.isolated.insert(5);
-    cluster.settle_after_resend();
+    cluster.run_until_idle_with_resend();
     assert!(cluster.nodes[0].has_left(0.into()));
     // Node 4 begins a ballot that only node 5 promises. Then node 4 is cut off.
     cluster.isolated = [0, 1, 2].into();
     cluster.restart(3);
-    cluster.timeout(5, Timer::Election);
-    cluster.timeout(4, Timer::Election);
-    cluster.settle_losing(|sent| match sent.msg {
+    cluster.fire_timer(5, Timer::Election);
+    cluster.fire_timer(4, Timer::Election);
+    cluster.run_until_idle_dropping(|sent| match sent.msg {
         Message::Prepare { .. } => sent.dst != 5,
         Message::Promise { .. } => true,
         _ => false,
@@ -159,11 +159,11 @@ fn a_higher_promise_is_reported_to_a_candidate_that_is_known_as_a_learner() {
 fn a_node_that_joins_does_not_apply_level_0_with_its_own_limits() {
     let mut cluster =
         Cluster::with_leader(Configuration { sessions_max: 2, ..Configuration::of_voters(3) }, 4, small_limits());
-    let first = cluster.perform(0, Act::OpenSession);
-    let ended = opened(cluster.reply(first));
-    cluster.perform(0, Act::OpenSession);
-    cluster.request(0, 1, write_in(ended, 1, "k", "never"));
-    cluster.settle();
+    let first = cluster.submit_and_wait(0, Act::OpenSession);
+    let ended = opened_session(cluster.reply(first));
+    cluster.submit_and_wait(0, Act::OpenSession);
+    cluster.request(0, 1, write_in_session(ended, 1, "k", "never"));
+    cluster.run_until_idle();
     cluster.raise_level();
     cluster.change_members(0, &[0, 1, 2], &[3]);
     assert_eq!(cluster.value(0, "k"), "");
@@ -178,8 +178,8 @@ fn a_learner_that_is_far_behind_is_not_promoted() {
     cluster.isolated.clear();
     let number = cluster.submit(0, cluster.membership_change(0, &[0, 1, 2, 3], &[]));
     for _ in 0..3 {
-        cluster.settle_losing(|sent| matches!(sent.msg, Message::Fetch { .. }));
-        cluster.timeout(0, Timer::Resend);
+        cluster.run_until_idle_dropping(|sent| matches!(sent.msg, Message::Fetch { .. }));
+        cluster.fire_timer(0, Timer::Resend);
     }
     assert_eq!(cluster.reply(number), None);
 }
@@ -194,14 +194,14 @@ fn a_leader_needs_new_promises_after_voters_are_removed() {
     cluster.raise_level();
     let slot = cluster.nodes[0].durable.decided + 3;
     cluster.submit(0, cluster.membership_change(0, &[0], &[]));
-    cluster.settle_losing(|sent| sent.dst == 2 || matches!(sent.msg, Message::Heartbeat { .. }));
+    cluster.run_until_idle_dropping(|sent| sent.dst == 2 || matches!(sent.msg, Message::Heartbeat { .. }));
     let chosen = cluster.nodes[0].durable.log[&slot].clone();
-    cluster.timeout(1, Timer::Election);
-    cluster.settle_losing(|sent| sent.dst == 0 || matches!(sent.msg, Message::Accept { .. }));
+    cluster.fire_timer(1, Timer::Election);
+    cluster.run_until_idle_dropping(|sent| sent.dst == 0 || matches!(sent.msg, Message::Accept { .. }));
     let open = |node: usize| Operation::Open { node: node.into(), incarnation: 9 };
     cluster.deliver(2, 1, Message::Forward { operations: [open(1), open(2)].into(), relayed: true });
-    cluster.timeout(1, Timer::Resend);
-    cluster.settle_losing(|sent| sent.dst == 0 && !matches!(sent.msg, Message::Accept { .. }));
+    cluster.fire_timer(1, Timer::Resend);
+    cluster.run_until_idle_dropping(|sent| sent.dst == 0 && !matches!(sent.msg, Message::Accept { .. }));
     assert_eq!(cluster.nodes[0].durable.log[&slot], chosen);
 }
 
@@ -213,8 +213,8 @@ fn a_candidate_does_not_lead_on_the_promise_of_a_lost_disk() {
         cluster.raise_level();
         cluster.isolated = [0, 3, 4].into();
         for _ in 0..3 {
-            cluster.timeout(1, Timer::Election);
-            cluster.settle();
+            cluster.fire_timer(1, Timer::Election);
+            cluster.run_until_idle();
         }
         cluster.disks[2] = None;
         cluster.restart(2);
@@ -224,16 +224,16 @@ fn a_candidate_does_not_lead_on_the_promise_of_a_lost_disk() {
         cluster.change_members(0, &[0, 1, 2, 3, 4], &[]);
         cluster.isolated = [1, 3].into();
         cluster.request(0, 1, write("answered", "v"));
-        cluster.settle();
+        cluster.run_until_idle();
         assert!(is_applied(cluster.reply(1)));
         // Node 1 gets its third promise from node 3, which does not have the acknowledged write.
         // One of the earlier promises came from the disk that node 2 has lost, so node 1 must not
         // lead yet.
         cluster.isolated = [0, 2, 4].into();
-        cluster.timeout(1, Timer::Resend);
-        cluster.settle();
+        cluster.fire_timer(1, Timer::Resend);
+        cluster.run_until_idle();
         assert_eq!(cluster.nodes[1].durable.decided, cluster.nodes[3].durable.decided);
-        assert!(!cluster.leads(1));
+        assert!(!cluster.is_leader(1));
         cluster.isolated = [0, 4].into();
         assert!(cluster.can_write_at(1));
         assert_eq!(cluster.value(1, "answered"), "v");

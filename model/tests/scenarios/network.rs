@@ -17,19 +17,19 @@ use std::sync::Arc;
 fn no_ballot_from_the_network_causes_a_panic() {
     let mut cluster = Cluster::new(3, Options::default());
     cluster.deliver(1, 0, Message::PreVote { ballot: ballot(1, 1), promised: ballot(u64::MAX, 1) });
-    cluster.timeout(0, Timer::Election);
+    cluster.fire_timer(0, Timer::Election);
 }
 
 #[test]
 fn no_slot_from_the_network_causes_a_panic() {
     let mut cluster = Cluster::new(3, options());
     cluster.deliver(1, 0, accept(ballot(1, 1), u64::MAX, "a"));
-    cluster.timeout(0, Timer::Election);
+    cluster.fire_timer(0, Timer::Election);
 }
 
 /// Whether a fresh node 0 ignores a message: its state stays the same, and it sends and saves
 /// nothing.
-fn ignores(src: usize, message: Msg) -> bool {
+fn is_ignored_by_node_0(src: usize, message: Msg) -> bool {
     let mut cluster = Cluster::new(3, options());
     let before = cluster.nodes[0].clone();
     let outputs = cluster.deliver(src, 0, message);
@@ -46,15 +46,23 @@ fn a_ballot_is_accepted_only_from_its_owner() {
         |ballot| Message::PreVote { ballot, promised: Ballot::default() },
     ];
     for message in leader_messages {
-        assert!(!ignores(1, message(of_node_1)), "{:?}", message(of_node_1));
-        assert!(ignores(2, message(of_node_1)), "{:?} from a node that does not own the ballot", message(of_node_1));
-        assert!(only_fetches(&mut Cluster::new(3, options()), 9, message(ballot(1, 9))), "{:?}", message(of_node_1));
+        assert!(!is_ignored_by_node_0(1, message(of_node_1)), "{:?}", message(of_node_1));
+        assert!(
+            is_ignored_by_node_0(2, message(of_node_1)),
+            "{:?} from a node that does not own the ballot",
+            message(of_node_1)
+        );
+        assert!(
+            causes_at_most_a_fetch(&mut Cluster::new(3, options()), 9, message(ballot(1, 9))),
+            "{:?}",
+            message(of_node_1)
+        );
     }
 }
 
 /// Delivers `message` to node 0. Returns whether its state is unchanged, and it has sent nothing
 /// except a `Fetch` to the sender.
-fn only_fetches(cluster: &mut Cluster, src: usize, message: Msg) -> bool {
+fn causes_at_most_a_fetch(cluster: &mut Cluster, src: usize, message: Msg) -> bool {
     let before = cluster.nodes[0].clone();
     let outputs = cluster.deliver(src, 0, message);
     let fetches = cluster.take_messages(|_| true).iter().all(|sent| sent.dst == src && sent.msg == fetch(0));
@@ -63,23 +71,23 @@ fn only_fetches(cluster: &mut Cluster, src: usize, message: Msg) -> bool {
 
 #[test]
 fn a_non_member_cannot_send_entries_or_a_snapshot_of_level_0() {
-    assert!(ignores(9, Message::Decided { from: 0, entries: vec![Entry::Noop] }));
-    assert!(ignores(9, Message::Part { slot: 5, after: None, pieces: vec![], last: true }));
-    assert!(ignores(9, Message::Part { slot: NUMBER_MAX, after: None, pieces: vec![], last: false }));
+    assert!(is_ignored_by_node_0(9, Message::Decided { from: 0, entries: vec![Entry::Noop] }));
+    assert!(is_ignored_by_node_0(9, Message::Part { slot: 5, after: None, pieces: vec![], last: true }));
+    assert!(is_ignored_by_node_0(9, Message::Part { slot: NUMBER_MAX, after: None, pieces: vec![], last: false }));
 }
 
 #[test]
 fn numbers_that_are_too_high_are_ignored() {
     let highest = ballot(NUMBER_MAX - 1, 1);
     let beyond = ballot(NUMBER_MAX, 1);
-    assert!(!ignores(1, Message::Prepare { ballot: highest }));
-    assert!(ignores(1, Message::Prepare { ballot: beyond }));
-    assert!(ignores(1, Message::Heartbeat { ballot: beyond, decided: 0, round: 0 }));
-    assert!(ignores(1, Message::PreVote { ballot: beyond, promised: Ballot::default() }));
-    assert!(ignores(1, Message::PreVote { ballot: ballot(1, 1), promised: beyond }));
+    assert!(!is_ignored_by_node_0(1, Message::Prepare { ballot: highest }));
+    assert!(is_ignored_by_node_0(1, Message::Prepare { ballot: beyond }));
+    assert!(is_ignored_by_node_0(1, Message::Heartbeat { ballot: beyond, decided: 0, round: 0 }));
+    assert!(is_ignored_by_node_0(1, Message::PreVote { ballot: beyond, promised: Ballot::default() }));
+    assert!(is_ignored_by_node_0(1, Message::PreVote { ballot: ballot(1, 1), promised: beyond }));
     let horizon = options().horizon;
-    assert!(!ignores(1, accept(ballot(1, 1), horizon - 1, "a")));
-    assert!(ignores(1, accept(ballot(1, 1), horizon, "a")));
+    assert!(!is_ignored_by_node_0(1, accept(ballot(1, 1), horizon - 1, "a")));
+    assert!(is_ignored_by_node_0(1, accept(ballot(1, 1), horizon, "a")));
 }
 
 #[test]
@@ -89,10 +97,10 @@ fn a_promise_with_a_vote_beyond_the_horizon_is_not_counted() {
         [(0, 0, true, false), (0, horizon, false, false), (horizon, horizon, false, true)]
     {
         let mut cluster = Cluster::new(3, options());
-        cluster.timeout(0, Timer::Election);
+        cluster.fire_timer(0, Timer::Election);
         let vote = Vote { slot, ballot: ballot(0, 2), entry: Entry::Noop };
         let outputs = cluster.deliver(1, 0, Message::Promise { ballot: ballot(1, 0), first, votes: vec![vote] });
-        assert_eq!(cluster.leads(0), is_counted, "slot {slot}");
+        assert_eq!(cluster.is_leader(0), is_counted, "slot {slot}");
         assert_eq!(messages(&outputs).contains(&&fetch(0)), sends_fetch, "first {first}");
     }
 }
@@ -136,29 +144,29 @@ fn the_default_options_are_the_documented_ones() {
 fn a_learner_serves_requests_but_takes_no_part_in_elections() {
     let mut configuration = Configuration::of_voters(3);
     configuration.members.insert(Id::from(2), Role::Learner);
-    let mut cluster = Cluster::of(configuration, options());
+    let mut cluster = Cluster::with_configuration(configuration, options());
     for message in [
         Message::PreVote { ballot: ballot(1, 2), promised: Ballot::default() },
         Message::Prepare { ballot: ballot(1, 2) },
         accept(ballot(1, 2), 0, "a"),
     ] {
-        assert!(only_fetches(&mut cluster, 2, message));
+        assert!(causes_at_most_a_fetch(&mut cluster, 2, message));
     }
-    cluster.timeout(2, Timer::Election);
+    cluster.fire_timer(2, Timer::Election);
     assert!(cluster.in_flight.is_empty(), "a learner does not start an election");
-    cluster.timeout(0, Timer::Election);
+    cluster.fire_timer(0, Timer::Election);
     cluster.deliver(2, 0, Message::Promise { ballot: ballot(1, 0), first: 0, votes: vec![] });
-    assert!(!cluster.leads(0), "a learner's promise does not count");
-    cluster.settle();
-    assert!(cluster.leads(0));
+    assert!(!cluster.is_leader(0), "a learner's promise does not count");
+    cluster.run_until_idle();
+    assert!(cluster.is_leader(0));
     cluster.request(2, 1, write("k", "v"));
-    cluster.settle_after_resend();
-    cluster.settle();
+    cluster.run_until_idle_with_resend();
+    cluster.run_until_idle();
     assert!(is_applied(cluster.reply(1)), "a learner takes requests: {:?}", cluster.reply(1));
     assert_eq!(cluster.value(2, "k"), "v");
     // The learner also relays the requests of a node that cannot reach the leader.
     cluster.request(1, 2, write("k", "w"));
-    let asked = cluster.timeout(1, Timer::Resend).sent;
+    let asked = cluster.fire_timer(1, Timer::Resend).sent;
     assert!(
         asked.iter().any(|envelope| envelope.dst == 2 && matches!(envelope.msg, Message::Forward { .. })),
         "{asked:?}"

@@ -10,20 +10,20 @@ use paxos_model::replica::message::{Message, Outcome};
 fn a_read_waits_for_a_quorum_round_sent_after_it_arrived() {
     let mut cluster = Cluster::new(3, options());
     cluster.elect(0);
-    cluster.timeout(0, Timer::Resend);
+    cluster.fire_timer(0, Timer::Resend);
     let heartbeats = cluster.take_messages(|envelope| matches!(envelope.msg, Message::Heartbeat { .. }));
     cluster.request(0, 1, read("k"));
     for heartbeat in heartbeats {
         cluster.deliver(heartbeat.src, heartbeat.dst, heartbeat.msg);
     }
     let early = cluster.take_messages(|envelope| matches!(envelope.msg, Message::HeartbeatAck { .. }));
-    cluster.timeout(0, Timer::Flush);
+    cluster.fire_timer(0, Timer::Flush);
     assert_eq!(early.len(), 2);
     for ack in early {
         cluster.deliver(ack.src, ack.dst, ack.msg);
     }
     assert_eq!(cluster.reply(1), None, "the heartbeats were sent before the read arrived");
-    cluster.settle();
+    cluster.run_until_idle();
     assert!(matches!(cluster.reply(1), Some(Outcome::Answer { .. })));
 }
 
@@ -34,14 +34,14 @@ fn a_follower_resends_one_read_index_request_for_all_its_waiting_reads() {
     for number in 1..=5 {
         cluster.request(1, number, read("k"));
     }
-    cluster.timeout(1, Timer::Flush);
+    cluster.fire_timer(1, Timer::Flush);
     assert_eq!(cluster.take_messages(|envelope| matches!(envelope.msg, Message::ReadIndex { .. })).len(), 1);
-    let asked = cluster.timeout(1, Timer::Resend).sent;
+    let asked = cluster.fire_timer(1, Timer::Resend).sent;
     assert_eq!(
         asked.iter().filter(|envelope| envelope.dst == 0 && matches!(envelope.msg, Message::ReadIndex { .. })).count(),
         1
     );
-    cluster.settle();
+    cluster.run_until_idle();
     assert!((1..=5).all(|number| matches!(cluster.reply(number), Some(Outcome::Answer { .. }))));
 }
 
@@ -52,20 +52,20 @@ fn a_deposed_leader_serves_no_old_value() {
     cluster.isolated.insert(0);
     cluster.elect(1);
     cluster.request(1, 1, write("k", "new"));
-    cluster.settle();
+    cluster.run_until_idle();
     assert!(is_applied(cluster.reply(1)));
-    assert!(cluster.leads(0), "node 0 does not know yet that it was deposed");
+    assert!(cluster.is_leader(0), "node 0 does not know yet that it was deposed");
     cluster.request(0, 2, read("k"));
-    cluster.settle();
-    cluster.timeout(0, Timer::Resend);
+    cluster.run_until_idle();
+    cluster.fire_timer(0, Timer::Resend);
     cluster.isolated.clear();
     for heartbeat in cluster.take_messages(|envelope| envelope.src == 0) {
         cluster.deliver(0, heartbeat.dst, heartbeat.msg);
     }
     assert_eq!(cluster.reply(2), None, "an answer now would have a stale value");
-    cluster.settle();
-    cluster.timeout(1, Timer::Resend);
-    cluster.settle_after_resend();
+    cluster.run_until_idle();
+    cluster.fire_timer(1, Timer::Resend);
+    cluster.run_until_idle_with_resend();
     match cluster.reply(2) {
         Some(Outcome::Answer { answer: Answer::Entry(entry), .. }) => assert_eq!(&*entry.val, "new"),
         other => panic!("{other:?}"),
@@ -80,18 +80,18 @@ fn a_confirmed_read_is_answered_after_its_leader_is_deposed() {
     let mut cluster = Cluster::new(3, options());
     cluster.elect(0);
     cluster.request(0, 1, write("a", "1"));
-    cluster.settle();
+    cluster.run_until_idle();
     cluster.request(0, 2, write("a", "2"));
-    cluster.timeout(0, Timer::Flush);
+    cluster.fire_timer(0, Timer::Flush);
     cluster.take_messages(|envelope| matches!(envelope.msg, Message::Accept { .. }));
     cluster.request(1, 3, read("a"));
-    cluster.settle();
+    cluster.run_until_idle();
     cluster.isolated.insert(0);
     cluster.elect(2);
     for _ in 0..20 {
         for node in [1, 2] {
-            cluster.timeout(node, Timer::Resend);
-            cluster.settle();
+            cluster.fire_timer(node, Timer::Resend);
+            cluster.run_until_idle();
         }
     }
     assert!(cluster.reply(3).is_some(), "the read was not answered: {:?}", cluster.nodes[1].gateway.reads);

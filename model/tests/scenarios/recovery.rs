@@ -32,7 +32,7 @@ fn a_recovery_during_a_membership_change_leaves_one_member() {
     let mut cluster = Cluster::at_level_1(3);
     let slot = cluster.nodes[0].durable.decided;
     cluster.submit(0, cluster.membership_change(0, &[0, 1], &[]));
-    cluster.settle_losing(|sent| matches!(sent.msg, Message::Accept { slot: at, .. } if at > slot));
+    cluster.run_until_idle_dropping(|sent| matches!(sent.msg, Message::Accept { slot: at, .. } if at > slot));
     recover(&mut cluster, 0);
     assert!(cluster.can_write_at(0));
 }
@@ -53,7 +53,7 @@ fn take_lock(cluster: &mut Cluster, node: usize, number: u64, holder: &str) {
     cluster.request(node, number, Request::Write { session: None, act });
 }
 
-fn conflicts(cluster: &Cluster, number: u64) -> bool {
+fn has_conflicted(cluster: &Cluster, number: u64) -> bool {
     let Some(Outcome::Done(Done::Applied(Reply::Written(written)))) = cluster.reply(number) else { return false };
     matches!(written[..], [Written::Conflict(_)])
 }
@@ -64,8 +64,10 @@ fn a_write_that_conflicted_is_applied_if_the_survivor_lacks_the_write_before_it(
     let slot = cluster.nodes[0].durable.decided;
     take_lock(&mut cluster, 0, 1, "winner");
     take_lock(&mut cluster, 0, 2, "loser");
-    cluster.settle_losing(|sent| sent.dst == 2 && !matches!(sent.msg, Message::Accept { slot: at, .. } if at > slot));
-    assert!(is_applied(cluster.reply(1)) && conflicts(&cluster, 2));
+    cluster.run_until_idle_dropping(|sent| {
+        sent.dst == 2 && !matches!(sent.msg, Message::Accept { slot: at, .. } if at > slot)
+    });
+    assert!(is_applied(cluster.reply(1)) && has_conflicted(&cluster, 2));
     recover(&mut cluster, 2);
     cluster.elect(2);
     assert_eq!(cluster.value(2, "lock"), "loser");
@@ -76,7 +78,7 @@ fn a_write_that_conflicted_is_applied_if_the_survivor_lacks_the_write_before_it(
 /// vote.
 fn overrule_a_vote(cluster: &mut Cluster) {
     take_lock(cluster, 2, 1, "loser");
-    cluster.settle_losing(|sent| sent.dst != 0);
+    cluster.run_until_idle_dropping(|sent| sent.dst != 0);
     cluster.isolated.insert(0);
     cluster.elect(1);
 }
@@ -86,10 +88,10 @@ fn a_write_that_conflicted_is_applied_if_the_survivor_has_an_overruled_vote_for_
     let mut cluster = with_sessions(8);
     overrule_a_vote(&mut cluster);
     take_lock(&mut cluster, 1, 2, "winner");
-    cluster.settle();
-    cluster.timeout(2, Timer::Resend);
-    cluster.settle();
-    assert!(is_applied(cluster.reply(2)) && conflicts(&cluster, 1));
+    cluster.run_until_idle();
+    cluster.fire_timer(2, Timer::Resend);
+    cluster.run_until_idle();
+    assert!(is_applied(cluster.reply(2)) && has_conflicted(&cluster, 1));
     recover(&mut cluster, 0);
     cluster.elect(0);
     assert_eq!(cluster.value(0, "lock"), "loser");
@@ -100,10 +102,10 @@ fn a_write_that_was_refused_is_applied_if_the_survivor_lacks_the_end_of_its_sess
     let mut cluster = with_sessions(3);
     overrule_a_vote(&mut cluster);
     for _ in 0..2 {
-        cluster.perform(1, Act::OpenSession);
+        cluster.submit_and_wait(1, Act::OpenSession);
     }
-    cluster.timeout(2, Timer::Resend);
-    cluster.settle();
+    cluster.fire_timer(2, Timer::Resend);
+    cluster.run_until_idle();
     assert_eq!(cluster.reply(1), Some(&Outcome::Refused(Refusal::SessionExpired)));
     recover(&mut cluster, 0);
     cluster.elect(0);

@@ -14,7 +14,7 @@ fn small_limits() -> Options {
 fn write_many(cluster: &mut Cluster, from: u64, count: u64) {
     for number in from..from + count {
         cluster.request(0, number, write(&format!("k{}", number % 10), &format!("{number}")));
-        cluster.settle();
+        cluster.run_until_idle();
         assert!(is_applied(cluster.reply(number)), "{number}: {:?}", cluster.reply(number));
     }
 }
@@ -22,8 +22,8 @@ fn write_many(cluster: &mut Cluster, from: u64, count: u64) {
 #[test]
 fn the_log_holds_no_more_than_a_snapshot_interval_and_a_tail() {
     let mut cluster = Cluster::new(3, small_limits());
-    cluster.timeout(0, Timer::Election);
-    cluster.settle();
+    cluster.fire_timer(0, Timer::Election);
+    cluster.run_until_idle();
     write_many(&mut cluster, 1, 100);
     for node in 0..3 {
         let durable = &cluster.nodes[node].durable;
@@ -38,12 +38,12 @@ fn the_log_holds_no_more_than_a_snapshot_interval_and_a_tail() {
 fn a_replica_that_was_away_receives_a_snapshot_while_writes_go_on() {
     let mut cluster = Cluster::new(3, small_limits());
     cluster.isolated.insert(2);
-    cluster.timeout(0, Timer::Election);
-    cluster.settle();
+    cluster.fire_timer(0, Timer::Election);
+    cluster.run_until_idle();
     write_many(&mut cluster, 1, 100);
     cluster.isolated.clear();
     for number in 101..140 {
-        cluster.timeout(0, Timer::Resend);
+        cluster.fire_timer(0, Timer::Resend);
         write_many(&mut cluster, number, 1);
     }
     let leader = &cluster.nodes[0];

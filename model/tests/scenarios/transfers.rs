@@ -2,7 +2,7 @@
 //! such a member and for how long, and when it resends a chunk of the snapshot.
 
 use crate::cluster::{Cluster, Envelope, Msg, Outputs};
-use crate::helpers::{deliver_where, fetch, is_applied, opened, options, write, write_in};
+use crate::helpers::{deliver_where, fetch, is_applied, opened_session, options, write, write_in_session};
 use paxos_model::kv::{Kv, Reply, Written};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::executor::Executor;
@@ -21,16 +21,16 @@ fn with_leader(count: usize, away: &[usize], options: Options, writes: u64) -> C
     let mut cluster = Cluster::new(count, options);
     cluster.isolated.extend(away);
     cluster.elect(0);
-    decide(&mut cluster, writes);
+    write_until_decided(&mut cluster, writes);
     cluster
 }
 
 /// Writes at node 0 until `slots` slots are decided.
-fn decide(cluster: &mut Cluster, slots: Slot) {
+fn write_until_decided(cluster: &mut Cluster, slots: Slot) {
     while cluster.nodes[0].durable.decided < slots {
         let number = 1 + cluster.replies.len() as u64;
         cluster.request(0, number, write(&format!("k{}", number % 10), &format!("{number:0100}")));
-        cluster.settle();
+        cluster.run_until_idle();
         assert!(is_applied(cluster.reply(number)), "{number}: {:?}", cluster.reply(number));
     }
 }
@@ -58,15 +58,15 @@ fn first_log_slot(cluster: &Cluster) -> Slot {
 fn the_log_is_kept_for_the_member_that_needs_most_of_it() {
     let mut cluster = with_leader(5, &[3, 4], small_limits(), 40);
     assert!(matches!(deliver_fetch(&mut cluster, 3, fetch(0)), Some(Message::Part { slot: 40, .. })));
-    decide(&mut cluster, 48);
+    write_until_decided(&mut cluster, 48);
     assert!(matches!(deliver_fetch(&mut cluster, 4, fetch(0)), Some(Message::Part { slot: 48, .. })));
-    decide(&mut cluster, 56);
+    write_until_decided(&mut cluster, 56);
     assert_eq!(first_log_slot(&cluster), 40, "node 3 still needs the log from slot 40");
     assert_eq!(deliver_fetch(&mut cluster, 4, fetch(56)), None);
-    decide(&mut cluster, 64);
+    write_until_decided(&mut cluster, 64);
     assert_eq!(first_log_slot(&cluster), 40, "node 4 has caught up, but node 3 has not");
     deliver_fetch(&mut cluster, 3, fetch(64));
-    decide(&mut cluster, 72);
+    write_until_decided(&mut cluster, 72);
     assert_eq!(first_log_slot(&cluster), 68);
 }
 
@@ -74,7 +74,7 @@ fn the_log_is_kept_for_the_member_that_needs_most_of_it() {
 fn the_configured_log_tail_is_kept_although_a_lagging_member_needs_fewer_entries() {
     let mut cluster = with_leader(5, &[3, 4], Options { tail: 20, ..small_limits() }, 40);
     assert!(matches!(deliver_fetch(&mut cluster, 3, fetch(0)), Some(Message::Part { slot: 40, .. })));
-    decide(&mut cluster, 48);
+    write_until_decided(&mut cluster, 48);
     assert_eq!(first_log_slot(&cluster), 28);
 }
 
@@ -85,22 +85,22 @@ fn a_transfer_that_makes_progress_never_times_out() {
     let mut part = deliver_fetch(&mut cluster, 2, fetch(0)).expect("a chunk");
     let mut parts = 1;
     while !matches!(part, Message::Part { last: true, .. }) {
-        cluster.timeout(0, Timer::Resend);
+        cluster.fire_timer(0, Timer::Resend);
         cluster.in_flight.clear();
         assert!(cluster.nodes[0].serving.contains_key(&member), "node 2 has received chunk {parts}");
         part = deliver_fetch(&mut cluster, 2, next_fetch(&part)).expect("the next chunk");
         parts += 1;
     }
     assert!(parts > 3, "{parts}");
-    decide(&mut cluster, 100);
+    write_until_decided(&mut cluster, 100);
     for from in 80..90 {
         assert!(matches!(deliver_fetch(&mut cluster, 2, fetch(from)), Some(Message::Decided { .. })), "{from}");
-        cluster.timeout(0, Timer::Resend);
+        cluster.fire_timer(0, Timer::Resend);
         cluster.in_flight.clear();
         assert!(cluster.nodes[0].serving.contains_key(&member), "node 2 has reached slot {from}");
     }
     for _ in 0..3 {
-        cluster.timeout(0, Timer::Resend);
+        cluster.fire_timer(0, Timer::Resend);
     }
     assert!(!cluster.nodes[0].serving.contains_key(&member), "a transfer without progress times out");
 }
@@ -116,7 +116,7 @@ fn a_member_may_fall_behind_further_as_it_receives_more_of_a_snapshot() {
         let served = cluster.nodes[0].serving.get_mut(&Id::from(2)).expect("a transfer to node 2 is under way");
         served.given = 50_000;
         served.behind = behind;
-        decide(&mut cluster, 88);
+        write_until_decided(&mut cluster, 88);
         assert_eq!(cluster.nodes[0].serving.contains_key(&Id::from(2)), stays, "{behind}");
     }
 }
@@ -127,7 +127,7 @@ fn a_chunk_is_sent_again_after_pauses_that_double() {
     deliver_fetch(&mut cluster, 2, fetch(0));
     let mut again = Vec::new();
     for time in 1..=60 {
-        cluster.timeout(0, Timer::Resend);
+        cluster.fire_timer(0, Timer::Resend);
         cluster.in_flight.clear();
         if deliver_fetch(&mut cluster, 2, fetch(0)).is_some() {
             again.push(time);
@@ -163,16 +163,16 @@ fn chunks_are_limited_in_bytes() {
     for session in 0..10 {
         let number = 1 + cluster.replies.len() as u64;
         cluster.request(0, number, Request::Write { session: None, act: Act::OpenSession });
-        cluster.settle();
-        let id = opened(cluster.reply(number));
-        cluster.request(0, number + 1, write_in(id, 1, &format!("s{session}"), &"v".repeat(400)));
-        cluster.settle();
+        cluster.run_until_idle();
+        let id = opened_session(cluster.reply(number));
+        cluster.request(0, number + 1, write_in_session(id, 1, &format!("s{session}"), &"v".repeat(400)));
+        cluster.run_until_idle();
         assert!(is_applied(cluster.reply(number + 1)));
     }
-    decide(&mut cluster, 40);
+    write_until_decided(&mut cluster, 40);
     cluster.isolated.clear();
-    cluster.timeout(0, Timer::Resend);
-    let delivered = cluster.settle();
+    cluster.fire_timer(0, Timer::Resend);
+    let delivered = cluster.run_until_idle();
     let parts: Vec<_> =
         delivered.iter().map(|envelope| chunk_size(&envelope.msg)).filter(|size| size.items > 0).collect();
     assert!(
@@ -191,7 +191,7 @@ fn a_snapshot_that_arrives_slowly_is_not_replaced_by_a_later_one() {
     let mut part = deliver_fetch(&mut cluster, 2, fetch(0)).expect("a chunk");
     for _ in 0..4 {
         cluster.deliver(0, 2, part.clone());
-        cluster.timeout(2, Timer::Resend);
+        cluster.fire_timer(2, Timer::Resend);
         part = deliver_fetch(&mut cluster, 2, next_fetch(&part)).expect("the next chunk");
     }
     let arriving =
@@ -210,22 +210,22 @@ fn a_snapshot_that_arrives_slowly_is_not_replaced_by_a_later_one() {
 fn a_client_is_answered_although_an_installed_snapshot_lacks_its_session() {
     let mut cluster = with_leader(3, &[2], small_limits(), 41);
     cluster.request(0, 1000, Request::Write { session: None, act: Act::OpenSession });
-    cluster.settle();
-    let session = opened(cluster.reply(1000));
+    cluster.run_until_idle();
+    let session = opened_session(cluster.reply(1000));
     cluster.isolated.clear();
-    cluster.timeout(0, Timer::Resend);
+    cluster.fire_timer(0, Timer::Resend);
     assert_eq!(
         deliver_where(&mut cluster, |envelope| envelope.dst == 2 && matches!(envelope.msg, Message::Heartbeat { .. })),
         1
     );
-    cluster.request(2, 1001, write_in(session, 1, "k", "v"));
-    cluster.timeout(2, Timer::Flush);
+    cluster.request(2, 1001, write_in_session(session, 1, "k", "v"));
+    cluster.fire_timer(2, Timer::Flush);
     let forwarded = cluster.take_messages(|envelope| matches!(envelope.msg, Message::Forward { .. }));
     assert_eq!(forwarded.len(), 1);
-    cluster.settle();
+    cluster.run_until_idle();
     assert!(cluster.nodes[2].durable.first() >= 36, "node 2 was sent a snapshot");
     assert_eq!(cluster.reply(1001), None);
     cluster.in_flight.extend(forwarded);
-    cluster.settle_after_resend();
+    cluster.run_until_idle_with_resend();
     assert!(is_applied(cluster.reply(1001)), "{:?}", cluster.reply(1001));
 }

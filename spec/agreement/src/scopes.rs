@@ -52,7 +52,7 @@ pub const SCOPES: [Scope; 5] = [
 ];
 
 /// The scopes of the model with clients, which only the `check` binary searches.
-pub const WITH_CLIENTS: [Scope<linearizable::Bounds>; 3] = [
+pub const SCOPES_WITH_CLIENTS: [Scope<linearizable::Bounds>; 3] = [
     Scope {
         name: "actor-model-client",
         summary: "3 replicas, 0+1+1 ballots, no restarts, 1 client, no duplicates, messages between nodes 1 and 2 lost",

@@ -42,7 +42,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
             insert_message(&universe, &mut state.network, universe.intern_envelope(src, dst, msg));
         }
         if universe.settings.reduce {
-            state.broken |= universe.prune(&mut state, std::iter::empty());
+            state.broken |= universe.remove_dead_messages(&mut state, std::iter::empty());
         }
         self.start = Arc::new(state);
         self.initial = Arc::clone(&self.start);

@@ -44,7 +44,7 @@ pub(crate) struct CachedPredicates {
     /// A bit mask of the predicates that were evaluated.
     pub(crate) wanted: u64,
     /// A bit mask of the evaluated predicates that hold.
-    pub(crate) truth: u64,
+    pub(crate) true_predicates: u64,
 }
 
 /// One thread's cache of lookups in one interner (`Universe`). It is cleared when the thread starts
@@ -61,7 +61,7 @@ pub(crate) struct Cache {
     /// step, and that of the step's `Ghost::Effect`.
     pub(crate) observed: FxHashMap<u64, Observation>,
     /// For each local state, a bit mask of the single-node predicates that hold in it.
-    pub(crate) truths: FxHashMap<u32, u64>,
+    pub(crate) predicate_results: FxHashMap<u32, u64>,
     /// The most recent result of the predicates that read the nodes' local states or the recorded
     /// history.
     pub(crate) last_evaluation: Option<CachedPredicates>,
@@ -79,7 +79,7 @@ impl Cache {
 
     /// Caches a step.
     #[inline]
-    pub(crate) fn remember(&mut self, local: u32, input: InputNumber, cached: CachedStep) {
+    pub(crate) fn insert_step(&mut self, local: u32, input: InputNumber, cached: CachedStep) {
         let local = local as usize;
         if self.steps.len() <= local {
             self.steps.resize_with(local + 1, FxHashMap::default);

@@ -23,14 +23,14 @@
 
 use crate::reduction::DeliveryEffect;
 use crate::text::node_name;
-use crate::universe::{Numbers, Universe};
+use crate::universe::{InternedNumbers, Universe};
 use crate::{Ghost, Subject};
 use actor_step::Input;
 use rustc_hash::FxHashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The maximum number of violations for which a description is stored.
-const DESCRIBED_MAX: usize = 16;
+const DESCRIBED_VIOLATIONS_MAX: usize = 16;
 
 /// The dropped messages and the local steps that a check has found so far, shared by all threads.
 pub(crate) type DroppedMessages = Mutex<DroppedMessageTables>;
@@ -40,7 +40,7 @@ pub(crate) struct DroppedMessageTables {
     /// Maps a node's local state to the messages that have no effect in it (its *dead* messages).
     /// Each message maps to the sorted list of replies that its delivery may send without adding
     /// anything new to the network.
-    dead_messages: FxHashMap<u32, FxHashMap<u32, Numbers>>,
+    dead_messages: FxHashMap<u32, FxHashMap<u32, InternedNumbers>>,
     /// For each local state of a node, the known steps that take the node to a different local
     /// state.
     edges: FxHashMap<u32, Vec<u32>>,
@@ -63,12 +63,13 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     /// been explored since. So replaying a path finds the same violation at the same step.
     #[inline]
     pub(crate) fn record_dead(&self, local: u32, message: u32) -> bool {
-        *self.step(self.step_of(local, message)).violates_dead_stays_dead.get_or_init(|| {
+        *self.step(self.find_or_run_step(local, message)).violates_dead_stays_dead.get_or_init(|| {
             let DeliveryEffect::Quiet(outputs) = self.delivery_effect(local, message) else {
                 unreachable!("a dropped message neither changes its receiver nor breaks a rule")
             };
             let tables = &mut *self.lock_dropped_messages();
-            insert_dead(tables, local, message, outputs) && self.propagate(tables, vec![DeadMessage { local, message }])
+            insert_dead(tables, local, message, outputs)
+                && self.propagate_dead_messages(tables, vec![DeadMessage { local, message }])
         })
     }
 
@@ -91,7 +92,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
             for message in dead {
                 is_violated |= self.propagate_over_step(tables, step, message, &mut work);
             }
-            self.propagate(tables, work) || is_violated
+            self.propagate_dead_messages(tables, work) || is_violated
         })
     }
 
@@ -102,7 +103,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     /// Follows each dropped message in `work` along all known steps of its receiver. Returns true
     /// if one of the messages has an effect in a local state that these steps lead to.
     #[inline]
-    fn propagate(&self, tables: &mut DroppedMessageTables, mut work: Vec<DeadMessage>) -> bool {
+    fn propagate_dead_messages(&self, tables: &mut DroppedMessageTables, mut work: Vec<DeadMessage>) -> bool {
         let mut is_violated = false;
         while let Some(DeadMessage { local, message }) = work.pop() {
             let count = tables.edges.get(&local).map_or(0, Vec::len);
@@ -146,7 +147,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
                 Some(new) => Some(*new),
             },
         };
-        if tables.violations.len() < DESCRIBED_MAX {
+        if tables.violations.len() < DESCRIBED_VIOLATIONS_MAX {
             tables.violations.push(self.describe_violation(step, message, new_output));
         }
         true
@@ -188,7 +189,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
 /// that its delivery may send without harm. If the message already has an entry, the stored list is
 /// intersected with `outputs`. Returns whether the entry is new or changed.
 #[inline]
-fn insert_dead(tables: &mut DroppedMessageTables, local: u32, message: u32, outputs: &Numbers) -> bool {
+fn insert_dead(tables: &mut DroppedMessageTables, local: u32, message: u32, outputs: &InternedNumbers) -> bool {
     let dead_messages = tables.dead_messages.entry(local).or_default();
     match dead_messages.get_mut(&message) {
         None => {

@@ -3,7 +3,7 @@
 
 use crate::state::{Action, State};
 use crate::system::System;
-use crate::universe::RESTART;
+use crate::universe::RESTART_INPUT;
 use crate::{Ghost, Local, Subject};
 use actor_step::Input;
 use stateright::Model;
@@ -90,7 +90,7 @@ pub(crate) fn step_record<A: Subject, G: Ghost<A>>(
         action,
         node: step.node,
         input: universe.input(step.input),
-        restart: step.input == RESTART,
+        restart: step.input == RESTART_INPUT,
         before: universe.local(step.local).clone(),
         after: universe.local(step.next).clone(),
         sends: sent.map(|(envelope, new)| (envelope.dst, envelope.msg.clone(), new)).collect(),

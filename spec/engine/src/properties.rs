@@ -27,7 +27,7 @@ pub const RULES_MAX: usize = 29;
 pub const PREDICATES_MAX: usize = 48;
 
 /// The bit of `dead-stays-dead` in `State::broken`.
-pub(crate) const DEAD_BIT: u32 = 1 << 31;
+pub(crate) const DEAD_STAYS_DEAD_BIT: u32 = 1 << 31;
 /// The bit of `no-panic` in `State::broken`.
 pub(crate) const PANIC_BIT: u32 = 1 << 30;
 /// A bit in `State::broken`, set if the step into the state exceeded the bounds of the search. The
@@ -72,7 +72,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     /// the run.
     #[inline]
     pub(crate) fn combined_properties(&self) -> Vec<Property<Self>> {
-        let mut properties = vec![Property::always(EVERY_RULE, every_rule)];
+        let mut properties = vec![Property::always(EVERY_RULE, all_invariants_hold)];
         let conditions = witness_conditions::<A, G>();
         let found = self.control.found.load(Ordering::Relaxed);
         for (index, predicate) in self.predicates().iter().enumerate() {
@@ -89,24 +89,27 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     /// predicates that hold in `state` and in no state visited earlier.
     #[inline]
     pub(crate) fn check_state(&self, state: &State) -> (bool, impl Iterator<Item = &'static str>) {
-        let truth = self.truth(state, predicates_to_evaluate(self));
+        let true_predicates = self.true_predicates(state, predicates_to_evaluate(self));
         let found = &self.control.found;
-        let witnessed = truth & !self.shared.always & !found.load(Ordering::Relaxed);
+        let witnessed = true_predicates & !self.property_tables.always & !found.load(Ordering::Relaxed);
         let new_witnesses = if witnessed == 0 { 0 } else { witnessed & !found.fetch_or(witnessed, Ordering::Relaxed) };
-        (self.check_invariants(state, truth), set_bit_indexes(new_witnesses).map(|index| self.predicates()[index].name))
+        (
+            self.check_invariants(state, true_predicates),
+            set_bit_indexes(new_witnesses).map(|index| self.predicates()[index].name),
+        )
     }
 
-    /// Returns false if `state` is the first violation that this run finds. `truth` is a bit mask
+    /// Returns false if `state` is the first violation that this run finds. `true_predicates` is a bit mask
     /// of the predicates that hold in `state`.
     #[inline]
-    fn check_invariants(&self, state: &State, truth: u64) -> bool {
+    fn check_invariants(&self, state: &State, true_predicates: u64) -> bool {
         let control = &self.control;
         let holds = match &control.focus {
-            None => state.broken == 0 && truth & self.shared.always == self.shared.always,
+            None => state.broken == 0 && true_predicates & self.property_tables.always == self.property_tables.always,
             Some(focus) => {
                 state.broken & focus.rule_mask == 0
-                    && truth & focus.invariant_mask == focus.invariant_mask
-                    && truth & focus.witness_mask == 0
+                    && true_predicates & focus.invariant_mask == focus.invariant_mask
+                    && true_predicates & focus.witness_mask == 0
             }
         };
         // Report only the first violation. stateright's checkers finish their current block of
@@ -117,63 +120,70 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     /// Evaluates the predicates in the bit mask `wanted`, and returns a mask of those that hold in
     /// `state`.
     #[inline]
-    pub(crate) fn truth(&self, state: &State, wanted: u64) -> u64 {
-        let masks = &self.shared.masks;
-        let wanted_among = |depends: Depends| masks[depends as usize] & wanted;
-        let mut truth = if wanted_among(Depends::Each) == 0 { 0 } else { self.truth_of_each(state) };
+    pub(crate) fn true_predicates(&self, state: &State, wanted: u64) -> u64 {
+        let masks_by_dependency = &self.property_tables.masks_by_dependency;
+        let wanted_among = |depends: Depends| masks_by_dependency[depends as usize] & wanted;
+        let mut true_predicates =
+            if wanted_among(Depends::Each) == 0 { 0 } else { self.true_per_node_predicates(state) };
         if wanted_among(Depends::Record) | wanted_among(Depends::Locals) | wanted_among(Depends::Both) != 0 {
-            truth |= self.truth_of_components(state, wanted);
+            true_predicates |= self.true_component_predicates(state, wanted);
         }
         if wanted_among(Depends::Facts) != 0 {
-            truth |= self.truth_of_facts(state);
+            true_predicates |= self.true_fact_predicates(state);
         }
         if wanted_among(Depends::All) != 0 {
-            truth |= self.evaluate(state, Depends::All);
+            true_predicates |= self.evaluate(state, Depends::All);
         }
-        truth & wanted
+        true_predicates & wanted
     }
 
     /// Returns a bit mask of the single-node predicates that hold at every node.
     #[inline]
-    fn truth_of_each(&self, state: &State) -> u64 {
-        state.locals.iter().fold(self.shared.masks[Depends::Each as usize], |truth, local| {
-            let known = cache::with_thread_cache(self.universe.number, |cache| cache.truths.get(local).copied());
-            truth
-                & known.unwrap_or_else(|| {
-                    let truth = self.evaluate_at(*local);
-                    cache::with_thread_cache(self.universe.number, |cache| cache.truths.insert(*local, truth));
-                    truth
-                })
-        })
+    fn true_per_node_predicates(&self, state: &State) -> u64 {
+        state.locals.iter().fold(
+            self.property_tables.masks_by_dependency[Depends::Each as usize],
+            |true_predicates, local| {
+                let known =
+                    cache::with_thread_cache(self.universe.number, |cache| cache.predicate_results.get(local).copied());
+                true_predicates
+                    & known.unwrap_or_else(|| {
+                        let true_predicates = self.evaluate_at(*local);
+                        cache::with_thread_cache(self.universe.number, |cache| {
+                            cache.predicate_results.insert(*local, true_predicates)
+                        });
+                        true_predicates
+                    })
+            },
+        )
     }
 
     #[inline]
     fn evaluate_at(&self, local: u32) -> u64 {
         let holds = |index: &usize| self.universe.ghost.evaluate_at(*index, self.universe.local(local));
-        set_bit_indexes(self.shared.masks[Depends::Each as usize])
+        set_bit_indexes(self.property_tables.masks_by_dependency[Depends::Each as usize])
             .filter(holds)
-            .fold(0, |truth, index| truth | 1 << index)
+            .fold(0, |true_predicates, index| true_predicates | 1 << index)
     }
 
     /// Evaluates the predicates that read only extracts of a state ([`Depends::Facts`]), and
     /// returns a bit mask of those that hold in `state`. Uses cached results where possible.
     #[inline]
-    fn truth_of_facts(&self, state: &State) -> u64 {
+    fn true_fact_predicates(&self, state: &State) -> u64 {
         let items = self.universe.facts_of_state(state);
-        if let Some(truth) = self.shared.truths_of_items.get(&items[..]) {
-            return *truth;
+        if let Some(true_predicates) = self.property_tables.results_by_state_facts.get(&items[..]) {
+            return *true_predicates;
         }
-        let mut truth = self.shared.masks[Depends::Facts as usize];
+        let mut true_predicates = self.property_tables.masks_by_dependency[Depends::Facts as usize];
         self.universe.for_each_topic(&items, |topic, facts| {
-            let known = self.shared.truths_of_facts.get(facts).map(|known| *known);
-            truth &= known.unwrap_or_else(|| {
-                let truth = self.evaluate_facts(topic, facts);
-                self.shared.truths_of_facts.insert(facts.into(), truth);
-                truth
+            let known = self.property_tables.results_by_topic_facts.get(facts).map(|known| *known);
+            true_predicates &= known.unwrap_or_else(|| {
+                let true_predicates = self.evaluate_facts(topic, facts);
+                self.property_tables.results_by_topic_facts.insert(facts.into(), true_predicates);
+                true_predicates
             });
         });
-        self.shared.truths_of_items.insert(items.into_boxed_slice(), truth);
-        truth
+        self.property_tables.results_by_state_facts.insert(items.into_boxed_slice(), true_predicates);
+        true_predicates
     }
 
     /// Evaluates the [`Depends::Facts`] predicates on one set of extracted data, and returns a bit
@@ -185,16 +195,16 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         let universe = &*self.universe;
         let facts = || numbers.iter().map(|number| &universe.facts.get(*number).facts);
         let holds = |index: &usize| universe.ghost.evaluate_facts(*index, topic, facts());
-        set_bit_indexes(self.shared.masks[Depends::Facts as usize])
+        set_bit_indexes(self.property_tables.masks_by_dependency[Depends::Facts as usize])
             .filter(holds)
-            .fold(0, |truth, index| truth | 1 << index)
+            .fold(0, |true_predicates, index| true_predicates | 1 << index)
     }
 
     /// Evaluates the predicates that read the nodes' local states, the recorded history or both,
     /// and returns a bit mask of those that hold. Reuses this thread's previous result if it was
     /// for the same local states and history, and covers `wanted`.
     #[inline]
-    fn truth_of_components(&self, state: &State, wanted: u64) -> u64 {
+    fn true_component_predicates(&self, state: &State, wanted: u64) -> u64 {
         let matches_state = |((locals, ghost), known): (&ComponentKey, u64)| {
             *ghost == state.ghost && locals[..] == state.locals[..] && wanted & !known == 0
         };
@@ -203,25 +213,25 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
                 .last_evaluation
                 .as_ref()
                 .filter(|last_evaluation| matches_state((&last_evaluation.key, last_evaluation.wanted)))
-                .map(|last_evaluation| last_evaluation.truth)
+                .map(|last_evaluation| last_evaluation.true_predicates)
         });
         last_result.unwrap_or_else(|| {
             let key: ComponentKey = (SmallVec::from_slice(&state.locals), state.ghost);
-            let truth = self.look_up(state, &key, wanted);
+            let true_predicates = self.look_up_shared_results(state, &key, wanted);
             cache::with_thread_cache(self.universe.number, |cache| {
-                cache.last_evaluation = Some(CachedPredicates { key, wanted, truth })
+                cache.last_evaluation = Some(CachedPredicates { key, wanted, true_predicates })
             });
-            truth
+            true_predicates
         })
     }
 
-    /// The slow path of `truth_of_components`: looks in the caches that all threads share, and
+    /// The slow path of `true_component_predicates`: looks in the caches that all threads share, and
     /// evaluates the predicates on a miss.
     #[inline]
-    fn look_up(&self, state: &State, key: &ComponentKey, wanted: u64) -> u64 {
-        let mut truth = 0;
+    fn look_up_shared_results(&self, state: &State, key: &ComponentKey, wanted: u64) -> u64 {
+        let mut true_predicates = 0;
         for depends in [Depends::Record, Depends::Locals, Depends::Both] {
-            if self.shared.masks[depends as usize] & wanted == 0 {
+            if self.property_tables.masks_by_dependency[depends as usize] & wanted == 0 {
                 continue;
             }
             let part: ComponentKey = match depends {
@@ -229,15 +239,15 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
                 Depends::Locals => (SmallVec::from_slice(&key.0), u32::MAX),
                 _ => (SmallVec::from_slice(&key.0), key.1),
             };
-            let shared_cache = &self.shared.truths[depends as usize];
-            let known = shared_cache.get(&part).map(|truth| *truth);
-            truth |= known.unwrap_or_else(|| {
-                let truth = self.evaluate(state, depends);
-                shared_cache.insert(part, truth);
-                truth
+            let shared_cache = &self.property_tables.predicate_results[depends as usize];
+            let known = shared_cache.get(&part).map(|true_predicates| *true_predicates);
+            true_predicates |= known.unwrap_or_else(|| {
+                let true_predicates = self.evaluate(state, depends);
+                shared_cache.insert(part, true_predicates);
+                true_predicates
             });
         }
-        truth
+        true_predicates
     }
 
     /// Evaluates the predicates whose `Predicate::depends` equals `depends`, and returns a bit mask
@@ -246,17 +256,19 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     fn evaluate(&self, state: &State, depends: Depends) -> u64 {
         let view = View { universe: &*self.universe, state };
         let holds = |index: &usize| self.universe.ghost.evaluate(*index, &view);
-        set_bit_indexes(self.shared.masks[depends as usize]).filter(holds).fold(0, |truth, index| truth | 1 << index)
+        set_bit_indexes(self.property_tables.masks_by_dependency[depends as usize])
+            .filter(holds)
+            .fold(0, |true_predicates, index| true_predicates | 1 << index)
     }
 
     /// Returns the names of the properties violated in a state: the rules broken by the step that
     /// led to it, and the invariants that are false in it.
     #[inline]
     pub fn violated(&self, state: &State) -> Vec<&'static str> {
-        let truth = self.truth(state, u64::MAX);
+        let true_predicates = self.true_predicates(state, u64::MAX);
         let rules = self.rules().iter().filter(|rule| state.broken & rule.bit != 0).map(|rule| rule.name);
         let predicates = self.predicates().iter().enumerate().filter_map(|(index, predicate)| {
-            let is_violated = predicate.expectation == Expectation::Always && truth & 1 << index == 0;
+            let is_violated = predicate.expectation == Expectation::Always && true_predicates & 1 << index == 0;
             is_violated.then_some(predicate.name)
         });
         rules.chain(predicates).collect()
@@ -276,14 +288,14 @@ fn set_bit_indexes(mask: u64) -> impl Iterator<Item = usize> {
 fn predicates_to_evaluate<A: Subject, G: Ghost<A>>(system: &System<A, G>) -> u64 {
     let control = &system.control;
     match &control.focus {
-        None => system.shared.always | !control.found.load(Ordering::Relaxed),
+        None => system.property_tables.always | !control.found.load(Ordering::Relaxed),
         Some(focus) => focus.invariant_mask | focus.witness_mask,
     }
 }
 
 #[inline]
-fn every_rule<A: Subject, G: Ghost<A>>(system: &System<A, G>, state: &State) -> bool {
-    system.check_invariants(state, system.truth(state, predicates_to_evaluate(system)))
+fn all_invariants_hold<A: Subject, G: Ghost<A>>(system: &System<A, G>, state: &State) -> bool {
+    system.check_invariants(state, system.true_predicates(state, predicates_to_evaluate(system)))
 }
 
 #[inline]
@@ -293,7 +305,7 @@ fn rule_holds<A: Subject, G: Ghost<A>, const BIT: u32>(_: &System<A, G>, state: 
 
 #[inline]
 fn predicate_holds<A: Subject, G: Ghost<A>, const INDEX: usize>(system: &System<A, G>, state: &State) -> bool {
-    system.truth(state, 1 << INDEX) != 0
+    system.true_predicates(state, 1 << INDEX) != 0
 }
 
 /// Whether `state` is the first state found that satisfies the predicate `INDEX`.
@@ -301,7 +313,7 @@ fn predicate_holds<A: Subject, G: Ghost<A>, const INDEX: usize>(system: &System<
 fn is_first_witness<A: Subject, G: Ghost<A>, const INDEX: usize>(system: &System<A, G>, state: &State) -> bool {
     let found = &system.control.found;
     found.load(Ordering::Relaxed) & 1 << INDEX == 0
-        && system.truth(state, 1 << INDEX) != 0
+        && system.true_predicates(state, 1 << INDEX) != 0
         && found.fetch_or(1 << INDEX, Ordering::Relaxed) & 1 << INDEX == 0
 }
 

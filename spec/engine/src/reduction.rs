@@ -32,7 +32,7 @@
 use crate::cache::{self, CachedStep, DeliveryKind};
 use crate::state::State;
 use crate::step::LocalStep;
-use crate::universe::{Numbers, Observation, RESTART, Universe};
+use crate::universe::{InternedNumbers, Observation, RESTART_INPUT, Universe};
 use crate::{Ghost, Subject, properties};
 use smallvec::SmallVec;
 use std::rc::Rc;
@@ -43,7 +43,7 @@ pub(crate) enum DeliveryEffect {
     Live,
     /// The delivery leaves the receiver unchanged, and sends at most these messages. The list is
     /// sorted.
-    Quiet(Numbers),
+    Quiet(InternedNumbers),
 }
 
 /// What delivering each message in flight does in one state. The search computes this once, and
@@ -76,7 +76,7 @@ impl Expansion {
     /// addressed to `node`. A step of `node` changes no other node, so these messages are still
     /// live after it.
     #[inline]
-    pub(crate) fn live_without(&self, node: Option<usize>) -> impl Iterator<Item = u32> {
+    pub(crate) fn live_messages_except_to(&self, node: Option<usize>) -> impl Iterator<Item = u32> {
         self.live.iter().filter(move |(dst, _)| Some(*dst) != node).map(|(_, message)| *message)
     }
 }
@@ -115,12 +115,12 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     /// responses are `None` unless the message is quiet (it leaves the node unchanged and breaks no
     /// rule).
     #[inline]
-    fn delivery(&self, local: u32, message: u32) -> (u32, Option<&Numbers>) {
+    fn delivery(&self, local: u32, message: u32) -> (u32, Option<&InternedNumbers>) {
         let cached = cache::with_thread_cache(self.number, |cache| cache.step(local, message));
         if let Some(CachedStep { step, delivery_kind: DeliveryKind::Live }) = cached {
             return (step, None);
         }
-        let step = cached.map_or_else(|| self.step_of(local, message), |cached| cached.step);
+        let step = cached.map_or_else(|| self.find_or_run_step(local, message), |cached| cached.step);
         match self.step(step).delivery_effect.get_or_init(|| self.classify_delivery(local, message)) {
             DeliveryEffect::Quiet(outputs) => (step, Some(outputs)),
             DeliveryEffect::Live => {
@@ -134,7 +134,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     #[inline]
     fn cache_delivery_kind(&self, local: u32, message: u32, step: u32, delivery_kind: DeliveryKind) {
         cache::with_thread_cache(self.number, |cache| {
-            cache.remember(local, message, CachedStep { step, delivery_kind })
+            cache.insert_step(local, message, CachedStep { step, delivery_kind })
         });
     }
 
@@ -143,7 +143,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     /// and cached.
     #[inline]
     pub(crate) fn delivery_effect(&self, local: u32, message: u32) -> &DeliveryEffect {
-        let step = self.step(self.step_of(local, message));
+        let step = self.step(self.find_or_run_step(local, message));
         step.delivery_effect.get_or_init(|| self.classify_delivery(local, message))
     }
 
@@ -156,7 +156,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     #[cold]
     #[inline]
     fn classify_delivery(&self, local: u32, message: u32) -> DeliveryEffect {
-        let now = self.step(self.step_of(local, message));
+        let now = self.step(self.find_or_run_step(local, message));
         let envelope = self.envelope(message);
         let is_quiet = |step: &LocalStep| {
             (step.next, step.breaks) == (step.local, 0)
@@ -169,8 +169,8 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
         }
         let mut outputs = now.sends.clone();
         if self.settings.may_restart(now.node) {
-            let restart = self.step(self.step_of(local, RESTART));
-            let after_restart = self.step(self.step_of(restart.next, message));
+            let restart = self.step(self.find_or_run_step(local, RESTART_INPUT));
+            let after_restart = self.step(self.find_or_run_step(restart.next, message));
             if restart.panicked.is_some() || !is_quiet(after_restart) {
                 return DeliveryEffect::Live;
             }
@@ -190,7 +190,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     /// message must be quiet, that is, leave its receiver unchanged and break no rule. It must also
     /// leave the recorded history unchanged.
     #[inline]
-    fn is_dead(&self, state: &State, message: u32, closure: &mut Numbers) -> bool {
+    fn is_dead(&self, state: &State, message: u32, closure: &mut InternedNumbers) -> bool {
         closure.clear();
         closure.push(message);
         let mut done = 0;
@@ -223,10 +223,10 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     /// The result does not depend on the order in which messages are examined, because the network
     /// is changed only after all of them have been examined.
     #[inline]
-    pub(crate) fn prune(&self, state: &mut State, mut live: impl Iterator<Item = u32>) -> u32 {
+    pub(crate) fn remove_dead_messages(&self, state: &mut State, mut live: impl Iterator<Item = u32>) -> u32 {
         let mut next_live = live.next();
         let mut broken = 0;
-        let mut closure = Numbers::new();
+        let mut closure = InternedNumbers::new();
         let mut kept: SmallVec<[u32; 24]> = SmallVec::new();
         for message in &state.network {
             if next_live == Some(*message) {
@@ -245,7 +245,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
                 DeliveryKind::Unknown => {
                     for member in &closure {
                         if self.record_dead(state.locals[self.destination(*member)], *member) {
-                            broken |= properties::DEAD_BIT;
+                            broken |= properties::DEAD_STAYS_DEAD_BIT;
                         }
                     }
                     self.cache_ignored(local, *message);

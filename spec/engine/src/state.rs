@@ -102,19 +102,19 @@ pub enum Action {
 
 /// Formats a [`State`] for its `Debug` implementation. The interner (`Universe`) implements this
 /// trait, so that `State` can call it without knowing its type parameters.
-pub(crate) trait Describe: Send + Sync {
+pub(crate) trait DescribeState: Send + Sync {
     /// Writes the nodes, messages and history that `state` refers to by number.
     fn describe(&self, state: &State, f: &mut Formatter<'_>) -> fmt::Result;
 }
 
 /// All interners (`Universe`s) of this process. A `State` holds only interned numbers, so its
 /// `Debug` implementation looks up its interner here to print the actual values.
-static UNIVERSES: RwLock<Vec<Weak<dyn Describe>>> = RwLock::new(Vec::new());
+static UNIVERSES: RwLock<Vec<Weak<dyn DescribeState>>> = RwLock::new(Vec::new());
 
 /// Adds an interner to [`UNIVERSES`], and returns the number that identifies it. Numbers start from
 /// 1.
 #[inline]
-pub(crate) fn register_universe(universe: Weak<dyn Describe>) -> u32 {
+pub(crate) fn register_universe(universe: Weak<dyn DescribeState>) -> u32 {
     let mut universes = UNIVERSES.write().unwrap_or_else(|e| e.into_inner());
     universes.push(universe);
     crate::arena::index_to_u32(universes.len())
@@ -122,7 +122,7 @@ pub(crate) fn register_universe(universe: Weak<dyn Describe>) -> u32 {
 
 /// Returns the interner that was registered under `number`, unless it has been dropped.
 #[inline]
-fn find_universe(number: u32) -> Option<Arc<dyn Describe>> {
+fn find_universe(number: u32) -> Option<Arc<dyn DescribeState>> {
     let universes = UNIVERSES.read().unwrap_or_else(|e| e.into_inner());
     universes.get((number as usize).checked_sub(1)?)?.upgrade()
 }

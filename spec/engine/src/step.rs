@@ -2,7 +2,7 @@
 //! for each such pair and remembers the step.
 
 use crate::arena::index_to_u32;
-use crate::universe::{InputNumber, Numbers, RESTART, TIMER, Universe};
+use crate::universe::{InputNumber, InternedNumbers, RESTART_INPUT, TIMER_BIT, Universe};
 use crate::variants::{VARIANT_MASK, variant_of};
 use crate::{Cost, Ghost, StepView, Subject};
 use actor_step::OutputOf;
@@ -24,13 +24,13 @@ pub(crate) struct LocalStep {
     /// The messages that the step sends and that can be delivered, in the order of sending and
     /// without duplicates. Messages to unknown nodes and messages that the network always loses are
     /// left out.
-    pub(crate) sends: Numbers,
+    pub(crate) sends: InternedNumbers,
     /// All messages that the step sends, including undeliverable ones, without duplicates.
-    pub(crate) sends_all: Numbers,
+    pub(crate) sends_all: InternedNumbers,
     /// The timers that the step set, including those that were set already.
-    pub(crate) timers_set: Numbers,
+    pub(crate) timers_set: InternedNumbers,
     /// The timers that the step cancelled.
-    pub(crate) timers_cancelled: Numbers,
+    pub(crate) timers_cancelled: InternedNumbers,
     /// Whether the handler wrote to storage.
     pub(crate) saved: bool,
     /// Whether the handler asked for mutable access to the actor's state.
@@ -63,7 +63,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     /// Starts a node for the first time, and returns the index of that step in `Universe::steps`.
     #[inline]
     pub(crate) fn first_start(&self, node: usize) -> u32 {
-        let step = self.run_handler(node, None, RESTART);
+        let step = self.run_handler(node, None, RESTART_INPUT);
         if let Some(message) = &step.panicked {
             panic!("node {node} panics at its first start: {message}");
         }
@@ -74,7 +74,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     #[inline(never)]
     pub(crate) fn run_handler(&self, node: usize, local: Option<u32>, input: InputNumber) -> LocalStep {
         let before = local.map(|local| self.local(local));
-        let restart = input == RESTART;
+        let restart = input == RESTART_INPUT;
         // A restart loses the actor's state and its timers.
         let running = before.filter(|_| !restart);
         let stored = before.map_or(&None, |before| &before.stored);
@@ -91,8 +91,8 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
         };
         let timers_before = running.map_or(&[][..], |running| &running.timer_numbers);
         // A timer that has just fired is no longer set.
-        let mut timers: Numbers =
-            timers_before.iter().copied().filter(|timer| TIMER | timer != input & !VARIANT_MASK).collect();
+        let mut timers: InternedNumbers =
+            timers_before.iter().copied().filter(|timer| TIMER_BIT | timer != input & !VARIANT_MASK).collect();
         let saved = self.record_outputs(&mut step, &mut timers, result.outputs);
         step.touched = result.state.is_some();
         step.saved = saved.is_some();
@@ -128,7 +128,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     fn record_outputs(
         &self,
         step: &mut LocalStep,
-        timers: &mut Numbers,
+        timers: &mut InternedNumbers,
         outputs: Vec<OutputOf<A>>,
     ) -> Option<A::Storage> {
         let node = step.node;
@@ -171,7 +171,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
 }
 
 #[inline]
-fn push_if_absent(list: &mut Numbers, item: u32) {
+fn push_if_absent(list: &mut InternedNumbers, item: u32) {
     if !list.contains(&item) {
         list.push(item);
     }

@@ -3,10 +3,12 @@
 
 use crate::arena::SharedMap;
 use crate::path::StepRecord;
-use crate::properties::{DEAD_BIT, DEAD_STAYS_DEAD, NO_PANIC, OUT_OF_BOUNDS_BIT, PANIC_BIT, PREDICATES_MAX, RULES_MAX};
+use crate::properties::{
+    DEAD_STAYS_DEAD, DEAD_STAYS_DEAD_BIT, NO_PANIC, OUT_OF_BOUNDS_BIT, PANIC_BIT, PREDICATES_MAX, RULES_MAX,
+};
 use crate::reduction::Expansion;
 use crate::state::{Action, ComponentKey, State};
-use crate::universe::{Observation, RESTART, TIMER, Universe};
+use crate::universe::{Observation, RESTART_INPUT, TIMER_BIT, Universe};
 use crate::variants::VARIANT_MASK;
 use crate::{Cost, Ghost, Predicate, Rule, Settings, Subject, path, text};
 use smallvec::SmallVec;
@@ -24,7 +26,7 @@ pub type Svg<A, G> = fn(&System<A, G>, &[StepRecord<A>]) -> Option<String>;
 /// Clones share their caches, such as the results of handlers and predicates.
 pub struct System<A: Subject, G: Ghost<A>> {
     pub(crate) universe: Arc<Universe<A, G>>,
-    pub(crate) shared: Arc<PropertyTables>,
+    pub(crate) property_tables: Arc<PropertyTables>,
     pub(crate) control: Arc<SearchControl>,
     pub(crate) initial: Arc<State>,
     prefix: Arc<Vec<Action>>,
@@ -41,21 +43,21 @@ pub(crate) struct PropertyTables {
     pub(crate) always: u64,
     /// Bit masks of predicates, indexed by [`Depends`](crate::Depends). Each mask has the
     /// predicates that read that part of a state.
-    pub(crate) masks: [u64; 6],
+    pub(crate) masks_by_dependency: [u64; 6],
     /// Cached results of predicates, as bit masks of those that hold. There is one cache for each
     /// of the first three variants of [`Depends`](crate::Depends): predicates that read the
     /// recorded history, the nodes' local states, or both. A cache's key holds the parts of a state
     /// that its predicates read.
-    pub(crate) truths: [SharedMap<ComponentKey, u64>; 3],
+    pub(crate) predicate_results: [SharedMap<ComponentKey, u64>; 3],
     /// Cached results of the predicates that read only *facts*: small extracts of a state, such as
     /// its votes (see `facts.rs`). The key identifies all facts of one state, as
     /// [`Universe::facts_of_state`] returns them. The value has a bit set for each predicate that
     /// holds.
-    pub(crate) truths_of_items: SharedMap<Box<[u32]>, u64>,
-    /// The second-level cache, used after a miss in `truths_of_items`. Its key is one group of
+    pub(crate) results_by_state_facts: SharedMap<Box<[u32]>, u64>,
+    /// The second-level cache, used after a miss in `results_by_state_facts`. Its key is one group of
     /// facts that a predicate compares with each other (a *topic*). Two different states often have
     /// such a group in common.
-    pub(crate) truths_of_facts: SharedMap<Box<[u32]>, u64>,
+    pub(crate) results_by_topic_facts: SharedMap<Box<[u32]>, u64>,
 }
 
 /// The options and flags of one search, shared by all its threads.
@@ -75,14 +77,14 @@ pub(crate) struct SearchControl {
     /// Whether a violation was found.
     pub(crate) violated: AtomicBool,
     /// The only property to check, or `None` to check all of them.
-    pub(crate) focus: Option<Focus>,
+    pub(crate) focus: Option<PropertyFilter>,
 }
 
 /// The single property that a search is restricted to. The struct has three bit masks, one for each
 /// kind of property. The mask of this property's kind has the property's bit set, and the other two
 /// are zero.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Focus {
+pub(crate) struct PropertyFilter {
     /// The name of the property.
     pub(crate) name: &'static str,
     /// If the property is a rule on steps, its bit. The search ends at a step that breaks the rule.
@@ -95,9 +97,9 @@ pub(crate) struct Focus {
     pub(crate) witness_mask: u64,
 }
 
-impl Focus {
+impl PropertyFilter {
     /// Selects no property at all, so that no violation ends the search.
-    const NOTHING: Focus = Focus { name: "", rule_mask: 0, invariant_mask: 0, witness_mask: 0 };
+    const NOTHING: PropertyFilter = PropertyFilter { name: "", rule_mask: 0, invariant_mask: 0, witness_mask: 0 };
 }
 
 impl<A: Subject, G: Ghost<A>> Clone for System<A, G> {
@@ -105,7 +107,7 @@ impl<A: Subject, G: Ghost<A>> Clone for System<A, G> {
     fn clone(&self) -> Self {
         System {
             universe: Arc::clone(&self.universe),
-            shared: Arc::clone(&self.shared),
+            property_tables: Arc::clone(&self.property_tables),
             control: Arc::clone(&self.control),
             initial: Arc::clone(&self.initial),
             prefix: Arc::clone(&self.prefix),
@@ -132,10 +134,10 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
             assert!(is_valid_bit && used & rule.bit == 0, "the bit of rule {} is invalid or already in use", rule.name);
             used | rule.bit
         });
-        assert!(used & (DEAD_BIT | PANIC_BIT | OUT_OF_BOUNDS_BIT) == 0);
+        assert!(used & (DEAD_STAYS_DEAD_BIT | PANIC_BIT | OUT_OF_BOUNDS_BIT) == 0);
         rules.push(Rule { name: NO_PANIC, bit: PANIC_BIT });
         if settings.reduce {
-            rules.push(Rule { name: DEAD_STAYS_DEAD, bit: DEAD_BIT });
+            rules.push(Rule { name: DEAD_STAYS_DEAD, bit: DEAD_STAYS_DEAD_BIT });
         }
         let predicates = ghost.predicates();
         assert!(predicates.len() <= PREDICATES_MAX, "the engine supports at most {PREDICATES_MAX} predicates");
@@ -144,9 +146,9 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         names.sort_unstable();
         assert!(names.windows(2).all(|pair| pair[0] != pair[1]), "two properties have the same name: {names:?}");
         let mut always = 0;
-        let mut masks = [0; 6];
+        let mut masks_by_dependency = [0; 6];
         for (index, predicate) in predicates.iter().enumerate() {
-            masks[predicate.depends as usize] |= 1 << index;
+            masks_by_dependency[predicate.depends as usize] |= 1 << index;
             match predicate.expectation {
                 Expectation::Always => always |= 1 << index,
                 Expectation::Sometimes => {}
@@ -154,10 +156,16 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
             }
         }
         let universe = Universe::new(actors, ghost, settings);
-        let initial = Arc::new(first_state(&universe));
+        let initial = Arc::new(initial_state(&universe));
         System {
             universe,
-            shared: Arc::new(PropertyTables { rules, predicates, always, masks, ..PropertyTables::default() }),
+            property_tables: Arc::new(PropertyTables {
+                rules,
+                predicates,
+                always,
+                masks_by_dependency,
+                ..PropertyTables::default()
+            }),
             control: Arc::default(),
             start: Arc::clone(&initial),
             initial,
@@ -206,7 +214,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     /// counterexample needs this, because the path may violate other properties on the way.
     #[inline]
     pub fn past_violations(&self) -> Self {
-        self.with_control(SearchControl { focus: Some(Focus::NOTHING), ..SearchControl::default() })
+        self.with_control(SearchControl { focus: Some(PropertyFilter::NOTHING), ..SearchControl::default() })
     }
 
     /// Returns the interner that holds the components of all states.
@@ -219,20 +227,21 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     /// `no-panic`.
     #[inline]
     pub fn rules(&self) -> &[Rule] {
-        &self.shared.rules
+        &self.property_tables.rules
     }
 
     /// Returns the names of all properties that can be violated: the rules and the invariants.
     #[inline]
     pub fn violations_named(&self) -> Vec<&'static str> {
-        let always = self.shared.predicates.iter().filter(|predicate| predicate.expectation == Expectation::Always);
-        self.shared.rules.iter().map(|rule| rule.name).chain(always.map(|predicate| predicate.name)).collect()
+        let always =
+            self.property_tables.predicates.iter().filter(|predicate| predicate.expectation == Expectation::Always);
+        self.property_tables.rules.iter().map(|rule| rule.name).chain(always.map(|predicate| predicate.name)).collect()
     }
 
     /// Returns the predicates on states.
     #[inline]
     pub fn predicates(&self) -> &[Predicate] {
-        &self.shared.predicates
+        &self.property_tables.predicates
     }
 
     /// Returns the state in which the search begins: the initial state, advanced by the actions
@@ -278,10 +287,10 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     pub(crate) fn step_number(&self, state: &State, action: Action) -> u32 {
         let (node, input) = match action {
             Action::Deliver(message) => (self.universe.destination(message & !VARIANT_MASK), message),
-            Action::Timeout(node, timer) => (node as usize, TIMER | timer),
-            Action::Restart(node) => (node as usize, RESTART),
+            Action::Timeout(node, timer) => (node as usize, TIMER_BIT | timer),
+            Action::Restart(node) => (node as usize, RESTART_INPUT),
         };
-        self.universe.step_of(state.locals[node], input)
+        self.universe.find_or_run_step(state.locals[node], input)
     }
 
     /// Adds the actions that are possible in a state to `actions`. Their order is the same in every
@@ -397,10 +406,12 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         }
         if let Some(expansion) = expansion {
             if changes_node && universe.record_step(number) {
-                broken |= DEAD_BIT;
+                broken |= DEAD_STAYS_DEAD_BIT;
             }
-            broken |=
-                universe.prune(&mut next, expansion.live_without((changes_node || consumed).then_some(step.node)));
+            broken |= universe.remove_dead_messages(
+                &mut next,
+                expansion.live_messages_except_to((changes_node || consumed).then_some(step.node)),
+            );
             // The step only sent messages that were removed again because they can have no effect.
             // So it changed nothing.
             if changes_nothing && broken == 0 && next.network == state.network {
@@ -427,7 +438,7 @@ pub(crate) fn insert_message<A: Subject, G: Ghost<A>>(
 
 /// Builds the state in which each node has just started with empty storage.
 #[inline]
-fn first_state<A: Subject, G: Ghost<A>>(universe: &Universe<A, G>) -> State {
+fn initial_state<A: Subject, G: Ghost<A>>(universe: &Universe<A, G>) -> State {
     let mut state = State {
         universe: universe.number,
         salt: universe.settings.salt,
@@ -451,7 +462,7 @@ fn first_state<A: Subject, G: Ghost<A>>(universe: &Universe<A, G>) -> State {
         }
     }
     if universe.settings.reduce {
-        state.broken |= universe.prune(&mut state, std::iter::empty());
+        state.broken |= universe.remove_dead_messages(&mut state, std::iter::empty());
     }
     state
 }

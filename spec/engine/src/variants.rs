@@ -4,7 +4,7 @@
 
 use crate::state::{Action, State};
 use crate::step::LocalStep;
-use crate::universe::{InputNumber, RESTART, Universe};
+use crate::universe::{InputNumber, RESTART_INPUT, Universe};
 use crate::{Ghost, Subject, System};
 
 /// The bits of a message or timer number that select which of a node's alternative actors
@@ -15,7 +15,7 @@ const VARIANT_SHIFT: u32 = 27;
 /// Returns the index in [`Ghost::variants`] that `input` selects, or `None` for the node's own
 /// actor.
 pub(crate) fn variant_of(input: InputNumber) -> Option<usize> {
-    if input == RESTART { None } else { (((input & VARIANT_MASK) >> VARIANT_SHIFT) as usize).checked_sub(1) }
+    if input == RESTART_INPUT { None } else { (((input & VARIANT_MASK) >> VARIANT_SHIFT) as usize).checked_sub(1) }
 }
 
 impl Action {
@@ -60,10 +60,11 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     /// result differs from that of the node's own actor and from those of all earlier variants.
     /// Each variant is returned as the bits of `VARIANT_MASK` that select it.
     pub(crate) fn distinct_variants<'a>(&'a self, step: &'a LocalStep) -> &'a [InputNumber] {
-        let count = if step.input == RESTART { 0 } else { self.ghost.variants(step.node).len() as u32 };
+        let count = if step.input == RESTART_INPUT { 0 } else { self.ghost.variants(step.node).len() as u32 };
         assert!(count <= VARIANT_MASK >> VARIANT_SHIFT, "a node has at most 15 variants");
         step.distinct_variants.get_or_init(|| {
-            let step_by = |variant: u32| self.step(self.step_of(step.local, step.input | variant << VARIANT_SHIFT));
+            let step_by =
+                |variant: u32| self.step(self.find_or_run_step(step.local, step.input | variant << VARIANT_SHIFT));
             let is_new =
                 |variant: &u32| (0..*variant).all(|earlier| !step_by(earlier).has_same_result(step_by(*variant)));
             (1..=count).filter(is_new).map(|variant| variant << VARIANT_SHIFT).collect()

@@ -7,14 +7,14 @@ use super::standalone::scope::{Alone, Found, context, is_only_shown, note_limit}
 use crate::engine::now;
 use paxos_agreement::actor_model::{AGREEMENT, Bounds, Msg};
 use paxos_agreement::linearizable::{self, LINEARIZABLE};
-use paxos_agreement::scopes::{SCOPES as PLAIN, WITH_CLIENTS};
+use paxos_agreement::scopes::{SCOPES as PLAIN, SCOPES_WITH_CLIENTS};
 use paxos_agreement::search::{Options, Outcome, Verdict, search, search_with_clients, serve};
 use paxos_model::replica::message::Message;
 use stateright::Model;
 use stateright::actor::Envelope;
 use std::sync::Arc;
 
-pub const SCOPES: [Alone; PLAIN.len() + WITH_CLIENTS.len()] = [
+pub const SCOPES: [Alone; PLAIN.len() + SCOPES_WITH_CLIENTS.len()] = [
     scope::<0>(),
     scope::<1>(),
     scope::<2>(),
@@ -40,12 +40,12 @@ const fn scope<const INDEX: usize>() -> Alone {
 
 const fn with_clients<const INDEX: usize>() -> Alone {
     Alone {
-        name: WITH_CLIENTS[INDEX].name,
+        name: SCOPES_WITH_CLIENTS[INDEX].name,
         description: "Stateright's own clients and LinearizabilityTester, with rival leaders in its ActorModel.",
-        bounds: WITH_CLIENTS[INDEX].summary,
-        default: WITH_CLIENTS[INDEX].default,
+        bounds: SCOPES_WITH_CLIENTS[INDEX].summary,
+        default: SCOPES_WITH_CLIENTS[INDEX].default,
         property: LINEARIZABLE,
-        explore: || explore_with_clients(WITH_CLIENTS[INDEX].bounds),
+        explore: || explore_with_clients(SCOPES_WITH_CLIENTS[INDEX].bounds),
     }
 }
 
