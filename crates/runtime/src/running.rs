@@ -92,7 +92,7 @@ pub fn open_directory<M: Hosted>(
                 pins => (pins?, false),
             },
         };
-        let stored = store.load_outline()?;
+        let stored = store.load_for_startup_checks()?;
         pins.bind_to_store(number, store.identity().store, Opened::of(&stored, joins))?;
         if is_edited && !pins.has_met_majority_of(nodes) {
             return Err(format!(

@@ -7,7 +7,7 @@
 //! at all, the node reports why, and refuses writes once the log has reached its size limit.
 
 use crate::machine::Hosted;
-use crate::storage::GRADUAL_BYTES_MIN;
+use crate::storage::SNAPSHOT_IN_PARTS_BYTES_MIN;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::operation::entry_bytes;
 use paxos_model::replica::{Options, State};
@@ -18,7 +18,7 @@ pub const SLOT_BYTES: u64 = 16 << 10;
 /// Once the log has this size, each of its bytes counts `LONG_LOG_WEIGHT` times toward the next
 /// snapshot. Otherwise a log of inserts would never become large enough, relative to the state that
 /// it creates, to justify a snapshot. A store writes a snapshot of this size in several parts.
-const LONG_LOG_BYTES: u64 = GRADUAL_BYTES_MIN * 3 / 2;
+const LONG_LOG_BYTES: u64 = SNAPSHOT_IN_PARTS_BYTES_MIN * 3 / 2;
 const LONG_LOG_WEIGHT: u64 = 8;
 /// The memory that an entry takes in addition to its commands, in bytes.
 const ENTRY_OVERHEAD_BYTES: u64 = 256;

@@ -29,7 +29,7 @@ use crate::machine::Hosted;
 use crate::memory::Gauge;
 use crate::storage::STORE_MIB_MAX;
 use crate::storage::disk::DiskStoreOptions;
-use crate::storage::process_limits::{SmallerStore, mappable, store_mib_max};
+use crate::storage::process_limits::{SmallerStore, largest_mappable_store, store_mib_max};
 use crate::util::strict_json::{Object, present};
 use node::{NodeInFile, NodeOptions};
 use paxos_model::replica::ballot::Slot;
@@ -357,7 +357,8 @@ impl Options {
     /// limits.
     pub fn limit_store(&mut self, nodes: usize) -> Result<(), String> {
         let by_limits = store_mib_max(nodes).filter(|smaller| smaller.mib < self.store_max_mib);
-        let Some(SmallerStore { mib, limit }) = by_limits.or_else(|| mappable(self.store_max_mib, nodes)) else {
+        let Some(SmallerStore { mib, limit }) = by_limits.or_else(|| largest_mappable_store(self.store_max_mib, nodes))
+        else {
             return Ok(());
         };
         self.store_max_mib = mib;

@@ -13,7 +13,7 @@ use std::thread;
 use std::time::Duration;
 
 /// The name of the lock file.
-pub(super) const LOCK: &str = "lock";
+pub(super) const LOCK_FILE: &str = "lock";
 /// The name of the file in which the command `node token` saves the hash of a new access token.
 pub const NEW_TOKEN_FILE: &str = "new-token.json";
 /// The file in which `paxos-etcd` records a node's identity before the node has a store.
@@ -44,10 +44,10 @@ pub fn data_directory(path: &Path) -> PathBuf {
 }
 
 /// The names of all files that a node keeps in its data directory.
-const FILES: [&str; 11] = [
-    LOCK,
+const DATA_DIRECTORY_FILES: [&str; 11] = [
+    LOCK_FILE,
     file_names::FILE,
-    file_names::READERS,
+    file_names::READER_TABLE_FILE,
     journal::FILE,
     reserve::FILE,
     NEW_TOKEN_FILE,
@@ -61,7 +61,9 @@ const FILES: [&str; 11] = [
 /// Makes the node's files in the directory `path` accessible only to the user who owns that
 /// directory.
 pub(super) fn make_private(path: &Path) -> io::Result<()> {
-    private_files::adopt(path, |name| FILES.contains(&name) || private_files::is_unfinished(name.as_ref()))
+    private_files::adopt(path, |name| {
+        DATA_DIRECTORY_FILES.contains(&name) || private_files::is_unfinished(name.as_ref())
+    })
 }
 
 /// Creates the directory `path` and its missing parents, and syncs each new directory entry.
@@ -98,7 +100,7 @@ pub(super) fn sync(path: &Path) -> io::Result<()> {
 /// the shared lock to be released, and does not mistake it for a writer.
 #[doc(hidden)]
 pub fn is_in_use(path: &Path) -> bool {
-    let Ok(file) = fs::File::open(path.join(LOCK)) else { return false };
+    let Ok(file) = fs::File::open(path.join(LOCK_FILE)) else { return false };
     let attempt = file.try_lock_shared();
     if attempt.is_ok() {
         let _ = file.unlock();
@@ -121,7 +123,7 @@ impl Drop for Lock {
 /// Takes a shared lock that keeps writers out of the directory `path`, and changes no file. Returns
 /// `None` if the directory already has a writer, or has no lock file.
 pub fn lock_for_reading(path: &Path) -> Option<Lock> {
-    fs::File::open(path.join(LOCK)).ok().filter(|file| file.try_lock_shared().is_ok()).map(Lock)
+    fs::File::open(path.join(LOCK_FILE)).ok().filter(|file| file.try_lock_shared().is_ok()).map(Lock)
 }
 
 /// Whether a new store can be created in `path`: no file there belongs to an earlier store.
@@ -136,7 +138,7 @@ pub(crate) fn lock(path: &Path) -> Result<Lock, OpenError> {
     let unusable = |error| OpenError::from_io(path, &error);
     let mut options = fs::File::options();
     options.create(true).write(true).truncate(false);
-    let file = private_files::open(&mut options, &path.join(LOCK)).map_err(unusable)?;
+    let file = private_files::open(&mut options, &path.join(LOCK_FILE)).map_err(unusable)?;
     for _ in 0..ATTEMPTS_MAX {
         match file.try_lock() {
             Ok(()) => return Ok(Lock(file)),

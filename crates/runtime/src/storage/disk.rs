@@ -13,7 +13,7 @@ use super::journal::files::StoreFiles;
 use super::lmdb::LmdbStore;
 use super::lmdb::peek;
 use super::scrub::Scrub;
-use super::space::reserve::with_reserve;
+use super::space::reserve::retry_without_reserve;
 use super::{CommitError, OpenError, Store, Usage, journal};
 use crate::machine::Hosted;
 use crate::memory::Gauge;
@@ -56,8 +56,8 @@ impl<M: Hosted> DiskStore<M> {
         let DiskStoreOptions { limits, memory } = options;
         let mut files = StoreFiles::open(path, LmdbStore::open(path, cluster, node, bytes_max, memory)?)?;
         let store = files.lmdb.identity().store.0;
-        let open = || Storage::open(&mut files, store, limits).map_err(|fault| OpenError::of_fault(path, fault));
-        let storage = with_reserve(path, open)?;
+        let open = || Storage::open(&mut files, store, limits).map_err(|fault| OpenError::from_fault(path, fault));
+        let storage = retry_without_reserve(path, open)?;
         files.lmdb.budget.create_reserve();
         files.lmdb.measure_disk();
         Ok(DiskStore { storage, files, last_committed: None })
@@ -92,7 +92,7 @@ impl<M: Hosted> DiskStore<M> {
     /// Loads only as much of the durable state as a starting node needs for its checks, so that a
     /// large store is not read twice. If LMDB has any decided slots, only the field `decided` of
     /// the result is set. Otherwise the result is the whole durable state.
-    pub(crate) fn load_outline(&mut self) -> Result<StoredOf<M>, OpenError> {
+    pub(crate) fn load_for_startup_checks(&mut self) -> Result<StoredOf<M>, OpenError> {
         match self.files.lmdb.decided()? {
             0 => Ok(self.load()?.unwrap_or_default()),
             decided => Ok(Durable { decided, ..Durable::default() }.into()),
@@ -106,7 +106,7 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
     }
 
     fn load(&mut self) -> Result<Option<StoredOf<M>>, OpenError> {
-        self.storage.load(&mut self.files).map_err(|fault| OpenError::of_fault(&self.files.path, fault))
+        self.storage.load(&mut self.files).map_err(|fault| OpenError::from_fault(&self.files.path, fault))
     }
 
     fn commit(&mut self, value: &StoredOf<M>) -> Result<(), CommitError> {
@@ -126,7 +126,7 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
         self.files.lmdb.free_buffers();
         let committed = self.storage.commit(&mut self.files, value);
         self.last_committed = committed.is_ok().then(|| value.clone());
-        committed.map_err(|fault| SaveError::of_fault(&self.files.path, fault))
+        committed.map_err(|fault| SaveError::from_fault(&self.files.path, fault))
     }
 
     fn usage(&self) -> Usage {
@@ -188,7 +188,7 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
         self.files.lmdb.free_buffers();
         if let Err(fault) = self.storage.while_idle(&mut self.files) {
             self.last_committed = None;
-            tracing::error!(error = %SaveError::of_fault(&self.files.path, fault), "a checkpoint has failed");
+            tracing::error!(error = %SaveError::from_fault(&self.files.path, fault), "a checkpoint has failed");
         }
     }
 
@@ -222,7 +222,7 @@ pub fn peek_locked<M: Hosted>(
     lock: Option<&super::Lock>,
 ) -> Result<(Identity, Option<StoredOf<M>>), OpenError> {
     let read = || {
-        let peek::Peeked { identity, stored, journal: records } =
+        let peek::PeekedStore { identity, stored, journal: records } =
             peek::peek(path, lock, |identity, start, has_writer| journal::records(path, identity, start, has_writer))?;
         Ok((identity, journal::replay(path, stored, &records)?))
     };
@@ -254,7 +254,7 @@ fn incompatible_store_error<M: Hosted>(path: &Path, why: &str) -> Option<OpenErr
 impl<M: Hosted> DiskStore<M> {
     /// Makes every further write to the journal fail, as if the disk were gone.
     #[allow(clippy::disallowed_types, reason = "this is where files are")]
-    fn lose_disk(&mut self) {
+    fn simulate_disk_failure(&mut self) {
         self.files.journal = std::fs::File::open("/dev/null").expect("/dev/null opens read-only");
     }
 
@@ -267,8 +267,8 @@ impl<M: Hosted> DiskStore<M> {
     }
 
     /// Overrides whether the store treats disk space as low.
-    pub(super) fn set_tight(&mut self, is_tight: bool) {
-        self.files.lmdb.budget.set_tight(is_tight);
+    pub(super) fn set_low_on_space(&mut self, is_tight: bool) {
+        self.files.lmdb.budget.set_low_on_space(is_tight);
     }
 
     pub(super) fn enforce_limit(&mut self) {
@@ -276,8 +276,8 @@ impl<M: Hosted> DiskStore<M> {
     }
 
     /// Sets whether all later snapshots are written in several transactions, or none of them.
-    pub(super) fn set_gradual(&mut self, is_gradual: bool) {
-        self.files.gradual_bytes_min = if is_gradual { 0 } else { u64::MAX };
+    pub(super) fn set_writes_snapshots_in_parts(&mut self, is_gradual: bool) {
+        self.files.snapshot_in_parts_bytes_min = if is_gradual { 0 } else { u64::MAX };
     }
 
     /// Returns the durable state that the store holds. If the store has compacted its log, this
@@ -303,7 +303,7 @@ mod tests {
         let mut store = open(directory.path());
         let saved: Stored = Arc::new(value(2, 1));
         store.commit(&saved).expect("the commit fits");
-        store.lose_disk();
+        store.simulate_disk_failure();
         assert_eq!(store.commit(&saved), Ok(()));
     }
 
@@ -313,7 +313,7 @@ mod tests {
         let mut store = open(directory.path());
         let saved: [Stored; 3] = [1, 2, 3].map(|round| Arc::new(value(2, round)));
         store.commit(&saved[0]).expect("the commit fits");
-        store.lose_disk();
+        store.simulate_disk_failure();
         let Err(CommitError::Failed(first)) = store.commit(&saved[1]) else {
             panic!("a commit without a disk must fail")
         };

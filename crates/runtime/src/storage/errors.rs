@@ -14,7 +14,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 /// The error text for when LMDB's memory map cannot be created. It names the cause and the remedy.
-const MAP_TOO_LARGE: &str = "LMDB's memory map does not fit into this process's address space: raise the limit (`ulimit -v`), or lower store_max_mib";
+const MAP_TOO_LARGE_MESSAGE: &str = "LMDB's memory map does not fit into this process's address space: raise the limit (`ulimit -v`), or lower store_max_mib";
 
 /// Why a store cannot be opened or read. The store was not changed.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -30,7 +30,7 @@ pub enum OpenError {
     )]
     InUse(PathBuf),
     /// A later version of this binary wrote the store.
-    #[error("{path} is in {}", newer_format(*found))]
+    #[error("{path} is in {}", describe_unsupported_format(*found))]
     Newer {
         /// The directory of the store.
         path: PathBuf,
@@ -56,7 +56,7 @@ pub enum OpenError {
 
 impl OpenError {
     /// Converts an error of the storage model (`paxos-storage`) for the store in `path`.
-    pub(super) fn of_fault(path: &Path, fault: Fault) -> OpenError {
+    pub(super) fn from_fault(path: &Path, fault: Fault) -> OpenError {
         match fault {
             Fault::Full(why) | Fault::Unsettled(why) => OpenError::NoRoom(path.into(), why),
             Fault::Damaged(why) => OpenError::Damaged(path.into(), why),
@@ -85,7 +85,7 @@ impl OpenError {
             };
             OpenError::NoRoom(path.into(), format!("{error}: {advice}"))
         } else if error.kind() == io::ErrorKind::OutOfMemory {
-            OpenError::NoRoom(path.into(), MAP_TOO_LARGE.into())
+            OpenError::NoRoom(path.into(), MAP_TOO_LARGE_MESSAGE.into())
         } else if error.kind() == io::ErrorKind::PermissionDenied
             && let Some(file) = file_of_another_owner(path)
         {
@@ -108,7 +108,7 @@ impl OpenError {
             heed::Error::Io(error) if error.kind() == io::ErrorKind::WouldBlock => OpenError::InUse(path.into()),
             heed::Error::Mdb(MdbError::ReadersFull) => OpenError::InUse(path.into()),
             heed::Error::Io(error) if error.kind() == io::ErrorKind::OutOfMemory => {
-                OpenError::NoRoom(path.into(), MAP_TOO_LARGE.into())
+                OpenError::NoRoom(path.into(), MAP_TOO_LARGE_MESSAGE.into())
             }
             heed::Error::Io(error) => OpenError::Directory(path.into(), error.to_string()),
             error => OpenError::Damaged(path.into(), error.to_string()),
@@ -117,11 +117,11 @@ impl OpenError {
 }
 
 /// Describes the unsupported disk format `found` for an error message, and says what to do.
-fn newer_format(found: u32) -> String {
+fn describe_unsupported_format(found: u32) -> String {
     let draft = found % identity::DRAFT_FACTOR;
     let release_format = found / identity::DRAFT_FACTOR;
     let newest_supported = identity::FORMAT;
-    if identity::is_known(found) {
+    if identity::is_known_format(found) {
         format!(
             "format {found}, for a feature level that this program's state machine does not support: run the program that wrote it"
         )
@@ -160,7 +160,7 @@ pub enum SaveError {
 }
 
 impl SaveError {
-    pub(super) fn of_fault(path: &Path, fault: Fault) -> SaveError {
+    pub(super) fn from_fault(path: &Path, fault: Fault) -> SaveError {
         match fault {
             Fault::Full(why) | Fault::Unsettled(why) => SaveError::Full(why),
             Fault::Damaged(why) => SaveError::Fatal(damaged(path, &why)),
@@ -171,7 +171,7 @@ impl SaveError {
 
 /// Classifies an `error` that LMDB returned while it committed `bytes` bytes to the store in
 /// `path`.
-pub(super) fn fault_of_commit(path: &Path, error: heed::Error, bytes: u64) -> Fault {
+pub(super) fn classify_commit_error(path: &Path, error: heed::Error, bytes: u64) -> Fault {
     use MdbError::{Corrupted, CursorFull, MapFull, PageFull, PageNotFound};
     match &error {
         heed::Error::Mdb(MapFull) => Fault::Full("LMDB's memory map has no space for the changed pages".into()),

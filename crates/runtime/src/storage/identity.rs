@@ -51,7 +51,7 @@ const _: () = {
 };
 
 /// Whether this binary knows the layout of the disk format `format`.
-pub(super) fn is_known(format: u32) -> bool {
+pub(super) fn is_known_format(format: u32) -> bool {
     format <= FORMAT || format == format_at(NEWEST_LEVEL)
 }
 

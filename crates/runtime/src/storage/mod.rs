@@ -46,7 +46,7 @@ pub use errors::OpenError;
 pub(crate) use errors::SaveError;
 pub use file_system::refuse_network;
 use identity::Identity;
-pub(crate) use journal::gradual::GRADUAL_BYTES_MIN;
+pub(crate) use journal::gradual::SNAPSHOT_IN_PARTS_BYTES_MIN;
 #[doc(hidden)]
 pub use journal::{decode as decode_record, encode as encode_record};
 use paxos_model::kv::Kv;
@@ -176,7 +176,7 @@ pub struct Usage {
 impl Usage {
     /// The limit for commits that add client data, in bytes: 95% of `limit`. The rest is kept for
     /// deletes, and for the snapshots that free space.
-    fn limit_of_values(self) -> u64 {
+    fn limit_for_client_data(self) -> u64 {
         self.limit - self.limit / 20
     }
 

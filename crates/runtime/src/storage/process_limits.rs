@@ -29,14 +29,14 @@ const OTHER_ADDRESS_SPACE_BYTES: u64 = 512 << 20;
 pub fn store_mib_max(stores: usize) -> Option<SmallerStore> {
     let limit_of = |resource: Resource| resource.get().map_or(rlimit::INFINITY, |(soft, _)| soft);
     let in_use = platform::process_memory().map_or(0, |memory| memory.address_space);
-    largest_store(limit_of(Resource::AS), in_use, limit_of(Resource::FSIZE), stores as u64)
+    largest_store_within_limits(limit_of(Resource::AS), in_use, limit_of(Resource::FSIZE), stores as u64)
 }
 
 /// Tests whether the system can memory-map `stores` stores of `mib` MiB each. If it cannot, returns
 /// a smaller size that works. This is needed because some Arm kernels have only 39-bit addresses,
 /// and emulators have their own limits.
 #[allow(unsafe_code, clippy::disallowed_types, reason = "no safe function maps a file")]
-pub(crate) fn mappable(mib: usize, stores: usize) -> Option<SmallerStore> {
+pub(crate) fn largest_mappable_store(mib: usize, stores: usize) -> Option<SmallerStore> {
     let file = std::fs::File::open(std::env::current_exe().ok()?).ok()?;
     let fits = |mib: &usize| {
         let bytes = mib.saturating_mul((stores * MAP_SIZE_FACTOR) << 20);
@@ -52,7 +52,7 @@ pub(crate) fn mappable(mib: usize, stores: usize) -> Option<SmallerStore> {
 
 /// Computes the result of [`store_mib_max`] from the address space limit, the address space already
 /// `in_use`, and the `file` size limit, all in bytes.
-fn largest_store(address_space: u64, in_use: u64, file: u64, stores: u64) -> Option<SmallerStore> {
+fn largest_store_within_limits(address_space: u64, in_use: u64, file: u64, stores: u64) -> Option<SmallerStore> {
     let mib = |bytes: u64| ((bytes / MAP_SIZE_FACTOR as u64) >> 20) as usize;
     let stores = stores.max(1);
     let free = address_space.saturating_sub(in_use) / stores;
@@ -80,14 +80,14 @@ mod tests {
     #[test]
     fn the_store_size_respects_the_limits_on_address_space_and_file_size() {
         const GIB: u64 = 1 << 30;
-        assert_eq!(largest_store(rlimit::INFINITY, GIB, rlimit::INFINITY, 1), None);
-        let by_space = largest_store(9 * GIB, GIB, rlimit::INFINITY, 1).unwrap();
+        assert_eq!(largest_store_within_limits(rlimit::INFINITY, GIB, rlimit::INFINITY, 1), None);
+        let by_space = largest_store_within_limits(9 * GIB, GIB, rlimit::INFINITY, 1).unwrap();
         assert!(by_space.mib == 1024 && by_space.limit.contains("ulimit -v"), "{by_space:?}");
-        assert_eq!(largest_store(9 * GIB, GIB, rlimit::INFINITY, 4).unwrap().mib, 256);
-        let by_file = largest_store(9 * GIB, GIB, GIB, 1).unwrap();
+        assert_eq!(largest_store_within_limits(9 * GIB, GIB, rlimit::INFINITY, 4).unwrap().mib, 256);
+        let by_file = largest_store_within_limits(9 * GIB, GIB, GIB, 1).unwrap();
         assert!(by_file.mib == 256 && by_file.limit.contains("ulimit -f"), "{by_file:?}");
-        assert_eq!(largest_store(GIB, 2 * GIB, GIB, 1).unwrap().mib, 0);
-        assert_eq!(largest_store(GIB, GIB / 4, rlimit::INFINITY, 1).unwrap().mib, 64);
-        assert_eq!(largest_store(GIB, GIB / 4, rlimit::INFINITY, 2).unwrap().mib, 0);
+        assert_eq!(largest_store_within_limits(GIB, 2 * GIB, GIB, 1).unwrap().mib, 0);
+        assert_eq!(largest_store_within_limits(GIB, GIB / 4, rlimit::INFINITY, 1).unwrap().mib, 64);
+        assert_eq!(largest_store_within_limits(GIB, GIB / 4, rlimit::INFINITY, 2).unwrap().mib, 0);
     }
 }

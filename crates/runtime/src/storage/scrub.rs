@@ -10,12 +10,12 @@
 use super::lmdb::codec::checked_value;
 use super::lmdb::direct_file::DirectFile;
 use super::lmdb::file_names;
-use super::lmdb::layout::{Checked, Source};
+use super::lmdb::layout::{CheckResult, FileReader};
 use super::lmdb::open_check::{verify_commit_headers, verify_file};
-use super::lmdb::schema::{self, JOURNAL, rests_of};
+use super::lmdb::schema::{self, JOURNAL_KEY, rest_table_of};
 use super::lmdb::split_table::may_have_rest;
 use super::lmdb::transaction::WriterLock;
-use super::lmdb::verify::{records_from, verify_free_lists};
+use super::lmdb::verify::{verify_free_lists, visit_records_from};
 use super::{OpenError, journal};
 use crate::memory::Gauge;
 use paxos_model::storage::Format;
@@ -26,21 +26,21 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 /// The scrubber's maximum read rate.
-const BYTES_PER_SECOND: f64 = (8 << 20) as f64;
-/// After each checkpoint, the scrubber slows down by this factor for [`BUSY_TIME`]. A node that
+const READ_BYTES_PER_SECOND: f64 = (8 << 20) as f64;
+/// After each checkpoint, the scrubber slows down by this factor for [`SLOWDOWN_DURATION`]. A node that
 /// writes checkpoints all the time needs the disk's bandwidth.
-const BUSY_FACTOR: u32 = 4;
-const BUSY_TIME: Duration = Duration::from_secs(1);
+const SLOWDOWN_FACTOR: u32 = 4;
+const SLOWDOWN_DURATION: Duration = Duration::from_secs(1);
 /// Smaller reads count as this many bytes, which limits the scrubber to 512 reads per second.
 const READ_BYTES_MIN: usize = 16 << 10;
 /// The scrubber checks this many bytes of LMDB's file in one batch, and then pauses.
-const TRANSACTION_BYTES: usize = 512 << 10;
+const BATCH_BYTES: usize = 512 << 10;
 /// The size of one read of the journal. It is small, because a direct read blocks appends to the
 /// file.
 const JOURNAL_READ_BYTES: usize = 64 << 10;
 /// The delay before a journal sector that looks damaged is read again. A sector may look damaged
 /// while it is being written, but a write takes less time than this.
-const CONFIRM_TIME: Duration = Duration::from_millis(100);
+const REREAD_DELAY: Duration = Duration::from_millis(100);
 
 /// A callback that sleeps for the given time. It returns false if the scrub must stop.
 pub(crate) type Pause<'a> = &'a dyn Fn(Duration) -> bool;
@@ -71,12 +71,12 @@ struct ThrottledFile<'a> {
 impl ThrottledFile<'_> {
     /// Sleeps long enough to keep the reads since the last call within the rate limit.
     fn throttle(&self) -> Result<(), ScrubError> {
-        let may_continue = (self.pause)(Duration::from_secs_f64(self.bytes.take() as f64 / BYTES_PER_SECOND));
+        let may_continue = (self.pause)(Duration::from_secs_f64(self.bytes.take() as f64 / READ_BYTES_PER_SECOND));
         if may_continue { Ok(()) } else { Err(ScrubError::Inconclusive("the node is stopping".into())) }
     }
 }
 
-impl Source for ThrottledFile<'_> {
+impl FileReader for ThrottledFile<'_> {
     fn read_bytes(&self, bytes: &mut [u8], at: u64) -> io::Result<()> {
         self.bytes.set(self.bytes.get() + bytes.len().max(READ_BYTES_MIN));
         self.file.read_bytes(bytes, at)
@@ -89,14 +89,14 @@ impl Source for ThrottledFile<'_> {
 
 /// A rate-limited reader of LMDB's file that is valid for only one commit. Once another transaction
 /// is committed to the file, its reads soon fail with `Interrupted`.
-struct UntilNextCommit<'a> {
+struct SingleCommitReader<'a> {
     file: &'a ThrottledFile<'a>,
     is_idle: &'a dyn Fn() -> bool,
 }
 
-impl Source for UntilNextCommit<'_> {
+impl FileReader for SingleCommitReader<'_> {
     fn read_bytes(&self, bytes: &mut [u8], at: u64) -> io::Result<()> {
-        if self.file.bytes.get() >= TRANSACTION_BYTES && !(self.file.throttle().is_ok() && (self.is_idle)()) {
+        if self.file.bytes.get() >= BATCH_BYTES && !(self.file.throttle().is_ok() && (self.is_idle)()) {
             return Err(ErrorKind::Interrupted.into());
         }
         self.file.read_bytes(bytes, at)
@@ -115,18 +115,18 @@ impl Scrub {
         let slowdown_left = Cell::new(Duration::ZERO);
         let pause = &|time: Duration| {
             let newest = *self.writer.lock();
-            let left = if last_seen_commit.replace(newest) == newest { slowdown_left.get() } else { BUSY_TIME };
-            let time = if left.is_zero() { time } else { time * BUSY_FACTOR };
+            let left = if last_seen_commit.replace(newest) == newest { slowdown_left.get() } else { SLOWDOWN_DURATION };
+            let time = if left.is_zero() { time } else { time * SLOWDOWN_FACTOR };
             slowdown_left.set(left.saturating_sub(time));
             pause(time)
         };
         let file = self.open(file_names::FILE, pause)?;
-        let (identity, start) = self.read_confirmed(|| {
+        let (identity, start) = self.read_and_confirm_damage(|| {
             let (identity, newest) = verify_commit_headers(&self.path, &file).map_err(damage_text)?;
-            Ok((identity, schema::journal_start(newest.meta.get(JOURNAL).map(Vec::as_slice), newest.transaction)?))
+            Ok((identity, schema::journal_start(newest.meta.get(JOURNAL_KEY).map(Vec::as_slice), newest.transaction)?))
         })?;
-        let sectors = journal::sectors_of(identity.store);
-        let format = journal::format_of(identity.format);
+        let sectors = journal::sector_codec_of(identity.store);
+        let format = journal::journal_format_for(identity.format);
         let is_valid_sector = |at: usize, sector: &[u8]| {
             sectors.is_intact(at, sector) || format < Format::Checksummed && sector.iter().all(|byte| *byte == 0)
         };
@@ -145,15 +145,17 @@ impl Scrub {
         {
             return Err(ScrubError::Damaged(format!("{}: {why}", journal::FILE)));
         }
-        for table in schema::table_names(identity.format).into_iter().filter(|table| !schema::is_rests(table)) {
-            let rests = rests_of(table, identity.format);
+        for table in schema::table_names(identity.format).into_iter().filter(|table| !schema::is_rest_table(table)) {
+            let rests = rest_table_of(table, identity.format);
             let mut next = Some(Vec::new());
             while let Some(from) = next {
-                next = self.read_confirmed(|| check_next_records(&file, table, rests, &from))?;
+                next = self.read_and_confirm_damage(|| check_next_records(&file, table, rests, &from))?;
                 file.throttle()?;
             }
         }
-        self.read_confirmed(|| verify_free_lists(&file).map_err(|why| format!("{}: {why}", file_names::FILE)))?;
+        self.read_and_confirm_damage(|| {
+            verify_free_lists(&file).map_err(|why| format!("{}: {why}", file_names::FILE))
+        })?;
         self.verify_whole_commit(&file)
     }
 
@@ -189,7 +191,7 @@ impl Scrub {
 
     /// Runs `read`. A failure may be caused by a concurrent commit, so `read` is then repeated with
     /// commits locked out. Only a second failure is reported as damage.
-    fn read_confirmed<T>(&self, read: impl Fn() -> Checked<T>) -> Result<T, ScrubError> {
+    fn read_and_confirm_damage<T>(&self, read: impl Fn() -> CheckResult<T>) -> Result<T, ScrubError> {
         read().or_else(|_| match *self.writer.lock() {
             Some(_) => read().map_err(ScrubError::Damaged),
             None => Err(ScrubError::Inconclusive("the last write to LMDB has failed".into())),
@@ -202,7 +204,7 @@ impl Scrub {
     fn verify_whole_commit(&self, file: &ThrottledFile<'_>) -> Result<(), ScrubError> {
         let before = *self.writer.lock();
         let is_idle = || before.is_some() && *self.writer.lock() == before;
-        let verify = || verify_file(&self.path, &UntilNextCommit { file, is_idle: &is_idle });
+        let verify = || verify_file(&self.path, &SingleCommitReader { file, is_idle: &is_idle });
         let found = verify().or_else(|_| verify());
         file.throttle()?;
         match found {
@@ -234,7 +236,7 @@ impl Scrub {
                 Some((format!("the checksum of sector {at} does not match"), sector.to_vec()))
             };
             let found = find_damage();
-            if let Some((why, _)) = found.filter(|found| pause(CONFIRM_TIME) && find_damage().as_ref() == Some(found)) {
+            if let Some((why, _)) = found.filter(|found| pause(REREAD_DELAY) && find_damage().as_ref() == Some(found)) {
                 return Err(ScrubError::Damaged(format!("{}: {why}", journal::FILE)));
             }
             file.throttle()?;
@@ -251,18 +253,18 @@ fn check_next_records(
     table: &str,
     rests: Option<&str>,
     from: &[u8],
-) -> Checked<Option<Vec<u8>>> {
+) -> CheckResult<Option<Vec<u8>>> {
     let begin = file.bytes.get();
     let mut next = None;
-    let checked = records_from(file, table, from, &mut |key, mut record| {
+    let checked = visit_records_from(file, table, from, &mut |key, mut record| {
         if let Some(rests) = rests.filter(|_| may_have_rest(&record) && checked_value(key, &record).is_err()) {
-            records_from(file, rests, key, &mut |rest_key, rest| {
+            visit_records_from(file, rests, key, &mut |rest_key, rest| {
                 record.extend(rest.iter().filter(|_| rest_key == key));
                 Ok(false)
             })?;
         }
         checked_value(key, &record)?;
-        next = (file.bytes.get() - begin >= TRANSACTION_BYTES).then(|| [key, &[0]].concat());
+        next = (file.bytes.get() - begin >= BATCH_BYTES).then(|| [key, &[0]].concat());
         Ok(next.is_none())
     });
     checked.map(|()| next).map_err(|why| format!("{}: {why}", file_names::FILE))

@@ -19,7 +19,7 @@ use std::path::Path;
 pub(crate) const DIRECTORY: &str = "damaged";
 /// The temporary name of [`DIRECTORY`], until all files have been moved into it.
 const TEMPORARY_DIRECTORY: &str = "damaged.new";
-const STORE_FILES: [&str; 3] = [journal::FILE, file_names::READERS, file_names::FILE];
+const STORE_FILES: [&str; 3] = [journal::FILE, file_names::READER_TABLE_FILE, file_names::FILE];
 
 /// Whether the disk has space for a second store as large as the one in `path`.
 pub(crate) fn second_store_fits(path: &Path) -> bool {

@@ -8,7 +8,7 @@ use crate::StoredOf;
 use crate::machine::Hosted;
 use crate::storage::identity::format_at;
 use crate::storage::lmdb::LmdbStore;
-use crate::storage::lmdb::schema::level_of;
+use crate::storage::lmdb::schema::highest_level_of_entries;
 use crate::storage::space::full_disk::is_full;
 use crate::storage::{OpenError, SpaceClass, Usage, journal, space_class};
 use paxos_model::replica::ballot::Slot;
@@ -30,8 +30,8 @@ pub(crate) struct StoreFiles<M: Hosted> {
     pub(crate) lmdb: LmdbStore<M>,
     pub(crate) journal: File,
     /// The size threshold for writing a snapshot in several transactions. It is
-    /// [`gradual::GRADUAL_BYTES_MIN`], except in tests.
-    pub(crate) gradual_bytes_min: u64,
+    /// [`gradual::SNAPSHOT_IN_PARTS_BYTES_MIN`], except in tests.
+    pub(crate) snapshot_in_parts_bytes_min: u64,
     /// The bytes of log entries that the node has promised the leader to accept. See
     /// [`crate::storage::Store::owe`].
     pub(crate) granted_credit: Credit,
@@ -50,7 +50,7 @@ impl<M: Hosted> StoreFiles<M> {
             path: path.into(),
             lmdb,
             journal: journal::open(path)?,
-            gradual_bytes_min: gradual::GRADUAL_BYTES_MIN,
+            snapshot_in_parts_bytes_min: gradual::SNAPSHOT_IN_PARTS_BYTES_MIN,
             granted_credit: Credit::default(),
             announce_long_commit: Box::new(|| ()),
             events: None,
@@ -125,7 +125,7 @@ impl<M: Hosted> Disk<M> for StoreFiles<M> {
     }
 
     fn commit(&mut self, value: &StoredOf<M>, class: SpaceClass, sectors: usize) -> Result<(), Fault> {
-        let committed = self.lmdb.commit_of_class(class, value, sectors);
+        let committed = self.lmdb.commit_with_class(class, value, sectors);
         #[cfg(test)]
         {
             self.skips_journal &= committed.is_err();
@@ -165,11 +165,11 @@ impl<M: Hosted> Disk<M> for StoreFiles<M> {
     }
 
     fn format(&self) -> Format {
-        journal::format_of(self.lmdb.format())
+        journal::journal_format_for(self.lmdb.format())
     }
 
     fn format_with(&self, value: &Durable<M>) -> Format {
-        journal::format_of(self.lmdb.format_with(value))
+        journal::journal_format_for(self.lmdb.format_with(value))
     }
 
     fn encode(&mut self, delta: &Delta<M>) -> Option<Vec<u8>> {
@@ -177,7 +177,8 @@ impl<M: Hosted> Disk<M> for StoreFiles<M> {
         if self.skips_journal {
             return None;
         }
-        (self.lmdb.format() >= format_at(level_of::<M>(delta.entries()))).then(|| journal::encode(delta))
+        (self.lmdb.format() >= format_at(highest_level_of_entries::<M>(delta.entries())))
+            .then(|| journal::encode(delta))
     }
 
     fn decode(&self, record: &[u8]) -> Result<Delta<M>, String> {
@@ -216,7 +217,7 @@ impl<M: Hosted> Disk<M> for StoreFiles<M> {
     }
 
     fn gradual_step(&self, stored: &Durable<M>, value: &Durable<M>) -> Option<u64> {
-        gradual::log_bytes_per_part(stored, value, self.gradual_bytes_min)
+        gradual::log_bytes_per_part(stored, value, self.snapshot_in_parts_bytes_min)
     }
 
     fn report_event(&mut self, event: Event) {

@@ -6,13 +6,13 @@ use paxos_model::replica::operation::entry_bytes;
 
 /// The size threshold for writing a snapshot in parts. If the log entries since the stored snapshot
 /// have fewer bytes than this, the new snapshot is written in one transaction.
-pub(crate) const GRADUAL_BYTES_MIN: u64 = 16 << 20;
+pub(crate) const SNAPSHOT_IN_PARTS_BYTES_MIN: u64 = 16 << 20;
 /// The number of LMDB transactions over which a large snapshot is spread. One part is written each
 /// time the journal is full. The journal fills up more often than this between two large snapshots,
 /// so each snapshot is fully written before the next is taken.
-const PARTS: u64 = 8;
+const PARTS_PER_SNAPSHOT: u64 = 8;
 /// A snapshot is written in parts only if the operations in the log average at least
-/// 16 KiB each. That threshold is [`GRADUAL_BYTES_MIN`] divided by this constant.
+/// 16 KiB each. That threshold is [`SNAPSHOT_IN_PARTS_BYTES_MIN`] divided by this constant.
 ///
 /// Writing in parts applies every operation a second time, which would take too long for many small
 /// operations.
@@ -21,7 +21,7 @@ const OPERATION_BYTES_DIVISOR: u64 = 1024;
 /// Decides whether the snapshot of `value` is written in parts, on top of the older one in
 /// `stored`. Returns how many bytes of log entries each part applies, or `None` to write the
 /// snapshot at once. See [`paxos_model::storage::Disk::gradual_step`]. Outside tests, `bytes_min`
-/// is [`GRADUAL_BYTES_MIN`].
+/// is [`SNAPSHOT_IN_PARTS_BYTES_MIN`].
 pub(crate) fn log_bytes_per_part<M: Hosted>(stored: &Durable<M>, value: &Durable<M>, bytes_min: u64) -> Option<u64> {
     let stored_slot = stored.snapshot.applied;
     let new_slot = value.snapshot.applied;
@@ -41,5 +41,5 @@ pub(crate) fn log_bytes_per_part<M: Hosted>(stored: &Durable<M>, value: &Durable
             changed_bytes += item.map_or(0, |item| M::item_size(&place, &item) as u64);
             2 * changed_bytes >= bytes
         });
-    is_gradual.then_some((bytes / PARTS).max(bytes_min / 4))
+    is_gradual.then_some((bytes / PARTS_PER_SNAPSHOT).max(bytes_min / 4))
 }

@@ -23,7 +23,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 /// The first disk format that has a journal.
-pub(super) const SINCE_FORMAT: u32 = 3;
+pub(super) const FIRST_FORMAT_WITH_JOURNAL: u32 = 3;
 /// The name of the journal's file in the data directory.
 pub(super) const FILE: &str = "journal";
 /// The size of a new journal file, in bytes. The whole file is written at its creation, so that
@@ -37,7 +37,7 @@ pub(super) const SECTORS: usize = BYTES / SECTOR_BYTES;
 const RECORD_OVERHEAD_BYTES: usize = 8 << 10;
 
 /// The journal format that goes with the disk format `format`.
-pub(super) fn format_of(format: u32) -> Format {
+pub(super) fn journal_format_for(format: u32) -> Format {
     match format {
         ..7 => Format::Linear,
         7 => Format::Ring,
@@ -45,7 +45,7 @@ pub(super) fn format_of(format: u32) -> Format {
     }
 }
 
-pub(super) fn sectors_of(store: StoreId) -> SectorCodec {
+pub(super) fn sector_codec_of(store: StoreId) -> SectorCodec {
     SectorCodec { store: store.0, bytes: SECTOR_BYTES }
 }
 
@@ -74,10 +74,10 @@ pub(super) fn create(directory: &Path) -> io::Result<()> {
 /// would slow down later appends: the kernel caches the file in units as large as the writes that
 /// created it, and scans a whole unit whenever an append touches it.
 pub(super) fn extend(file: &File, offset: usize, bytes: &[u8]) -> io::Result<()> {
-    const PAGE: usize = 4096;
+    const PAGE_BYTES: usize = 4096;
     (offset as u64..)
-        .step_by(PAGE)
-        .zip(bytes.chunks(PAGE))
+        .step_by(PAGE_BYTES)
+        .zip(bytes.chunks(PAGE_BYTES))
         .try_for_each(|(offset, page)| file.write_all_at(page, offset))
 }
 
@@ -123,11 +123,11 @@ pub(super) fn records(
     start: Start,
     has_writer: bool,
 ) -> Result<Vec<Vec<u8>>, OpenError> {
-    if identity.format < SINCE_FORMAT {
+    if identity.format < FIRST_FORMAT_WITH_JOURNAL {
         return Ok(Vec::new());
     }
     let bytes = read(path)?;
-    let scan = Scan::from_file(&bytes, sectors_of(identity.store), start, format_of(identity.format))
+    let scan = Scan::from_file(&bytes, sector_codec_of(identity.store), start, journal_format_for(identity.format))
         .map_err(|why| damaged(path, &why))?;
     if !has_writer {
         scan.check_remaining_sectors().map_err(|why| damaged(path, &why))?;

@@ -6,10 +6,10 @@
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
 use super::file_names::FILE;
-use super::layout::{PAGE, empty_file};
+use super::layout::{PAGE_BYTES, empty_file};
 use super::map::{allocate_reader_table, commit_durably, map};
 use super::schema::Tables;
-use crate::storage::directory::{LOCK, sync};
+use crate::storage::directory::{LOCK_FILE, sync};
 use crate::storage::identity::Identity;
 use crate::storage::space::reserve::SMALL_COMMIT_BYTES;
 use crate::storage::{BOOTSTRAP_FILE, NEW_TOKEN_FILE, OpenError, journal};
@@ -67,7 +67,7 @@ pub(crate) fn check_no_leftover_files(path: &Path) -> Result<(), OpenError> {
         let name = entry.file_name();
         // An empty journal may be left from an interrupted creation of a store, because the journal
         // is created before the data file.
-        let is_expected = name == LOCK
+        let is_expected = name == LOCK_FILE
             || name == NEW_TOKEN_FILE
             || name == BOOTSTRAP_FILE
             || is_unfinished(&name)
@@ -87,8 +87,8 @@ pub(crate) fn check_no_leftover_files(path: &Path) -> Result<(), OpenError> {
 /// Builds the data file in the directory `build_directory`.
 fn build_data_file(build_directory: &Path, identity: &Identity, bytes_max: usize) -> heed::Result<()> {
     // LMDB gives a new file the kernel's page size, but keeps the page size of an existing file. So
-    // write an empty file with `PAGE`-byte pages first if the kernel's size differs.
-    if rustix::param::page_size() != PAGE {
+    // write an empty file with `PAGE_BYTES`-byte pages first if the kernel's size differs.
+    if rustix::param::page_size() != PAGE_BYTES {
         let mut file =
             private_files::open(fs::File::options().create_new(true).write(true), &build_directory.join(FILE))?;
         file.write_all(&empty_file())?;

@@ -2,7 +2,7 @@
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
-use super::layout::Source;
+use super::layout::FileReader;
 use crate::platform;
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -30,7 +30,7 @@ impl DirectFile {
     }
 }
 
-impl Source for DirectFile {
+impl FileReader for DirectFile {
     fn read_bytes(&self, bytes: &mut [u8], offset: u64) -> io::Result<()> {
         let skipped = offset as usize % BLOCK_BYTES;
         let aligned_offset = offset - skipped as u64;

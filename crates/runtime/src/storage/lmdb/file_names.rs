@@ -3,4 +3,4 @@
 /// LMDB's data file.
 pub(crate) const FILE: &str = "data.mdb";
 /// The file of LMDB's reader table. LMDB calls it the lock file.
-pub(crate) const READERS: &str = "lock.mdb";
+pub(crate) const READER_TABLE_FILE: &str = "lock.mdb";

@@ -14,16 +14,16 @@ use std::os::unix::fs::FileExt;
 const MAGIC: u32 = 0xBEEF_C0DE;
 const VERSION: u32 = 1;
 /// The page size of new stores on every platform. All estimates of disk space assume it.
-pub(crate) const PAGE: usize = 4096;
-pub(crate) const PAGE_HEADER: usize = 16;
-const NODE_HEADER: usize = 8;
+pub(crate) const PAGE_BYTES: usize = 4096;
+pub(crate) const PAGE_HEADER_BYTES: usize = 16;
+const NODE_HEADER_BYTES: usize = 8;
 const META_BYTES: usize = 152;
-const TREE_BYTES: usize = 48;
+const TREE_HEADER_BYTES: usize = 48;
 /// The byte offset, within a meta page's body, of the field with the number of the last used page.
 /// The next field is the transaction number.
-pub(crate) const LAST_PAGE: usize = 120;
+pub(crate) const LAST_PAGE_FIELD_OFFSET: usize = 120;
 /// The size in bytes of the memory map for the largest configurable store.
-const MAP_MAX: u64 = ((MAP_SIZE_FACTOR * STORE_MIB_MAX) << 20) as u64;
+const MAP_BYTES_MAX: u64 = ((MAP_SIZE_FACTOR * STORE_MIB_MAX) << 20) as u64;
 
 /// The root page number of an empty tree.
 pub(crate) const NO_PAGE: u64 = u64::MAX;
@@ -44,15 +44,15 @@ pub(crate) const NODE_IS_TREE: u16 = 2;
 const INTEGER_KEYS: u16 = 8;
 
 /// The result of a check of the data file. An error says what is wrong with the file.
-pub(crate) type Checked<T> = Result<T, String>;
+pub(crate) type CheckResult<T> = Result<T, String>;
 
 /// Reads the data file without a memory map.
-pub(crate) trait Source {
+pub(crate) trait FileReader {
     fn read_bytes(&self, bytes: &mut [u8], at: u64) -> io::Result<()>;
     fn length(&self) -> io::Result<u64>;
 }
 
-impl Source for File {
+impl FileReader for File {
     fn read_bytes(&self, bytes: &mut [u8], at: u64) -> io::Result<()> {
         self.read_exact_at(bytes, at)
     }
@@ -64,21 +64,21 @@ impl Source for File {
 
 /// The content of a data file before its first transaction: two meta pages with empty trees.
 pub(crate) fn empty_file() -> Vec<u8> {
-    let free = PAGE_HEADER + 24;
-    let tables = PAGE_HEADER + 24 + TREE_BYTES;
-    let mut file = vec![0; 2 * PAGE];
-    for (number, page) in (0u64..).zip(file.chunks_mut(PAGE)) {
+    let free = PAGE_HEADER_BYTES + 24;
+    let tables = PAGE_HEADER_BYTES + 24 + TREE_HEADER_BYTES;
+    let mut file = vec![0; 2 * PAGE_BYTES];
+    for (number, page) in (0u64..).zip(file.chunks_mut(PAGE_BYTES)) {
         let mut put = |at: usize, bytes: &[u8]| page[at..][..bytes.len()].copy_from_slice(bytes);
         put(0, &number.to_ne_bytes());
         put(10, &PAGE_IS_META.to_ne_bytes());
-        put(PAGE_HEADER, &MAGIC.to_ne_bytes());
-        put(PAGE_HEADER + 4, &VERSION.to_ne_bytes());
-        put(free, &(PAGE as u32).to_ne_bytes());
+        put(PAGE_HEADER_BYTES, &MAGIC.to_ne_bytes());
+        put(PAGE_HEADER_BYTES + 4, &VERSION.to_ne_bytes());
+        put(free, &(PAGE_BYTES as u32).to_ne_bytes());
         put(free + 4, &INTEGER_KEYS.to_ne_bytes());
         for tree in [free, tables] {
-            put(tree + TREE_BYTES - 8, &NO_PAGE.to_ne_bytes());
+            put(tree + TREE_HEADER_BYTES - 8, &NO_PAGE.to_ne_bytes());
         }
-        put(PAGE_HEADER + LAST_PAGE, &1u64.to_ne_bytes());
+        put(PAGE_HEADER_BYTES + LAST_PAGE_FIELD_OFFSET, &1u64.to_ne_bytes());
     }
     file
 }
@@ -92,8 +92,8 @@ pub(crate) struct MetaPageLocations {
 }
 
 /// Returns where the two meta pages are in `file`.
-pub(crate) fn locate_meta_pages(file: &dyn Source) -> Checked<MetaPageLocations> {
-    Ok(MetaPageLocations { offsets: [0, MetaPage::page_size(file)? as u64], bytes: PAGE_HEADER + META_BYTES })
+pub(crate) fn locate_meta_pages(file: &dyn FileReader) -> CheckResult<MetaPageLocations> {
+    Ok(MetaPageLocations { offsets: [0, MetaPage::page_size(file)? as u64], bytes: PAGE_HEADER_BYTES + META_BYTES })
 }
 
 /// The meta pages of the last two commits.
@@ -103,7 +103,7 @@ pub(crate) struct MetaPages {
 }
 
 /// Reads and checks both meta pages.
-pub(crate) fn meta_pages(file: &dyn Source) -> Checked<MetaPages> {
+pub(crate) fn meta_pages(file: &dyn FileReader) -> CheckResult<MetaPages> {
     let first = MetaPage::read(file, 0, None)?;
     let second = MetaPage::read(file, 1, Some(MetaPage::page_size(file)?))?;
     if second.page_size != first.page_size {
@@ -129,7 +129,7 @@ pub(crate) fn meta_pages(file: &dyn Source) -> Checked<MetaPages> {
 
 /// The header of a B-tree: its root page, and its counts of pages and records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct TreeInfo {
+pub(crate) struct TreeHeader {
     /// LMDB's field `md_pad`. It holds the page size in the tree of free pages, and 0 in other
     /// trees.
     pub(crate) pad: u32,
@@ -142,12 +142,12 @@ pub(crate) struct TreeInfo {
     pub(crate) root: u64,
 }
 
-impl TreeInfo {
-    pub(crate) fn read(bytes: &[u8]) -> Checked<TreeInfo> {
-        if bytes.len() != TREE_BYTES {
-            return Err(format!("a tree header has {} bytes instead of {TREE_BYTES}", bytes.len()));
+impl TreeHeader {
+    pub(crate) fn read(bytes: &[u8]) -> CheckResult<TreeHeader> {
+        if bytes.len() != TREE_HEADER_BYTES {
+            return Err(format!("a tree header has {} bytes instead of {TREE_HEADER_BYTES}", bytes.len()));
         }
-        Ok(TreeInfo {
+        Ok(TreeHeader {
             pad: u32_at(bytes, 0),
             flags: u16_at(bytes, 4),
             depth: u16_at(bytes, 6),
@@ -165,32 +165,32 @@ impl TreeInfo {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MetaPage {
     pub(crate) page_size: usize,
-    pub(crate) free: TreeInfo,
-    pub(crate) tables: TreeInfo,
+    pub(crate) free: TreeHeader,
+    pub(crate) tables: TreeHeader,
     pub(crate) map_bytes: u64,
     pub(crate) last_page: u64,
     pub(crate) transaction: u64,
 }
 
 impl MetaPage {
-    fn page_size(file: &dyn Source) -> Checked<usize> {
-        let mut bytes = [0; PAGE_HEADER + META_BYTES];
+    fn page_size(file: &dyn FileReader) -> CheckResult<usize> {
+        let mut bytes = [0; PAGE_HEADER_BYTES + META_BYTES];
         read(file, &mut bytes, 0, 0)?;
-        let size = u32_at(&bytes, PAGE_HEADER + 24) as usize;
+        let size = u32_at(&bytes, PAGE_HEADER_BYTES + 24) as usize;
         if !size.is_power_of_two() || !(512..=1 << 15).contains(&size) {
             return Err(format!("its first page gives a page size of {size} bytes"));
         }
         Ok(size)
     }
 
-    fn read(file: &dyn Source, page: u64, page_size: Option<usize>) -> Checked<MetaPage> {
+    fn read(file: &dyn FileReader, page: u64, page_size: Option<usize>) -> CheckResult<MetaPage> {
         let page_size = match page_size {
             Some(size) => size,
             None => MetaPage::page_size(file)?,
         };
-        let mut bytes = [0; PAGE_HEADER + META_BYTES];
+        let mut bytes = [0; PAGE_HEADER_BYTES + META_BYTES];
         read(file, &mut bytes, page, page * page_size as u64)?;
-        let (header, meta) = bytes.split_at(PAGE_HEADER);
+        let (header, meta) = bytes.split_at(PAGE_HEADER_BYTES);
         if u64_at(header, 0) != page || u16_at(header, 10) != PAGE_IS_META {
             return Err(format!("page {page} is not a meta page"));
         }
@@ -204,16 +204,16 @@ impl MetaPage {
                 "meta page {page} requests a fixed address for the memory map, which this program never does"
             ));
         }
-        let free = TreeInfo::read(&meta[24..72])?;
-        let tables = TreeInfo::read(&meta[72..120])?;
+        let free = TreeHeader::read(&meta[24..72])?;
+        let tables = TreeHeader::read(&meta[72..120])?;
         let free_pad = free.pad as usize;
         if free_pad != page_size || tables.pad != 0 || free.flags != INTEGER_KEYS || tables.flags != 0 {
             return Err(format!("meta page {page} has a page size of {free_pad} bytes, or unknown flags"));
         }
         let map_bytes = u64_at(meta, 16);
-        let last_page = u64_at(meta, LAST_PAGE);
-        let transaction = u64_at(meta, LAST_PAGE + 8);
-        if map_bytes > MAP_MAX || last_page < 1 || last_page >= map_bytes / page_size as u64 {
+        let last_page = u64_at(meta, LAST_PAGE_FIELD_OFFSET);
+        let transaction = u64_at(meta, LAST_PAGE_FIELD_OFFSET + 8);
+        if map_bytes > MAP_BYTES_MAX || last_page < 1 || last_page >= map_bytes / page_size as u64 {
             return Err(format!(
                 "meta page {page} has an invalid map size ({map_bytes} bytes) or last page number ({last_page})"
             ));
@@ -243,23 +243,23 @@ pub(crate) struct Page<'p> {
 }
 
 impl<'p> Page<'p> {
-    pub(crate) fn parse(bytes: &'p [u8], number: u64, kind: u16) -> Checked<Page<'p>> {
+    pub(crate) fn parse(bytes: &'p [u8], number: u64, kind: u16) -> CheckResult<Page<'p>> {
         let page_error = |why: &str| format!("page {number}: {why}");
         if u64_at(bytes, 0) != number || u16_at(bytes, 10) != kind {
             return Err(page_error("its header has the wrong page number or type"));
         }
         let lower = usize::from(u16_at(bytes, 12));
         let upper = usize::from(u16_at(bytes, 14));
-        if lower <= PAGE_HEADER || lower % 2 != 0 || lower > upper || upper > bytes.len() {
+        if lower <= PAGE_HEADER_BYTES || lower % 2 != 0 || lower > upper || upper > bytes.len() {
             return Err(page_error("the bounds of its free space are invalid"));
         }
         let mut total = 0;
         let mut nodes = Vec::new();
-        for at in (PAGE_HEADER..lower).step_by(2) {
+        for at in (PAGE_HEADER_BYTES..lower).step_by(2) {
             let offset = usize::from(u16_at(bytes, at));
             let node = if offset >= upper { bytes.get(offset..) } else { None };
             let node = node
-                .filter(|node| node.len() >= NODE_HEADER)
+                .filter(|node| node.len() >= NODE_HEADER_BYTES)
                 .ok_or_else(|| page_error("a record begins outside the page"))?;
             let flags = u16_at(node, 4);
             let length = u32_at(node, 0) as usize;
@@ -268,8 +268,9 @@ impl<'p> Page<'p> {
                 (_, NODE_ON_OVERFLOW) => 8,
                 _ => length,
             };
-            let key_end = NODE_HEADER + usize::from(u16_at(node, 6));
-            let (Some(key), Some(data)) = (node.get(NODE_HEADER..key_end), node.get(key_end..key_end + inline_bytes))
+            let key_end = NODE_HEADER_BYTES + usize::from(u16_at(node, 6));
+            let (Some(key), Some(data)) =
+                (node.get(NODE_HEADER_BYTES..key_end), node.get(key_end..key_end + inline_bytes))
             else {
                 return Err(page_error("a record ends outside the page"));
             };
@@ -284,7 +285,7 @@ impl<'p> Page<'p> {
     }
 }
 
-pub(crate) fn read(file: &dyn Source, bytes: &mut [u8], page: u64, at: u64) -> Checked<()> {
+pub(crate) fn read(file: &dyn FileReader, bytes: &mut [u8], page: u64, at: u64) -> CheckResult<()> {
     file.read_bytes(bytes, at).map_err(|error| match error.kind() {
         ErrorKind::UnexpectedEof => format!("the file is truncated: it ends before the end of page {page}"),
         _ => format!("page {page} cannot be read: {error}"),

@@ -7,7 +7,7 @@
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
-use super::file_names::{FILE, READERS};
+use super::file_names::{FILE, READER_TABLE_FILE};
 use crate::platform::{self, copies_on_write};
 use crate::storage::OpenError;
 use crate::storage::directory::{Lock, is_in_use};
@@ -129,16 +129,16 @@ fn clone_data_file(path: &Path) -> io::Result<tempfile::TempDir> {
 /// holds no stored data.
 pub(crate) fn allocate_reader_table(path: &Path) -> io::Result<()> {
     const BYTES: usize = 8192;
-    const PAGE: usize = 4096;
+    const PAGE_BYTES: usize = 4096;
     let mut options = fs::File::options();
     options.create(true).read(true).write(true).truncate(false);
-    let file = private_files::open(&mut options, &path.join(READERS))?;
-    for at in (0..BYTES as u64).step_by(PAGE) {
-        if file.read_at(&mut [0; PAGE], at).is_err_and(|error| error.raw_os_error() == Some(libc::EIO)) {
+    let file = private_files::open(&mut options, &path.join(READER_TABLE_FILE))?;
+    for at in (0..BYTES as u64).step_by(PAGE_BYTES) {
+        if file.read_at(&mut [0; PAGE_BYTES], at).is_err_and(|error| error.raw_os_error() == Some(libc::EIO)) {
             tracing::warn!(
-                "an unreadable page of {READERS} is written again. No stored data is lost, but check this disk"
+                "an unreadable page of {READER_TABLE_FILE} is written again. No stored data is lost, but check this disk"
             );
-            file.write_all_at(&[0; PAGE], at)?;
+            file.write_all_at(&[0; PAGE_BYTES], at)?;
         }
     }
     match platform::allocate(&file, 0, BYTES as u64) {

@@ -27,8 +27,8 @@ pub(crate) mod verify;
 
 use super::directory::{self, Lock};
 use super::identity::{FORMAT, FORMAT_AT_LEVEL_0, Identity, format_at};
-use super::space::budget::{Shortage, SpaceBudget};
-use super::space::reserve::{SMALL_COMMIT_BYTES, with_reserve};
+use super::space::budget::{SpaceBudget, SpaceShortage};
+use super::space::reserve::{SMALL_COMMIT_BYTES, retry_without_reserve};
 use super::{OpenError, SpaceClass};
 use crate::StoredOf;
 use crate::machine::Hosted;
@@ -38,19 +38,19 @@ use create::create;
 use file_names::FILE;
 use heed::{Env, MdbError, WithoutTls};
 use map::{allocate_reader_table, environment};
-use open_check::{complete_unnumbered_commit, find_unnumbered, sync_before_use, verify};
+use open_check::{complete_unnumbered_commit, find_unnumbered_commit, sync_before_use, verify};
 use paxos_model::kv::Kv;
 use paxos_model::replica::durable::Durable;
 use paxos_model::storage::Fault;
 use paxos_model::storage::Start;
 use paxos_model::storage::delta::changes_incoming_snapshot;
-use schema::{TableSizes, Tables, level_of_change};
+use schema::{TableSizes, Tables, highest_level_in_commit};
 use std::cmp::Ordering;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use transaction::{Committed, JournalRetention, Transaction, TransactionFailure, WriterLock};
+use transaction::{CommittedState, JournalRetention, Transaction, TransactionFailure, WriterLock};
 use upgrade::upgrade;
 
 /// A transaction is large if it changes the size of the store by at least this many bytes.
@@ -72,7 +72,7 @@ struct OpenedEnvironment {
     used: TableSizes,
 }
 
-/// The outcome of [`LmdbStore::note_failure`].
+/// The outcome of [`LmdbStore::handle_failure`].
 struct HandledFailure {
     fault: Fault,
     /// Whether the reserve file was deleted to free space.
@@ -102,14 +102,14 @@ pub(super) struct LmdbStore<M: Hosted = Kv> {
     pub(super) writer: WriterLock,
     /// LMDB has two pairs of tables that can each hold a snapshot. This is true if the replica's
     /// own snapshot is in the second pair.
-    snapshot_in_second: bool,
+    snapshot_uses_second_pair: bool,
     pub(super) budget: SpaceBudget,
     /// Keeps other processes from opening the store for writing.
     _lock: Lock,
 }
 
 /// The result of a checkpoint. An error includes the durable state that LMDB still holds.
-type CheckpointResult<M> = Result<Committed<M>, (TransactionFailure, StoredOf<M>)>;
+type CheckpointResult<M> = Result<CommittedState<M>, (TransactionFailure, StoredOf<M>)>;
 
 impl<M: Hosted> LmdbStore<M> {
     /// Opens the store of node `node` of `cluster` in the directory `path`. Creates it if there is
@@ -143,7 +143,7 @@ impl<M: Hosted> LmdbStore<M> {
             last_large_commit: None,
             journal_start,
             writer,
-            snapshot_in_second: false,
+            snapshot_uses_second_pair: false,
             budget: SpaceBudget::new(path, used, bytes_max as u64, M::IS_EMBEDDED),
             _lock: lock,
         })
@@ -197,7 +197,7 @@ impl<M: Hosted> LmdbStore<M> {
         let unreadable = |error| OpenError::from_lmdb(&self.path, error);
         let Environment { env, tables } = self.environment()?;
         let txn = env.read_txn().map_err(unreadable)?;
-        tables.has_marks(&txn).map_err(unreadable)
+        tables.has_metadata_record(&txn).map_err(unreadable)
     }
 
     /// Whether the stored snapshot lists the members of the cluster.
@@ -228,7 +228,9 @@ impl<M: Hosted> LmdbStore<M> {
     pub(super) fn format_with(&self, value: &Durable<M>) -> u32 {
         match self.identity.format {
             format if format >= format_at(M::highest_level()) => format,
-            format => format.max(format_at(level_of_change(&self.committed.clone().unwrap_or_default(), value))),
+            format => {
+                format.max(format_at(highest_level_in_commit(&self.committed.clone().unwrap_or_default(), value)))
+            }
         }
     }
 
@@ -239,13 +241,13 @@ impl<M: Hosted> LmdbStore<M> {
         let loaded = tables.read::<M>(&txn, &mut self.memory.record_load_checker());
         let error = if self.memory.has_refused_load() { OpenError::Directory } else { OpenError::Damaged };
         let loaded = loaded.map_err(|why| error(self.path.clone(), why))?;
-        let (committed, in_second) = loaded.map(|loaded| (loaded.value, loaded.in_second)).unzip();
+        let (committed, uses_second_pair) = loaded.map(|loaded| (loaded.value, loaded.uses_second_pair)).unzip();
         let journal_start = tables.journal_start(&txn).map_err(|why| OpenError::Damaged(self.path.clone(), why))?;
         drop(txn);
         self.journal_start = journal_start;
         self.budget.set_history(committed.as_ref().map_or(0, |value| value.snapshot.machine.history_bytes()));
         self.committed = committed.map(Arc::new);
-        self.snapshot_in_second = in_second.unwrap_or_default();
+        self.snapshot_uses_second_pair = uses_second_pair.unwrap_or_default();
         Ok(self.committed.clone())
     }
 
@@ -254,8 +256,8 @@ impl<M: Hosted> LmdbStore<M> {
     pub(super) fn can_retry_commit(&mut self) -> bool {
         self.budget.recreate_reserve();
         self.measure_disk();
-        let free_in_file = self.free_in_file();
-        self.budget.can_retry_commit(free_in_file)
+        let free_bytes_in_file = self.free_bytes_in_file();
+        self.budget.can_retry_commit(free_bytes_in_file)
     }
 
     /// Whether a commit of `value` would fit. To find out, writes `value` in a transaction and then
@@ -264,8 +266,8 @@ impl<M: Hosted> LmdbStore<M> {
         let trial = self
             .prepare_transaction(class, value, JournalRetention::From(self.journal_start))
             .and_then(Transaction::dry_run);
-        let free_in_file = self.free_in_file();
-        trial.is_ok_and(|result| self.budget.has_room_for(result.used_bytes, result.written_bytes, free_in_file))
+        let free_bytes_in_file = self.free_bytes_in_file();
+        trial.is_ok_and(|result| self.budget.has_room_for(result.used_bytes, result.written_bytes, free_bytes_in_file))
     }
 
     /// Atomically commits `value`, the replica's whole durable state.
@@ -276,16 +278,16 @@ impl<M: Hosted> LmdbStore<M> {
     /// (the write-ahead log) to LMDB do not count.
     ///
     /// The commit empties the journal. If the journal is a ring buffer, `sectors` is its new size.
-    pub(super) fn commit_of_class(
+    pub(super) fn commit_with_class(
         &mut self,
         class: SpaceClass,
         value: &StoredOf<M>,
         sectors: usize,
     ) -> Result<(), Fault> {
         let transaction = self.prepare_transaction(class, value, JournalRetention::Empty(sectors));
-        match transaction.and_then(Transaction::commit).map_err(|failure| self.note_failure(failure)) {
+        match transaction.and_then(Transaction::commit).map_err(|failure| self.handle_failure(failure)) {
             Ok(committed) => {
-                self.note_commit(committed);
+                self.record_commit(committed);
                 Ok(())
             }
             // Handling the failure has deleted the reserve file, so retry in the freed space. The
@@ -293,7 +295,7 @@ impl<M: Hosted> LmdbStore<M> {
             Err(HandledFailure { has_deleted_reserve: true, .. })
                 if class < SpaceClass::Values && !self.is_unusable() =>
             {
-                self.commit_of_class(class, value, sectors)
+                self.commit_with_class(class, value, sectors)
             }
             Err(failure) => Err(failure.fault),
         }
@@ -329,9 +331,9 @@ impl<M: Hosted> LmdbStore<M> {
     /// Waits for the running checkpoint to finish, and records its result.
     pub(super) fn end_checkpoint(&mut self) -> Result<(), Fault> {
         let checkpoint = self.checkpoint.take().expect("a checkpoint has begun");
-        checkpoint.wait().map(|committed| self.note_commit(committed)).map_err(|(failure, before)| {
+        checkpoint.wait().map(|committed| self.record_commit(committed)).map_err(|(failure, before)| {
             self.committed = Some(before);
-            self.note_failure(failure).fault
+            self.handle_failure(failure).fault
         })
     }
 
@@ -345,10 +347,10 @@ impl<M: Hosted> LmdbStore<M> {
     }
 
     /// Updates this struct and the space budget after a successful transaction.
-    fn note_commit(&mut self, Committed { value, in_second, format, journal, used }: Committed<M>) {
+    fn record_commit(&mut self, CommittedState { value, uses_second_pair, format, journal, used }: CommittedState<M>) {
         self.budget.set_history(value.snapshot.machine.history_bytes());
         self.committed = Some(value);
-        self.snapshot_in_second = in_second;
+        self.snapshot_uses_second_pair = uses_second_pair;
         self.has_failed = false;
         self.identity.format = format;
         self.journal_start = journal;
@@ -361,7 +363,7 @@ impl<M: Hosted> LmdbStore<M> {
     }
 
     /// Classifies a failed transaction, and updates the space budget.
-    fn note_failure(&mut self, failure: TransactionFailure) -> HandledFailure {
+    fn handle_failure(&mut self, failure: TransactionFailure) -> HandledFailure {
         self.has_failed = true;
         // Damage can look like a full disk: a corrupt page number makes LMDB write beyond its map,
         // or beyond the file size limit. So verify the file first.
@@ -372,15 +374,15 @@ impl<M: Hosted> LmdbStore<M> {
             return HandledFailure { fault: Fault::Damaged(why), has_deleted_reserve: false };
         }
         let (error, shortage) = match failure {
-            TransactionFailure::Limit(SpaceClass::Values, why) => (Fault::Full(why), Shortage::Values),
+            TransactionFailure::Limit(SpaceClass::Values, why) => (Fault::Full(why), SpaceShortage::Values),
             TransactionFailure::Limit(SpaceClass::Marks | SpaceClass::Entries | SpaceClass::Snapshot, why) => {
-                (Fault::Full(why), Shortage::Other)
+                (Fault::Full(why), SpaceShortage::Other)
             }
             TransactionFailure::Disk(error, bytes) => (error, self.disk_shortage(bytes)),
-            TransactionFailure::Other(error) => (error, Shortage::Other),
+            TransactionFailure::Other(error) => (error, SpaceShortage::Other),
         };
         let is_full = matches!(error, Fault::Full(_));
-        if is_full && matches!(shortage, Shortage::Disk { .. }) {
+        if is_full && matches!(shortage, SpaceShortage::Disk { .. }) {
             self.reopen_descriptors();
         }
         let has_deleted_reserve = is_full && self.budget.record_shortage(shortage);
@@ -394,8 +396,11 @@ impl<M: Hosted> LmdbStore<M> {
         self.budget.record_shortage(shortage);
     }
 
-    fn disk_shortage(&self, bytes: u64) -> Shortage {
-        Shortage::Disk { free_in_file: self.free_in_file(), needed: 2 * bytes + SMALL_COMMIT_BYTES as u64 }
+    fn disk_shortage(&self, bytes: u64) -> SpaceShortage {
+        SpaceShortage::Disk {
+            free_bytes_in_file: self.free_bytes_in_file(),
+            needed: 2 * bytes + SMALL_COMMIT_BYTES as u64,
+        }
     }
 
     /// Closes and reopens the environment to get new file descriptors. Does nothing if the
@@ -454,7 +459,7 @@ impl<M: Hosted> LmdbStore<M> {
             env: env.clone(),
             tables: *tables,
             before,
-            in_second: self.snapshot_in_second,
+            uses_second_pair: self.snapshot_uses_second_pair,
             value: value.clone(),
             format,
             raised_identity,
@@ -479,7 +484,7 @@ impl<M: Hosted> LmdbStore<M> {
     }
 
     /// The number of bytes in the data file that hold no record.
-    fn free_in_file(&self) -> u64 {
+    fn free_bytes_in_file(&self) -> u64 {
         self.file_bytes().unwrap_or(0).saturating_sub(self.budget.usage().used)
     }
 }
@@ -508,8 +513,8 @@ fn open_verified<M: Hosted>(
     bytes_max: usize,
 ) -> Result<(Identity, Env<WithoutTls>), OpenError> {
     let unusable = |error| OpenError::from_io(path, &error);
-    with_reserve(path, || sync_before_use(path))?;
-    let (mut identity, newest) = verify_or_complete(path, cluster, node)?;
+    retry_without_reserve(path, || sync_before_use(path))?;
+    let (mut identity, newest) = verify_and_repair_last_commit(path, cluster, node)?;
     identity.check(path, cluster, node)?;
     identity.check_format::<M>(path)?;
     allocate_reader_table(path).map_err(unusable)?;
@@ -517,7 +522,7 @@ fn open_verified<M: Hosted>(
     check_transaction_number(path, &env, newest)?;
     if identity.format < FORMAT_AT_LEVEL_0 {
         let from = std::mem::replace(&mut identity.format, FORMAT_AT_LEVEL_0);
-        with_reserve(path, || upgrade::<M>(path, &env, &identity, from, newest))?;
+        retry_without_reserve(path, || upgrade::<M>(path, &env, &identity, from, newest))?;
     }
     Ok((identity, env))
 }
@@ -527,9 +532,9 @@ fn open_verified<M: Hosted>(
 /// A failed write of a meta page can leave the last commit complete except for its transaction
 /// number. This function then writes the number, provided that the store belongs to node `node` of
 /// `cluster`.
-fn verify_or_complete(path: &Path, cluster: &str, node: u64) -> Result<(Identity, u64), OpenError> {
+fn verify_and_repair_last_commit(path: &Path, cluster: &str, node: u64) -> Result<(Identity, u64), OpenError> {
     verify(path).or_else(|error| {
-        let (commit, owner) = find_unnumbered(path).ok_or(error)?;
+        let (commit, owner) = find_unnumbered_commit(path).ok_or(error)?;
         owner.check(path, cluster, node)?;
         complete_unnumbered_commit(path, &commit).map_err(|error| OpenError::from_io(path, &error))?;
         verify(path)
@@ -548,7 +553,7 @@ fn check_transaction_number(path: &Path, env: &Env<WithoutTls>, newest: u64) -> 
     let last = txn.id() as u64 - 1;
     txn.abort();
     match last.cmp(&newest) {
-        // `verify_or_complete` has just written the last commit's missing transaction number to the
+        // `verify_and_repair_last_commit` has just written the last commit's missing transaction number to the
         // file. LMDB still has the old number in memory, and cannot update it while another process
         // reads the store. The next commit would overwrite the repaired one, so report the store as
         // in use.

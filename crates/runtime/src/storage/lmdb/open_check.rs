@@ -5,12 +5,12 @@
 
 use super::codec::decode;
 use super::file_names::FILE;
-use super::layout::{self, Checked, MetaPageLocations, Source};
-use super::schema::{self, IDENTITY, JOURNAL, MARKS, SETTINGS, STAMP};
+use super::layout::{self, CheckResult, FileReader, MetaPageLocations};
+use super::schema::{self, IDENTITY_KEY, JOURNAL_KEY, MARKS_KEY, SETTINGS_KEY, STAMP_KEY};
 use super::verify::{self, CommitSummary, LastCommits, UnnumberedCommit};
 use crate::machine::Hosted;
 use crate::storage::OpenError;
-use crate::storage::identity::{FORMAT_UNRELEASED, Identity, format_at, is_known};
+use crate::storage::identity::{FORMAT_UNRELEASED, Identity, format_at, is_known_format};
 use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -23,25 +23,28 @@ pub(crate) fn verify(path: &Path) -> Result<(Identity, u64), OpenError> {
 }
 
 /// Like [`verify`], for a data file that is already open.
-pub(crate) fn verify_file(path: &Path, file: &dyn Source) -> Result<(Identity, u64), OpenError> {
+pub(crate) fn verify_file(path: &Path, file: &dyn FileReader) -> Result<(Identity, u64), OpenError> {
     check_commits(path, verify::verify(file)).map(|(identity, newest)| (identity, newest.transaction))
 }
 
 /// Verifies only the few pages that describe the last two commits. Returns the store's identity and
 /// the newest commit.
-pub(crate) fn verify_commit_headers(path: &Path, file: &dyn Source) -> Result<(Identity, CommitSummary), OpenError> {
+pub(crate) fn verify_commit_headers(
+    path: &Path,
+    file: &dyn FileReader,
+) -> Result<(Identity, CommitSummary), OpenError> {
     check_commits(path, verify::commit_headers(file))
 }
 
-fn check_commits(path: &Path, commits: Checked<LastCommits>) -> Result<(Identity, CommitSummary), OpenError> {
+fn check_commits(path: &Path, commits: CheckResult<LastCommits>) -> Result<(Identity, CommitSummary), OpenError> {
     let damaged = |why: String| OpenError::Damaged(path.into(), format!("{FILE}: {why}"));
     let LastCommits { newest, previous } = commits.map_err(damaged)?;
     for summary in [&newest, &previous] {
         checked_identity(path, summary)?;
     }
     let identity = checked_identity(path, &newest)?;
-    let known = |key: &[u8]| [IDENTITY, JOURNAL, MARKS, SETTINGS, STAMP].contains(&key);
-    if is_known(identity.format) && !newest.meta.keys().all(|key| known(key)) {
+    let known = |key: &[u8]| [IDENTITY_KEY, JOURNAL_KEY, MARKS_KEY, SETTINGS_KEY, STAMP_KEY].contains(&key);
+    if is_known_format(identity.format) && !newest.meta.keys().all(|key| known(key)) {
         return Err(damaged("the meta table has a record with an unknown key".into()));
     }
     Ok((identity, newest))
@@ -69,9 +72,9 @@ fn checked_identity(path: &Path, summary: &CommitSummary) -> Result<Identity, Op
     let damaged = |why: String| OpenError::Damaged(path.into(), format!("{FILE}: {why}"));
     let record = summary
         .meta
-        .get(STAMP)
+        .get(STAMP_KEY)
         .ok_or_else(|| damaged("a commit lacks the record with its transaction number".into()))?;
-    let stamp: u64 = decode(STAMP, record)
+    let stamp: u64 = decode(STAMP_KEY, record)
         .map_err(|why| damaged(format!("the record with a commit's transaction number: {why}")))?;
     if stamp != summary.transaction {
         return Err(damaged(format!(
@@ -79,8 +82,8 @@ fn checked_identity(path: &Path, summary: &CommitSummary) -> Result<Identity, Op
             summary.transaction
         )));
     }
-    let identity = decode_identity(path, summary.meta.get(IDENTITY).map(Vec::as_slice))?;
-    if is_known(identity.format) && summary.trees != schema::table_names(identity.format) {
+    let identity = decode_identity(path, summary.meta.get(IDENTITY_KEY).map(Vec::as_slice))?;
+    if is_known_format(identity.format) && summary.trees != schema::table_names(identity.format) {
         let names = schema::table_names(identity.format);
         return Err(damaged(format!("it has the tables {:?}, and should have {names:?}", summary.trees)));
     }
@@ -89,8 +92,8 @@ fn checked_identity(path: &Path, summary: &CommitSummary) -> Result<Identity, Op
 
 /// Checks whether the last commit is complete except for its transaction number, as happens when
 /// LMDB fails to write a meta page. If so, returns that commit and the store's identity.
-pub(crate) fn find_unnumbered(path: &Path) -> Option<(UnnumberedCommit, Identity)> {
-    let commit = verify::find_unnumbered(&fs::File::open(path.join(FILE)).ok()?).ok()?;
+pub(crate) fn find_unnumbered_commit(path: &Path) -> Option<(UnnumberedCommit, Identity)> {
+    let commit = verify::find_unnumbered_commit(&fs::File::open(path.join(FILE)).ok()?).ok()?;
     let LastCommits { newest, previous } = &commit.summaries;
     checked_identity(path, newest).ok()?;
     let owner = checked_identity(path, previous).ok()?;
@@ -144,7 +147,7 @@ fn read_meta_pages(file: &fs::File) -> std::io::Result<Vec<(u64, Vec<u8>)>> {
 
 pub(crate) fn decode_identity(path: &Path, record: Option<&[u8]>) -> Result<Identity, OpenError> {
     let damaged = |why: &str| OpenError::Damaged(path.into(), format!("its identity: {why}"));
-    decode(IDENTITY, record.ok_or_else(|| damaged("it has none"))?).map_err(|why| damaged(&why))
+    decode(IDENTITY_KEY, record.ok_or_else(|| damaged("it has none"))?).map_err(|why| damaged(&why))
 }
 
 impl Identity {
@@ -160,7 +163,7 @@ impl Identity {
     /// Fails unless node `node` of `cluster` may open the store with this identity. `path` is the
     /// directory of the store, for the error.
     pub fn check(&self, path: &Path, cluster: &str, node: u64) -> Result<(), OpenError> {
-        if !is_known(self.format) {
+        if !is_known_format(self.format) {
             return Err(OpenError::Newer { path: path.into(), found: self.format });
         }
         if self.format == FORMAT_UNRELEASED {

@@ -2,7 +2,7 @@
 
 use super::file_names::FILE;
 use super::map::{allocate_reader_table, map_concurrently, map_locked};
-use super::open_check::{decode_identity, find_unnumbered, verify_concurrently};
+use super::open_check::{decode_identity, find_unnumbered_commit, verify_concurrently};
 use super::schema::{self, Tables};
 use crate::StoredOf;
 use crate::machine::Hosted;
@@ -15,7 +15,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// The result of [`peek`].
-pub(crate) struct Peeked<M: Hosted, T> {
+pub(crate) struct PeekedStore<M: Hosted, T> {
     pub(crate) identity: Identity,
     /// The durable state as of the last LMDB transaction.
     pub(crate) stored: Option<StoredOf<M>>,
@@ -34,7 +34,7 @@ pub(crate) fn peek<M: Hosted, T>(
     path: &Path,
     lock: Option<&Lock>,
     mut read_journal: impl FnMut(&Identity, Start, bool) -> Result<T, OpenError>,
-) -> Result<Peeked<M, T>, OpenError> {
+) -> Result<PeekedStore<M, T>, OpenError> {
     const ATTEMPTS_MAX: u32 = 100;
     if !path.join(FILE).is_file() {
         return Err(OpenError::Directory(path.into(), "there is no store in it".into()));
@@ -44,7 +44,7 @@ pub(crate) fn peek<M: Hosted, T>(
         // A last commit that lacks only its transaction number is not damage. LMDB ignores it, and
         // shows the previous commit.
         Err(error) => {
-            let (_, identity) = find_unnumbered(path).ok_or(error)?;
+            let (_, identity) = find_unnumbered_commit(path).ok_or(error)?;
             identity.check_format::<M>(path)?;
         }
     }
@@ -68,7 +68,7 @@ fn read_once<M: Hosted, T>(
     path: &Path,
     lock: Option<&Lock>,
     read_journal: &mut impl FnMut(&Identity, Start, bool) -> Result<T, OpenError>,
-) -> Result<Option<Peeked<M, T>>, OpenError> {
+) -> Result<Option<PeekedStore<M, T>>, OpenError> {
     let damaged = |why| OpenError::Damaged(path.into(), why);
     let env = lock.map_or_else(|| map_concurrently(path), |lock| map_locked(path, lock))?;
     let txn = env.read_txn().map_err(|error| OpenError::from_lmdb(path, error))?;
@@ -84,5 +84,5 @@ fn read_once<M: Hosted, T>(
         Err(_) => return Ok(None),
     };
     let stored = tables.read(&txn, &mut |_| Ok(())).map_err(damaged)?.map(|loaded| Arc::new(loaded.value));
-    Ok(Some(Peeked { identity, stored, journal: records }))
+    Ok(Some(PeekedStore { identity, stored, journal: records }))
 }

@@ -3,7 +3,7 @@
 //! | table | key | value |
 //! |---|---|---|
 //! | `meta` | `identity` | the [`Identity`] of the store |
-//! | `meta` | `marks` | the [`Marks`]: all fields of the durable state that are not maps |
+//! | `meta` | `marks` | the [`ReplicaMetadata`]: all fields of the durable state that are not maps |
 //! | `meta` | `stamp` | the number of the transaction |
 //! | `meta` | `settings` | from feature level 1 on, the settings of each snapshot below |
 //! | `meta` | `journal` | from format 7 on, the [`Start`] of the journal's records |
@@ -25,7 +25,7 @@
 use super::codec::MemoryCheck;
 use super::codec::{decode, encode};
 use super::split_table::{SplitTable, Table, write_changes};
-use super::state_tables::{StateHeader, StateTables};
+use super::state_tables::{SnapshotHeader, SnapshotTables};
 use crate::machine::Hosted;
 use crate::storage::identity::Identity;
 use crate::storage::journal;
@@ -45,38 +45,38 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-pub(crate) const IDENTITY: &[u8] = b"identity";
-pub(crate) const JOURNAL: &[u8] = b"journal";
-pub(crate) const MARKS: &[u8] = b"marks";
-pub(crate) const STAMP: &[u8] = b"stamp";
-pub(crate) const SETTINGS: &[u8] = b"settings";
+pub(crate) const IDENTITY_KEY: &[u8] = b"identity";
+pub(crate) const JOURNAL_KEY: &[u8] = b"journal";
+pub(crate) const MARKS_KEY: &[u8] = b"marks";
+pub(crate) const STAMP_KEY: &[u8] = b"stamp";
+pub(crate) const SETTINGS_KEY: &[u8] = b"settings";
 
-pub(crate) const META: &str = "meta";
-const LOG: &str = "log";
-const VOTES: &str = "votes";
-const STATE_TABLES: [[&str; 2]; 2] = [["items0", "sessions0"], ["items1", "sessions1"]];
+pub(crate) const META_TABLE: &str = "meta";
+const LOG_TABLE: &str = "log";
+const VOTES_TABLE: &str = "votes";
+const SNAPSHOT_TABLES: [[&str; 2]; 2] = [["items0", "sessions0"], ["items1", "sessions1"]];
 /// Pairs each table that splits long records with a second table. The second table holds the last
 /// bytes of each split record, called its *rest*.
-const RESTS: [(&str, &str); 3] =
-    [(LOG, "log-rests"), (STATE_TABLES[0][0], "items0-rests"), (STATE_TABLES[1][0], "items1-rests")];
+const REST_TABLES: [(&str, &str); 3] =
+    [(LOG_TABLE, "log-rests"), (SNAPSHOT_TABLES[0][0], "items0-rests"), (SNAPSHOT_TABLES[1][0], "items1-rests")];
 /// The first format that splits long records.
-const RESTS_SINCE: u32 = 4;
+const FIRST_FORMAT_WITH_SPLIT_RECORDS: u32 = 4;
 
 /// Returns the name of the table that holds the cut-off ends of the long records of table `name`.
 /// `None` if that table does not split records in the disk format `format`.
-pub(crate) fn rests_of(name: &str, format: u32) -> Option<&'static str> {
-    let (_, rests) = RESTS.into_iter().find(|(table, _)| *table == name)?;
-    (format >= RESTS_SINCE).then_some(rests)
+pub(crate) fn rest_table_of(name: &str, format: u32) -> Option<&'static str> {
+    let (_, rests) = REST_TABLES.into_iter().find(|(table, _)| *table == name)?;
+    (format >= FIRST_FORMAT_WITH_SPLIT_RECORDS).then_some(rests)
 }
 
 /// Whether the table `name` holds the cut-off ends of another table's long records.
-pub(crate) fn is_rests(name: &str) -> bool {
-    RESTS.iter().any(|(_, rests)| *rests == name)
+pub(crate) fn is_rest_table(name: &str) -> bool {
+    REST_TABLES.iter().any(|(_, rests)| *rests == name)
 }
 
 /// The stored form of a [`Start`]: the position of the first journal record that LMDB lacks.
 #[derive(Serialize, Deserialize)]
-struct StartRecord {
+struct JournalStartRecord {
     base: u64,
     record: u32,
     sector: usize,
@@ -89,18 +89,18 @@ struct StartRecord {
 /// lack.
 pub(crate) fn journal_start(record: Option<&[u8]>, transaction: u64) -> Result<Start, String> {
     let Some(record) = record else { return Ok(Start::after(transaction, journal::SECTORS)) };
-    let StartRecord { base, record, sector, sectors } =
-        decode(JOURNAL, record).map_err(|why| format!("the start of its journal: {why}"))?;
+    let JournalStartRecord { base, record, sector, sectors } =
+        decode(JOURNAL_KEY, record).map_err(|why| format!("the start of its journal: {why}"))?;
     Ok(Start { base, record, sector, sectors: sectors.unwrap_or(journal::SECTORS) })
 }
 
 /// The names of all tables in `format`, sorted bytewise.
 pub(crate) fn table_names(format: u32) -> Vec<&'static str> {
-    let mut names = vec![LOG, META, VOTES];
+    let mut names = vec![LOG_TABLE, META_TABLE, VOTES_TABLE];
     if format > 1 {
-        names.extend(STATE_TABLES.as_flattened());
+        names.extend(SNAPSHOT_TABLES.as_flattened());
     }
-    let rests: Vec<_> = names.iter().filter_map(|name| rests_of(name, format)).collect();
+    let rests: Vec<_> = names.iter().filter_map(|name| rest_table_of(name, format)).collect();
     names.extend(rests);
     names.sort_unstable();
     names
@@ -111,65 +111,65 @@ pub(crate) fn identity_record<'t>(
     env: &Env<WithoutTls>,
     txn: &'t RoTxn<'_, WithoutTls>,
 ) -> Result<Option<&'t [u8]>, String> {
-    let meta: Option<Table> = env.open_database(txn, Some(META)).map_err(error_text)?;
-    meta.map_or(Ok(None), |meta| meta.get(txn, IDENTITY).map_err(error_text))
+    let meta: Option<Table> = env.open_database(txn, Some(META_TABLE)).map_err(error_text)?;
+    meta.map_or(Ok(None), |meta| meta.get(txn, IDENTITY_KEY).map_err(error_text))
 }
 
 /// The replica's metadata: all fields of the durable state that are not maps, and the headers of
 /// the snapshots.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(bound = "")]
-struct Marks<M: Hosted> {
+struct ReplicaMetadata<M: Hosted> {
     promised: Ballot,
     promised_at: Slot,
     decided: Slot,
     incarnation: u64,
-    states: StateMarks<M>,
+    states: SnapshotHeaders<M>,
 }
 
 /// Describes the snapshots that the two pairs of state tables hold.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(bound = "")]
-struct StateMarks<M: Hosted> {
+struct SnapshotHeaders<M: Hosted> {
     /// Whether the replica's own snapshot is stored in the second pair of snapshot tables (`items1`
     /// and `sessions1`).
     #[serde(rename = "in_second")]
-    in_second: bool,
-    snapshot: StateHeader,
+    uses_second_pair: bool,
+    snapshot: SnapshotHeader,
     /// The snapshot that is being received from a peer into the other pair of tables: its header,
     /// and the key of the last item received.
-    arriving: Option<(StateHeader, Option<SnapshotKeyOf<M>>)>,
+    arriving: Option<(SnapshotHeader, Option<SnapshotKeyOf<M>>)>,
 }
 
 /// The replica's metadata as disk format 1 stores it in the `marks` record. That format has no
 /// snapshots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct MarksOfFormat1 {
+pub(crate) struct Format1Metadata {
     pub(crate) promised: Ballot,
     pub(crate) promised_at: Slot,
     pub(crate) decided: Slot,
     pub(crate) incarnation: u64,
 }
 
-impl<M: Hosted> From<MarksOfFormat1> for Marks<M> {
-    fn from(MarksOfFormat1 { promised, promised_at, decided, incarnation }: MarksOfFormat1) -> Marks<M> {
-        Marks { promised, promised_at, decided, incarnation, states: StateMarks::default() }
+impl<M: Hosted> From<Format1Metadata> for ReplicaMetadata<M> {
+    fn from(Format1Metadata { promised, promised_at, decided, incarnation }: Format1Metadata) -> ReplicaMetadata<M> {
+        ReplicaMetadata { promised, promised_at, decided, incarnation, states: SnapshotHeaders::default() }
     }
 }
 
 /// The result of [`Tables::read`].
-pub(crate) struct Loaded<M: Hosted> {
+pub(crate) struct LoadedState<M: Hosted> {
     pub(crate) value: Durable<M>,
     /// Whether the snapshot is stored in the second pair of snapshot tables (`items1` and
     /// `sessions1`).
-    pub(crate) in_second: bool,
+    pub(crate) uses_second_pair: bool,
 }
 
 /// The result of [`Tables::write`].
-pub(crate) struct Written {
+pub(crate) struct WriteSummary {
     /// Whether the snapshot is now stored in the second pair of snapshot tables (`items1` and
     /// `sessions1`).
-    pub(crate) in_second: bool,
+    pub(crate) uses_second_pair: bool,
     /// The total size of the written keys and records.
     pub(crate) bytes: u64,
 }
@@ -182,7 +182,7 @@ pub(crate) struct Tables {
     votes: SplitTable,
     /// The two pairs of snapshot tables. `None` in disk format 1, which has no snapshots. A store
     /// of that format is upgraded before anything is written to it.
-    states: Option<[StateTables; 2]>,
+    states: Option<[SnapshotTables; 2]>,
 }
 
 /// The size in bytes of the pages that the tables occupy: all tables, and the log alone.
@@ -210,13 +210,14 @@ impl Tables {
     /// its name.
     fn collect_handles<E>(format: u32, mut find: impl FnMut(&'static str) -> Result<Table, E>) -> Result<Tables, E> {
         let mut table = |name| {
-            let rests = rests_of(name, format).map(&mut find).transpose()?;
+            let rests = rest_table_of(name, format).map(&mut find).transpose()?;
             Ok(SplitTable { records: find(name)?, rests })
         };
-        let mut state =
-            |[items, sessions]: [&'static str; 2]| Ok(StateTables { items: table(items)?, sessions: table(sessions)? });
-        let states = if format > 1 { Some([state(STATE_TABLES[0])?, state(STATE_TABLES[1])?]) } else { None };
-        Ok(Tables { log: table(LOG)?, votes: table(VOTES)?, states, meta: find(META)? })
+        let mut state = |[items, sessions]: [&'static str; 2]| {
+            Ok(SnapshotTables { items: table(items)?, sessions: table(sessions)? })
+        };
+        let states = if format > 1 { Some([state(SNAPSHOT_TABLES[0])?, state(SNAPSHOT_TABLES[1])?]) } else { None };
+        Ok(Tables { log: table(LOG_TABLE)?, votes: table(VOTES_TABLE)?, states, meta: find(META_TABLE)? })
     }
 
     /// Upgrades a store from format `from` to the format in `identity`.
@@ -228,18 +229,21 @@ impl Tables {
     ) -> Result<(), String> {
         let tables = Tables::create(env, txn, identity.format).map_err(error_text)?;
         if from == 1
-            && let Some(record) = tables.meta.get(txn, MARKS).map_err(error_text)?
+            && let Some(record) = tables.meta.get(txn, MARKS_KEY).map_err(error_text)?
         {
-            let marks: MarksOfFormat1 =
-                decode(MARKS, record).map_err(|why| format!("its metadata record (marks): {why}"))?;
-            tables.meta.put(txn, MARKS, &encode(MARKS, &Marks::<M>::from(marks))).map_err(error_text)?;
+            let marks: Format1Metadata =
+                decode(MARKS_KEY, record).map_err(|why| format!("its metadata record (marks): {why}"))?;
+            tables
+                .meta
+                .put(txn, MARKS_KEY, &encode(MARKS_KEY, &ReplicaMetadata::<M>::from(marks)))
+                .map_err(error_text)?;
         }
         tables.write_identity(txn, identity).map_err(error_text)
     }
 
     /// Writes the identity of the store.
     pub(crate) fn write_identity(&self, txn: &mut RwTxn<'_>, identity: &Identity) -> heed::Result<()> {
-        self.meta.put(txn, IDENTITY, &encode(IDENTITY, identity))?;
+        self.meta.put(txn, IDENTITY_KEY, &encode(IDENTITY_KEY, identity))?;
         self.write_stamp(txn)
     }
 
@@ -247,19 +251,19 @@ impl Tables {
     /// number is compared with the one in LMDB's meta page to detect corruption.
     pub(crate) fn write_stamp(&self, txn: &mut RwTxn<'_>) -> heed::Result<()> {
         let number = txn.id() as u64;
-        self.meta.put(txn, STAMP, &encode(STAMP, &number))
+        self.meta.put(txn, STAMP_KEY, &encode(STAMP_KEY, &number))
     }
 
     pub(crate) fn write_journal_start(&self, txn: &mut RwTxn<'_>, start: Start) -> heed::Result<()> {
         let Start { base, record, sector, sectors } = start;
-        let start = StartRecord { base, record, sector, sectors: Some(sectors) };
-        self.meta.put(txn, JOURNAL, &encode(JOURNAL, &start))
+        let start = JournalStartRecord { base, record, sector, sectors: Some(sectors) };
+        self.meta.put(txn, JOURNAL_KEY, &encode(JOURNAL_KEY, &start))
     }
 
     /// The journal position of the first record that is newer than the transaction which `txn`
     /// reads.
     pub(crate) fn journal_start(&self, txn: &RoTxn<'_, WithoutTls>) -> Result<Start, String> {
-        journal_start(self.meta.get(txn, JOURNAL).map_err(error_text)?, txn.id() as u64)
+        journal_start(self.meta.get(txn, JOURNAL_KEY).map_err(error_text)?, txn.id() as u64)
     }
 
     /// How many bytes of the data file the tables occupy.
@@ -278,30 +282,33 @@ impl Tables {
 
     /// Whether anything was ever committed. This checks for the metadata record (`marks`), which
     /// every commit writes.
-    pub(crate) fn has_marks(&self, txn: &RoTxn<'_, WithoutTls>) -> heed::Result<bool> {
-        Ok(self.meta.get(txn, MARKS)?.is_some())
+    pub(crate) fn has_metadata_record(&self, txn: &RoTxn<'_, WithoutTls>) -> heed::Result<bool> {
+        Ok(self.meta.get(txn, MARKS_KEY)?.is_some())
     }
 
-    fn read_marks<M: Hosted>(&self, txn: &RoTxn<'_, WithoutTls>) -> Result<Option<Marks<M>>, String> {
-        let Some(record) = self.meta.get(txn, MARKS).map_err(error_text)? else { return Ok(None) };
+    fn read_metadata_record<M: Hosted>(
+        &self,
+        txn: &RoTxn<'_, WithoutTls>,
+    ) -> Result<Option<ReplicaMetadata<M>>, String> {
+        let Some(record) = self.meta.get(txn, MARKS_KEY).map_err(error_text)? else { return Ok(None) };
         let marks = match self.states {
-            Some(_) => decode(MARKS, record),
-            None => decode(MARKS, record).map(|marks: MarksOfFormat1| marks.into()),
+            Some(_) => decode(MARKS_KEY, record),
+            None => decode(MARKS_KEY, record).map(|marks: Format1Metadata| marks.into()),
         };
         marks.map(Some).map_err(|why| format!("its metadata record (marks): {why}"))
     }
 
     /// Returns the first slot that is not recorded as decided.
     pub(crate) fn decided<M: Hosted>(&self, txn: &RoTxn<'_, WithoutTls>) -> Result<Slot, String> {
-        Ok(self.read_marks::<M>(txn)?.map_or(0, |marks| marks.decided))
+        Ok(self.read_metadata_record::<M>(txn)?.map_or(0, |marks| marks.decided))
     }
 
     /// Reads the cluster settings of the replica's snapshot and of the incoming snapshot.
     fn read_settings(&self, txn: &RoTxn<'_, WithoutTls>) -> Result<SettingsRecord, String> {
-        let Some(record) = self.meta.get(txn, SETTINGS).map_err(error_text)? else {
+        let Some(record) = self.meta.get(txn, SETTINGS_KEY).map_err(error_text)? else {
             return Ok(SettingsRecord::default());
         };
-        decode(SETTINGS, record).map_err(|why| format!("its settings: {why}"))
+        decode(SETTINGS_KEY, record).map_err(|why| format!("its settings: {why}"))
     }
 
     /// Whether the stored snapshot lists the members of the cluster. It does if it has cluster
@@ -313,9 +320,9 @@ impl Tables {
     fn write_settings<M: Hosted>(&self, txn: &mut RwTxn<'_>, value: &Durable<M>) -> heed::Result<()> {
         let settings = settings_of(value);
         if settings == SettingsRecord::default() {
-            return self.meta.delete(txn, SETTINGS).map(drop);
+            return self.meta.delete(txn, SETTINGS_KEY).map(drop);
         }
-        self.meta.put(txn, SETTINGS, &encode(SETTINGS, &settings))
+        self.meta.put(txn, SETTINGS_KEY, &encode(SETTINGS_KEY, &settings))
     }
 
     fn is_empty(&self, txn: &RoTxn<'_, WithoutTls>) -> heed::Result<bool> {
@@ -332,21 +339,26 @@ impl Tables {
         &self,
         txn: &RoTxn<'_, WithoutTls>,
         check_memory: MemoryCheck<'_>,
-    ) -> Result<Option<Loaded<M>>, String> {
-        let Some(marks) = self.read_marks::<M>(txn)? else {
+    ) -> Result<Option<LoadedState<M>>, String> {
+        let Some(marks) = self.read_metadata_record::<M>(txn)? else {
             let empty = self.is_empty(txn).unwrap_or(false);
             return if empty { Ok(None) } else { Err("the tables have data, but there is no marks record".into()) };
         };
-        let Marks { promised, promised_at, decided, incarnation, states: StateMarks { in_second, snapshot, arriving } } =
-            marks;
+        let ReplicaMetadata {
+            promised,
+            promised_at,
+            decided,
+            incarnation,
+            states: SnapshotHeaders { uses_second_pair, snapshot, arriving },
+        } = marks;
         let SettingsRecord { own: settings, arriving: arriving_settings } = self.read_settings(txn)?;
-        let log = read_slots(txn, LOG, self.log, check_memory)?;
-        let accepted = read_slots(txn, VOTES, self.votes, check_memory)?;
+        let log = read_slots(txn, LOG_TABLE, self.log, check_memory)?;
+        let accepted = read_slots(txn, VOTES_TABLE, self.votes, check_memory)?;
         let (snapshot, arriving) = match &self.states {
             None => (Executor::default(), None),
             Some(states) => {
-                let SnapshotTablesByRole { active, other } = tables_by_role(states, in_second);
-                let mut read = |state: &StateTables, header| state.read(txn, header, check_memory);
+                let SnapshotTablesByRole { active, other } = tables_by_role(states, uses_second_pair);
+                let mut read = |state: &SnapshotTables, header| state.read(txn, header, check_memory);
                 let snapshot = read(active, snapshot).map_err(|why| format!("its snapshot: {why}"))?;
                 let snapshot = Executor { settings, ..snapshot };
                 let arriving = match arriving {
@@ -367,40 +379,42 @@ impl Tables {
         };
         let value = Durable { promised, promised_at, accepted, log, decided, incarnation, snapshot, arriving };
         check_durable_state(&value)?;
-        Ok(Some(Loaded { value, in_second }))
+        Ok(Some(LoadedState { value, uses_second_pair }))
     }
 
     /// Updates the tables from the durable state `before` to `value`, writing only the differences.
     ///
     /// There are two pairs of snapshot tables, and this write may change which pair holds the
-    /// replica's snapshot. `in_second` is true if the second pair holds it before the write.
+    /// replica's snapshot. `uses_second_pair` is true if the second pair holds it before the write.
     pub(crate) fn write<M: Hosted>(
         &self,
         txn: &mut RwTxn<'_>,
         before: &Durable<M>,
-        in_second: bool,
+        uses_second_pair: bool,
         value: &Durable<M>,
-    ) -> heed::Result<Written> {
-        let swaps_pairs = arrived_becomes_snapshot(before, value);
+    ) -> heed::Result<WriteSummary> {
+        let swaps_pairs = should_build_on_received_snapshot(before, value);
         let Durable { promised, promised_at, accepted, log, decided, incarnation, snapshot, arriving } = value;
-        let states = StateMarks::<M> {
-            in_second: in_second != swaps_pairs,
-            snapshot: StateHeader::of(snapshot),
-            arriving: arriving.as_ref().map(|arriving| (StateHeader::of(&arriving.executor), arriving.after.clone())),
+        let states = SnapshotHeaders::<M> {
+            uses_second_pair: uses_second_pair != swaps_pairs,
+            snapshot: SnapshotHeader::of(snapshot),
+            arriving: arriving
+                .as_ref()
+                .map(|arriving| (SnapshotHeader::of(&arriving.executor), arriving.after.clone())),
         };
         let promised = *promised;
         let promised_at = *promised_at;
         let decided = *decided;
         let incarnation = *incarnation;
-        let marks = Marks { promised, promised_at, decided, incarnation, states };
-        self.meta.put(txn, MARKS, &encode(MARKS, &marks))?;
+        let marks = ReplicaMetadata { promised, promised_at, decided, incarnation, states };
+        self.meta.put(txn, MARKS_KEY, &encode(MARKS_KEY, &marks))?;
         self.write_settings(txn, value)?;
         self.write_stamp(txn)?;
         let key = |slot: &Slot| slot.to_be_bytes();
         let mut bytes = write_changes(txn, self.log, &before.log, log, key, encode)?;
         bytes += write_changes(txn, self.votes, &before.accepted, accepted, key, encode)?;
         let states = self.states.as_ref().expect("a store is upgraded before it is written");
-        let SnapshotTablesByRole { active, other } = tables_by_role(states, marks.states.in_second);
+        let SnapshotTablesByRole { active, other } = tables_by_role(states, marks.states.uses_second_pair);
         let arrived = before.arriving.as_ref().map(|arriving| &arriving.executor);
         let (in_active, in_other) = match arrived {
             Some(arrived) if swaps_pairs => (arrived, Some(&before.snapshot)),
@@ -421,7 +435,7 @@ impl Tables {
                 }
             }
         }
-        Ok(Written { in_second: marks.states.in_second, bytes })
+        Ok(WriteSummary { uses_second_pair: marks.states.uses_second_pair, bytes })
     }
 }
 
@@ -441,31 +455,32 @@ fn settings_of<M: Hosted>(value: &Durable<M>) -> SettingsRecord {
 /// new log entries, the replica's snapshot, and any snapshot arriving from a peer. A snapshot's
 /// level is normally in its settings. Its items are checked too, because a peer sends the items
 /// before the settings.
-pub(crate) fn level_of_change<M: Hosted>(before: &Durable<M>, value: &Durable<M>) -> u32 {
+pub(crate) fn highest_level_in_commit<M: Hosted>(before: &Durable<M>, value: &Durable<M>) -> u32 {
     let snapshots = [&value.snapshot].into_iter().chain(value.arriving.as_ref().map(|arriving| &arriving.executor));
     let levels = snapshots.map(|snapshot| snapshot.level().max(snapshot.machine.level()));
-    let log_level = level_of::<M>(changes(&before.log, &value.log).iter().filter_map(|(_, entry)| entry.as_ref()));
+    let log_level =
+        highest_level_of_entries::<M>(changes(&before.log, &value.log).iter().filter_map(|(_, entry)| entry.as_ref()));
     levels.fold(log_level, u32::max).min(M::highest_level())
 }
 
 /// The highest feature level of `entries`.
-pub(crate) fn level_of<'a, M: Hosted>(entries: impl Iterator<Item = &'a Entry<M::Command>>) -> u32 {
+pub(crate) fn highest_level_of_entries<'a, M: Hosted>(entries: impl Iterator<Item = &'a Entry<M::Command>>) -> u32 {
     entries.map(entry_level::<M>).max().unwrap_or(0).min(M::highest_level())
 }
 
 /// The two pairs of snapshot tables, named by what they currently hold.
 struct SnapshotTablesByRole<'a> {
     /// The tables with the replica's own snapshot.
-    active: &'a StateTables,
+    active: &'a SnapshotTables,
     /// The tables for a snapshot that is arriving from a peer.
-    other: &'a StateTables,
+    other: &'a SnapshotTables,
 }
 
-/// Returns the two pairs of snapshot tables by their roles. `in_second` says whether the second
+/// Returns the two pairs of snapshot tables by their roles. `uses_second_pair` says whether the second
 /// pair holds the replica's own snapshot.
-fn tables_by_role(states: &[StateTables; 2], in_second: bool) -> SnapshotTablesByRole<'_> {
+fn tables_by_role(states: &[SnapshotTables; 2], uses_second_pair: bool) -> SnapshotTablesByRole<'_> {
     let [first, last] = states;
-    if in_second {
+    if uses_second_pair {
         SnapshotTablesByRole { active: last, other: first }
     } else {
         SnapshotTablesByRole { active: first, other: last }
@@ -481,7 +496,7 @@ fn tables_by_role(states: &[StateTables; 2], in_second: bool) -> SnapshotTablesB
 ///
 /// - The new snapshot is at least as recent as the received one.
 /// - Fewer items must be changed in the received snapshot than in the old one.
-fn arrived_becomes_snapshot<M: Hosted>(before: &Durable<M>, value: &Durable<M>) -> bool {
+fn should_build_on_received_snapshot<M: Hosted>(before: &Durable<M>, value: &Durable<M>) -> bool {
     let Some(arrived) = before.arriving.as_ref().map(|arriving| &arriving.executor) else { return false };
     if value.snapshot.applied < arrived.applied {
         return false;

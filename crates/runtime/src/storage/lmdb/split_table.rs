@@ -9,7 +9,7 @@
 //! The checksum of a record covers both parts. So it detects a rest that is missing or that belongs
 //! to another record.
 
-use super::layout::{PAGE, PAGE_HEADER};
+use super::layout::{PAGE_BYTES, PAGE_HEADER_BYTES};
 use heed::types::Bytes;
 use heed::{Database, RoTxn, RwTxn, WithoutTls};
 use imbl::OrdMap;
@@ -30,7 +30,7 @@ pub(crate) struct SplitTable {
 /// Returns how many bytes a record of length `bytes` occupies on its last page, or 0 if it fills
 /// that page exactly. Returns `None` if the record is too short to get its own page.
 fn bytes_on_last_page(bytes: usize) -> Option<usize> {
-    (bytes + PAGE_HEADER >= PAGE).then_some((bytes + PAGE_HEADER) % PAGE)
+    (bytes + PAGE_HEADER_BYTES >= PAGE_BYTES).then_some((bytes + PAGE_HEADER_BYTES) % PAGE_BYTES)
 }
 
 /// Whether `record` may be only the main part of a split record. A main part always fills its last
@@ -48,7 +48,7 @@ struct SplitRecord<'r> {
 
 /// Splits off the last bytes of `record` if they would leave their page mostly empty.
 fn split(record: &[u8]) -> SplitRecord<'_> {
-    let rest = bytes_on_last_page(record.len()).filter(|bytes| *bytes <= PAGE / 4);
+    let rest = bytes_on_last_page(record.len()).filter(|bytes| *bytes <= PAGE_BYTES / 4);
     let (main_part, rest) = record.split_at(record.len() - rest.unwrap_or(0));
     SplitRecord { main_part, rest }
 }

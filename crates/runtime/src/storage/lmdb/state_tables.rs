@@ -14,7 +14,7 @@
 //! slot's entry. With the keys above, the results of a session sort directly after the session.
 //!
 //! Two numbers are stored elsewhere, in the `marks` record of the `meta` table: the snapshot's
-//! slot, and the version that is reported for keys that do not exist. See [`StateHeader`].
+//! slot, and the version that is reported for keys that do not exist. See [`SnapshotHeader`].
 
 use super::codec::MemoryCheck;
 use super::codec::{checked_value, decode, encode, encode_with};
@@ -32,26 +32,26 @@ use serde::{Deserialize, Serialize};
 /// The two numbers of a snapshot that are stored in the `marks` record of the `meta` table: its
 /// slot, and the version reported for absent keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct StateHeader {
+pub(crate) struct SnapshotHeader {
     pub(crate) applied: Slot,
     /// The version that the key-value store reports for keys that do not exist.
     floor: u64,
 }
 
-impl StateHeader {
-    pub(crate) fn of<M: Hosted>(state: &Executor<M>) -> StateHeader {
-        StateHeader { applied: state.applied, floor: state.machine.floor() }
+impl SnapshotHeader {
+    pub(crate) fn of<M: Hosted>(state: &Executor<M>) -> SnapshotHeader {
+        SnapshotHeader { applied: state.applied, floor: state.machine.floor() }
     }
 }
 
 /// The pair of tables that holds one snapshot.
 #[derive(Clone, Copy)]
-pub(crate) struct StateTables {
+pub(crate) struct SnapshotTables {
     pub(crate) items: SplitTable,
     pub(crate) sessions: SplitTable,
 }
 
-impl StateTables {
+impl SnapshotTables {
     pub(crate) fn is_empty(&self, txn: &RoTxn<'_, WithoutTls>) -> heed::Result<bool> {
         Ok(self.items.is_empty(txn)? && self.sessions.is_empty(txn)?)
     }
@@ -66,7 +66,7 @@ impl StateTables {
     pub(crate) fn read<M: Hosted>(
         &self,
         txn: &RoTxn<'_, WithoutTls>,
-        header: StateHeader,
+        header: SnapshotHeader,
         check_memory: MemoryCheck<'_>,
     ) -> Result<Executor<M>, String> {
         let mut state = Executor::<M> { applied: header.applied, ..Executor::default() };
@@ -150,7 +150,7 @@ impl StateTables {
         };
         let no_results = OrdMap::new();
         let done = |session: Option<&Session<M>>| session.map_or(no_results.clone(), |session| session.done.clone());
-        let key = |sequence: &u64| done_key(OperationId { session: id, sequence: *sequence });
+        let key = |sequence: &u64| result_key(OperationId { session: id, sequence: *sequence });
         let done = write_changes(txn, self.sessions, &done(before), &done(after), key, |key, done: &Done<_>| {
             encode(key, &SnapshotItemOf::<M>::Done(done.clone()))
         })?;
@@ -165,21 +165,21 @@ fn session_item<M: Hosted>(session: &Session<M>) -> SnapshotItemOf<M> {
 }
 
 /// The length of a session's key: its slot and its position in that slot's entry.
-const SESSION_BYTES: usize = 12;
+const SESSION_KEY_BYTES: usize = 12;
 /// The length of the key of an operation's result: the session's key and a sequence number.
-const DONE_BYTES: usize = 20;
+const RESULT_KEY_BYTES: usize = 20;
 
-fn session_key(SessionId { slot, position }: SessionId) -> [u8; SESSION_BYTES] {
-    let mut key = [0; SESSION_BYTES];
+fn session_key(SessionId { slot, position }: SessionId) -> [u8; SESSION_KEY_BYTES] {
+    let mut key = [0; SESSION_KEY_BYTES];
     key[..8].copy_from_slice(&slot.to_be_bytes());
     key[8..].copy_from_slice(&position.to_be_bytes());
     key
 }
 
-fn done_key(OperationId { session, sequence }: OperationId) -> [u8; DONE_BYTES] {
-    let mut key = [0; DONE_BYTES];
-    key[..SESSION_BYTES].copy_from_slice(&session_key(session));
-    key[SESSION_BYTES..].copy_from_slice(&sequence.to_be_bytes());
+fn result_key(OperationId { session, sequence }: OperationId) -> [u8; RESULT_KEY_BYTES] {
+    let mut key = [0; RESULT_KEY_BYTES];
+    key[..SESSION_KEY_BYTES].copy_from_slice(&session_key(session));
+    key[SESSION_KEY_BYTES..].copy_from_slice(&sequence.to_be_bytes());
     key
 }
 

@@ -2,11 +2,11 @@
 
 use super::file_names::FILE;
 use super::map::commit_durably;
-use super::schema::{TableSizes, Tables, Written};
+use super::schema::{TableSizes, Tables, WriteSummary};
 use crate::StoredOf;
 use crate::machine::Hosted;
 use crate::storage::SpaceClass;
-use crate::storage::errors::fault_of_commit;
+use crate::storage::errors::classify_commit_error;
 use crate::storage::identity::Identity;
 use crate::storage::journal;
 use crate::util::mutex::Mutex;
@@ -28,7 +28,7 @@ pub(crate) struct Transaction<M: Hosted> {
     pub(crate) before: StoredOf<M>,
     /// Whether the snapshot of `before` is in the second pair of snapshot tables (`items1` and
     /// `sessions1`).
-    pub(crate) in_second: bool,
+    pub(crate) uses_second_pair: bool,
     pub(crate) value: StoredOf<M>,
     /// The store's new identity, if this transaction upgrades the disk format.
     pub(crate) raised_identity: Option<Identity>,
@@ -53,9 +53,9 @@ pub(crate) enum JournalRetention {
 }
 
 /// What the store holds after a transaction.
-pub(crate) struct Committed<M: Hosted> {
+pub(crate) struct CommittedState<M: Hosted> {
     pub(crate) value: StoredOf<M>,
-    pub(crate) in_second: bool,
+    pub(crate) uses_second_pair: bool,
     pub(crate) format: u32,
     pub(crate) journal: Start,
     pub(crate) used: TableSizes,
@@ -84,13 +84,13 @@ impl TransactionFailure {
     /// whether the disk is full.
     pub(crate) fn classify(path: &Path, error: heed::Error, bytes: u64) -> TransactionFailure {
         let is_io_error = matches!(error, heed::Error::Io(_));
-        let error = fault_of_commit(path, error, bytes);
+        let error = classify_commit_error(path, error, bytes);
         if is_io_error { TransactionFailure::Disk(error, bytes) } else { TransactionFailure::Other(error) }
     }
 }
 
 impl<M: Hosted> Transaction<M> {
-    pub(crate) fn commit(self) -> Result<Committed<M>, TransactionFailure> {
+    pub(crate) fn commit(self) -> Result<CommittedState<M>, TransactionFailure> {
         self.write(true).map(|(committed, _)| committed)
     }
 
@@ -100,13 +100,13 @@ impl<M: Hosted> Transaction<M> {
         self.write(false).map(|(committed, written_bytes)| DryRun { used_bytes: committed.used.all, written_bytes })
     }
 
-    fn write(self, should_commit: bool) -> Result<(Committed<M>, u64), TransactionFailure> {
+    fn write(self, should_commit: bool) -> Result<(CommittedState<M>, u64), TransactionFailure> {
         let Transaction {
             path,
             env,
             tables,
             before,
-            in_second,
+            uses_second_pair,
             value,
             raised_identity,
             format,
@@ -134,7 +134,7 @@ impl<M: Hosted> Transaction<M> {
         if let Some(identity) = &raised_identity {
             tables.write_identity(&mut txn, identity).map_err(failed)?;
         }
-        let is_ring = journal::format_of(format) >= Format::Ring;
+        let is_ring = journal::journal_format_for(format) >= Format::Ring;
         let journal = match journal {
             JournalRetention::Empty(sectors) => Start::after(number, if is_ring { sectors } else { journal::SECTORS }),
             JournalRetention::From(start) => start,
@@ -142,7 +142,8 @@ impl<M: Hosted> Transaction<M> {
         if is_ring {
             tables.write_journal_start(&mut txn, journal).map_err(failed)?;
         }
-        let Written { in_second, bytes } = tables.write(&mut txn, &before, in_second, &value).map_err(failed)?;
+        let WriteSummary { uses_second_pair, bytes } =
+            tables.write(&mut txn, &before, uses_second_pair, &value).map_err(failed)?;
         let used = tables.used(&txn).map_err(failed)?;
         if used.all > limit {
             let used = used.all;
@@ -154,6 +155,6 @@ impl<M: Hosted> Transaction<M> {
             commit_durably(&env, txn).map_err(|error| TransactionFailure::classify(&path, error, bytes))?;
             *last_number = Some(number);
         }
-        Ok((Committed { value, in_second, format, journal, used }, bytes))
+        Ok((CommittedState { value, uses_second_pair, format, journal, used }, bytes))
     }
 }

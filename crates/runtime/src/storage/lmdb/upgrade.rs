@@ -6,7 +6,7 @@ use super::map::commit_durably;
 use super::schema::Tables;
 use crate::machine::Hosted;
 use crate::storage::directory::sync;
-use crate::storage::errors::fault_of_commit;
+use crate::storage::errors::classify_commit_error;
 use crate::storage::identity::Identity;
 use crate::storage::{OpenError, journal};
 use heed::{Env, WithoutTls};
@@ -25,27 +25,27 @@ pub(crate) fn upgrade<M: Hosted>(
     from: u32,
     newest: u64,
 ) -> Result<(), OpenError> {
-    if from < journal::SINCE_FORMAT {
+    if from < journal::FIRST_FORMAT_WITH_JOURNAL {
         create_journal(path)?;
     }
-    let failed = |error| match fault_of_commit(path, error, 0) {
+    let failed = |error| match classify_commit_error(path, error, 0) {
         Fault::Full(why) => OpenError::NoRoom(path.into(), format!("{why}: free some space")),
-        fault => OpenError::of_fault(path, fault),
+        fault => OpenError::from_fault(path, fault),
     };
     let damaged = |why| OpenError::Damaged(path.into(), why);
     let mut txn = env.write_txn().map_err(failed)?;
-    if from >= journal::SINCE_FORMAT {
+    if from >= journal::FIRST_FORMAT_WITH_JOURNAL {
         // The journal's records are valid only on top of transaction `newest`. They will be ignored
         // once the upgrade has committed a newer transaction. So write their changes into LMDB as
         // part of the upgrade.
         let tables = Tables::open(env, &txn, from).map_err(damaged)?;
         let loaded = tables.read::<M>(&txn, &mut |_| Ok(())).map_err(damaged)?;
-        let (stored, in_second) = loaded.map(|loaded| (loaded.value, loaded.in_second)).unzip();
+        let (stored, uses_second_pair) = loaded.map(|loaded| (loaded.value, loaded.uses_second_pair)).unzip();
         let before = stored.map(Arc::new);
         let records = journal::records(path, identity, Start::after(newest, journal::SECTORS), false)?;
         if let Some(value) = journal::replay(path, before.clone(), &records)? {
             let before = before.unwrap_or_default();
-            tables.write(&mut txn, &before, in_second.unwrap_or_default(), &value).map_err(failed)?;
+            tables.write(&mut txn, &before, uses_second_pair.unwrap_or_default(), &value).map_err(failed)?;
         }
     }
     Tables::upgrade::<M>(env, &mut txn, identity, from).map_err(damaged)?;

@@ -17,15 +17,16 @@
 //!   after any crash, because LMDB never writes over the pages of the last two commits.
 //!
 //! The third rule has one exception: LMDB itself leaves a wrong number when it cannot write a meta
-//! page, see [`find_unnumbered`].
+//! page, see [`find_unnumbered_commit`].
 //!
 //! The checksums of all other records are verified later, when the replica's state is loaded.
 
 use super::layout::{
-    Checked, LAST_PAGE, MetaPage, MetaPages, NO_PAGE, NODE_IS_TREE, NODE_ON_OVERFLOW, PAGE_HEADER, PAGE_IS_BRANCH,
-    PAGE_IS_LEAF, PAGE_IS_OVERFLOW, Page, Source, TreeInfo, meta_pages, read, u16_at, u32_at, u64_at,
+    CheckResult, FileReader, LAST_PAGE_FIELD_OFFSET, MetaPage, MetaPages, NO_PAGE, NODE_IS_TREE, NODE_ON_OVERFLOW,
+    PAGE_HEADER_BYTES, PAGE_IS_BRANCH, PAGE_IS_LEAF, PAGE_IS_OVERFLOW, Page, TreeHeader, meta_pages, read, u16_at,
+    u32_at, u64_at,
 };
-use super::schema::META;
+use super::schema::META_TABLE;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
@@ -51,17 +52,17 @@ pub(crate) struct LastCommits {
 }
 
 /// Verifies all pages of the newest commit. Returns the summaries of the last two commits.
-pub(crate) fn verify(file: &dyn Source) -> Checked<LastCommits> {
+pub(crate) fn verify(file: &dyn FileReader) -> CheckResult<LastCommits> {
     let MetaPages { newest, older } = meta_pages(file)?;
     let mut walk = TreeWalk::new(file, &newest)?;
     let verified = walk.verify_commit(&newest, true)?;
-    walk.check_disjoint(&newest)?;
+    walk.check_no_page_is_used_twice(&newest)?;
     let before = TreeWalk::new(file, &older)?.verify_commit(&older, false)?;
     Ok(LastCommits { newest: verified, previous: before })
 }
 
 /// Like [`verify`], but reads only the list of tables and the table `meta` of both commits.
-pub(crate) fn commit_headers(file: &dyn Source) -> Checked<LastCommits> {
+pub(crate) fn commit_headers(file: &dyn FileReader) -> CheckResult<LastCommits> {
     let pages = meta_pages(file)?;
     let summarize = |meta: &MetaPage| TreeWalk::new(file, meta)?.verify_commit(meta, false);
     let newest = summarize(&pages.newest);
@@ -71,17 +72,22 @@ pub(crate) fn commit_headers(file: &dyn Source) -> Checked<LastCommits> {
 
 /// Verifies the newest commit's lists of free pages. This reads little, because the lists take only
 /// eight bytes per free page.
-pub(crate) fn verify_free_lists(file: &dyn Source) -> Checked<()> {
+pub(crate) fn verify_free_lists(file: &dyn FileReader) -> CheckResult<()> {
     let newest = meta_pages(file)?.newest;
-    TreeWalk::new(file, &newest)?.check_disjoint(&newest)
+    TreeWalk::new(file, &newest)?.check_no_page_is_used_twice(&newest)
 }
 
 /// A callback that receives a key and its record, and returns whether to continue.
-type RecordVisitor<'r> = &'r mut dyn FnMut(&[u8], Vec<u8>) -> Checked<bool>;
+type RecordVisitor<'r> = &'r mut dyn FnMut(&[u8], Vec<u8>) -> CheckResult<bool>;
 
 /// Passes the records of `table` in the newest commit to `reader`, starting at the key `from`.
 /// Verifies each page that it reads.
-pub(crate) fn records_from(file: &dyn Source, table: &str, from: &[u8], reader: RecordVisitor<'_>) -> Checked<()> {
+pub(crate) fn visit_records_from(
+    file: &dyn FileReader,
+    table: &str,
+    from: &[u8],
+    reader: RecordVisitor<'_>,
+) -> CheckResult<()> {
     let newest = meta_pages(file)?.newest;
     let mut walk = TreeWalk::new(file, &newest)?;
     let mut is_stopped = false;
@@ -120,7 +126,7 @@ pub(crate) struct UnnumberedCommit {
 ///
 /// The caller must check that the commit's stamp record holds the repaired transaction number. That
 /// shows that the trees were written by this transaction and not by an older one.
-pub(crate) fn find_unnumbered(file: &dyn Source) -> Checked<UnnumberedCommit> {
+pub(crate) fn find_unnumbered_commit(file: &dyn FileReader) -> CheckResult<UnnumberedCommit> {
     let MetaPages { newest, older } = meta_pages(file)?;
     if older.last_page > newest.last_page {
         return Err("the older of its two commits has more pages than the newer one".into());
@@ -134,7 +140,7 @@ pub(crate) fn find_unnumbered(file: &dyn Source) -> Checked<UnnumberedCommit> {
     };
     let mut walk = TreeWalk::new(file, &repaired)?;
     let verified = walk.verify_commit(&repaired, true)?;
-    walk.check_disjoint(&repaired)?;
+    walk.check_no_page_is_used_twice(&repaired)?;
     let end = walk.page_ranges.last().map_or(0, |(first, count)| first + count);
     repaired.last_page = newest.last_page.max(end.saturating_sub(1));
     let before = TreeWalk::new(file, &newest)?.verify_commit(&newest, false)?;
@@ -144,7 +150,7 @@ pub(crate) fn find_unnumbered(file: &dyn Source) -> Checked<UnnumberedCommit> {
     let page = repaired.transaction % 2 * repaired.page_size as u64;
     Ok(UnnumberedCommit {
         summaries: LastCommits { newest: verified, previous: before },
-        at: page + (PAGE_HEADER + LAST_PAGE) as u64,
+        at: page + (PAGE_HEADER_BYTES + LAST_PAGE_FIELD_OFFSET) as u64,
         bytes,
     })
 }
@@ -152,18 +158,18 @@ pub(crate) fn find_unnumbered(file: &dyn Source) -> Checked<UnnumberedCommit> {
 /// The value of a key in a leaf page.
 enum LeafValue<'a> {
     Inline(&'a [u8]),
-    Tree(TreeInfo),
+    Tree(TreeHeader),
     Overflow { page: u64, length: usize },
 }
 
 impl LeafValue<'_> {
     /// Reads the record's bytes. LMDB may put any record on overflow pages, in any table.
-    fn read_record(self, file: &dyn Source, page_size: usize) -> Checked<Vec<u8>> {
+    fn read_record(self, file: &dyn FileReader, page_size: usize) -> CheckResult<Vec<u8>> {
         match self {
             LeafValue::Inline(bytes) => Ok(bytes.to_vec()),
             LeafValue::Overflow { page, length } => {
                 let mut bytes = vec![0; length];
-                read(file, &mut bytes, page, page * page_size as u64 + PAGE_HEADER as u64)?;
+                read(file, &mut bytes, page, page * page_size as u64 + PAGE_HEADER_BYTES as u64)?;
                 Ok(bytes)
             }
             LeafValue::Tree(_) => Err("found a tree where a record was expected".into()),
@@ -171,11 +177,11 @@ impl LeafValue<'_> {
     }
 }
 
-type LeafVisitor<'v> = &'v mut dyn FnMut(&[u8], LeafValue<'_>) -> Checked<()>;
+type LeafVisitor<'v> = &'v mut dyn FnMut(&[u8], LeafValue<'_>) -> CheckResult<()>;
 
 /// A traversal of the B-trees of one commit.
 struct TreeWalk<'f> {
-    file: &'f dyn Source,
+    file: &'f dyn FileReader,
     page_size: usize,
     pages_in_file: u64,
     last_page: u64,
@@ -186,7 +192,7 @@ struct TreeWalk<'f> {
 }
 
 impl<'f> TreeWalk<'f> {
-    fn new(file: &'f dyn Source, meta: &MetaPage) -> Checked<TreeWalk<'f>> {
+    fn new(file: &'f dyn FileReader, meta: &MetaPage) -> CheckResult<TreeWalk<'f>> {
         let length = file.length().map_err(|error| format!("its length cannot be read: {error}"))?;
         let page_size = meta.page_size;
         let last_page = meta.last_page;
@@ -201,7 +207,7 @@ impl<'f> TreeWalk<'f> {
     }
 
     /// Reads the names and tree headers of all tables of the commit in the meta page `from`.
-    fn read_table_headers(&mut self, from: &MetaPage) -> Checked<BTreeMap<String, TreeInfo>> {
+    fn read_table_headers(&mut self, from: &MetaPage) -> CheckResult<BTreeMap<String, TreeHeader>> {
         let mut trees = BTreeMap::new();
         self.walk_tree("main", &from.tables, Ord::cmp, &mut |key, value| match value {
             LeafValue::Tree(tree) => {
@@ -217,7 +223,7 @@ impl<'f> TreeWalk<'f> {
 
     /// Verifies the tables of the commit in the meta page `from`, and returns its summary. Unless
     /// `all_tables` is set, verifies only the list of tables and the table named `meta`.
-    fn verify_commit(&mut self, from: &MetaPage, all_tables: bool) -> Checked<CommitSummary> {
+    fn verify_commit(&mut self, from: &MetaPage, all_tables: bool) -> CheckResult<CommitSummary> {
         let trees = self.read_table_headers(from)?;
         let mut meta = BTreeMap::new();
         let file = self.file;
@@ -226,7 +232,7 @@ impl<'f> TreeWalk<'f> {
             if tree.pad != 0 || tree.flags != 0 {
                 return Err(format!("table {name} has unknown flags"));
             }
-            if name == META {
+            if name == META_TABLE {
                 self.walk_tree(name, tree, Ord::cmp, &mut |key, value| {
                     meta.insert(key.to_vec(), value.read_record(file, page_size)?);
                     Ok(())
@@ -244,7 +250,7 @@ impl<'f> TreeWalk<'f> {
     }
 
     /// Fails if a page is used twice, or is both used and free.
-    fn check_disjoint(&mut self, meta: &MetaPage) -> Checked<()> {
+    fn check_no_page_is_used_twice(&mut self, meta: &MetaPage) -> CheckResult<()> {
         let mut lists = Vec::new();
         let file = self.file;
         let page_size = self.page_size;
@@ -280,8 +286,8 @@ impl<'f> TreeWalk<'f> {
 
     /// Verifies the B-tree `tree`, and passes each of its records to `visit`. `name` is for error
     /// messages.
-    fn walk_tree(&mut self, name: &str, tree: &TreeInfo, order: KeyOrder, visit: LeafVisitor<'_>) -> Checked<()> {
-        let mut counted = TreeInfo { branches: 0, leaves: 0, overflows: 0, entries: 0, ..*tree };
+    fn walk_tree(&mut self, name: &str, tree: &TreeHeader, order: KeyOrder, visit: LeafVisitor<'_>) -> CheckResult<()> {
+        let mut counted = TreeHeader { branches: 0, leaves: 0, overflows: 0, entries: 0, ..*tree };
         let walked = match (tree.root, tree.depth) {
             (NO_PAGE, 0) => Ok(()),
             (NO_PAGE, _) | (_, 0) => Err("its root and its depth do not agree".into()),
@@ -299,7 +305,7 @@ impl<'f> TreeWalk<'f> {
     }
 
     /// Marks `count` pages from `page` on as used. Fails if they are outside the file.
-    fn mark_used(&mut self, page: u64, count: u64) -> Checked<()> {
+    fn mark_used(&mut self, page: u64, count: u64) -> CheckResult<()> {
         let end = page.checked_add(count).ok_or("a page number is too large")?;
         if page < 2 || end > self.last_page + 1 {
             return Err(format!("page {page} is not between page 2 and the last page, {}", self.last_page));
@@ -325,10 +331,10 @@ impl<'f> TreeWalk<'f> {
     /// There may be more pages than the record needs: LMDB keeps them all if a transaction writes a
     /// record and then a shorter one under the same key, as it does itself with free lists. The
     /// tree's count of overflow pages confirms the count in the page header.
-    fn mark_overflow_pages_used(&mut self, first: u64, length: usize, leaf: u64) -> Checked<u64> {
-        let needed = (PAGE_HEADER + length).div_ceil(self.page_size) as u64;
+    fn mark_overflow_pages_used(&mut self, first: u64, length: usize, leaf: u64) -> CheckResult<u64> {
+        let needed = (PAGE_HEADER_BYTES + length).div_ceil(self.page_size) as u64;
         self.mark_used(first, needed)?;
-        let mut header = [0; PAGE_HEADER];
+        let mut header = [0; PAGE_HEADER_BYTES];
         read(self.file, &mut header, first, first * self.page_size as u64)?;
         let count = u64::from(u32_at(&header, 12));
         if u64_at(&header, 0) != first || u16_at(&header, 10) != PAGE_IS_OVERFLOW || count < needed {
@@ -348,9 +354,9 @@ impl<'f> TreeWalk<'f> {
         depth: u16,
         bounds: KeyBounds<'_>,
         order: KeyOrder,
-        counted: &mut TreeInfo,
+        counted: &mut TreeHeader,
         visit: LeafVisitor<'_>,
-    ) -> Checked<()> {
+    ) -> CheckResult<()> {
         self.mark_used(number, 1)?;
         let mut bytes = vec![0; self.page_size];
         read(self.file, &mut bytes, number, number * self.page_size as u64)?;
@@ -387,7 +393,7 @@ impl<'f> TreeWalk<'f> {
         for node in page.nodes.iter().filter(|node| node.key >= from) {
             let value = match node.flags {
                 0 => LeafValue::Inline(node.data),
-                NODE_IS_TREE => LeafValue::Tree(TreeInfo::read(node.data)?),
+                NODE_IS_TREE => LeafValue::Tree(TreeHeader::read(node.data)?),
                 NODE_ON_OVERFLOW => {
                     let page = u64_at(node.data, 0);
                     let length = node.length;

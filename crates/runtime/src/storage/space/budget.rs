@@ -30,8 +30,8 @@
 //! still succeed. The node calls [`SpaceBudget::can_retry_commit`] from time to time to decide
 //! whether to try larger commits again.
 
-use super::full_disk::{self, probe};
-use super::reserve::{self, CREDIT_MIN, SMALL_COMMIT_BYTES};
+use super::full_disk::{self, probe_free_space};
+use super::reserve::{self, IN_FLIGHT_BYTES_MIN, SMALL_COMMIT_BYTES};
 use crate::storage::lmdb::schema::TableSizes;
 use crate::storage::{SpaceClass, Usage};
 use paxos_model::replica::room::Room;
@@ -39,25 +39,25 @@ use paxos_model::storage::Limits;
 use std::path::{Path, PathBuf};
 
 /// Commits that add no client data may exceed the store's size limit by this factor.
-const FACTOR_WITHOUT_VALUES: u64 = 2;
+const LIMIT_FACTOR_WITHOUT_CLIENT_DATA: u64 = 2;
 /// The number of commits after which the store tries to recreate a missing reserve file.
-const COMMITS_UNTIL_RESERVE: u32 = 1024;
+const RESERVE_RETRY_INTERVAL_COMMITS: u32 = 1024;
 /// The maximum size in bytes of the safety margin: the disk space that new writes may not use.
-pub(super) const MARGIN_MAX: u64 = 64 << 20;
+pub(super) const MARGIN_BYTES_MAX: u64 = 64 << 20;
 /// The safety margin is disk space that new writes may not use. Writes that are already in flight
 /// may use all of it except this fraction (one eighth).
 const IN_FLIGHT_MARGIN_DIVISOR: u64 = 8;
 /// A disk counts as low on space when its free space is less than this multiple of the safety
 /// margin (see [`SpaceBudget::margin`]).
-const TIGHT_MARGINS: u64 = 4;
+const LOW_SPACE_MARGIN_FACTOR: u64 = 4;
 /// A disk whose capacity is below this many bytes always counts as low on space, because one
 /// snapshot could fill it.
 const SMALL_DISK_BYTES: u64 = 512 << 20;
 /// The smallest compaction step, in bytes of log. When disk space is low, each LMDB transaction
 /// applies one step of log entries to the stored snapshot.
-const STEP_BYTES_MIN: u64 = 1 << 20;
+const COMPACTION_STEP_BYTES_MIN: u64 = 1 << 20;
 /// The largest compaction step, in bytes of log. The node sends no messages during a step.
-const STEP_BYTES_MAX: u64 = 32 << 20;
+const COMPACTION_STEP_BYTES_MAX: u64 = 32 << 20;
 
 /// Tracks the used and the free space of one store.
 pub(crate) struct SpaceBudget {
@@ -84,15 +84,15 @@ pub(crate) struct SpaceBudget {
     capacity: u64,
     /// The capacity in bytes below which the disk always counts as low on space. Only tests change
     /// it.
-    small_disk: u64,
+    small_disk_bytes: u64,
     /// Why the last commit ran out of space. `None` once there is space again.
-    shortage: Option<Shortage>,
+    shortage: Option<SpaceShortage>,
     /// Whether the reserve file exists. It holds disk space that the store frees when the disk is
     /// full.
     has_reserve: bool,
     /// The largest journal size, in bytes, whose records are known to fit into the space that the
     /// reserve file holds.
-    reserved_journal: usize,
+    reserved_journal_bytes: usize,
     /// The size of the largest expected entry, in bytes.
     entry_bytes: usize,
     commits_without_reserve: u32,
@@ -124,7 +124,7 @@ impl UnusedPages {
 }
 
 /// Why a commit ran out of space.
-pub(crate) enum Shortage {
+pub(crate) enum SpaceShortage {
     /// The store would have exceeded its size limit for commits that add client data.
     Values,
     /// LMDB's memory map is full, or the store would have exceeded even the higher size limit that
@@ -134,17 +134,17 @@ pub(crate) enum Shortage {
     /// The disk was full.
     Disk {
         /// The unused bytes in the data file at the time of the failure.
-        free_in_file: u64,
+        free_bytes_in_file: u64,
         /// About how many bytes the commit needed.
         needed: u64,
     },
 }
 
 /// The result of [`SpaceBudget::assess`].
-struct Assessment {
+struct SpaceAssessment {
     space: Room,
     /// Whether a large value would be refused for lack of space.
-    refuses_large: bool,
+    refuses_large_values: bool,
 }
 
 impl SpaceBudget {
@@ -158,15 +158,15 @@ impl SpaceBudget {
             log: used.log,
             limit,
             counts_log,
-            limit_without_values: FACTOR_WITHOUT_VALUES * (limit.max(used.all) + CREDIT_MIN as u64),
+            limit_without_values: LIMIT_FACTOR_WITHOUT_CLIENT_DATA * (limit.max(used.all) + IN_FLIGHT_BYTES_MIN as u64),
             free: u64::MAX,
             unused: UnusedPages::default(),
             capacity: u64::MAX,
-            small_disk: SMALL_DISK_BYTES,
+            small_disk_bytes: SMALL_DISK_BYTES,
             shortage: None,
             has_reserve: false,
-            reserved_journal: 0,
-            entry_bytes: CREDIT_MIN,
+            reserved_journal_bytes: 0,
+            entry_bytes: IN_FLIGHT_BYTES_MIN,
             commits_without_reserve: 0,
         }
     }
@@ -193,12 +193,12 @@ impl SpaceBudget {
     /// Whether each commit must compact the log. This is so while space is low, or while large
     /// writes are refused, because a delete frees its space only when the log is compacted.
     pub(crate) fn compacts(&self, usage: Usage) -> bool {
-        let Assessment { space, refuses_large } = self.assess(usage);
-        space.is_tight || refuses_large
+        let SpaceAssessment { space, refuses_large_values } = self.assess(usage);
+        space.is_tight || refuses_large_values
     }
 
     /// Computes the results of [`Self::room`] and [`Self::compacts`].
-    fn assess(&self, usage: Usage) -> Assessment {
+    fn assess(&self, usage: Usage) -> SpaceAssessment {
         let guaranteed_bytes = self.guaranteed_bytes();
         let live = Usage { used: self.used.saturating_sub(self.history + self.log), ..usage };
         let below_hard_limit = (self.limit + self.limit / 5 * 2).saturating_sub(usage.used);
@@ -209,9 +209,9 @@ impl SpaceBudget {
         } else {
             below_hard_limit.max(self.limit / 2)
         };
-        let below_limit = live.limit_of_values().saturating_sub(live.used);
+        let below_limit = live.limit_for_client_data().saturating_sub(live.used);
         let fits = below_limit.min(largest);
-        let free_with_log = usage.limit_of_values().saturating_sub(usage.used.saturating_sub(self.history));
+        let free_with_log = usage.limit_for_client_data().saturating_sub(usage.used.saturating_sub(self.history));
         // Report at least 1 byte, because 0 means that the store is full.
         let fits_now = if self.counts_log { fits.min(free_with_log.max(1)) } else { fits };
         let free = if live.is_nearly_full() { 0 } else { fits_now };
@@ -219,8 +219,8 @@ impl SpaceBudget {
         // leader until half of the margin is used, so that writes admitted just before the refusals
         // began can finish.
         let has_disk_space = usage.used < self.capacity - self.margin() / 2;
-        let is_tight = usage.is_nearly_full() || guaranteed_bytes < CREDIT_MIN as u64;
-        let refuses_large = below_limit < (self.entry_bytes as u64).min(usage.limit / 4);
+        let is_tight = usage.is_nearly_full() || guaranteed_bytes < IN_FLIGHT_BYTES_MIN as u64;
+        let refuses_large_values = below_limit < (self.entry_bytes as u64).min(usage.limit / 4);
         let space = Room {
             held: if has_disk_space { guaranteed_bytes.min(fits).min(below_hard_limit) } else { 0 },
             held_max: self.limit.min(reserve::credit(Limits::PRODUCTION.ring_max) as u64),
@@ -228,21 +228,21 @@ impl SpaceBudget {
             is_tight,
         };
         let is_limited_by_log = fits_now < fits.min(self.entry_bytes as u64);
-        Assessment { space, refuses_large: refuses_large || is_limited_by_log }
+        SpaceAssessment { space, refuses_large_values: refuses_large_values || is_limited_by_log }
     }
 
     /// Returns how many bytes of new log entries are sure to fit on the disk, without using the
     /// space that is reserved for deletes.
     fn guaranteed_bytes(&self) -> u64 {
         if self.has_reserve {
-            return reserve::credit(self.reserved_journal) as u64;
+            return reserve::credit(self.reserved_journal_bytes) as u64;
         }
         let on_disk = self.free.saturating_sub(reserve::BYTES_FOR_DELETES as u64);
         let bytes = on_disk.saturating_add(self.unused.bytes - self.unused.fragmented) / 2;
         // After a write has failed, distrust the reported free space: a thin-provisioned volume may
         // not have it.
-        let has_failed = matches!(self.shortage, Some(Shortage::Disk { .. }));
-        if has_failed || bytes < SMALL_COMMIT_BYTES as u64 { 0 } else { bytes.min(CREDIT_MIN as u64) }
+        let has_failed = matches!(self.shortage, Some(SpaceShortage::Disk { .. }));
+        if has_failed || bytes < SMALL_COMMIT_BYTES as u64 { 0 } else { bytes.min(IN_FLIGHT_BYTES_MIN as u64) }
     }
 
     /// Measures the capacity of the disk. `file` is the size of the data file in bytes.
@@ -263,7 +263,7 @@ impl SpaceBudget {
 
     /// Returns the safety margin in bytes: the disk space that new writes may not use.
     fn margin(&self) -> u64 {
-        (self.capacity / 10).min(MARGIN_MAX)
+        (self.capacity / 10).min(MARGIN_BYTES_MAX)
     }
 
     /// Whether the store has filled the disk up to the safety margin, which new writes may not use.
@@ -273,16 +273,16 @@ impl SpaceBudget {
 
     /// Whether space is so low that a snapshot might not fit in addition to the log.
     pub(crate) fn is_tight(&self) -> bool {
-        self.capacity < self.small_disk
-            || self.remaining_capacity() < TIGHT_MARGINS * self.margin()
+        self.capacity < self.small_disk_bytes
+            || self.remaining_capacity() < LOW_SPACE_MARGIN_FACTOR * self.margin()
             || self.compacts(self.usage())
     }
 
     /// For tests: if `is_tight`, the disk always counts as low on space. Otherwise a small capacity
     /// alone no longer makes it count as low.
     #[cfg(test)]
-    pub(crate) fn set_tight(&mut self, is_tight: bool) {
-        self.small_disk = if is_tight { u64::MAX } else { 0 };
+    pub(crate) fn set_low_on_space(&mut self, is_tight: bool) {
+        self.small_disk_bytes = if is_tight { u64::MAX } else { 0 };
     }
 
     /// Applies the configured limit to all commits, as if the store had outgrown it while running.
@@ -298,7 +298,7 @@ impl SpaceBudget {
     /// Returns how many bytes of log entries the next transaction applies to the stored snapshot
     /// while disk space is low.
     pub(crate) fn compaction_step_bytes(&self) -> u64 {
-        (self.remaining_capacity() / 8).clamp(STEP_BYTES_MIN, STEP_BYTES_MAX)
+        (self.remaining_capacity() / 8).clamp(COMPACTION_STEP_BYTES_MIN, COMPACTION_STEP_BYTES_MAX)
     }
 
     /// The maximum size of the store after a commit of `class`, in bytes. `history` is the size of
@@ -306,7 +306,7 @@ impl SpaceBudget {
     pub(crate) fn limit_for_class(&self, class: SpaceClass, history: u64) -> u64 {
         match class {
             SpaceClass::Values => {
-                let configured = Usage { used: self.used, limit: self.limit }.limit_of_values();
+                let configured = Usage { used: self.used, limit: self.limit }.limit_for_client_data();
                 // Allow a commit that shrinks the store: values may come with deletes that free
                 // more space.
                 self.limit_for_values(configured, history).max(self.used.saturating_sub(1))
@@ -351,7 +351,7 @@ impl SpaceBudget {
 
     /// Recreates a missing reserve file, unless the next commit would have to delete it again.
     pub(crate) fn recreate_reserve(&mut self) {
-        if !self.has_reserve && full_disk::free_bytes(&self.path) >= (reserve::BYTES + 2 * CREDIT_MIN) as u64 {
+        if !self.has_reserve && full_disk::free_bytes(&self.path) >= (reserve::BYTES + 2 * IN_FLIGHT_BYTES_MIN) as u64 {
             self.create_reserve();
         }
     }
@@ -359,17 +359,20 @@ impl SpaceBudget {
     /// Extends the reserve file, if necessary, so that deleting it frees enough space to move a
     /// full journal of `bytes` bytes into LMDB. Returns whether the reserve is now that large.
     pub(crate) fn reserve_for_journal(&mut self, bytes: usize) -> bool {
-        if self.has_reserve && self.reserved_journal < bytes && reserve::extend(&self.path, bytes).unwrap_or(false) {
-            self.reserved_journal = bytes;
+        if self.has_reserve
+            && self.reserved_journal_bytes < bytes
+            && reserve::extend(&self.path, bytes).unwrap_or(false)
+        {
+            self.reserved_journal_bytes = bytes;
         }
-        self.reserved_journal >= bytes
+        self.reserved_journal_bytes >= bytes
     }
 
     /// Records that log entries of up to `bytes` bytes are expected. Extends the reserve file to
     /// hold space for such an entry, if the disk has ample free space.
     pub(crate) fn expect_entries(&mut self, bytes: usize) {
-        self.entry_bytes = bytes.max(CREDIT_MIN);
-        if bytes > CREDIT_MIN {
+        self.entry_bytes = bytes.max(IN_FLIGHT_BYTES_MIN);
+        if bytes > IN_FLIGHT_BYTES_MIN {
             self.reserve_for_journal(2 * bytes);
         }
     }
@@ -378,7 +381,7 @@ impl SpaceBudget {
     pub(crate) fn count_commit(&mut self) {
         if !self.has_reserve {
             self.commits_without_reserve += 1;
-            if self.commits_without_reserve >= COMMITS_UNTIL_RESERVE {
+            if self.commits_without_reserve >= RESERVE_RETRY_INTERVAL_COMMITS {
                 self.commits_without_reserve = 0;
                 self.recreate_reserve();
             }
@@ -387,16 +390,16 @@ impl SpaceBudget {
 
     /// Records that a commit ran out of space. If the disk is full, deletes the reserve file to
     /// free space for smaller commits. Returns whether a reserve was deleted.
-    pub(crate) fn record_shortage(&mut self, shortage: Shortage) -> bool {
-        let is_disk_full = matches!(shortage, Shortage::Disk { .. });
+    pub(crate) fn record_shortage(&mut self, shortage: SpaceShortage) -> bool {
+        let is_disk_full = matches!(shortage, SpaceShortage::Disk { .. });
         // A commit may hit the size limit while the disk is also full. In that case keep
-        // `Shortage::Disk`, and do not replace it with the new cause.
-        if is_disk_full || !matches!(self.shortage, Some(Shortage::Disk { .. })) {
+        // `SpaceShortage::Disk`, and do not replace it with the new cause.
+        if is_disk_full || !matches!(self.shortage, Some(SpaceShortage::Disk { .. })) {
             self.shortage = Some(shortage);
         }
         if is_disk_full {
             self.has_reserve = false;
-            self.reserved_journal = 0;
+            self.reserved_journal_bytes = 0;
             self.unused.fragmented = self.unused.bytes;
         }
         is_disk_full && reserve::delete(&self.path)
@@ -408,16 +411,17 @@ impl SpaceBudget {
     ///
     /// If the commit fits only without the reserve file, and will free at least as much space as it
     /// needs, this function deletes the reserve file.
-    pub(crate) fn has_room_for(&mut self, used: u64, bytes: u64, free_in_file: u64) -> bool {
-        let on_disk = (2 * bytes + SMALL_COMMIT_BYTES as u64).saturating_sub(free_in_file);
+    pub(crate) fn has_room_for(&mut self, used: u64, bytes: u64, free_bytes_in_file: u64) -> bool {
+        let on_disk = (2 * bytes + SMALL_COMMIT_BYTES as u64).saturating_sub(free_bytes_in_file);
         let free_with_reserve = self.free.saturating_add(reserve::bytes(&self.path));
         if on_disk > self.free && on_disk <= free_with_reserve && used + on_disk <= self.used {
             reserve::delete(&self.path);
             self.has_reserve = false;
-            self.reserved_journal = 0;
+            self.reserved_journal_bytes = 0;
         }
         let fits_on_disk = || {
-            on_disk <= full_disk::free_bytes(&self.path) && probe(&self.path, on_disk.min(CREDIT_MIN as u64)).is_ok()
+            on_disk <= full_disk::free_bytes(&self.path)
+                && probe_free_space(&self.path, on_disk.min(IN_FLIGHT_BYTES_MIN as u64)).is_ok()
         };
         let has_space = used <= self.limit_for_incoming_snapshot() && (on_disk == 0 || fits_on_disk());
         self.shortage.take_if(|_| has_space);
@@ -425,22 +429,22 @@ impl SpaceBudget {
     }
 
     /// Whether it is worth retrying after a commit has run out of space: returns true if a similar
-    /// commit may succeed now. `free_in_file` is the number of bytes in the data file that hold no
+    /// commit may succeed now. `free_bytes_in_file` is the number of bytes in the data file that hold no
     /// record.
-    pub(crate) fn can_retry_commit(&mut self, free_in_file: u64) -> bool {
+    pub(crate) fn can_retry_commit(&mut self, free_bytes_in_file: u64) -> bool {
         let has_space = match &self.shortage {
-            None | Some(Shortage::Other) => true,
+            None | Some(SpaceShortage::Other) => true,
             // Return true as soon as a little space is free. A commit that adds client data may
             // then fail again, but waiting for more space would also delay the commits that free
             // space.
-            Some(Shortage::Values) => {
+            Some(SpaceShortage::Values) => {
                 let min_free = (SMALL_COMMIT_BYTES as u64).min(self.limit / 40);
                 self.used + min_free <= self.limit_for_values(self.limit, self.history)
             }
             // There is enough space if the data file has gained enough free pages for the failed
             // commit, or if the disk can hold that commit.
-            Some(Shortage::Disk { free_in_file: before, needed }) => {
-                free_in_file >= before + needed || probe(&self.path, *needed).is_ok()
+            Some(SpaceShortage::Disk { free_bytes_in_file: before, needed }) => {
+                free_bytes_in_file >= before + needed || probe_free_space(&self.path, *needed).is_ok()
             }
         };
         if has_space {

@@ -1,9 +1,9 @@
 //! Estimates how much disk space a store will need, before it is created.
 
-use super::budget::MARGIN_MAX;
+use super::budget::MARGIN_BYTES_MAX;
 use super::reserve;
 use crate::storage::journal;
-use crate::storage::lmdb::layout::PAGE;
+use crate::storage::lmdb::layout::PAGE_BYTES;
 use std::ops::RangeInclusive;
 
 /// The minimum overhead of a record in bytes, in addition to its key and value.
@@ -17,11 +17,11 @@ const RECORD_OVERHEAD_MAX: usize = 64;
 pub fn bytes_on_disk(bytes: usize) -> RangeInclusive<u64> {
     let least = bytes + RECORD_OVERHEAD_MIN;
     let most = bytes + RECORD_OVERHEAD_MAX;
-    let least = if least > PAGE / 2 { least.next_multiple_of(PAGE) } else { least };
-    let most = if most > PAGE / 2 {
-        most.next_multiple_of(PAGE) + 2 * RECORD_OVERHEAD_MAX
+    let least = if least > PAGE_BYTES / 2 { least.next_multiple_of(PAGE_BYTES) } else { least };
+    let most = if most > PAGE_BYTES / 2 {
+        most.next_multiple_of(PAGE_BYTES) + 2 * RECORD_OVERHEAD_MAX
     } else {
-        PAGE / (PAGE / most).div_ceil(2)
+        PAGE_BYTES / (PAGE_BYTES / most).div_ceil(2)
     };
     least as u64..=most as u64
 }
@@ -29,5 +29,5 @@ pub fn bytes_on_disk(bytes: usize) -> RangeInclusive<u64> {
 /// The free disk space that a new store needs in order to hold `bytes` bytes and still accept
 /// writes.
 pub fn required_free_bytes(bytes: u64) -> u64 {
-    bytes + (bytes / 9).min(MARGIN_MAX) + (journal::BYTES + reserve::BYTES) as u64
+    bytes + (bytes / 9).min(MARGIN_BYTES_MAX) + (journal::BYTES + reserve::BYTES) as u64
 }

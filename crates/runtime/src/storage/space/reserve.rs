@@ -8,7 +8,7 @@
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
-use super::full_disk::{free_bytes, incompressible};
+use super::full_disk::{free_bytes, incompressible_bytes};
 use crate::platform;
 use crate::storage::{OpenError, journal};
 use crate::util::private_files;
@@ -26,26 +26,26 @@ pub(crate) const SMALL_COMMIT_BYTES: usize = 256 << 10;
 ///
 /// The filled part must cover one small commit that also moves a full journal into LMDB. The
 /// journal's records may take twice as many bytes in LMDB, hence the factor 2.
-const WRITTEN_BYTES: usize = 2 * journal::BYTES + SMALL_COMMIT_BYTES;
+const FILLED_BYTES: usize = 2 * journal::BYTES + SMALL_COMMIT_BYTES;
 /// Space to move two log entries of the largest size into the snapshot. Moving an entry frees its
 /// pages in the log, but LMDB reuses them only two commits later. So the second move needs space of
 /// its own. Each entry takes 1 MiB in the snapshot, and another 1 MiB for its result, which the
 /// client's session caches.
-const ENTRIES_BYTES: usize = 4 << 20;
+const COMPACTION_BYTES: usize = 4 << 20;
 /// The bytes of the reserve file that are kept for deletes. Writes that add client data may not use
 /// them.
-pub(crate) const BYTES_FOR_DELETES: usize = WRITTEN_BYTES + ENTRIES_BYTES;
+pub(crate) const BYTES_FOR_DELETES: usize = FILLED_BYTES + COMPACTION_BYTES;
 /// The reserve file holds space for at least this many bytes of log entries that are in flight from
 /// the leader. That is enough for the largest entry under the default limits.
-pub(crate) const CREDIT_MIN: usize = 2 << 20;
+pub(crate) const IN_FLIGHT_BYTES_MIN: usize = 2 << 20;
 /// The initial size of the reserve file.
-pub(crate) const BYTES: usize = BYTES_FOR_DELETES + 2 * CREDIT_MIN;
+pub(crate) const BYTES: usize = BYTES_FOR_DELETES + 2 * IN_FLIGHT_BYTES_MIN;
 
 /// Returns for how many bytes of in-flight log entries the reserve file holds space, if the journal
 /// has `journal_bytes` bytes. The amount grows with the journal, because a large journal indicates
 /// heavy writes, with more entries in flight.
 pub(crate) fn credit(journal_bytes: usize) -> usize {
-    (journal_bytes / 2).max(CREDIT_MIN)
+    (journal_bytes / 2).max(IN_FLIGHT_BYTES_MIN)
 }
 
 /// The size of the reserve in the directory `path`; 0 if there is none.
@@ -90,9 +90,9 @@ pub(crate) fn extend(path: &Path, journal_bytes: usize) -> io::Result<bool> {
 fn allocate_and_fill(file: &mut fs::File) -> io::Result<()> {
     let written = match platform::allocate(file, 0, BYTES as u64) {
         Err(Errno::OPNOTSUPP) => BYTES,
-        allocated => allocated.map(|()| WRITTEN_BYTES)?,
+        allocated => allocated.map(|()| FILLED_BYTES)?,
     };
-    file.write_all(&incompressible(written))?;
+    file.write_all(&incompressible_bytes(written))?;
     file.sync_all()
 }
 
@@ -102,7 +102,10 @@ pub(crate) fn delete(path: &Path) -> bool {
 }
 
 /// Runs `work`. If it runs out of space, deletes the reserve and runs `work` once more.
-pub(crate) fn with_reserve<T>(path: &Path, mut work: impl FnMut() -> Result<T, OpenError>) -> Result<T, OpenError> {
+pub(crate) fn retry_without_reserve<T>(
+    path: &Path,
+    mut work: impl FnMut() -> Result<T, OpenError>,
+) -> Result<T, OpenError> {
     match work() {
         Err(OpenError::NoRoom(..)) if delete(path) => {
             let done = work();

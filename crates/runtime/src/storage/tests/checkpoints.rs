@@ -7,7 +7,7 @@ use super::full_disk::MountedDisk;
 use super::mvcc::{entry, put};
 use crate::storage::disk::{DiskStore, peek_of};
 use crate::storage::journal::{self, SECTOR_BYTES};
-use crate::storage::lmdb::file_names::FILE as LMDB;
+use crate::storage::lmdb::file_names::FILE as LMDB_FILE;
 use crate::storage::space::reserve;
 use crate::storage::{CommitError, OpenError, Store};
 use paxos_model::machine::StateMachine;
@@ -45,7 +45,7 @@ impl CheckpointFixture {
         let mut store = DiskStore::<Mvcc>::of_machine(path, "c", 1, limit).unwrap();
         store.load().unwrap();
         store.allow_compaction(Configurations::new(Configuration::of_voters(3)));
-        store.set_tight(false);
+        store.set_low_on_space(false);
         let mut fixture = CheckpointFixture { store, path: path.into(), value: Durable::default(), sizes: Vec::new() };
         fixture.value.snapshot.machine.raise_level(2);
         fixture.vote(1);
@@ -75,7 +75,7 @@ impl CheckpointFixture {
 
     fn files(&self) -> FileCopies {
         let read = |file: &str| fs::read(self.path.join(file)).unwrap();
-        FileCopies { lmdb: read(LMDB), journal: read(journal::FILE) }
+        FileCopies { lmdb: read(LMDB_FILE), journal: read(journal::FILE) }
     }
 
     /// Checks that a store opened from `files` holds the entries of the first `votes` slots, in its
@@ -93,7 +93,7 @@ impl CheckpointFixture {
 
 fn load_from_copies(FileCopies { lmdb, journal }: &FileCopies) -> Result<Arc<Durable<Mvcc>>, OpenError> {
     let copy = tempfile::tempdir().unwrap();
-    fs::write(copy.path().join(LMDB), lmdb).unwrap();
+    fs::write(copy.path().join(LMDB_FILE), lmdb).unwrap();
     fs::write(copy.path().join(journal::FILE), journal).unwrap();
     let loaded = DiskStore::<Mvcc>::of_machine(copy.path(), "c", 1, SMALL_LIMIT)?.load()?;
     assert!(peek_of::<Mvcc>(copy.path())?.1 == loaded);
@@ -239,7 +239,7 @@ fn a_reopened_store_knows_the_format_that_its_failed_commit_wrote() {
     let mut lmdb =
         crate::storage::lmdb::LmdbStore::<Mvcc>::open(old.path(), "c", 1, SMALL_LIMIT, Default::default()).unwrap();
     drop(CheckpointFixture::new(raised.path(), SMALL_LIMIT));
-    fs::rename(raised.path().join(LMDB), old.path().join(LMDB)).unwrap();
+    fs::rename(raised.path().join(LMDB_FILE), old.path().join(LMDB_FILE)).unwrap();
     lmdb.reopen().unwrap();
     assert_eq!(lmdb.format(), 7);
 }
@@ -249,7 +249,7 @@ fn with_low_disk_space_a_grown_journal_holds_no_more_than_a_new_one() {
     let directory = tempfile::tempdir().unwrap();
     let mut fixture = CheckpointFixture::new(directory.path(), 256 << 20);
     fixture.vote(600_000);
-    fixture.store.set_tight(true);
+    fixture.store.set_low_on_space(true);
     let before = fixture.files().lmdb;
     (0..2).for_each(|_| fixture.vote(600_000));
     assert!(fixture.files().lmdb != before);

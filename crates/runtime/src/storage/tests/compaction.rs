@@ -48,8 +48,8 @@ fn run_with_compaction(steps: &[SnapshotStep], mut choices: u64) {
         replica.step(step);
         if matches!(step, SnapshotStep::Commit | SnapshotStep::Load | SnapshotStep::Reopen) {
             choices = choices.rotate_left(3);
-            store.set_tight(choices & 1 != 0);
-            store.set_gradual(choices & 2 != 0);
+            store.set_low_on_space(choices & 1 != 0);
+            store.set_writes_snapshots_in_parts(choices & 2 != 0);
             if choices & 4 != 0 {
                 store.fill_journal();
             }
@@ -93,14 +93,14 @@ fn with_low_disk_space_no_entry_before_the_snapshot_is_kept() {
     let directory = tempfile::tempdir().unwrap();
     let mut store = open_compacting(directory.path());
     let mut replica = ReplicaFixture::default();
-    replica.decide_some(90);
+    replica.decide_slots(90);
     replica.snapshot(50);
     store.commit(&Arc::new(replica.value.clone())).unwrap();
-    store.set_tight(true);
-    replica.decide_some(5);
+    store.set_low_on_space(true);
+    replica.decide_slots(5);
     store.fill_journal();
     store.commit(&Arc::new(replica.value.clone())).unwrap();
-    replica.decide_some(5);
+    replica.decide_slots(5);
     store.commit(&Arc::new(replica.value.clone())).unwrap();
     let loaded = store.load().unwrap().unwrap();
     assert_eq!((loaded.snapshot.applied, loaded.first(), loaded.decided), (95, 95, 100));
@@ -113,9 +113,9 @@ fn a_large_snapshot_is_written_in_parts() {
     const PARTS: u64 = 8;
     let directory = tempfile::tempdir().unwrap();
     let mut store = open_compacting(directory.path());
-    store.set_gradual(true);
+    store.set_writes_snapshots_in_parts(true);
     let mut replica = ReplicaFixture::default();
-    replica.decide_some(1);
+    replica.decide_slots(1);
     store.commit(&Arc::new(replica.value.clone())).unwrap();
     (1..=40).for_each(|number| replica.decide(write_one_key(number, number as usize, 5000)));
     store.commit(&Arc::new(replica.value.clone())).unwrap();

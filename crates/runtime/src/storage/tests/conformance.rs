@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// Checks what every store must do. `reopen` closes the store and opens it again.
-fn conforms<S: Store>(mut store: S, reopen: impl Fn(S) -> S) {
+fn assert_conforms<S: Store>(mut store: S, reopen: impl Fn(S) -> S) {
     assert_eq!(store.load(), Ok(None));
     let identity = store.identity();
     let mut latest: Option<Stored> = None;
@@ -32,12 +32,12 @@ fn conforms<S: Store>(mut store: S, reopen: impl Fn(S) -> S) {
 
 #[test]
 fn the_store_in_memory_conforms() {
-    conforms(MemoryStore::new("c", 1), |store| store);
+    assert_conforms(MemoryStore::new("c", 1), |store| store);
 }
 
-fn conforms_in_a_directory<S: Store>(open: fn(&Path) -> S) {
+fn assert_conforms_in_directory<S: Store>(open: fn(&Path) -> S) {
     let directory = tempfile::tempdir().unwrap();
-    conforms(open(directory.path()), |store| {
+    assert_conforms(open(directory.path()), |store| {
         drop(store);
         open(directory.path())
     });
@@ -45,6 +45,6 @@ fn conforms_in_a_directory<S: Store>(open: fn(&Path) -> S) {
 
 #[test]
 fn the_stores_on_disk_conform() {
-    conforms_in_a_directory(open_lmdb);
-    conforms_in_a_directory(open);
+    assert_conforms_in_directory(open_lmdb);
+    assert_conforms_in_directory(open);
 }

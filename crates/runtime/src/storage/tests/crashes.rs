@@ -18,7 +18,7 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::sync::Arc;
 
-pub(super) const LMDB: &str = "data.mdb";
+pub(super) const LMDB_FILE: &str = "data.mdb";
 
 /// Returns a copy of `value` with a new vote for a put of `length` bytes. Successive calls cycle
 /// through the first three undecided slots, so some votes replace earlier ones.
@@ -218,13 +218,13 @@ fn a_torn_record_is_dropped_whichever_sectors_are_left() {
 /// Returns the content of LMDB's file after a failed write of a meta page. It is a copy of `after`,
 /// the file after the commit, with two fields of the meta page taken from `before`: the transaction
 /// number and the number of the last page.
-fn unnumbered(before: &[u8], after: &[u8]) -> Vec<u8> {
-    const PAGE: usize = 4096;
+fn with_old_transaction_number(before: &[u8], after: &[u8]) -> Vec<u8> {
+    const PAGE_BYTES: usize = 4096;
     const NUMBERS: std::ops::Range<usize> = 136..152;
-    let differs = |page: &usize| before[page * PAGE + 144..][..8] != after[page * PAGE + 144..][..8];
+    let differs = |page: &usize| before[page * PAGE_BYTES + 144..][..8] != after[page * PAGE_BYTES + 144..][..8];
     let [page] = (0..2).filter(differs).collect::<Vec<_>>()[..] else { panic!("exactly one meta page must differ") };
     let mut after_failure = after.to_vec();
-    after_failure[page * PAGE..][NUMBERS].copy_from_slice(&before[page * PAGE..][NUMBERS]);
+    after_failure[page * PAGE_BYTES..][NUMBERS].copy_from_slice(&before[page * PAGE_BYTES..][NUMBERS]);
     assert!(after_failure != after);
     after_failure
 }
@@ -233,7 +233,7 @@ fn unnumbered(before: &[u8], after: &[u8]) -> Vec<u8> {
 /// commit is in the file, but the meta page still has its old transaction number. The journal holds
 /// votes saved since the previous LMDB commit. `bytes` is the size of the entry that the failed
 /// commit adds.
-fn with_an_unnumbered_commit(bytes: usize) -> FailedMetaWrite {
+fn store_with_unnumbered_commit(bytes: usize) -> FailedMetaWrite {
     let mut fixture = CrashFixture::new();
     // These commits leave free pages in the file.
     for length in [50_000, 10] {
@@ -244,7 +244,7 @@ fn with_an_unnumbered_commit(bytes: usize) -> FailedMetaWrite {
     }
     (0..2).for_each(|_| fixture.step(&CrashStep::Snapshot));
     (0..3).for_each(|_| fixture.commit(vote(&fixture.committed, 100)));
-    let before = read(fixture.path(), LMDB);
+    let before = read(fixture.path(), LMDB_FILE);
     let acknowledged = fixture.committed.clone();
     let mut value = Durable::clone(&acknowledged);
     value.snapshot.applied += 1;
@@ -252,8 +252,8 @@ fn with_an_unnumbered_commit(bytes: usize) -> FailedMetaWrite {
     value.accepted.insert(value.decided, value.promised);
     fixture.commit(value);
     fixture.store = None;
-    let after = read(fixture.path(), LMDB);
-    fs::write(fixture.path().join(LMDB), unnumbered(&before, &after)).unwrap();
+    let after = read(fixture.path(), LMDB_FILE);
+    fs::write(fixture.path().join(LMDB_FILE), with_old_transaction_number(&before, &after)).unwrap();
     FailedMetaWrite { fixture, acknowledged, before, after }
 }
 
@@ -271,9 +271,9 @@ struct FailedMetaWrite {
 fn a_commit_whose_meta_page_could_not_be_written_is_completed() {
     // The 1-byte entry fits into the file's free pages. The 100,000-byte entry makes the file grow.
     for (bytes, grows) in [(1, false), (100_000, true)] {
-        let FailedMetaWrite { mut fixture, acknowledged, before, after } = with_an_unnumbered_commit(bytes);
+        let FailedMetaWrite { mut fixture, acknowledged, before, after } = store_with_unnumbered_commit(bytes);
         assert_eq!(after.len() > before.len(), grows, "{} and {} bytes", before.len(), after.len());
-        let after_failure = read(fixture.path(), LMDB);
+        let after_failure = read(fixture.path(), LMDB_FILE);
         for _ in 0..2 {
             assert!(
                 disk::peek(fixture.path()).unwrap().1 == Some(acknowledged.clone()),
@@ -282,11 +282,11 @@ fn a_commit_whose_meta_page_could_not_be_written_is_completed() {
         }
         let foreign = DiskStore::open(fixture.path(), "c", 2, STORE_LIMIT).err();
         assert!(matches!(foreign, Some(OpenError::Foreign { .. })), "{foreign:?}");
-        assert!(read(fixture.path(), LMDB) == after_failure, "peeks and a refused open leave the file unchanged");
+        assert!(read(fixture.path(), LMDB_FILE) == after_failure, "peeks and a refused open leave the file unchanged");
         fixture.reopen();
         fixture.assert_committed();
         fixture.store = None;
-        assert!(read(fixture.path(), LMDB) == after, "as if the page had been written");
+        assert!(read(fixture.path(), LMDB_FILE) == after, "as if the page had been written");
         fixture.reopen();
         fixture.assert_committed();
         for step in
@@ -304,13 +304,13 @@ fn a_commit_whose_meta_page_could_not_be_written_is_completed() {
 /// one. So the store must refuse to open.
 #[test]
 fn a_store_whose_last_commit_was_completed_is_refused_while_another_process_reads_it() {
-    let FailedMetaWrite { mut fixture, after, .. } = with_an_unnumbered_commit(10);
+    let FailedMetaWrite { mut fixture, after, .. } = store_with_unnumbered_commit(10);
     let mut reader = OtherProcess::new("maps", fixture.path());
     assert_eq!(reader.read_report(), "here");
     for _ in 0..2 {
         let opened = DiskStore::open(fixture.path(), "c", 1, STORE_LIMIT).err();
         assert_eq!(opened, Some(OpenError::InUse(fixture.path().into())));
-        assert!(read(fixture.path(), LMDB) == after);
+        assert!(read(fixture.path(), LMDB_FILE) == after);
     }
     drop(reader);
     fixture.reopen();
@@ -345,7 +345,7 @@ fn writes_the_journal(path: &Path, work: impl FnOnce()) -> bool {
 /// Loading the store right afterwards must not write them a second time.
 #[test]
 fn opening_a_store_writes_its_journal_again_and_loading_it_does_not() {
-    let mut fixture = with_records();
+    let mut fixture = store_with_journal_records();
     let path = fixture.path().to_owned();
     assert!(writes_the_journal(&path, || fixture.reopen()));
     let opened = fixture.store.as_ref().unwrap().usage();
@@ -363,8 +363,8 @@ fn opening_a_store_writes_its_journal_again_and_loading_it_does_not() {
 /// it would after any other commit.
 #[test]
 fn a_commit_without_its_number_is_damage_if_a_page_is_missing() {
-    let FailedMetaWrite { fixture, before, after, .. } = with_an_unnumbered_commit(10);
-    let after_failure = read(fixture.path(), LMDB);
+    let FailedMetaWrite { fixture, before, after, .. } = store_with_unnumbered_commit(10);
+    let after_failure = read(fixture.path(), LMDB_FILE);
     let mut damaged_cases = 0;
     for at in (8192..after.len()).step_by(4096) {
         if before.get(at..at + 4096) == Some(&after[at..at + 4096]) {
@@ -373,10 +373,10 @@ fn a_commit_without_its_number_is_damage_if_a_page_is_missing() {
         for replacement in [&[0; 4096], &after[4096..8192]] {
             let mut bytes = after_failure.clone();
             bytes[at..at + 4096].copy_from_slice(replacement);
-            fs::write(fixture.path().join(LMDB), &bytes).unwrap();
+            fs::write(fixture.path().join(LMDB_FILE), &bytes).unwrap();
             let opened = DiskStore::open(fixture.path(), "c", 1, STORE_LIMIT).err();
             assert!(matches!(opened, Some(OpenError::Damaged(..))), "page {}: {opened:?}", at / 4096);
-            assert!(read(fixture.path(), LMDB) == bytes, "the damaged file is unchanged");
+            assert!(read(fixture.path(), LMDB_FILE) == bytes, "the damaged file is unchanged");
             damaged_cases += 1;
         }
     }
@@ -385,7 +385,7 @@ fn a_commit_without_its_number_is_damage_if_a_page_is_missing() {
 
 /// A store whose journal has several records, some longer than one sector. They were written over
 /// obsolete records from before the last LMDB commit.
-pub(super) fn with_records() -> CrashFixture {
+pub(super) fn store_with_journal_records() -> CrashFixture {
     let mut fixture = CrashFixture::new();
     (0..20).for_each(|_| fixture.commit(vote(&fixture.committed, 3000)));
     fixture.step(&CrashStep::Snapshot);

@@ -9,7 +9,7 @@ use crate::Stored;
 use crate::storage::lmdb::LmdbStore;
 use crate::storage::lmdb::codec::encode;
 use crate::storage::lmdb::peek::peek;
-use crate::storage::lmdb::schema::MARKS;
+use crate::storage::lmdb::schema::MARKS_KEY;
 use crate::storage::{OpenError, Store, directory, disk};
 use heed::{Env, RwTxn, WithoutTls};
 use paxos_model::kv::{Kv, Versioned};
@@ -22,7 +22,7 @@ use std::path::Path;
 use std::sync::Arc;
 use tempfile::TempDir;
 
-const PAGE: usize = 4096;
+const PAGE_BYTES: usize = 4096;
 
 /// The store to be damaged. It has B-trees of several levels, records that need pages of their own,
 /// and free pages. Its last commit contains a vote.
@@ -39,22 +39,22 @@ impl DamageFixture {
         store.load().unwrap();
         // Build a snapshot of a few pages, and most of a snapshot that is arriving from a peer.
         let mut replica = ReplicaFixture::default();
-        replica.decide_some(400);
+        replica.decide_slots(400);
         replica.snapshot(400);
-        replica.decide_some(1);
+        replica.decide_slots(1);
         replica.peer_snapshot(200);
         replica.receive_items(200);
         assert!(replica.value.arriving.is_some());
         let mut stored = Durable { promised: value(0, 1).promised, ..replica.value };
-        stored.log.insert(7, entry(7, 3 * PAGE));
-        stored.log.insert(9, entry(9, 9 * PAGE));
+        stored.log.insert(7, entry(7, 3 * PAGE_BYTES));
+        stored.log.insert(9, entry(9, 9 * PAGE_BYTES));
         store.commit(&Arc::new(stored.clone())).unwrap();
         for round in 2..6 {
             let slot = stored.decided + round;
             let next = value(stored.decided, round);
             stored.promised = next.promised;
             stored.log.insert(slot, entry(slot, 50));
-            stored.log.insert(9, entry(9, round as usize * PAGE));
+            stored.log.insert(9, entry(9, round as usize * PAGE_BYTES));
             stored.accepted.insert(slot, next.promised);
             store.commit(&Arc::new(stored.clone())).unwrap();
         }
@@ -109,15 +109,15 @@ impl DamageFixture {
 #[ignore = "takes long: `.ci/run slow`"]
 fn a_flipped_bit_anywhere_is_found_or_does_no_harm() {
     let fixture = DamageFixture::new();
-    let pages = fixture.bytes.len() / PAGE;
+    let pages = fixture.bytes.len() / PAGE_BYTES;
     assert!(pages > 20 && fixture.loads_committed_state("untouched"));
     let mut found = 0;
     for page in 0..pages {
         // Test every byte of the page's header, and a sample of the remaining bytes.
         let dense = if page < 2 { 168 } else { 24 };
         let step = if page < 2 { 501 } else { 131 };
-        for at in (0..dense).chain((dense..PAGE).step_by(step)) {
-            let at = page * PAGE + at;
+        for at in (0..dense).chain((dense..PAGE_BYTES).step_by(step)) {
+            let at = page * PAGE_BYTES + at;
             let flip = 1 << ((at + page) % 8);
             found += usize::from(!fixture.survives_overwrite(
                 at,
@@ -159,13 +159,13 @@ fn no_change_of_a_meta_page_brings_back_an_earlier_value() {
     let fixture = DamageFixture::new();
     for page in 0..2 {
         for (first, bytes) in [(144, 8), (136, 8), (40, 96)] {
-            for at in (0..bytes).map(|byte| page * PAGE + first + byte) {
+            for at in (0..bytes).map(|byte| page * PAGE_BYTES + first + byte) {
                 for flip in (0..8).map(|bit| 1 << bit) {
                     fixture.survives_overwrite(at, &[fixture.bytes[at] ^ flip], &format!("bit {flip:#x} at {at}"));
                 }
             }
         }
-        let at = page * PAGE + 144;
+        let at = page * PAGE_BYTES + 144;
         for transaction in 0..12u64 {
             fixture.survives_overwrite(
                 at,
@@ -173,8 +173,8 @@ fn no_change_of_a_meta_page_brings_back_an_earlier_value() {
                 &format!("transaction {transaction} in page {page}"),
             );
         }
-        let other_meta_page = &fixture.bytes[(1 - page) * PAGE + 16..][..136];
-        assert!(!fixture.survives_overwrite(page * PAGE + 16, other_meta_page, "one meta page over the other"));
+        let other_meta_page = &fixture.bytes[(1 - page) * PAGE_BYTES + 16..][..136];
+        assert!(!fixture.survives_overwrite(page * PAGE_BYTES + 16, other_meta_page, "one meta page over the other"));
     }
 }
 
@@ -182,10 +182,11 @@ fn no_change_of_a_meta_page_brings_back_an_earlier_value() {
 fn a_page_that_was_lost_is_found() {
     let fixture = DamageFixture::new();
     let mut found = 0;
-    for page in 0..fixture.bytes.len() / PAGE {
-        let another = &fixture.bytes[(page + 1) * PAGE % fixture.bytes.len()..][..PAGE];
-        for bytes in [&[0; PAGE], &[0xff; PAGE], another] {
-            found += usize::from(!fixture.survives_overwrite(page * PAGE, bytes, &format!("page {page} replaced")));
+    for page in 0..fixture.bytes.len() / PAGE_BYTES {
+        let another = &fixture.bytes[(page + 1) * PAGE_BYTES % fixture.bytes.len()..][..PAGE_BYTES];
+        for bytes in [&[0; PAGE_BYTES], &[0xff; PAGE_BYTES], another] {
+            found +=
+                usize::from(!fixture.survives_overwrite(page * PAGE_BYTES, bytes, &format!("page {page} replaced")));
         }
     }
     assert!(found > 30);
@@ -195,7 +196,7 @@ fn a_page_that_was_lost_is_found() {
 fn a_truncated_file_is_found() {
     let fixture = DamageFixture::new();
     let file_bytes = fixture.bytes.len();
-    let lengths = (0..file_bytes).step_by(PAGE).flat_map(|at| [at, at + 1, at + PAGE / 2 + 8]);
+    let lengths = (0..file_bytes).step_by(PAGE_BYTES).flat_map(|at| [at, at + 1, at + PAGE_BYTES / 2 + 8]);
     let mut lost = 0;
     for length in lengths.filter(|length| *length < file_bytes) {
         fixture.file().set_len(length as u64).unwrap();
@@ -203,7 +204,7 @@ fn a_truncated_file_is_found() {
         fs::write(fixture.path().join("data.mdb"), &fixture.bytes).unwrap();
     }
     assert!(lost > 60, "{lost}");
-    fixture.file().set_len(file_bytes as u64 + 3 * PAGE as u64 + 5).unwrap();
+    fixture.file().set_len(file_bytes as u64 + 3 * PAGE_BYTES as u64 + 5).unwrap();
     assert!(fixture.loads_committed_state("a longer file, as a crash may leave it"));
 }
 
@@ -279,7 +280,7 @@ fn a_store_with_many_commits_is_never_reported_as_damaged() {
                 directory.path(),
                 "c",
                 1,
-                STORE_LIMIT + (next(4) as usize) * PAGE * 100,
+                STORE_LIMIT + (next(4) as usize) * PAGE_BYTES * 100,
                 Default::default(),
             )
             .unwrap();
@@ -313,9 +314,9 @@ fn a_flipped_bit_in_a_record_is_found() {
 /// that is arriving from a peer.
 fn state_with_all_parts() -> ReplicaFixture {
     let mut replica = ReplicaFixture::default();
-    replica.decide_some(60);
+    replica.decide_slots(60);
     replica.snapshot(20);
-    replica.decide_some(20);
+    replica.decide_slots(20);
     replica.peer_snapshot(100);
     replica.receive_items(90);
     replica.step(&SnapshotStep::Vote);
@@ -364,7 +365,7 @@ fn orphaned_and_malformed_records_are_found() {
             table(env, txn, "items0").put(txn, &[0xff], &encode(&[0xff], &item)).unwrap();
         }),
         ("its arriving snapshot", |env, txn| table(env, txn, "items1").put(txn, b"key", b"record").unwrap()),
-        ("no marks", |env, txn| assert!(table(env, txn, "meta").delete(txn, MARKS).unwrap())),
+        ("no marks", |env, txn| assert!(table(env, txn, "meta").delete(txn, MARKS_KEY).unwrap())),
     ];
     for (expected, change) in changes {
         let directory = tempfile::tempdir().unwrap();

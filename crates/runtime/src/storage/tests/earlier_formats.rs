@@ -12,8 +12,8 @@ use crate::storage::journal;
 use crate::storage::lmdb::codec::encode;
 use crate::storage::lmdb::create::create;
 use crate::storage::lmdb::map::allocate_reader_table;
-use crate::storage::lmdb::peek::{Peeked, peek};
-use crate::storage::lmdb::schema::{IDENTITY, MARKS, MarksOfFormat1, Tables};
+use crate::storage::lmdb::peek::{PeekedStore, peek};
+use crate::storage::lmdb::schema::{Format1Metadata, IDENTITY_KEY, MARKS_KEY, Tables};
 use crate::storage::space::reserve;
 use crate::storage::{OpenError, Store, directory};
 use paxos_model::kv::{Kv, Put};
@@ -27,10 +27,11 @@ use std::sync::Arc;
 fn create_format_1(path: &Path, identity: &Identity, value: Option<&Durable<Kv>>) {
     change_tables(path, |env, txn| {
         let [log, meta, votes] = ["log", "meta", "votes"].map(|name| table(env, txn, name));
-        meta.put(txn, IDENTITY, &encode(IDENTITY, identity)).unwrap();
+        meta.put(txn, IDENTITY_KEY, &encode(IDENTITY_KEY, identity)).unwrap();
         let Some(value) = value else { return };
         let Durable { promised, promised_at, decided, incarnation, .. } = *value;
-        meta.put(txn, MARKS, &encode(MARKS, &MarksOfFormat1 { promised, promised_at, decided, incarnation })).unwrap();
+        meta.put(txn, MARKS_KEY, &encode(MARKS_KEY, &Format1Metadata { promised, promised_at, decided, incarnation }))
+            .unwrap();
         for (slot, entry) in &value.log {
             log.put(txn, &slot.to_be_bytes(), &encode(&slot.to_be_bytes(), entry)).unwrap();
         }
@@ -47,7 +48,7 @@ fn create_format_1(path: &Path, identity: &Identity, value: Option<&Durable<Kv>>
 /// vote is in the journal.
 fn create_format_2_or_3(path: &Path, identity: &Identity, value: Option<&Durable<Kv>>) {
     create(path, identity, STORE_LIMIT).unwrap();
-    let has_journal = identity.format >= journal::SINCE_FORMAT;
+    let has_journal = identity.format >= journal::FIRST_FORMAT_WITH_JOURNAL;
     if !has_journal {
         std::fs::remove_file(path.join(journal::FILE)).unwrap();
     }
@@ -116,7 +117,7 @@ fn a_store_of_an_earlier_format_can_be_read_and_is_upgraded_when_it_is_opened() 
         for slot in 0..replica.value.decided {
             apply(&mut replica.executor, &replica.value.log[&slot].clone());
         }
-        replica.decide_some(30);
+        replica.decide_slots(30);
         replica.snapshot(9);
         let committed = Arc::new(replica.value);
         store.commit(&committed).unwrap();
@@ -148,7 +149,7 @@ fn a_store_can_be_read_while_a_node_upgrades_it() {
             node = Some(node_process);
             Err(OpenError::Damaged(path.into(), "simulated: the journal changed during the read".into()))
         });
-        let Peeked { identity, stored: found, journal: format_seen_by_reader } = peeked.unwrap();
+        let PeekedStore { identity, stored: found, journal: format_seen_by_reader } = peeked.unwrap();
         assert_eq!((identity.format, format_seen_by_reader), (FORMAT_AT_LEVEL_0, FORMAT_AT_LEVEL_0));
         assert_eq!(found, Some(Arc::new(stored)));
     }
@@ -194,7 +195,7 @@ fn a_nearly_full_store_of_format_1_has_space_for_its_first_snapshot() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path();
         let mut replica = ReplicaFixture::default();
-        replica.decide_some(1);
+        replica.decide_slots(1);
         let mut bytes = 0;
         while bytes < LIMIT - (100 << 10) {
             let sequence = replica.value.decided;
@@ -224,7 +225,7 @@ fn a_damaged_store_of_an_earlier_format_is_not_changed() {
     let directory = tempfile::tempdir().unwrap();
     let old = Identity { format: 1, ..Identity::new("c", 1) };
     create_format_1(directory.path(), &old, Some(&value(4, 2)));
-    change_tables(directory.path(), |env, txn| table(env, txn, "meta").put(txn, MARKS, b"marks").unwrap());
+    change_tables(directory.path(), |env, txn| table(env, txn, "meta").put(txn, MARKS_KEY, b"marks").unwrap());
     let before = std::fs::read(directory.path().join("data.mdb")).unwrap();
     let refused = DiskStore::open(directory.path(), "c", 1, STORE_LIMIT).err();
     assert!(matches!(&refused, Some(OpenError::Damaged(_, why)) if why.contains("marks")), "{refused:?}");

@@ -1,6 +1,6 @@
 //! Tests that small commits go to the journal, and that damage to the journal is detected.
 
-use super::crashes::{CrashFixture, CrashStep, LMDB, differing_sectors, read, vote, with_records};
+use super::crashes::{CrashFixture, CrashStep, LMDB_FILE, differing_sectors, read, store_with_journal_records, vote};
 use super::{STORE_LIMIT, entry, open, open_lmdb};
 use crate::Command;
 use crate::storage::disk::{self, DiskStore};
@@ -33,7 +33,7 @@ fn assert_refused(fixture: &CrashFixture, what: &str) -> String {
 
 #[test]
 fn damage_to_the_journal_is_found() {
-    let mut fixture = with_records();
+    let mut fixture = store_with_journal_records();
     let intact = read(fixture.path(), journal::FILE);
     let base = |sector: &[u8]| sector[4..12].to_vec();
     let live = intact.chunks(SECTOR_BYTES).take_while(|sector| base(sector) == base(&intact)).count();
@@ -72,9 +72,9 @@ fn damage_to_the_journal_is_found() {
 
 #[test]
 fn a_journal_of_another_store_or_of_a_later_commit_is_found() {
-    let mut fixture = with_records();
-    let [lmdb, intact] = [LMDB, journal::FILE].map(|file| read(fixture.path(), file));
-    let other = with_records();
+    let mut fixture = store_with_journal_records();
+    let [lmdb, intact] = [LMDB_FILE, journal::FILE].map(|file| read(fixture.path(), file));
+    let other = store_with_journal_records();
     assert_refused_after_overwrite(
         &fixture,
         journal::FILE,
@@ -87,17 +87,17 @@ fn a_journal_of_another_store_or_of_a_later_commit_is_found() {
     fixture.step(&CrashStep::Snapshot);
     fixture.commit(vote(&fixture.committed, 10));
     fixture.store = None;
-    let why = assert_refused_after_overwrite(&fixture, LMDB, &lmdb, "an earlier store under a later journal");
+    let why = assert_refused_after_overwrite(&fixture, LMDB_FILE, &lmdb, "an earlier store under a later journal");
     assert!(why.contains("newer than the database"), "{why}");
 }
 
 #[test]
 fn votes_go_to_the_journal_until_it_is_full() {
     let mut fixture = CrashFixture::new();
-    let lmdb = read(fixture.path(), LMDB);
+    let lmdb = read(fixture.path(), LMDB_FILE);
     let mut journal = read(fixture.path(), journal::FILE);
     let mut commits = 0;
-    while read(fixture.path(), LMDB) == lmdb {
+    while read(fixture.path(), LMDB_FILE) == lmdb {
         fixture.commit(vote(&fixture.committed, 60_000));
         commits += 1;
         let now = read(fixture.path(), journal::FILE);
@@ -108,14 +108,14 @@ fn votes_go_to_the_journal_until_it_is_full() {
     // The journal keeps its last sectors for records without log entries, such as promises, because
     // LMDB may be too full to take them.
     let mut fixture = CrashFixture::new();
-    let lmdb = read(fixture.path(), LMDB);
+    let lmdb = read(fixture.path(), LMDB_FILE);
     (0..commits - 1).for_each(|_| fixture.commit(vote(&fixture.committed, 60_000)));
     for _ in 0..60 {
         let mut marks = Durable::clone(&fixture.committed);
         marks.promised.round += 1;
         fixture.commit(marks);
     }
-    assert!(read(fixture.path(), LMDB) == lmdb, "metadata still fits");
+    assert!(read(fixture.path(), LMDB_FILE) == lmdb, "metadata still fits");
     fixture.reopen();
     fixture.assert_committed();
 }
@@ -139,7 +139,7 @@ fn a_store_above_its_limit_accepts_metadata_and_snapshots() {
         value.accepted.insert(slot, value.promised);
         store.commit(&Arc::new(value.clone())).unwrap();
     }
-    assert!(read(fixture.path(), LMDB).len() < 400_000, "most is in the journal");
+    assert!(read(fixture.path(), LMDB_FILE).len() < 400_000, "most is in the journal");
     drop(store);
     let mut store = open(512 << 10);
     assert!(store.usage().is_nearly_full(), "{:?}", store.usage());
@@ -150,12 +150,12 @@ fn a_store_above_its_limit_accepts_metadata_and_snapshots() {
     more.log.insert(44, entry(44, 20_000));
     assert!(full(&more, &mut store), "no more values");
     assert_eq!(store.load(), Ok(Some(Arc::new(value.clone()))), "and nothing was lost");
-    let lmdb = read(fixture.path(), LMDB);
+    let lmdb = read(fixture.path(), LMDB_FILE);
     for _ in 0..3 {
         value.promised.round += 1;
         assert!(!full(&value, &mut store), "metadata still fits");
     }
-    assert!(read(fixture.path(), LMDB) != lmdb, "a nearly full store commits to LMDB, where the size is exact");
+    assert!(read(fixture.path(), LMDB_FILE) != lmdb, "a nearly full store commits to LMDB, where the size is exact");
     value.accepted = imbl::OrdMap::new();
     value.decided = 44;
     value.snapshot.applied = 44;
@@ -171,14 +171,14 @@ fn entries_without_values_go_to_the_journal_while_lmdb_is_full() {
     let mut value = Durable::clone(&fixture.committed);
     (4..64).for_each(|slot| drop(value.log.insert(slot, entry(slot, 20_000))));
     fixture.commit(value.clone());
-    assert!(read(fixture.path(), LMDB).len() > 1 << 20, "the store is larger than the journal");
+    assert!(read(fixture.path(), LMDB_FILE).len() > 1 << 20, "the store is larger than the journal");
     fixture.store = None;
     // The store holds more than the size limit given here (400 KiB), so LMDB accepts no log
     // entries. It still accepts metadata, such as a promise.
     let mut store = DiskStore::open(fixture.path(), "c", 1, 400 << 10).unwrap();
     store.enforce_limit();
     store.load().unwrap();
-    let files = || [LMDB, journal::FILE].map(|file| read(fixture.path(), file));
+    let files = || [LMDB_FILE, journal::FILE].map(|file| read(fixture.path(), file));
     let mut with_entry = |entry: Entry<Command>| {
         let before = files();
         let mut attempted = value.clone();
@@ -206,7 +206,7 @@ fn open_again(store: DiskStore, path: &Path) -> DiskStore {
 
 #[test]
 fn an_upgrade_does_not_replace_a_journal_with_records() {
-    let fixture = with_records();
+    let fixture = store_with_journal_records();
     let file = fixture.path().join(journal::FILE);
     let used = fs::read(&file).unwrap();
     let directory = tempfile::tempdir().unwrap();
@@ -225,9 +225,9 @@ fn a_store_is_created_beside_an_unused_journal_and_not_beside_a_used_one() {
     let directory = tempfile::tempdir().unwrap();
     journal::create(directory.path()).unwrap();
     drop(open(directory.path()));
-    let fixture = with_records();
+    let fixture = store_with_journal_records();
     fs::copy(fixture.path().join(journal::FILE), directory.path().join(journal::FILE)).unwrap();
-    fs::remove_file(directory.path().join(LMDB)).unwrap();
+    fs::remove_file(directory.path().join(LMDB_FILE)).unwrap();
     let refused = DiskStore::open(directory.path(), "c", 1, STORE_LIMIT).err();
     assert!(matches!(&refused, Some(OpenError::Damaged(_, why)) if why.contains("without the store")), "{refused:?}");
 }

@@ -25,7 +25,7 @@ fn raise_level_entry() -> Entry<crate::Command> {
 
 /// Commits `value`, reopens the store, and checks that it loads `value`. Returns the store's disk
 /// format.
-fn format_after(path: &Path, value: &Stored) -> u32 {
+fn format_after_commit(path: &Path, value: &Stored) -> u32 {
     let mut store = open(path);
     store.load().expect("the store is intact");
     store.commit(value).expect("the commit fits");
@@ -40,24 +40,24 @@ fn an_entry_that_raises_the_level_raises_the_format_before_it_is_stored() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path();
     let mut value = value(3, 1);
-    assert_eq!(format_after(path, &Arc::new(value.clone())), FORMAT_AT_LEVEL_0);
+    assert_eq!(format_after_commit(path, &Arc::new(value.clone())), FORMAT_AT_LEVEL_0);
     // This entry is small enough for the journal, but its commit must still record the newer disk
     // format in LMDB.
     value.log.insert(4, raise_level_entry());
     value.accepted.insert(4, value.promised);
-    assert_eq!(format_after(path, &Arc::new(value.clone())), format_at(1));
+    assert_eq!(format_after_commit(path, &Arc::new(value.clone())), format_at(1));
     // The format is never lowered.
     value.log.remove(&4);
     value.accepted.remove(&4);
-    assert_eq!(format_after(path, &Arc::new(value)), format_at(1));
+    assert_eq!(format_after_commit(path, &Arc::new(value)), format_at(1));
 }
 
 #[test]
 fn settings_are_kept_with_a_snapshot_and_with_one_that_is_arriving() {
     let mut replica = ReplicaFixture::default();
-    replica.decide_some(1);
+    replica.decide_slots(1);
     replica.decide(raise_level_entry());
-    replica.decide_some(9);
+    replica.decide_slots(9);
     assert_eq!(replica.executor.level(), 1);
     let mut arriving = replica.value.clone();
     arriving.arriving = Some(Arriving { executor: replica.executor.clone(), after: None });
@@ -66,6 +66,6 @@ fn settings_are_kept_with_a_snapshot_and_with_one_that_is_arriving() {
     replica.snapshot(0);
     for value in [arriving, replica.value] {
         let directory = tempfile::tempdir().unwrap();
-        assert_eq!(format_after(directory.path(), &Arc::new(value)), format_at(1));
+        assert_eq!(format_after_commit(directory.path(), &Arc::new(value)), format_at(1));
     }
 }

@@ -3,7 +3,7 @@
 //! `TEST_SEED` is the first seed, and `STORAGE_SEEDS` the number of seeds.
 
 use super::mvcc::entry;
-use super::record_sizes::{length, settings};
+use super::record_sizes::{random_record_length, settings};
 use crate::storage::Store;
 use crate::storage::disk::DiskStore;
 use paxos_model::machine::StateMachine;
@@ -75,26 +75,26 @@ impl StateGenerator {
         self.txn(vec![Operation::Delete(Delete { keys: KeyRange::prefix(prefix), previous })]);
     }
 
-    fn largest_request(&mut self) {
+    fn apply_largest_request(&mut self) {
         let key = vec![self.random.random(); KEY_BYTES_MAX];
         let rest = REQUEST_BYTES_MAX - Request::Txn(Txn::of(vec![put(key.clone(), 0)])).size();
         self.txn(vec![put(key, rest)]);
     }
 
-    fn largest_reply(&mut self) {
+    fn produce_largest_reply(&mut self) {
         (0..4).for_each(|number| self.txn(vec![put(vec![b'r', b'/', number], REPLY_BYTES_MAX / 4 - 256)]));
         self.delete(b"r/", true);
     }
 
     /// Grants the maximum number of leases. Each grant also records an idempotency key.
-    fn most_leases(&mut self) {
+    fn grant_max_leases(&mut self) {
         const { assert!(LEASES_MAX >= REMEMBERED_MAX) };
         (0..LEASES_MAX as i64).for_each(|number| self.call(Request::Grant { id: i64::MAX - number, ttl: TTL_MAX }));
     }
 
     /// Creates the maximum number of users. A few get the longest permissions, which use up most of
     /// the size limit for all users.
-    fn most_users(&mut self) {
+    fn create_max_users(&mut self) {
         for number in (1..USERS_MAX).rev() {
             let permissions =
                 (0..PERMISSIONS_MAX).filter(|_| number <= 27).map(|at| Permission::Write(format!("{at:0511}").into()));
@@ -110,9 +110,9 @@ impl StateGenerator {
 
     /// Sets the maximum number of members. Also adds a partly received snapshot from a peer, whose
     /// last received item is its largest one.
-    fn most_members(&mut self) {
+    fn set_max_members(&mut self) {
         let mut peer = StateGenerator::new(0);
-        peer.largest_request();
+        peer.apply_largest_request();
         let mut executor = peer.value.snapshot;
         let longest = executor.machine.items(None).max_by_key(|(place, item)| Mvcc::item_size(place, item));
         executor.applied = u64::MAX;
@@ -126,7 +126,7 @@ impl StateGenerator {
         for _ in 0..4 << shift {
             let mut random_put = |_| {
                 let key = format!("{:x}{}", self.random.random::<u64>(), "k".repeat(self.random.random_range(0..600)));
-                put(key.into_bytes(), length(&mut self.random) >> shift)
+                put(key.into_bytes(), random_record_length(&mut self.random) >> shift)
             };
             let puts = (0..OPERATIONS_MAX / 2).map(&mut random_put).collect();
             self.txn(puts);
@@ -160,14 +160,14 @@ fn every_commit_opens_again_and_passes_the_scrub() {
         let mut store = open();
         let mut steps = [StateGenerator::bulk_load, StateGenerator::bulk_delete, StateGenerator::compact].repeat(4);
         steps.extend([
-            StateGenerator::largest_request,
-            StateGenerator::largest_reply,
-            StateGenerator::most_users,
-            StateGenerator::most_members,
+            StateGenerator::apply_largest_request,
+            StateGenerator::produce_largest_reply,
+            StateGenerator::create_max_users,
+            StateGenerator::set_max_members,
         ]);
         steps.shuffle(&mut generator.random);
         // Run the step that grants leases last, because many leases make every later step slow.
-        steps.push(StateGenerator::most_leases);
+        steps.push(StateGenerator::grant_max_leases);
         for (number, step) in steps.iter().enumerate() {
             let value = &mut generator.value;
             value.decided += 1;

@@ -22,7 +22,7 @@ use super::identity::Identity;
 use super::lmdb::LmdbStore;
 use super::lmdb::codec::encode;
 use super::lmdb::map::map;
-use super::lmdb::schema::STAMP;
+use super::lmdb::schema::STAMP_KEY;
 use super::lmdb::split_table::Table;
 use super::{CommitError, OpenError, SpaceClass, Store, Usage};
 use crate::{Command, Stored};
@@ -76,8 +76,8 @@ impl Store for LmdbStore {
     }
 
     fn commit(&mut self, value: &Stored) -> Result<(), CommitError> {
-        self.commit_of_class(SpaceClass::Values, value, super::journal::SECTORS)
-            .map_err(|fault| super::SaveError::of_fault(Path::new("store"), fault).into())
+        self.commit_with_class(SpaceClass::Values, value, super::journal::SECTORS)
+            .map_err(|fault| super::SaveError::from_fault(Path::new("store"), fault).into())
     }
 
     fn usage(&self) -> Usage {
@@ -95,7 +95,7 @@ fn change_tables(path: &Path, work: impl FnOnce(&Env<WithoutTls>, &mut RwTxn<'_>
     let mut txn = env.write_txn().unwrap();
     work(&env, &mut txn);
     let stamp = txn.id() as u64;
-    table(&env, &mut txn, "meta").put(&mut txn, STAMP, &encode(STAMP, &stamp)).unwrap();
+    table(&env, &mut txn, "meta").put(&mut txn, STAMP_KEY, &encode(STAMP_KEY, &stamp)).unwrap();
     txn.commit().unwrap();
     env.prepare_for_closing().wait();
 }

@@ -42,7 +42,7 @@ pub(super) fn put(key: &[u8], value: &[u8]) -> Command {
 
 /// Commits `value`, reopens the store, and checks that it loads `value`. Returns the store's disk
 /// format.
-fn format_after(path: &Path, value: &Durable<Mvcc>) -> u32 {
+fn format_after_commit(path: &Path, value: &Durable<Mvcc>) -> u32 {
     let open = || DiskStore::<Mvcc>::of_machine(path, "c", 1, 1 << 30).unwrap();
     let value = Arc::new(value.clone());
     let mut store = open();
@@ -65,7 +65,7 @@ fn the_format_is_that_of_the_last_release_until_an_entry_of_level_2_is_stored() 
             let slot = value.log.len() as u64;
             value.log.insert(slot, entry);
             value.accepted.insert(slot, value.promised);
-            format_after(path, &value)
+            format_after_commit(path, &value)
         };
         assert_eq!(vote(entry(Act::Apply(legacy_put("k", "v").into()))), 4);
         assert_eq!(vote(raise_level_entry(1)), 6);
@@ -98,7 +98,7 @@ fn items_of_level_2_raise_the_format_and_are_read_as_they_were_written() {
     for value in
         [Durable { arriving, ..Durable::default() }, Durable { snapshot: executor, decided: 9, ..Durable::default() }]
     {
-        assert_eq!(format_after(tempfile::tempdir().unwrap().path(), &value), 7);
+        assert_eq!(format_after_commit(tempfile::tempdir().unwrap().path(), &value), 7);
     }
 }
 
@@ -124,7 +124,7 @@ fn the_votes_of_the_largest_promise_fit_a_store() {
     let largest = entry(Act::Apply(put(b"k", &vec![0xff; paxos_model::mvcc::limits::REQUEST_BYTES_MAX])));
     value.log.extend((0..64u64).map(|slot| (slot, largest.clone())));
     value.accepted.extend((0..64u64).map(|slot| (slot, paxos_model::replica::ballot::Ballot::default())));
-    assert_eq!(format_after(tempfile::tempdir().unwrap().path(), &value), 7);
+    assert_eq!(format_after_commit(tempfile::tempdir().unwrap().path(), &value), 7);
 }
 
 /// Old revisions (the history) are freed only by a later log entry. So the space that they take

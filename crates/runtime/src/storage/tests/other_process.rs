@@ -5,7 +5,7 @@
 
 use super::{STORE_LIMIT, entry, open, value};
 use crate::storage::disk::{self, DiskStore};
-use crate::storage::lmdb::file_names::READERS;
+use crate::storage::lmdb::file_names::READER_TABLE_FILE;
 use crate::storage::lmdb::map::map;
 use crate::storage::{OpenError, Store};
 use paxos_model::kv::Kv;
@@ -238,7 +238,7 @@ fn a_store_is_in_use_and_not_damaged_if_another_reader_has_the_same_pid() {
     let path = directory.path();
     drop(open(path));
     let mut command = Command::new("python3");
-    command.args(["-c", HOLD_LOCK_SCRIPT]).arg(path.join(READERS)).arg(std::process::id().to_string());
+    command.args(["-c", HOLD_LOCK_SCRIPT]).arg(path.join(READER_TABLE_FILE)).arg(std::process::id().to_string());
     let mut lock_holder = OtherProcess::run(command);
     assert_eq!(lock_holder.read_report(), "here");
     let in_use = Some(OpenError::InUse(path.into()));

@@ -5,7 +5,7 @@
 use super::{STORE_LIMIT, change_tables, entry, open, open_lmdb, table, value};
 use crate::storage::lmdb::file_names::FILE;
 use crate::storage::lmdb::map::map;
-use crate::storage::lmdb::schema::META;
+use crate::storage::lmdb::schema::META_TABLE;
 use crate::storage::lmdb::verify;
 use crate::storage::{Store, disk};
 use paxos_model::replica::Options;
@@ -22,15 +22,15 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
-const PAGE: usize = 4096;
+const PAGE_BYTES: usize = 4096;
 
 fn verify(path: &Path) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, String> {
     verify::verify(&fs::File::open(path.join(FILE)).unwrap()).map(|commits| commits.newest.meta)
 }
 
 /// A random length near a multiple of half a page, where LMDB changes how it stores a record.
-pub(super) fn length(random: &mut StdRng) -> usize {
-    (random.random_range(0..12) * PAGE / 2 + random.random_range(0..100)).saturating_sub(80)
+pub(super) fn random_record_length(random: &mut StdRng) -> usize {
+    (random.random_range(0..12) * PAGE_BYTES / 2 + random.random_range(0..100)).saturating_sub(80)
 }
 
 pub(super) fn settings(members: usize, host_bytes: usize) -> Option<Arc<Settings>> {
@@ -57,7 +57,7 @@ fn a_store_opens_again_while_its_members_and_entries_grow_and_shrink() {
         stored.snapshot.settings = members();
         let executor = Executor { applied: 100, settings: members(), ..Executor::default() };
         stored.arriving = (round % 2 == 0).then_some(Arriving { executor, after: None });
-        stored.log.insert(8, entry(8, length(&mut random)));
+        stored.log.insert(8, entry(8, random_record_length(&mut random)));
         let stored = Arc::new(stored.clone());
         let mut store = open(path);
         store.load().expect("the store is intact");
@@ -81,11 +81,11 @@ fn the_verifier_accepts_every_commit_of_random_puts_and_deletes() {
         let mut meta = verify(path).unwrap();
         for round in 0..60 {
             let mut txn = env.write_txn().unwrap();
-            let small = table(&env, &mut txn, META);
+            let small = table(&env, &mut txn, META_TABLE);
             let large = table(&env, &mut txn, "log");
             for _ in 0..random.random_range(1..8) {
                 let key = vec![random.random_range(0..3)];
-                let record = vec![round; length(&mut random)];
+                let record = vec![round; random_record_length(&mut random)];
                 small.put(&mut txn, &key, &record).unwrap();
                 meta.insert(key, record);
             }
@@ -95,7 +95,7 @@ fn the_verifier_accepts_every_commit_of_random_puts_and_deletes() {
                 match random.random_range(0..1000) {
                     0 => large.clear(&mut txn).unwrap(),
                     1..400 => drop(large.delete(&mut txn, &key).unwrap()),
-                    _ => large.put(&mut txn, &key, &vec![round; length(&mut random)]).unwrap(),
+                    _ => large.put(&mut txn, &key, &vec![round; random_record_length(&mut random)]).unwrap(),
                 }
             }
             txn.commit().unwrap();
@@ -113,7 +113,7 @@ fn a_wrong_number_of_overflow_pages_is_found_where_a_record_has_spare_ones() {
     drop(open_lmdb(path));
     change_tables(path, |env, txn| {
         let log = table(env, txn, "log");
-        log.put(txn, b"key", &[0; 4 * PAGE]).unwrap();
+        log.put(txn, b"key", &[0; 4 * PAGE_BYTES]).unwrap();
         log.put(txn, b"key", record).unwrap();
     });
     verify(path).expect("the store is intact");

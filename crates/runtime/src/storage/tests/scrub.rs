@@ -5,7 +5,7 @@
 
 use super::mvcc::{entry, put};
 use crate::storage::disk::DiskStore;
-use crate::storage::lmdb::file_names::FILE as LMDB;
+use crate::storage::lmdb::file_names::FILE as LMDB_FILE;
 use crate::storage::lmdb::layout::meta_pages;
 use crate::storage::scrub::ScrubError;
 use crate::storage::{CommitError, OpenError, Store, journal};
@@ -21,7 +21,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-const PAGE: usize = 4096;
+const PAGE_BYTES: usize = 4096;
 
 fn open(path: &Path) -> Result<DiskStore<Mvcc>, OpenError> {
     let mut store = DiskStore::with_limits(path, "c", 1, 1 << 30, Limits::SMALL)?;
@@ -62,13 +62,13 @@ fn a_running_store_finds_exactly_the_damage_that_a_restart_would() {
     let copy = tempfile::tempdir().unwrap();
     let (store, _) = filled_store(directory.path());
     let scrub = store.scrub().unwrap();
-    let file = directory.path().join(LMDB);
+    let file = directory.path().join(LMDB_FILE);
     let intact = fs::read(&file).unwrap();
     let mut found = 0;
     fs::copy(directory.path().join(journal::FILE), copy.path().join(journal::FILE)).unwrap();
-    for at in (0..intact.len()).step_by(PAGE).flat_map(|page| [page + 10, page + 72, page + PAGE - 20]) {
+    for at in (0..intact.len()).step_by(PAGE_BYTES).flat_map(|page| [page + 10, page + 72, page + PAGE_BYTES - 20]) {
         overwrite(&file, at, &[intact[at] ^ 4]);
-        fs::copy(&file, copy.path().join(LMDB)).unwrap();
+        fs::copy(&file, copy.path().join(LMDB_FILE)).unwrap();
         let scrubbed = scrub.pass(&|_| true);
         let restarted = open(copy.path()).err();
         assert_eq!(
@@ -115,7 +115,7 @@ fn concurrent_commits_cause_no_false_alarm_and_hide_no_damage() {
     let (mut store, mut value) = filled_store(directory.path());
     value.snapshot.machine.apply(&put(b"cold", &[0xab; 9000]));
     let scrub = store.scrub().unwrap();
-    let file = directory.path().join(LMDB);
+    let file = directory.path().join(LMDB_FILE);
     for is_damaged in [false, true] {
         std::thread::scope(|scope| {
             let writer = scope.spawn(|| (0..150).for_each(|_| write_keys_and_vote(&mut store, &mut value, 4).unwrap()));
@@ -134,9 +134,9 @@ fn damaged_free_lists_are_found_despite_constant_commits() {
     let directory = tempfile::tempdir().unwrap();
     let (store, _) = filled_store(directory.path());
     let scrub = store.scrub().unwrap();
-    let file = directory.path().join(LMDB);
+    let file = directory.path().join(LMDB_FILE);
     let newest = meta_pages(&fs::File::open(&file).unwrap()).unwrap().newest;
-    overwrite(&file, (newest.free.root as usize + 1) * PAGE - 1800, &[0; 1800]);
+    overwrite(&file, (newest.free.root as usize + 1) * PAGE_BYTES - 1800, &[0; 1800]);
     let scrubbed = scrub.pass(&|_| scrub.writer.lock().as_mut().map(|commit| *commit += 1).is_some());
     assert!(matches!(&scrubbed, Err(ScrubError::Damaged(why)) if why.contains("tree free")), "{scrubbed:?}");
 }
@@ -150,7 +150,7 @@ fn a_scrub_limits_its_read_rate() {
     let scrub = store.scrub().unwrap();
     assert_eq!(scrub.pass(&pause), Ok(()));
     let idle = paused.take();
-    assert!(idle.as_secs_f64() >= (store.usage().used as usize / PAGE) as f64 / 512.0, "{idle:?}");
+    assert!(idle.as_secs_f64() >= (store.usage().used as usize / PAGE_BYTES) as f64 / 512.0, "{idle:?}");
     let commits = || scrub.writer.lock().as_mut().map(|commit| *commit += 1).is_some();
     assert_eq!(scrub.pass(&|time| pause(time) && commits()), Ok(()));
     assert!(paused.get() > 2 * idle, "{paused:?} with checkpoints, {idle:?} without");
@@ -164,11 +164,11 @@ fn corrupt_page_numbers_are_not_mistaken_for_a_full_disk() {
         (0..bytes.len() - 40).filter(|at| bytes[*at..].starts_with(b"votes")).map(|at| at + 24).collect()
     };
     type FindOffsets = fn(&[u8]) -> Vec<usize>;
-    let find_offsets: [FindOffsets; 2] = [|_| vec![139, PAGE + 139], leaf_count_offsets];
+    let find_offsets: [FindOffsets; 2] = [|_| vec![139, PAGE_BYTES + 139], leaf_count_offsets];
     for find_offsets in find_offsets {
         let directory = tempfile::tempdir().unwrap();
         let (mut store, mut value) = filled_store(directory.path());
-        let file = directory.path().join(LMDB);
+        let file = directory.path().join(LMDB_FILE);
         find_offsets(&fs::read(&file).unwrap()).into_iter().for_each(|at| overwrite(&file, at, &[0x40]));
         let written = write_keys_and_vote(&mut store, &mut value, 200);
         assert!(matches!(&written, Err(CommitError::Failed(why)) if why.contains("is damaged")), "{written:?}");

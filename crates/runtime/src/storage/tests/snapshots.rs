@@ -91,7 +91,7 @@ impl ReplicaFixture {
         self.value.arriving.take_if(|arriving| arriving.executor.applied <= slot + 1);
     }
 
-    pub(super) fn decide_some(&mut self, count: u64) {
+    pub(super) fn decide_slots(&mut self, count: u64) {
         (0..count).for_each(|_| self.decide(entry_for_slot(self.value.decided)));
     }
 
@@ -136,7 +136,7 @@ impl ReplicaFixture {
 
     pub(super) fn step(&mut self, step: &SnapshotStep) {
         match step {
-            SnapshotStep::Decide(count) => self.decide_some(*count),
+            SnapshotStep::Decide(count) => self.decide_slots(*count),
             SnapshotStep::Collect => {
                 let act = Act::Apply(Command::Collect { keep: 2 });
                 let session = SessionId { slot: self.value.decided / 20 * 20, position: 0 };
@@ -160,7 +160,7 @@ impl ReplicaFixture {
 
 /// Checks that the store always loads the value that was committed last. `reopen` closes the store
 /// and opens it again.
-fn conforms<S: Store>(mut store: S, reopen: impl Fn(S) -> S, steps: &[SnapshotStep]) {
+fn assert_conforms<S: Store>(mut store: S, reopen: impl Fn(S) -> S, steps: &[SnapshotStep]) {
     assert_eq!(store.load(), Ok(None));
     let mut replica = ReplicaFixture::default();
     for (index, step) in steps.iter().chain([&SnapshotStep::Reopen]).enumerate() {
@@ -178,13 +178,13 @@ fn conforms<S: Store>(mut store: S, reopen: impl Fn(S) -> S, steps: &[SnapshotSt
     }
 }
 
-fn conforms_on_disk<S: Store>(open: fn(&Path) -> S, steps: &[SnapshotStep]) {
+fn assert_conforms_on_disk<S: Store>(open: fn(&Path) -> S, steps: &[SnapshotStep]) {
     let directory = tempfile::tempdir().unwrap();
     let reopen = |store| {
         drop(store);
         open(directory.path())
     };
-    conforms(open(directory.path()), reopen, steps);
+    assert_conforms(open(directory.path()), reopen, steps);
 }
 
 /// Returns scenarios that together take, receive, install and discard snapshots. The step `end` is
@@ -249,9 +249,9 @@ pub(super) fn scenarios(end: &SnapshotStep) -> Vec<Vec<SnapshotStep>> {
 fn every_store_saves_replaces_and_discards_snapshots() {
     for end in [SnapshotStep::Commit, SnapshotStep::Load, SnapshotStep::Reopen] {
         for steps in scenarios(&end) {
-            conforms(MemoryStore::new("c", 1), |store| store, &steps);
-            conforms_on_disk(open_lmdb, &steps);
-            conforms_on_disk(open, &steps);
+            assert_conforms(MemoryStore::new("c", 1), |store| store, &steps);
+            assert_conforms_on_disk(open_lmdb, &steps);
+            assert_conforms_on_disk(open, &steps);
         }
     }
 }
@@ -276,8 +276,8 @@ proptest! {
 
     #[test]
     fn a_store_loads_the_committed_value_after_any_steps(steps in proptest::collection::vec(step(), 1..60)) {
-        conforms_on_disk(open_lmdb, &steps);
-        conforms_on_disk(open, &steps);
+        assert_conforms_on_disk(open_lmdb, &steps);
+        assert_conforms_on_disk(open, &steps);
     }
 }
 
@@ -303,7 +303,7 @@ fn only_the_changes_of_a_snapshot_are_written() {
         after.len() / 4096 - same
     };
     let mut replica = ReplicaFixture::default();
-    replica.decide_some(1);
+    replica.decide_slots(1);
     replica.peer_snapshot = replica.executor.clone();
     // The first command has a large result, which the session caches. The second command
     // acknowledges that result, so that the snapshot does not contain it.
@@ -338,7 +338,7 @@ fn a_value_of_a_page_takes_little_more_than_a_page() {
         let directory = tempfile::tempdir().unwrap();
         let mut store = open_lmdb(directory.path());
         let mut replica = ReplicaFixture::default();
-        replica.decide_some(1);
+        replica.decide_slots(1);
         (1..=VALUES).for_each(|sequence| replica.decide(write_one_key(sequence, sequence as usize, pages * 4096)));
         store.commit(&Arc::new(replica.value.clone())).unwrap();
         let values = VALUES * pages as u64 * 4096;
@@ -358,7 +358,7 @@ fn values_of_any_length_replace_each_other() {
     let directory = tempfile::tempdir().unwrap();
     let mut store = open_lmdb(directory.path());
     let mut replica = ReplicaFixture::default();
-    replica.decide_some(1);
+    replica.decide_slots(1);
     let around =
         |pages: usize| (pages * 4096 - 70..pages * 4096 + 10).chain([pages * 4096 + 1000, pages * 4096 + 1100]);
     let lengths: Vec<_> = [1, 1000].into_iter().chain(around(1)).chain(around(2)).collect();
