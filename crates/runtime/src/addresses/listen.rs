@@ -16,9 +16,9 @@ use std::time::Duration;
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::time::{Instant, sleep};
 
-/// The first pause between two attempts to listen. It doubles up to [`PAUSE_MAX`].
-const PAUSE_MIN: Duration = Duration::from_millis(100);
-const PAUSE_MAX: Duration = Duration::from_secs(2);
+/// The first pause between two attempts to listen. It doubles up to [`BACKOFF_MAX`].
+const BACKOFF_MIN: Duration = Duration::from_millis(100);
+const BACKOFF_MAX: Duration = Duration::from_secs(2);
 /// How long the node waits for its configured address to appear on this host while the network
 /// starts. The wait is bounded so that a wrong address is reported.
 const MISSING_ADDRESS_TIMEOUT: Duration = Duration::from_secs(30);
@@ -28,7 +28,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(30);
 const BACKLOG: i32 = 1024;
 /// If the configured port is 0, how many times the node asks the system for a port until it gets
 /// one that is free at all of its addresses.
-const PORT_TRIES: usize = 16;
+const FREE_PORT_ATTEMPTS_MAX: usize = 16;
 
 /// The sockets at which a node listens: one for each address of its names.
 #[derive(Debug)]
@@ -84,7 +84,7 @@ impl NodeSockets {
     pub fn bind_without_warning(config: &Options, index: usize) -> BoxFuture<'_, Result<NodeSockets, String>> {
         Box::pin(async move {
             let begun = Instant::now();
-            let mut pause = PAUSE_MIN;
+            let mut pause = BACKOFF_MIN;
             let mut logged: Option<(String, Instant)> = None;
             loop {
                 let why = match try_bind(config, index).await {
@@ -100,7 +100,7 @@ impl NodeSockets {
                     logged = Some((why, Instant::now()));
                 }
                 sleep(pause).await;
-                pause = (pause * 2).min(PAUSE_MAX);
+                pause = (pause * 2).min(BACKOFF_MAX);
             }
         })
     }
@@ -237,7 +237,7 @@ fn listen_on(listen: &ListenAddress, whom: &str, datagrams: bool) -> Result<Boun
     if listen.addresses.iter().all(|address| address.port() == 0) {
         // The system picks a port that is free at the first address. It may be in use at the
         // others.
-        for _ in 1..PORT_TRIES {
+        for _ in 1..FREE_PORT_ATTEMPTS_MAX {
             if listening.is_ok() {
                 break;
             }

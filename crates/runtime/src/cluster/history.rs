@@ -26,20 +26,20 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 /// The interval at which the rules are evaluated.
-const PAUSE: Duration = Duration::from_millis(100);
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The minimum time between two [`Maintenance::Sweep`] commands of a node that is out of memory and
 /// has nothing to compact.
-const STUCK_PAUSE: Duration = Duration::from_secs(1);
+const OUT_OF_MEMORY_SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// The time between two compactions while writes wait for the space that the history occupies.
-const SHORT_PAUSE: Duration = Duration::from_millis(200);
+const LOW_SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a follower with a full disk keeps proposing compactions before it pauses.
-const ATTEMPT_DURATION: Duration = Duration::from_secs(5);
+const COMPACTION_ATTEMPT_DURATION: Duration = Duration::from_secs(5);
 /// The time after which a follower with a full disk may propose compactions again. It may do so
 /// earlier if keys were deleted.
-const RETRY_PAUSE: Duration = Duration::from_secs(300);
+const COMPACTION_RETRY_INTERVAL: Duration = Duration::from_secs(300);
 /// How long the policy waits before it compacts a nearly full store. In this time the store may
 /// free enough space by truncating its log or by finishing the last compaction.
-const FREEING_TIME: Duration = Duration::from_secs(1);
+const NEARLY_FULL_GRACE_PERIOD: Duration = Duration::from_secs(1);
 /// The minimum time for which the revision that a client compacted to stays readable.
 const DELETED_VALUES_DELAY: Duration = Duration::from_secs(5);
 /// After [`DELETED_VALUES_DELAY`], the revision that a client compacted to is itself compacted, if
@@ -64,13 +64,13 @@ impl CompactionThrottle {
     /// `present_bytes` is the size of the current keys.
     fn allow(&mut self, is_full_follower: bool, present_bytes: u64, now: Instant) -> bool {
         self.0.take_if(|last| {
-            !is_full_follower || present_bytes < last.present_bytes || now >= last.began_at + RETRY_PAUSE
+            !is_full_follower || present_bytes < last.present_bytes || now >= last.began_at + COMPACTION_RETRY_INTERVAL
         });
         if !is_full_follower {
             return true;
         }
         let attempt = self.0.get_or_insert(CompactionAttempt { present_bytes, began_at: now });
-        now < attempt.began_at + ATTEMPT_DURATION
+        now < attempt.began_at + COMPACTION_ATTEMPT_DURATION
     }
 }
 
@@ -156,7 +156,7 @@ impl Policy {
         let shortage = (is_short || state.machine.history_bytes_max() == RETAIN_BY_AGE).then_some(Shortage::Memory);
         // Log entries that were kept for an unreachable member are freed only by a snapshot of a
         // later slot. So the node proposes `Sweep` commands, which move the log towards that slot.
-        let has_paused = self.freed_memory_at.is_none_or(|at| at.elapsed() >= STUCK_PAUSE);
+        let has_paused = self.freed_memory_at.is_none_or(|at| at.elapsed() >= OUT_OF_MEMORY_SWEEP_INTERVAL);
         let mut due = (is_short && pressure == Pressure::Exhausted && has_paused).then_some(Maintenance::Sweep);
         if (self.is_leader || is_short) && state.machine.history_bytes() > 0 {
             let ages = self.ages.clone();
@@ -181,7 +181,8 @@ impl Policy {
             // Unless the store is already over its size limit, first give it time to truncate its
             // log. Then compact enough history to leave a fifth of the limit free.
             self.nearly_full_since = usage.is_nearly_full().then(|| self.nearly_full_since.unwrap_or(now));
-            self.nearly_full_since.take_if(|since| now >= *since + FREEING_TIME || usage.used > usage.limit)?;
+            self.nearly_full_since
+                .take_if(|since| now >= *since + NEARLY_FULL_GRACE_PERIOD || usage.used > usage.limit)?;
             (!store.needs_sweep()).then(|| store.revision_that_frees(usage.used - usage.limit / 5 * 4, last))?
         } else {
             (is_tight || store.history_bytes() > self.store_bytes_max.min(usage.limit) / 3).then_some(last)?
@@ -217,7 +218,7 @@ pub async fn run(node: &NodeHandle<Mvcc>, mut policy: Policy, limits: Limits) ->
     let mut has_swept = false;
     loop {
         if !has_swept {
-            sleep(PAUSE.min(Samples::check_interval(&limits))).await;
+            sleep(CHECK_INTERVAL.min(Samples::check_interval(&limits))).await;
         }
         let state = node.applied_states().next().await.ok()?;
         let now = Instant::now();
@@ -225,12 +226,14 @@ pub async fn run(node: &NodeHandle<Mvcc>, mut policy: Policy, limits: Limits) ->
         let now_ms = (now - begun).as_millis() as u64;
         policy.is_leader = node.status().borrow().role == "leader";
         let mut due = Vec::from_iter(policy.due_for_retention(node, store, now_ms));
-        if due.is_empty() && now >= memory_checked_at + PAUSE {
+        if due.is_empty() && now >= memory_checked_at + CHECK_INTERVAL {
             memory_checked_at = now;
             due.extend(policy.due_for_memory(node, state.clone(), now_ms).await);
         }
         let writes_wait_for_space = node.vitals().space().1.is_some_and(|reserve| reserve.is_tight && reserve.free > 0);
-        if now >= space_checked_at + if writes_wait_for_space { SHORT_PAUSE } else { Samples::check_interval(&limits) }
+        if now
+            >= space_checked_at
+                + if writes_wait_for_space { LOW_SPACE_CHECK_INTERVAL } else { Samples::check_interval(&limits) }
         {
             space_checked_at = now;
             let is_remembered =

@@ -10,9 +10,9 @@ use tokio::time::sleep;
 
 /// The interval between checks while no label is missing. The checks go on because the store may
 /// drop old labels.
-const PAUSE: Duration = Duration::from_secs(10);
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The interval between checks while some labels are missing.
-const SHORT_PAUSE: Duration = Duration::from_millis(20);
+const MISSING_LABELS_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Proposes the missing `labels` on behalf of node `number`. Runs until the task is aborted.
 pub async fn run(node: NodeHandle<Mvcc>, number: u64, labels: Vec<Label>) {
@@ -36,6 +36,6 @@ pub async fn run(node: NodeHandle<Mvcc>, number: u64, labels: Vec<Label>) {
         if supports_labels && !missing.is_empty() {
             submit(&node, Act::Apply(Maintenance::Label(missing).into())).await;
         }
-        sleep(if is_done { PAUSE } else { SHORT_PAUSE }).await;
+        sleep(if is_done { CHECK_INTERVAL } else { MISSING_LABELS_RETRY_INTERVAL }).await;
     }
 }

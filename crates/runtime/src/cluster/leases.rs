@@ -29,7 +29,7 @@ pub const ROUNDING: Duration = Duration::from_millis(1);
 pub const BARRIER_TIMEOUT_MS: u32 = 2000;
 /// The pause before a failed read barrier is retried. It is short, because on a busy node the
 /// barrier competes with client requests for admission.
-const BARRIER_PAUSE: Duration = Duration::from_millis(10);
+const BARRIER_RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// The TTL of a lease, and how much of it is left.
 #[doc(hidden)]
@@ -210,7 +210,7 @@ async fn barrier_passes(node: &NodeHandle<Mvcc>) -> bool {
     {
         return true;
     }
-    sleep(BARRIER_PAUSE).await;
+    sleep(BARRIER_RETRY_DELAY).await;
     false
 }
 

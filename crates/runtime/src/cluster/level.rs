@@ -25,7 +25,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// The interval at which the leader checks which level its peers support.
-const INTERVAL: Duration = Duration::from_secs(1);
+const LEVEL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns whether the node with the directory `data` starts for the first time. If so, and if
 /// `level`, the feature level for new clusters, is above 0, marks `store` as the store of an
@@ -126,7 +126,7 @@ pub(crate) async fn run<M: Hosted>(
     // The next level, and the time since which all members have supported it.
     let mut supported: Option<(u32, Instant)> = None;
     loop {
-        sleep(time.min(INTERVAL)).await;
+        sleep(time.min(LEVEL_CHECK_INTERVAL)).await;
         let leads = node.status().borrow().role == "leader";
         let log = node.common().borrow().clone();
         match next(&log, &versions, &file, this_node) {

@@ -22,7 +22,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// How often the node looks for work. It looks more often if [`Limits::session_timeout`] is short.
-const INTERVAL: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Sets how precisely unused sessions expire: a higher number ends them closer to their timeout.
 ///
 /// A session records the slot of its last use, not the time. To relate slots to time, the node
@@ -30,23 +30,23 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// sample that is at least one session timeout old.
 ///
 /// The minimum time between two samples is the session timeout divided by this number. A session
-/// can outlive its timeout by about that time, plus up to [`INTERVAL`] until the next check.
-const STEPS: u32 = 16;
+/// can outlive its timeout by about that time, plus up to [`CHECK_INTERVAL`] until the next check.
+const SAMPLES_PER_TIMEOUT: u32 = 16;
 /// The lower bound on the time between two samples of the applied slot.
-const STEP_MIN: Duration = Duration::from_millis(50);
+const SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(50);
 /// The maximum number of tombstones (deleted keys) that one command removes. A larger command would
 /// delay the heartbeats of the node that applies it.
-const COLLECT_MAX: usize = 4096;
+const TOMBSTONES_PER_COMMAND_MAX: usize = 4096;
 /// How many slots must be decided after a snapshot's slot before every node has saved that
 /// snapshot. A node does not save a new snapshot at once, but together with its next votes.
-const SAVED_AFTER: Slot = 2;
+const SLOTS_UNTIL_SNAPSHOT_SAVED: Slot = 2;
 /// How long the leader of an idle cluster waits before it again forces a snapshot with
 /// [`fill_until_snapshot`] to free space. A node keeps its log while a peer is receiving a snapshot
 /// from it, so an earlier retry might free nothing. The node releases that log once the transfer
 /// has stalled for this long.
-const FILL_RETRY_INTERVAL: Duration = Duration::from_secs(20);
+const FORCED_SNAPSHOT_INTERVAL: Duration = Duration::from_secs(20);
 /// The minimum timeout of one command, in milliseconds.
-const TIMEOUT_MS: u32 = 5000;
+const COMMAND_TIMEOUT_MS: u32 = 5000;
 
 /// Timestamped samples of a number that grows as this node applies the log, such as a slot.
 #[derive(Debug, Default)]
@@ -54,12 +54,12 @@ pub(super) struct Samples(VecDeque<(Instant, Slot)>);
 
 impl Samples {
     fn sample_interval(timeout: Duration) -> Duration {
-        (timeout / STEPS).max(STEP_MIN)
+        (timeout / SAMPLES_PER_TIMEOUT).max(SAMPLE_INTERVAL_MIN)
     }
 
     /// Returns the interval between two rounds of maintenance.
     pub(super) fn check_interval(limits: &Limits) -> Duration {
-        limits.session_timeout.map_or(INTERVAL, |time| Samples::sample_interval(time).min(INTERVAL))
+        limits.session_timeout.map_or(CHECK_INTERVAL, |time| Samples::sample_interval(time).min(CHECK_INTERVAL))
     }
 
     /// Records `present`, the current value of the sampled number, and returns the value that the
@@ -112,12 +112,12 @@ pub async fn run<M: Hosted>(node: NodeHandle<M>, limits: Limits) {
             collect_tombstones(&node, limits.tombstones_max).await;
         }
         // If the store is nearly full, force a snapshot to free log space. If nothing was applied
-        // since the last forced snapshot, wait `FILL_RETRY_INTERVAL` before repeating it. Until then
+        // since the last forced snapshot, wait `FORCED_SNAPSHOT_INTERVAL` before repeating it. Until then
         // the node may be keeping its log for a peer, so another snapshot might free nothing.
         let can_compact_log = node.vitals().space().1.is_some();
         if full
             && !can_compact_log
-            && last_fill.is_none_or(|(at, slot)| slot != applied || now.duration_since(at) >= FILL_RETRY_INTERVAL)
+            && last_fill.is_none_or(|(at, slot)| slot != applied || now.duration_since(at) >= FORCED_SNAPSHOT_INTERVAL)
         {
             last_fill = fill_until_snapshot(&node, limits.snapshot_every).await.map(|slot| (now, slot));
         }
@@ -148,7 +148,10 @@ async fn collect_tombstones<M: Hosted>(node: &NodeHandle<M>, tombstones_max: usi
     while let Ok(executor) = node.applied().await {
         let mut machine = executor.machine;
         let there = machine.tombstones();
-        let Some(command) = M::collect(there.saturating_sub(COLLECT_MAX).max(tombstones_max) as u64) else { return };
+        let Some(command) = M::collect(there.saturating_sub(TOMBSTONES_PER_COMMAND_MAX).max(tombstones_max) as u64)
+        else {
+            return;
+        };
         // Try the command on a copy of the state machine first, and do not propose it if it changes
         // nothing. That can happen because deleted keys with very high versions cannot be
         // forgotten.
@@ -173,7 +176,7 @@ async fn fill_until_snapshot<M: Hosted>(node: &NodeHandle<M>, every: Slot) -> Op
     let every = settings.map_or(every, |settings| settings.snapshot_every).max(1);
     let applied = || node.status().borrow().applied;
     let begin = applied();
-    let end = begin.next_multiple_of(every) + SAVED_AFTER;
+    let end = begin.next_multiple_of(every) + SLOTS_UNTIL_SNAPSHOT_SAVED;
     while applied() < end {
         // This operation serves as a no-op, because no session was last used before slot 0.
         submit(node, Act::ExpireUnused(0)).await?;
@@ -225,7 +228,7 @@ async fn submit_in<M: Hosted>(
     session: InSession,
     act: Act<M::Command>,
 ) -> Option<Done<M::Reply>> {
-    let answer = node.request(Request::Write { session, act }, node.timeouts().extend_ms(TIMEOUT_MS)).ok()?;
+    let answer = node.request(Request::Write { session, act }, node.timeouts().extend_ms(COMMAND_TIMEOUT_MS)).ok()?;
     match answer.await {
         Ok(ClientAnswer::Outcome(Outcome::Done(done))) => Some(done),
         Ok(ClientAnswer::Outcome(Outcome::Answer { .. } | Outcome::Refused(_) | Outcome::Unknown(_)))

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use ureq::Agent;
 
-const TIMEOUT: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The upper bound on the extra timeout for slow links and disks that is read from a node's
 /// `/status`.
-const ALLOWANCE_MAX: Duration = Duration::from_secs(60);
+const EXTRA_TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
 /// The credentials and the timeout with which a node queries other nodes over HTTP.
 #[derive(Clone, Default)]
@@ -26,14 +26,14 @@ pub struct PeerClient {
 /// Returns the extra time that a node adds to its timeouts for slow links and disks, as reported in
 /// `status`, the body of its `/status`.
 pub fn allowance_in(status: &Value) -> Duration {
-    Duration::from_millis(status["allowance_ms"].as_u64().unwrap_or(0)).min(ALLOWANCE_MAX)
+    Duration::from_millis(status["allowance_ms"].as_u64().unwrap_or(0)).min(EXTRA_TIMEOUT_MAX)
 }
 
 impl PeerClient {
     /// Returns the timeout of a request. It is rounded down to whole seconds, because error
     /// messages show it.
     fn timeout(&self) -> Duration {
-        TIMEOUT + Duration::from_secs(self.allowance.as_secs())
+        REQUEST_TIMEOUT + Duration::from_secs(self.allowance.as_secs())
     }
 }
 

@@ -20,7 +20,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 /// The pause between two attempts to promote learners.
-const PAUSE: Duration = Duration::from_millis(200);
+const PROMOTION_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Returns the learners that await promotion. A learner is listed only after it has registered its
 /// disk ID, because its peers must know which disk votes.
@@ -77,7 +77,7 @@ pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, book: Arc<AddressBook>, 
                 }
             }
         }
-        sleep(PAUSE).await;
+        sleep(PROMOTION_RETRY_INTERVAL).await;
     }
 }
 

@@ -19,10 +19,10 @@ use tokio::time::sleep;
 
 /// The pause between two attempts to hand over the leadership, or to record this node's limits in
 /// the log.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The interval at which the node estimates how much memory it needs to delete the keys of the
 /// largest lease.
-const COUNT_PAUSE: Duration = Duration::from_secs(1);
+const LEASE_ESTIMATE_INTERVAL: Duration = Duration::from_secs(1);
 /// The initial pause between two leadership handovers. It doubles each time, because a voter whose
 /// quota is unknown may be just as short of memory as this node.
 const HAND_OVER_PAUSE_MIN: Duration = Duration::from_millis(500);
@@ -50,7 +50,7 @@ async fn hand_over_when_out_of_memory(node: &NodeHandle<Mvcc>, this_node: u64) {
     let mut pause = HAND_OVER_PAUSE_MIN;
     let mut attempts = 0;
     loop {
-        sleep(PAUSE).await;
+        sleep(RETRY_INTERVAL).await;
         node.memory.wait_for_pressure(|pressure| pressure == Pressure::Exhausted).await;
         if node.status().borrow().role != "leader" {
             continue;
@@ -94,6 +94,6 @@ async fn declare_limits(node: &NodeHandle<Mvcc>, number: u64, limits: OwnLimits)
         if let Some(declaration) = declaration.filter(|_| !is_declared) {
             submit(node, Act::Apply(Maintenance::Declare(number, declaration).into())).await;
         }
-        sleep(if is_declared { COUNT_PAUSE } else { PAUSE }).await;
+        sleep(if is_declared { LEASE_ESTIMATE_INTERVAL } else { RETRY_INTERVAL }).await;
     }
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// How long the node waits to see its registration before it tries again.
-const PAUSE: Duration = Duration::from_secs(1);
+const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Compares `own`, the actual addresses and disk ID of node `id`, with its registration in the log.
 /// If they differ, returns the slot since which the cluster's current settings apply, and the
@@ -55,7 +55,7 @@ pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, id: Id, own: Registratio
         }
         // Wait until the settings change, whether by this registration or by another operation.
         let has_changed = |common: &Common| common.settings.as_ref().is_none_or(|settings| settings.since != based_on);
-        if timeout(PAUSE, common.wait_for(has_changed)).await.is_err() {
+        if timeout(REGISTRATION_TIMEOUT, common.wait_for(has_changed)).await.is_err() {
             is_registering.send_replace(false);
         }
     }

@@ -23,12 +23,12 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 /// The timeout of the read barrier that precedes an admission, in milliseconds.
-const TIMEOUT_MS: u32 = 2000;
+const BARRIER_TIMEOUT_MS: u32 = 2000;
 /// The maximum number of steps that this node takes to admit one new disk. If they do not suffice,
 /// the admission continues when that peer dials again.
-const STEPS_MAX: usize = 16;
+const ADMISSION_STEPS_MAX: usize = 16;
 /// How long an admission waits before it checks again whether a membership change is complete.
-const PAUSE: Duration = Duration::from_millis(50);
+const MEMBER_CHANGE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Admits the new disk of each peer that the operator has declared replaced, as soon as that is
 /// safe. Runs until the task is aborted.
@@ -59,13 +59,13 @@ pub(crate) async fn run<M: Hosted>(pins: Arc<Pins>, node: NodeHandle<M>) {
 /// Takes the steps that admit `peer` with its new disk ID `store`. `barrier` is the read index of a
 /// linearizable read that has just succeeded.
 async fn admit<M: Hosted>(peer: u64, store: StoreId, barrier: Slot, pins: &Pins, node: &NodeHandle<M>) {
-    for _ in 0..STEPS_MAX {
+    for _ in 0..ADMISSION_STEPS_MAX {
         // The peer may meanwhile have lost this disk too, and dialed with yet another one.
         if pins.newcomers().borrow().get(&peer) != Some(&store) {
             return;
         }
         match pins.apply(|identity, view| identity.replace(Id::from(peer as usize), store.0, barrier, view)) {
-            Step::Wait => sleep(PAUSE).await,
+            Step::Wait => sleep(MEMBER_CHANGE_POLL_INTERVAL).await,
             Step::Save => fill_two_slots(node).await,
             Step::Submit(act) => drop(submit_in_own_session(node, act).await),
             _ => return,
@@ -83,7 +83,7 @@ async fn fill_two_slots<M: Hosted>(node: &NodeHandle<M>) {
 
 /// Returns the read index of a linearizable read that begins now, or `None` if the read fails.
 async fn read_index<M: Hosted>(node: &NodeHandle<M>) -> Option<Slot> {
-    let barrier = node.queue_barrier(Consistency::Linearizable, node.timeouts().extend_ms(TIMEOUT_MS)).ok()?;
+    let barrier = node.queue_barrier(Consistency::Linearizable, node.timeouts().extend_ms(BARRIER_TIMEOUT_MS)).ok()?;
     node.ring();
     barrier.await.ok()
 }

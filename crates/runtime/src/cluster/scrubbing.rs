@@ -13,9 +13,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The pause between two scrubs is this many times the duration of the last scrub, and at least
-/// [`PAUSE_MIN`].
-const PAUSE_FACTOR: u32 = 4;
-const PAUSE_MIN: Duration = Duration::from_secs(5);
+/// [`SCRUB_PAUSE_MIN`].
+const SCRUB_PAUSE_FACTOR: u32 = 4;
+const SCRUB_PAUSE_MIN: Duration = Duration::from_secs(5);
 
 /// The handle of the scrub thread. Dropping it ends the thread.
 pub(crate) struct ScrubThread {
@@ -58,7 +58,7 @@ fn run(scrub: &Scrub, vitals: &Vitals, remedy: &str, passes: &metrics::Counter, 
         vitals.set_files_aside(scrub.has_files_aside());
         stop.recv_timeout(time) == Err(RecvTimeoutError::Timeout)
     };
-    let mut wait = PAUSE_MIN;
+    let mut wait = SCRUB_PAUSE_MIN;
     while pause(wait) {
         let begin = Instant::now();
         let check_identity_files = || identity_files::find_damage(|name| scrub.read(name));
@@ -67,7 +67,7 @@ fn run(scrub: &Scrub, vitals: &Vitals, remedy: &str, passes: &metrics::Counter, 
             Some(why) => Err(ScrubError::Damaged(why)),
             None => scrub.pass(&pause),
         };
-        wait = PAUSE_MIN.max(PAUSE_FACTOR * begin.elapsed());
+        wait = SCRUB_PAUSE_MIN.max(SCRUB_PAUSE_FACTOR * begin.elapsed());
         let damage = match ended {
             _ if !pause(Duration::ZERO) => return,
             Ok(()) => None,

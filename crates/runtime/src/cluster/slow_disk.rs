@@ -26,8 +26,8 @@ const CHECKS_UNTIL_HAND_OVER: u32 = 10;
 const FASTER_RATIO: f64 = 0.25;
 /// The initial minimum time between two handovers of one node. It doubles after each handover,
 /// because the disk may be slow only under the extra load of leading, which any leader would have.
-const PAUSE_MIN: Duration = Duration::from_secs(60);
-const PAUSE_MAX: Duration = Duration::from_secs(3600);
+const HAND_OVER_PAUSE_MIN: Duration = Duration::from_secs(60);
+const HAND_OVER_PAUSE_MAX: Duration = Duration::from_secs(3600);
 
 /// Returns the voter that should take over the leadership: the one with the shortest round trip.
 /// Returns `None` unless this node's disk is slow, and the much faster peers form a quorum without
@@ -76,8 +76,8 @@ impl HandoverDamper {
         if self.checks < CHECKS_UNTIL_HAND_OVER || self.last.is_some_and(|(at, pause)| now < at + pause) {
             return false;
         }
-        let recent = self.last.filter(|(at, _)| now < *at + 2 * PAUSE_MAX);
-        let pause = recent.map_or(PAUSE_MIN, |(_, pause)| PAUSE_MAX.min(2 * pause));
+        let recent = self.last.filter(|(at, _)| now < *at + 2 * HAND_OVER_PAUSE_MAX);
+        let pause = recent.map_or(HAND_OVER_PAUSE_MIN, |(_, pause)| HAND_OVER_PAUSE_MAX.min(2 * pause));
         *self = HandoverDamper { checks: 0, last: Some((now, pause)) };
         true
     }

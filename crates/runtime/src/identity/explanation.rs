@@ -7,7 +7,8 @@ use crate::wire::rejection::Rejection;
 use paxos_model::identity::{Fence, History, Holder, Identity, Origin, Refusal, View};
 
 /// The advice for an embedded node that is no longer a member of the cluster.
-const JOIN_AGAIN: &str = "To add the node again, call `Handle::add` at a member, and `Node::join` with a new directory";
+const JOIN_AGAIN_ADVICE: &str =
+    "To add the node again, call `Handle::add` at a member, and `Node::join` with a new directory";
 
 /// If this node is excluded from voting and from serving clients, returns a message with the reason
 /// and the remedy.
@@ -162,7 +163,7 @@ pub(crate) fn explain_refusal(refusal: Refusal, refuser: u64, refused: u64) -> O
 /// the library instead of commands.
 fn explain_embedded_fence(fence: Fence, is_paused: bool) -> String {
     let remedy = match fence {
-        Fence::Removed | Fence::Succeeded { .. } => JOIN_AGAIN,
+        Fence::Removed | Fence::Succeeded { .. } => JOIN_AGAIN_ADVICE,
         _ => &format!(
             "If the node's original disk still exists, start the node on that disk. {EMBEDDED_LOST_DISK_ADVICE}"
         ),
@@ -180,7 +181,7 @@ pub(crate) fn explain_rejection(rejection: &Rejection, setup: &Setup) -> String 
             "the certificate of node {node} names neither that node nor a host that the receiver knows for it. If the \
              receiver was down while node {node} was added, start it with `Config::with_peer_host({node}, HOST)`"
         ),
-        Rejection::Removed(node) => format!("node {node} was removed from the cluster. {JOIN_AGAIN}"),
+        Rejection::Removed(node) => format!("node {node} was removed from the cluster. {JOIN_AGAIN_ADVICE}"),
         Rejection::Store(node) => {
             format!("node {node} has another disk than before. If the old disk is lost, call `Handle::replace`")
         }

@@ -22,7 +22,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 /// What an operator can do if `peers.json` is damaged or missing.
-const REMEDY: &str = "This file records how many nodes the cluster has, and the disk ID of each peer. Restore an \
+const PEERS_FILE_REMEDY: &str = "This file records how many nodes the cluster has, and the disk ID of each peer. Restore an \
     exact copy of the file, or replace this node as one that lost its disk. If no peer has ever lost or changed its \
     disk, you may instead write a new file, where N is the number of nodes in the cluster: {\"nodes\": N, \
     \"stores\": {}}";
@@ -30,12 +30,12 @@ const REMEDY: &str = "This file records how many nodes the cluster has, and the 
 /// The disk ID that `peers.json` lists for a peer whose new disk is not admitted yet
 /// ([`Holder::Expected`]). The first release reads it as an ordinary ID, and so refuses the peer
 /// too, because no store has this ID.
-const EXPECTED: StoreId = StoreId(0);
+const EXPECTED_DISK_ID: StoreId = StoreId(0);
 /// The disk ID that `peers.json` lists for a peer that is admitted with any disk ([`Holder::Any`]).
-const ANY: StoreId = StoreId(u128::MAX);
+const ANY_DISK_ID: StoreId = StoreId(u128::MAX);
 
 fn disk_id_in_peers_file(holder: Holder) -> StoreId {
-    holder.store().map_or(if holder == Holder::Any { ANY } else { EXPECTED }, StoreId)
+    holder.store().map_or(if holder == Holder::Any { ANY_DISK_ID } else { EXPECTED_DISK_ID }, StoreId)
 }
 
 fn checksum(content: &impl Serialize) -> String {
@@ -168,11 +168,11 @@ impl IdentityFiles {
         match fs::read(&file) {
             Ok(bytes) => {
                 self.peers = PeersFile::read(&bytes)
-                    .map_err(|why| Failure::DamagedDiskIds(format!("{path} is damaged: {why}. {REMEDY}")))?
+                    .map_err(|why| Failure::DamagedDiskIds(format!("{path} is damaged: {why}. {PEERS_FILE_REMEDY}")))?
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound && used => {
                 return Err(Failure::DamagedDiskIds(format!(
-                    "{path} is missing, although the store beside it was used. {REMEDY}"
+                    "{path} is missing, although the store beside it was used. {PEERS_FILE_REMEDY}"
                 )));
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -196,8 +196,8 @@ impl IdentityFiles {
         let mut content = self.read_record()?.unwrap_or_default();
         for (node, store) in &self.peers.stores {
             let holder = match *store {
-                EXPECTED => Holder::Expected,
-                ANY => Holder::Any,
+                EXPECTED_DISK_ID => Holder::Expected,
+                ANY_DISK_ID => Holder::Any,
                 StoreId(store) => Holder::Met(store),
             };
             let pin = content.record.pins.entry(id(*node)).or_insert_with(|| Pin::new(holder));
@@ -214,7 +214,7 @@ impl IdentityFiles {
         let file = self.directory.join(FILE);
         let path = file.display();
         let bytes = fs::read(&file).map_err(|error| format!("{path} cannot be read: {error}"))?;
-        Ok(PeersFile::read(&bytes).map_err(|why| format!("{path} is damaged: {why}. {REMEDY}"))?.nodes)
+        Ok(PeersFile::read(&bytes).map_err(|why| format!("{path} is damaged: {why}. {PEERS_FILE_REMEDY}"))?.nodes)
     }
 
     /// Reads `identity.json`. Returns `None` for a store that only earlier releases have used.

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 
 /// The maximum number of nodes of other clusters that are remembered. The limit is needed because a
 /// handshake can claim any address.
-const NODES_MAX: usize = 16;
+const FOREIGN_NODES_MAX: usize = 16;
 
 /// Describes one node's cluster, so that the operator can tell it from another cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -94,7 +94,7 @@ impl OtherClusters {
     pub(crate) fn record_handshake(&self, setup: Option<&Setup>, own: ClusterSummary, other: ClusterSummary) {
         let sightings = &mut *self.recent();
         let before = sightings.others.extract_if(.., |(_, known)| known.address == other.address).last();
-        if sightings.others.len() < NODES_MAX {
+        if sightings.others.len() < FOREIGN_NODES_MAX {
             if before.is_none_or(|(_, known)| known.data_summary.is_none() && other.data_summary.is_some()) {
                 let hint = if setup.is_some_and(|it| it.is_embedded) { "" } else { ": see `kv doctor`" };
                 tracing::warn!(

@@ -10,7 +10,7 @@ use paxos_model::identity::succession::Predecessors;
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
-const FILE: &str = "predecessors.json";
+const FILE_NAME: &str = "predecessors.json";
 
 /// The earlier clusters that this node's cluster has replaced, and the file that stores them.
 /// Without a directory, the list is kept only in memory.
@@ -24,10 +24,10 @@ impl PredecessorFile {
     /// Reads `predecessors.json` in `directory`. A missing or unreadable file counts as an empty
     /// list, because the list is needed only to fence leftover nodes of the replaced clusters.
     pub fn open(directory: &Path) -> PredecessorFile {
-        let read = || io::Result::Ok(serde_json::from_slice(&std::fs::read(directory.join(FILE))?)?);
+        let read = || io::Result::Ok(serde_json::from_slice(&std::fs::read(directory.join(FILE_NAME))?)?);
         let known = read().unwrap_or_else(|error| {
             if error.kind() != ErrorKind::NotFound {
-                tracing::warn!(%error, "{FILE} cannot be read, so this node cannot fence leftover nodes of a cluster \
+                tracing::warn!(%error, "{FILE_NAME} cannot be read, so this node cannot fence leftover nodes of a cluster \
                     that a recovery has replaced");
             }
             Predecessors::default()
@@ -42,7 +42,7 @@ impl PredecessorFile {
 
     /// Writes and syncs the file in `directory`.
     pub fn write(directory: &Path, predecessors: &Predecessors) -> io::Result<()> {
-        let mut file = NewFile::in_data_directory(&directory.join(FILE))?;
+        let mut file = NewFile::in_data_directory(&directory.join(FILE_NAME))?;
         file.write_all(&serde_json::to_vec(predecessors)?)?;
         file.finish(true)
     }
@@ -54,7 +54,7 @@ impl PredecessorFile {
         if known.adopt(advertised)
             && let Some(Err(error)) = self.directory.as_ref().map(|directory| Self::write(directory, &known))
         {
-            tracing::warn!(%error, "{FILE} cannot be written");
+            tracing::warn!(%error, "{FILE_NAME} cannot be written");
         }
     }
 }

@@ -24,7 +24,7 @@ use tokio::time::Instant;
 pub(super) const REFUSAL_TTL: Duration = Duration::from_secs(10);
 
 /// Part of the advice for a peer that must start again with an empty data directory.
-const MOVE_ASIDE: &str = "move its data directory aside (`kv backup --data DIR -` prints the keys in it)";
+const MOVE_ASIDE_ADVICE: &str = "move its data directory aside (`kv backup --data DIR -` prints the keys in it)";
 
 /// Why this node refuses the disk of a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -195,11 +195,11 @@ fn refusal_advice(setup: &Setup, peer: u64, reason: RefusalReason) -> String {
         ),
         RefusalReason::NotEmpty => format!(
             "node {peer} was replaced, but its new disk has data that may belong to another cluster. Stop it, \
-             {MOVE_ASIDE}, and start it again"
+             {MOVE_ASIDE_ADVICE}, and start it again"
         ),
         RefusalReason::Copy => format!(
             "two copies of the data directory of node {peer} were started, and this node refuses one of them. Stop \
-             the refused copy for good. If it is the only one left, {MOVE_ASIDE}, and replace node {peer} as one \
+             the refused copy for good. If it is the only one left, {MOVE_ASIDE_ADVICE}, and replace node {peer} as one \
              that lost its disk"
         ),
         RefusalReason::NotSaved => {

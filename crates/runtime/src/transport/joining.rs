@@ -27,7 +27,7 @@ const JOIN_REQUEST_TAG: u16 = u16::MAX;
 /// The initial timeout for one member's answer. It doubles while no member answers in time.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause between two rounds of join requests.
-const PAUSE: Duration = Duration::from_millis(250);
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a joining node keeps asking after it is told that its member has already started on
 /// another disk. The members that answer may lag, and not yet know that it was added again.
 const NUMBER_TAKEN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -233,7 +233,7 @@ pub async fn find_join_info(
             _ => {}
         }
         logged = reasons;
-        sleep(PAUSE).await;
+        sleep(RETRY_INTERVAL).await;
     }
 }
 
@@ -258,7 +258,7 @@ pub async fn find_initial_member(
             .await
             .is_ok_and(|it| it.cluster == config.cluster)
         {
-            sleep(PAUSE).await;
+            sleep(RETRY_INTERVAL).await;
         }
         other.clone()
     };
@@ -343,7 +343,7 @@ pub async fn is_new_to_all(
                 }
                 Err(_) => {}
             }
-            sleep(PAUSE).await;
+            sleep(RETRY_INTERVAL).await;
         }
     };
     let answers = FuturesUnordered::from_iter(members.iter().map(until_answered));

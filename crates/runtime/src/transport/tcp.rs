@@ -59,15 +59,15 @@ const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// If nothing was sent for this long, the node sends an empty frame to show the peer that the
 /// connection is alive.
-const IDLE: Duration = Duration::from_secs(10);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// The most incoming connections that may be open before their handshake is complete. When another
 /// one arrives, the oldest of them is closed.
 pub const STRANGERS_MAX: usize = 32;
 /// The approximate number of bytes of queued messages that are combined into one write.
-const WRITE_BYTES: usize = 256 << 10;
+const WRITE_BATCH_BYTES: usize = 256 << 10;
 /// The first bytes of a gRPC request and of a request to etcd's JSON gateway. They identify a
 /// client that has connected to the peer port by mistake.
-const CLIENT_REQUESTS: [&[u8; 8]; 2] = [b"PRI * HT", b"POST /v3"];
+const CLIENT_REQUEST_PREFIXES: [&[u8; 8]; 2] = [b"PRI * HT", b"POST /v3"];
 
 /// Starts a queue and a sending task for each peer.
 pub(crate) fn queues(book: &Arc<AddressBook>, pins: &Arc<Pins>, memory: Gauge) -> PeerQueues {
@@ -198,7 +198,7 @@ async fn write_queued(
                 first_urgent = Some(frame);
                 Ok(Some(Encoded::default()))
             }
-            received = timeout(IDLE, queue.receiver.recv()) => received,
+            received = timeout(KEEP_ALIVE_INTERVAL, queue.receiver.recv()) => received,
             // The peer sends nothing on this connection. Reading from it shows at once when the
             // peer closes it, before more messages are written and lost.
             closed = from_peer.next() => return Err(closed.err().unwrap_or(io::ErrorKind::InvalidData.into())),
@@ -219,20 +219,20 @@ async fn write_queued(
                 let mut next = Some(message);
                 while let Some(message) = next {
                     queue.mark_dequeued(&message);
-                    if message.len() > WRITE_BYTES {
+                    if message.len() > WRITE_BATCH_BYTES {
                         codec::append_header(&mut buffer, seal, &message);
                         large = message;
                         break;
                     }
                     codec::frame(&mut buffer, seal, &message);
-                    next = if buffer.len() < WRITE_BYTES { queue.receiver.try_recv().ok() } else { None };
+                    next = if buffer.len() < WRITE_BATCH_BYTES { queue.receiver.try_recv().ok() } else { None };
                 }
             }
             Err(_) => codec::frame(&mut buffer, seal, &[]),
         }
         sent_bytes.increment((buffer.len() + large.len()) as u64);
         let to_peer = writing_half.as_mut().expect("the queue task has the connection back");
-        for bytes in buffer.chunks(2 * WRITE_BYTES).chain(large.chunks(2 * WRITE_BYTES)) {
+        for bytes in buffer.chunks(2 * WRITE_BATCH_BYTES).chain(large.chunks(2 * WRITE_BATCH_BYTES)) {
             timeout(IDLE_TIMEOUT, to_peer.write_all(bytes))
                 .await
                 .map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
@@ -414,7 +414,7 @@ async fn receive_frames<M: Hosted>(
     let links = to.upgrade()?.node.links.clone();
     let mut body = Vec::new();
     let received_bytes = metrics::counter!("paxos_peer_received_bytes_total", group::labels(&[]));
-    let mut stream = BufReader::with_capacity(WRITE_BYTES, stream);
+    let mut stream = BufReader::with_capacity(WRITE_BATCH_BYTES, stream);
     loop {
         let observe = |bytes, length, waited, now| links.arrived(id(peer), bytes, length, waited, now);
         body = match read_observed(&mut stream, seal, MESSAGE_MAX, body, observe).await {
@@ -475,7 +475,7 @@ async fn accept_handshake(
     };
     let mut start = [0; 8];
     stream.read_exact(&mut start).await.map_err(fault)?;
-    if CLIENT_REQUESTS.contains(&&start) {
+    if CLIENT_REQUEST_PREFIXES.contains(&&start) {
         pins.refused.has_refused_client.store(true, Ordering::Relaxed);
         let why = "only the client URLs serve clients, so its request has had no effect";
         log_throttle::warn("a client has called the peer port", "client", why);

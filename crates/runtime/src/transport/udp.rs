@@ -23,21 +23,21 @@ use tokio::time::{Instant, sleep};
 /// The largest datagram that is sent, in bytes. A larger one may be fragmented, and some networks
 /// drop fragments. With its IP and UDP headers, a datagram of this size fits in 1280 bytes, the
 /// minimum MTU of IPv6.
-const SENT_MAX: usize = 1200;
+const SENT_DATAGRAM_BYTES_MAX: usize = 1200;
 /// The largest datagram that is received, in bytes. The first release sends datagrams of this size.
-const RECEIVED_MAX: usize = 65_507;
+const RECEIVED_DATAGRAM_BYTES_MAX: usize = 65_507;
 /// The time between two look-ups of a peer's name, until the peer is reached over TCP.
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a look-up may hold up the messages for the peer.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause after receiving a datagram has failed.
-const PAUSE: Duration = Duration::from_millis(20);
+const RECEIVE_RETRY_DELAY: Duration = Duration::from_millis(20);
 /// The largest `Hello` in a datagram, in bytes. The cluster's name takes up to 64 bytes, and the
 /// numeric fields take up to 56.
 const HELLO_MAX: usize = 128;
 /// The largest message that is sent in a datagram, in bytes.
 #[doc(hidden)]
-pub const BODY_MAX: usize = SENT_MAX - HEADER - HELLO_MAX;
+pub const BODY_MAX: usize = SENT_DATAGRAM_BYTES_MAX - HEADER - HELLO_MAX;
 
 /// The sockets from which datagrams are sent.
 #[derive(Clone, Debug)]
@@ -107,14 +107,14 @@ async fn send_to(address: String, mut queue: PeerQueueEnd, hello: Hello, sockets
 
 /// Receives datagrams until the task is aborted.
 pub async fn listen<M: Hosted>(socket: Arc<UdpSocket>, book: Arc<AddressBook>, pins: Arc<Pins>, node: NodeHandle<M>) {
-    let mut buffer = vec![0; RECEIVED_MAX];
+    let mut buffer = vec![0; RECEIVED_DATAGRAM_BYTES_MAX];
     let received = metrics::counter!("paxos_peer_received_bytes_total", group::labels(&[]));
     loop {
         let (length, from) = match socket.recv_from(&mut buffer).await {
             Ok(received) => received,
             Err(error) => {
                 dropped("receive", format_args!("cannot receive a datagram: {error}"));
-                sleep(PAUSE).await;
+                sleep(RECEIVE_RETRY_DELAY).await;
                 continue;
             }
         };

@@ -11,7 +11,7 @@ use crate::wire::codec::{self, Encoded, Seal};
 
 /// The maximum number of bytes that a sending thread writes to the connection itself. Longer
 /// messages are queued, so that they do not hold up that thread.
-const DIRECT_MAX: usize = 64 << 10;
+const DIRECT_WRITE_BYTES_MAX: usize = 64 << 10;
 
 /// The present owner of the connection, which alone may write to it.
 #[derive(Debug, Default)]
@@ -69,7 +69,7 @@ impl StreamOwner {
             }
         };
         let length: usize = messages.clone().map(|message| message.len()).sum();
-        if length > DIRECT_MAX {
+        if length > DIRECT_WRITE_BYTES_MAX {
             *self = StreamOwner::Returned(stream, Vec::new());
             return Written::Nothing;
         }

@@ -17,14 +17,14 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at};
 /// How long a node with an empty store waits for peers to dial it, before it bootstraps a cluster
 /// without `node init`. If the node belongs to a cluster and has lost its disk, the members dial it
 /// once a second, so it finds that out in time.
-const LISTEN_TIME: Duration = Duration::from_secs(2);
+const STARTUP_WAIT: Duration = Duration::from_secs(2);
 /// A node that seems to have bootstrapped a second cluster pauses while the other cluster keeps
 /// dialing it. The pause ends after a period of this length without such a connection. The period
 /// is long enough for a handshake over a slow link.
-const LISTENING_PERIOD: Duration = Duration::from_secs(4);
+const QUIET_TIME_TO_RESUME: Duration = Duration::from_secs(4);
 /// How often the node updates its identity record from the replica's state, and saves it, while the
 /// cluster settings stay the same.
-const INTERVAL: Duration = Duration::from_millis(250);
+const IDENTITY_UPDATE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Watches the cluster settings that `node` has applied. When they change, updates the peers' send
 /// queues, their recorded disk IDs and the feature level that peers must support. Runs until the
@@ -123,24 +123,24 @@ fn end_wait_for_dial(pins: &Pins) {
 }
 
 /// Keeps this node's identity record up to date. Periodically updates it from the replica's state,
-/// tells it when the waiting times [`LISTEN_TIME`] and [`LISTENING_PERIOD`] have passed, and saves
+/// tells it when the waiting times [`STARTUP_WAIT`] and [`QUIET_TIME_TO_RESUME`] have passed, and saves
 /// any unsaved changes. Runs until the task is aborted.
 pub(crate) async fn follow_store(pins: Arc<Pins>) {
     pins.roster.until_started().await;
     // Count intervals instead of reading the clock, so that time in which the process is suspended
     // does not count.
-    let mut intervals = interval_at(Instant::now() + INTERVAL, INTERVAL);
+    let mut intervals = interval_at(Instant::now() + IDENTITY_UPDATE_INTERVAL, IDENTITY_UPDATE_INTERVAL);
     let mut listened = Duration::ZERO;
     intervals.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             () = pins.save_requested.notified() => {}
             _ = intervals.tick() => {
-                listened = listened.saturating_add(INTERVAL);
-                if listened.as_millis().is_multiple_of(LISTENING_PERIOD.as_millis()) {
+                listened = listened.saturating_add(IDENTITY_UPDATE_INTERVAL);
+                if listened.as_millis().is_multiple_of(QUIET_TIME_TO_RESUME.as_millis()) {
                     pins.apply(|identity, view| identity.end_listening_period(view));
                 }
-                if listened == LISTEN_TIME {
+                if listened == STARTUP_WAIT {
                     let _ended = pins.initial_handshakes.write().await;
                     pins.apply(|identity, _| identity.listened());
                     end_wait_for_dial(&pins);

@@ -25,7 +25,7 @@ use tokio::sync::mpsc::{self, error::TrySendError};
 
 /// The maximum total size of the messages that are queued for one peer, in bytes. It is enough for
 /// the largest message and several small ones.
-const QUEUED_BYTES: usize = MESSAGE_MAX + (8 << 20);
+const QUEUED_BYTES_MAX: usize = MESSAGE_MAX + (8 << 20);
 
 /// The total size of the messages in one queue, and the gauge that reports it.
 struct QueuedBytes {
@@ -39,7 +39,7 @@ impl QueuedBytes {
     /// with little memory can still queue one large message.
     fn add(&self, message: &Encoded, bytes_max: usize) -> bool {
         let before = self.bytes.load(Relaxed);
-        let fits = before + message.len() <= QUEUED_BYTES && before <= bytes_max;
+        let fits = before + message.len() <= QUEUED_BYTES_MAX && before <= bytes_max;
         if fits {
             self.bytes.fetch_add(message.len(), Relaxed);
             self.gauge.increment(message.len() as f64);
@@ -152,7 +152,8 @@ impl PeerQueues {
             urgent.as_ref().is_some_and(|it| {
                 // The more frames are already queued, the smaller a new frame must be. This bounds
                 // the total size of the queue to a few MiB.
-                frame.len().saturating_mul(URGENT_MAX - it.capacity()) <= URGENT_BYTES && it.try_send(frame).is_ok()
+                frame.len().saturating_mul(URGENT_FRAMES_MAX - it.capacity()) <= URGENT_BYTES_BUDGET
+                    && it.try_send(frame).is_ok()
             })
         })
     }
@@ -183,15 +184,15 @@ pub(crate) struct PeerQueueEnd {
 }
 
 /// At most this many messages wait for one peer.
-const MESSAGES_MAX: usize = 16 * 1024;
+const QUEUED_MESSAGES_MAX: usize = 16 * 1024;
 /// At most this many urgent frames wait for one peer.
-const URGENT_MAX: usize = 8 * 1024;
+const URGENT_FRAMES_MAX: usize = 8 * 1024;
 /// An urgent frame is dropped if its size times the number of waiting frames exceeds this.
-const URGENT_BYTES: usize = 1 << 20;
+const URGENT_BYTES_BUDGET: usize = 1 << 20;
 
 impl PeerQueue {
     fn new(node: u64, peer: u64, links: Arc<Links>, memory: Gauge) -> (PeerQueue, PeerQueueEnd) {
-        let (sender, receiver) = mpsc::channel(MESSAGES_MAX);
+        let (sender, receiver) = mpsc::channel(QUEUED_MESSAGES_MAX);
         let gauge = crate::telemetry::metrics::peer_queue_bytes(node, peer);
         let queued = Arc::new(QueuedBytes { bytes: 0.into(), gauge });
         let writer = Arc::new(DirectWriter::default());
@@ -221,7 +222,7 @@ impl PeerQueue {
     }
 
     fn queue(&self, dst: Id, encoded: Encoded) {
-        let bytes_max = self.memory.share(shares::PEER_QUEUE, QUEUED_BYTES);
+        let bytes_max = self.memory.share(shares::PEER_QUEUE, QUEUED_BYTES_MAX);
         if !self.queued.add(&encoded, bytes_max) {
             log_queue_full(dst, bytes_max);
         } else if let Err(TrySendError::Full(message) | TrySendError::Closed(message)) = self.sender.try_send(encoded) {
@@ -232,7 +233,7 @@ impl PeerQueue {
 }
 
 fn log_queue_full(dst: Id, bytes: usize) {
-    let limit = format!("it holds {MESSAGES_MAX} messages or about {bytes} bytes at most");
+    let limit = format!("it holds {QUEUED_MESSAGES_MAX} messages or about {bytes} bytes at most");
     dropped("queue_full", format_args!("the queue to node {dst:?} is full: {limit}"));
 }
 
@@ -240,7 +241,7 @@ impl PeerQueueEnd {
     /// Opens, for a new connection, the queue of frames that overtake ordinary messages. The queue
     /// stays empty unless the peer supports such frames (`is_supported`).
     pub(crate) fn open_urgent(&self, is_supported: bool) -> mpsc::Receiver<Encoded> {
-        let (sender, receiver) = mpsc::channel(URGENT_MAX);
+        let (sender, receiver) = mpsc::channel(URGENT_FRAMES_MAX);
         *self.urgent.lock() = is_supported.then_some(sender);
         receiver
     }
@@ -291,8 +292,8 @@ mod tests {
     fn queued_bytes_are_bounded_and_leave_the_gauge_with_their_queue() {
         let gauge = Arc::new(AtomicU64::new(0));
         let queued = QueuedBytes { bytes: 0.into(), gauge: metrics::Gauge::from_arc(gauge.clone()) };
-        let messages = [QUEUED_BYTES - 3, 3, 1, 0].map(|bytes| Encoded::from(vec![0; bytes]));
-        assert_eq!(messages.each_ref().map(|message| queued.add(message, QUEUED_BYTES)), [true, true, false, true]);
+        let messages = [QUEUED_BYTES_MAX - 3, 3, 1, 0].map(|bytes| Encoded::from(vec![0; bytes]));
+        assert_eq!(messages.each_ref().map(|message| queued.add(message, QUEUED_BYTES_MAX)), [true, true, false, true]);
         queued.subtract(&messages[0]);
         assert_eq!(f64::from_bits(gauge.load(Relaxed)), 3.0);
         drop(queued);
