@@ -24,7 +24,7 @@ use paxos_runtime::options::Options;
 use paxos_runtime::storage::disk::DiskStore;
 use paxos_runtime::storage::{OpenError, STORE_FILE, Store, can_create_store, is_in_use, refuse_network};
 use paxos_runtime::tls;
-use paxos_runtime::transport::pins::{Pins, has_joined_in, last_address_in};
+use paxos_runtime::transport::pins::{Pins, joined_existing_cluster, last_peer_address};
 use paxos_runtime::transport::predecessors::PredecessorFile;
 use stateright::actor::Id;
 use std::io::{self, ErrorKind};
@@ -78,7 +78,7 @@ impl<M: Hosted> Node<M> {
         // Refuse a directory whose cluster an earlier recovery has already replaced, because it
         // lacks the writes of the newer cluster.
         refuse_retired(survivor)?;
-        let initial_members = if has_joined_in(survivor) == Ok(true) { 0 } else { config.addresses.len() };
+        let initial_members = if joined_existing_cluster(survivor) == Ok(true) { 0 } else { config.addresses.len() };
         let read = || OldStore::<Shared<M>>::read(survivor, initial_members, &Options::from(&config.options));
         let old = (!is_in_use).then(read).transpose().map_err(peek_error)?;
         let facts =
@@ -175,7 +175,7 @@ impl<M: Hosted> Node<M> {
 fn retire_survivor<M: Hosted>(old: &OldStore<M>, address: &str, successor: &Path) -> io::Result<()> {
     let registration =
         old.voted.settings.as_ref().and_then(|settings| settings.registration(Id::from(old.identity.node as usize)));
-    let old_addresses = last_address_in(&old.data, old.identity.node)
+    let old_addresses = last_peer_address(&old.data, old.identity.node)
         .into_iter()
         .chain(registration.map(|member| member.rpc.to_string()));
     let successor = std::path::absolute(successor).unwrap_or_else(|_| successor.into());

@@ -252,7 +252,7 @@ impl<M: Hosted> Running<M> {
         let node_for_counting = node.clone();
         let mut background = vec![
             spawn(async move { refused.other_clusters.count_keys(node_for_counting).await }),
-            spawn(transport::follow_store(pins.clone())),
+            spawn(transport::maintain_identity(pins.clone())),
             spawn(register::run(node.clone(), id, registration, pins.clone())),
             spawn(promote::run(node.clone(), book.clone(), pins.clone())),
             spawn(removal::run(node.clone(), pins.versions.clone(), pins.refused.removed())),

@@ -7,7 +7,7 @@ use paxos::diagnosis::{self, Answer, Diagnosis, Finding, Severity};
 use paxos::join_command::with_installed_names;
 use paxos_client::answer;
 use paxos_client::nodes::Client;
-use paxos_runtime::cluster::peer_client::allowance_in;
+use paxos_runtime::cluster::peer_client::reported_extra_timeout;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ fn query_all_nodes(client: &Client) -> Vec<Answer> {
         });
         let mut statuses: Vec<_> = answers.iter().filter_map(|answer| answer.status.as_ref().ok()).collect();
         statuses.sort_by_key(|status| status["applied"].as_u64());
-        let needed = statuses.iter().copied().map(allowance_in).max().unwrap_or_default();
+        let needed = statuses.iter().copied().map(reported_extra_timeout).max().unwrap_or_default();
         // A node that did not answer may only be behind a saturated link. If the other nodes report
         // longer timeouts than this round used, query again with the longer timeout.
         let needs_more_time = statuses.len() < answers.len() && extra_timeout.as_secs() == 0 && needed.as_secs() > 0;

@@ -3,7 +3,7 @@
 use super::output;
 use paxos_client::answer::{self, Failure};
 use paxos_client::nodes::{Client, Endpoint};
-use paxos_runtime::cluster::peer_client::allowance_in;
+use paxos_runtime::cluster::peer_client::reported_extra_timeout;
 use serde_json::Value;
 use std::thread;
 use std::time::Duration;
@@ -92,7 +92,7 @@ impl NodeStatus {
 
     /// Checks whether the node is ready. The error says why it is not.
     fn check_ready(&self, client: &Client) -> Result<(), String> {
-        let extra_timeout = allowance_in(self.status.as_ref().map_err(String::clone)?);
+        let extra_timeout = reported_extra_timeout(self.status.as_ref().map_err(String::clone)?);
         get_from_node(client, &self.endpoint, "/readyz", answer::is_ready, extra_timeout).map(|_| ())
     }
 

@@ -8,7 +8,7 @@ use paxos::daemon::placeholders;
 use paxos::storage::identity_in;
 use paxos_runtime::image_paths;
 use paxos_runtime::storage::{BOOTSTRAP_FILE as FILE, ETCD_SUBDIRECTORY, STORE_FILE};
-use paxos_runtime::transport::pins::has_joined_in;
+use paxos_runtime::transport::pins::joined_existing_cluster;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
@@ -59,7 +59,7 @@ pub(crate) fn read_bootstrap(store: &Path, flags: &Flags) -> Result<Option<Boots
         Err(error) if error.kind() != ErrorKind::NotFound => Err(unusable(error.to_string())),
         Err(_) if !store.join(STORE_FILE).exists() => Ok(None),
         // `node recover` and `node join` create stores without `bootstrap.json`.
-        Err(_) if has_joined_in(store)? => {
+        Err(_) if joined_existing_cluster(store)? => {
             let identity = identity_in(store).map_err(|error| error.to_string())?;
             let cluster = identity.cluster;
             let node = identity.node;

@@ -7,7 +7,7 @@ use crate::daemon::output::print_line;
 use crate::daemon::serve::SafetyOverrides;
 use crate::daemon::serve::{LocalNode, open_store};
 use paxos_runtime::storage::{STORE_FILE, data_directory, identity_in};
-use paxos_runtime::transport::pins::unfence_in;
+use paxos_runtime::transport::pins::unfence_directory;
 use std::path::Path;
 
 /// Creates the store of node `index` of the configuration in `file`. If the node has stopped voting
@@ -41,7 +41,7 @@ pub fn unfence(from: &Path) -> Result<(), String> {
     let identity = identity_in(&data).map_err(|error| with_path(error.to_string()))?;
     let node = identity.node;
     let cluster = identity.cluster;
-    if unfence_in(&data).map_err(with_path)? {
+    if unfence_directory(&data).map_err(with_path)? {
         print_line(format_args!("node {node} of cluster {cluster:?} is ready to start"));
     } else {
         print_line(format_args!("node {node} is not fenced; nothing was changed"));

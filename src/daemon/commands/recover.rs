@@ -11,7 +11,7 @@ use crate::daemon::directory::{Inspection, OldStore, PlanInputs, Settings, Store
 use crate::daemon::output::print_line;
 use crate::daemon::started_with::{StartedWith, absolute};
 use crate::join_command::{option, word};
-use crate::transport::pins::{fence_in, has_joined_in, last_address_in};
+use crate::transport::pins::{fence_in, joined_existing_cluster, last_peer_address};
 use commands::StartCommands;
 use futures_util::FutureExt;
 use paxos_model::mvcc::RevisionJump;
@@ -65,7 +65,7 @@ impl Recovery {
                 let data = data_directory(&self.from);
                 let started = StartedWith::read(&data, self.config.as_deref())?;
                 let mut config = started.options()?;
-                if has_joined_in(&data)? {
+                if joined_existing_cluster(&data)? {
                     config.nodes.clear();
                 }
                 Ok(Survivor { config, data, started })
@@ -233,7 +233,7 @@ fn find_known_addresses(old: &OldStore, data: &Path, config: &Options) -> KnownA
     let own = own.unwrap_or_else(|| Addresses { rpc: Arc::from("HOST:PORT"), http: Arc::from("HOST:PORT") });
     let voters = old.voted.configurations(&old.replica.configurations).latest().1.voters();
     let lost: Vec<Addresses> = voters.filter(|it| *it != id).filter_map(|it| in_log(it).or(in_file(it))).collect();
-    let mut previous = Vec::from_iter(last_address_in(data, old.identity.node));
+    let mut previous = Vec::from_iter(last_peer_address(data, old.identity.node));
     previous.extend(in_log(id).map(|addresses| addresses.rpc.to_string()));
     if previous.is_empty() {
         previous.push(own.rpc.to_string());

@@ -11,7 +11,7 @@ use crate::daemon::started_with::StartedWith;
 use crate::join_command::word;
 use crate::replacement::StoppedNode;
 use crate::storage::{Store, identity_in};
-use crate::transport::pins::has_joined_in;
+use crate::transport::pins::joined_existing_cluster;
 use paxos_runtime::options::{Listen, NodeConfig, Options};
 use std::path::Path;
 
@@ -24,7 +24,7 @@ fn config_of_joined_node(data: &Path, index: usize, options: Option<&Path>) -> R
     if identity.node != index as u64 {
         return Err(format!("{path} has the data of node {}, not of node {index}", identity.node));
     }
-    if !has_joined_in(data)? {
+    if !joined_existing_cluster(data)? {
         return Err(format!("node {index} is listed in a configuration file: name that file instead of {path}"));
     }
     // These addresses are placeholders: the command does not listen, and reads the addresses of all
@@ -96,7 +96,7 @@ pub fn replace(
         // The operator may run this command at each node in turn. By then, this node may already
         // have learned of the peer's new store from the replicated log, and there is nothing left
         // to do.
-        if pins.is_successor(peer as u64) && node.status_on(peer, known)?.is_some() {
+        if pins.is_successor(peer as u64) && node.status_if_disk_is(peer, known)?.is_some() {
             print_line(format_args!("node {index} has already admitted the new store that node {peer} runs on"));
             return Ok(());
         }

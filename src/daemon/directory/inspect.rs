@@ -15,7 +15,7 @@ use paxos_runtime::cluster::recovery::{digest, retired_for};
 use paxos_runtime::storage::{
     BOOTSTRAP_FILE, ETCD_SUBDIRECTORY, STORE_FILE, can_create_store, is_in_use, lock_for_reading,
 };
-use paxos_runtime::transport::pins::has_run_in;
+use paxos_runtime::transport::pins::was_ever_started;
 use paxos_runtime::transport::predecessors::PredecessorFile;
 use std::fs;
 use std::io::ErrorKind;
@@ -136,7 +136,7 @@ fn inspect_new_store(
     if is_forced && !new.join(BOOTSTRAP_FILE).exists() {
         return unfinished;
     }
-    let has_run = has_run_in(new) != Ok(false);
+    let has_run = was_ever_started(new) != Ok(false);
     let has_source = origin.as_ref().is_some_and(|it| it.source.is_some());
     // In these cases the planner only needs to know that the new directory has data, so do not read
     // its store.

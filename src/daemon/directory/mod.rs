@@ -22,7 +22,7 @@ use origin::Origin;
 use paxos_model::identity::succession::retires_survivor;
 use paxos_model::storage::planner::{Refusal, Request, plan};
 use paxos_runtime::options::Options;
-use paxos_runtime::transport::pins::has_run_in;
+use paxos_runtime::transport::pins::was_ever_started;
 
 /// Returns whether `node recover` created the store in `data`, and the old data directory has not
 /// yet been marked as retired (see [`retire_survivor`]).
@@ -38,7 +38,7 @@ pub async fn retire_survivor(config: &Options, index: usize, number: u64, start:
     let node = &config.nodes[index];
     let Some(origin) = Origin::read(&node.data) else { return Ok(()) };
     let takes_address = retires_survivor(&node.rpc, &origin.addresses);
-    if !takes_address && (origin.addresses.is_empty() || has_run_in(&node.data) != Ok(false)) {
+    if !takes_address && (origin.addresses.is_empty() || was_ever_started(&node.data) != Ok(false)) {
         return Ok(());
     }
     let paths = StorePaths { store: origin.data, new: node.data.clone(), etcd: None };

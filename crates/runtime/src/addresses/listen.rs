@@ -147,7 +147,7 @@ impl ListenAddress {
 
     /// Whether the node advertises an ordinary host name that resolves to a loopback address on
     /// this host. Other hosts may resolve the same name to a real interface.
-    fn has_name_on_loopback(&self) -> bool {
+    fn name_resolves_to_loopback(&self) -> bool {
         self.advertises_loopback() && own_host::has_host_name(&self.text)
     }
 
@@ -200,20 +200,20 @@ async fn try_bind(config: &Options, index: usize) -> Result<NodeSockets, ListenE
     }
     let mut rpc = ListenAddress::look_up(config, index, "rpc").await?;
     let mut http = ListenAddress::look_up(config, index, "store").await?;
-    let has_name_on_loopback = rpc.has_name_on_loopback() || http.has_name_on_loopback();
-    if has_name_on_loopback || rpc.advertises_loopback() {
+    let name_resolves_to_loopback = rpc.name_resolves_to_loopback() || http.name_resolves_to_loopback();
+    if name_resolves_to_loopback || rpc.advertises_loopback() {
         match own_host::locate_peers(config, index).await {
             PeerLocation::Elsewhere => {
-                if !rpc.has_name_on_loopback() && rpc.advertises_loopback() {
+                if !rpc.name_resolves_to_loopback() && rpc.advertises_loopback() {
                     tracing::warn!("{}: no other host reaches {}, and a peer is on another host", rpc.field, rpc.text);
                 }
                 [&mut rpc, &mut http]
                     .into_iter()
-                    .filter(|listen| listen.has_name_on_loopback())
+                    .filter(|listen| listen.name_resolves_to_loopback())
                     .for_each(ListenAddress::listen_on_all_interfaces);
             }
-            PeerLocation::Unknown if has_name_on_loopback => {
-                let listen = if rpc.has_name_on_loopback() { rpc } else { http };
+            PeerLocation::Unknown if name_resolves_to_loopback => {
+                let listen = if rpc.name_resolves_to_loopback() { rpc } else { http };
                 return Err(ListenError::Unresolved(format!(
                     "{}: {} is a loopback address of this host, and no peer's host name resolves yet",
                     listen.field, listen.text

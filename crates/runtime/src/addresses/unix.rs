@@ -20,7 +20,7 @@ impl UnixSocket {
     /// Listens at `path`. Replaces a socket file that a killed process left behind, but never
     /// another kind of file or a socket in use.
     pub(super) fn bind(path: &Path) -> io::Result<UnixSocket> {
-        if is_abandoned(path) {
+        if is_stale_socket_file(path) {
             fs::remove_file(path)?;
         }
         Ok(UnixSocket { listener: UnixListener::bind(path)?, path: path.to_owned() })
@@ -35,7 +35,7 @@ impl Drop for UnixSocket {
 }
 
 /// Whether `path` is a socket file on which no process listens.
-fn is_abandoned(path: &Path) -> bool {
+fn is_stale_socket_file(path: &Path) -> bool {
     let connect = || {
         let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
         // Do not block: `connect` would wait if a listener exists and its backlog is full.

@@ -41,7 +41,7 @@ const TOMBSTONES_PER_COMMAND_MAX: usize = 4096;
 /// snapshot. A node does not save a new snapshot at once, but together with its next votes.
 const SLOTS_UNTIL_SNAPSHOT_SAVED: Slot = 2;
 /// How long the leader of an idle cluster waits before it again forces a snapshot with
-/// [`fill_until_snapshot`] to free space. A node keeps its log while a peer is receiving a snapshot
+/// [`force_snapshot`] to free space. A node keeps its log while a peer is receiving a snapshot
 /// from it, so an earlier retry might free nothing. The node releases that log once the transfer
 /// has stalled for this long.
 const FORCED_SNAPSHOT_INTERVAL: Duration = Duration::from_secs(20);
@@ -106,7 +106,7 @@ pub async fn run<M: Hosted>(node: NodeHandle<M>, limits: Limits) {
             continue;
         }
         if let Some(since) = unused {
-            expire_unused(&node, since).await;
+            expire_unused_sessions(&node, since).await;
         }
         if tombstones > limits.tombstones_max {
             collect_tombstones(&node, limits.tombstones_max).await;
@@ -119,20 +119,20 @@ pub async fn run<M: Hosted>(node: NodeHandle<M>, limits: Limits) {
             && !can_compact_log
             && last_fill.is_none_or(|(at, slot)| slot != applied || now.duration_since(at) >= FORCED_SNAPSHOT_INTERVAL)
         {
-            last_fill = fill_until_snapshot(&node, limits.snapshot_every).await.map(|slot| (now, slot));
+            last_fill = force_snapshot(&node, limits.snapshot_every).await.map(|slot| (now, slot));
         }
     }
 }
 
 /// Whether there is a client's session that was last used before slot `since`.
-fn has_unused<M: Hosted>(executor: &Executor<M>, since: Slot) -> bool {
+fn has_unused_session<M: Hosted>(executor: &Executor<M>, since: Slot) -> bool {
     executor.sessions.values().any(|session| session.owner.is_none() && session.used < since)
 }
 
 /// Ends the clients' sessions that were last used before slot `since`.
-async fn expire_unused<M: Hosted>(node: &NodeHandle<M>, since: Slot) {
+async fn expire_unused_sessions<M: Hosted>(node: &NodeHandle<M>, since: Slot) {
     if let Ok(executor) = node.applied().await
-        && has_unused(&executor, since)
+        && has_unused_session(&executor, since)
     {
         let before = executor.sessions.len();
         drop(executor);
@@ -171,7 +171,7 @@ async fn collect_tombstones<M: Hosted>(node: &NodeHandle<M>, tombstones_max: usi
 /// the store long before the log reaches the next snapshot slot.
 ///
 /// Returns the first unapplied slot, or `None` if a command failed.
-async fn fill_until_snapshot<M: Hosted>(node: &NodeHandle<M>, every: Slot) -> Option<Slot> {
+async fn force_snapshot<M: Hosted>(node: &NodeHandle<M>, every: Slot) -> Option<Slot> {
     let settings = node.applied().await.ok()?.settings;
     let every = settings.map_or(every, |settings| settings.snapshot_every).max(1);
     let applied = || node.status().borrow().applied;
@@ -192,15 +192,17 @@ pub async fn submit<M: Hosted>(node: &NodeHandle<M>, act: Act<M::Command>) -> Op
     submit_in(node, None, act).await
 }
 
-/// Like [`submit`], but in a temporary session: see [`apart`].
+/// Like [`submit`], but in a temporary session: see [`in_temporary_session`].
 #[doc(hidden)]
 pub async fn submit_in_own_session<M: Hosted>(node: &NodeHandle<M>, act: Act<M::Command>) -> Option<Done<M::Reply>> {
-    apart(node, act, |session, act| async move { submit_in(node, session, act).await.ok_or(()) }.boxed()).await.ok()
+    in_temporary_session(node, act, |session, act| async move { submit_in(node, session, act).await.ok_or(()) }.boxed())
+        .await
+        .ok()
 }
 
 /// The ID of an operation in a session, and the sequence number below which the session's results
 /// are acknowledged. `None` selects the node's shared session.
-type InSession = Option<(OperationId, u64)>;
+type SessionPosition = Option<(OperationId, u64)>;
 
 /// Opens a temporary session, performs `act` in it, and ends the session. `perform` is the function
 /// that submits an operation.
@@ -208,10 +210,10 @@ type InSession = Option<(OperationId, u64)>;
 /// The leader delays some kinds of `Act` until its peers respond. Such an `Act` needs its own
 /// session: in the node's shared session, it would block the node's other requests.
 #[doc(hidden)]
-pub async fn apart<'a, M: Hosted, E>(
+pub async fn in_temporary_session<'a, M: Hosted, E>(
     node: &NodeHandle<M>,
     act: Act<M::Command>,
-    perform: impl Fn(InSession, Act<M::Command>) -> BoxFuture<'a, Result<Done<M::Reply>, E>>,
+    perform: impl Fn(SessionPosition, Act<M::Command>) -> BoxFuture<'a, Result<Done<M::Reply>, E>>,
 ) -> Result<Done<M::Reply>, E> {
     let session = match perform(None, Act::OpenSession).await? {
         Done::Opened(session) => session,
@@ -225,7 +227,7 @@ pub async fn apart<'a, M: Hosted, E>(
 
 async fn submit_in<M: Hosted>(
     node: &NodeHandle<M>,
-    session: InSession,
+    session: SessionPosition,
     act: Act<M::Command>,
 ) -> Option<Done<M::Reply>> {
     let answer = node.request(Request::Write { session, act }, node.timeouts().extend_ms(COMMAND_TIMEOUT_MS)).ok()?;

@@ -25,7 +25,7 @@ pub struct PeerClient {
 
 /// Returns the extra time that a node adds to its timeouts for slow links and disks, as reported in
 /// `status`, the body of its `/status`.
-pub fn allowance_in(status: &Value) -> Duration {
+pub fn reported_extra_timeout(status: &Value) -> Duration {
     Duration::from_millis(status["allowance_ms"].as_u64().unwrap_or(0)).min(EXTRA_TIMEOUT_MAX)
 }
 

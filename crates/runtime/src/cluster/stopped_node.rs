@@ -3,7 +3,7 @@
 
 use crate::StoredOf;
 use crate::cluster::Member;
-use crate::cluster::peer_client::{PeerClient, allowance_in, ask, error_message, get};
+use crate::cluster::peer_client::{PeerClient, ask, error_message, get, reported_extra_timeout};
 use crate::machine::Hosted;
 use crate::options::{NodeConfig, Options};
 use crate::storage::identity::StoreId;
@@ -31,7 +31,7 @@ const STORE_REFUSED: &str = "store_refused";
 /// The error code [`STORE_REFUSED`] counts as success: it means that the asked node is up to date,
 /// but that some peer still refuses its new store.
 fn is_up_to_date(address: &str, client: &PeerClient) -> Result<(), String> {
-    let allowance = ask(address, "/status", client).map(|status| allowance_in(&status)).unwrap_or_default();
+    let allowance = ask(address, "/status", client).map(|status| reported_extra_timeout(&status)).unwrap_or_default();
     let path = format!("/readyz?timeout_ms={}", (READY_TIMEOUT + allowance).as_millis());
     match get(address, &path, &PeerClient { allowance, ..client.clone() })? {
         (200, _) => Ok(()),
@@ -120,14 +120,14 @@ impl<'a, M: Hosted> StoppedNode<'a, M> {
     }
 
     /// Returns the status of `peer`, if it is running with the disk ID `known`.
-    pub fn status_on(&self, peer: usize, known: StoreId) -> Result<Option<Value>, String> {
+    pub fn status_if_disk_is(&self, peer: usize, known: StoreId) -> Result<Option<Value>, String> {
         let status = self.find_status(peer, &self.client()?).ok().map(|(_, status)| status);
         Ok(status.filter(|status| status["store"] == known.to_string()))
     }
 
     /// Fails if `peer` is running with the disk ID `known`, so that there is nothing to replace.
     pub fn check_is_lost(&self, peer: usize, known: StoreId) -> Result<(), String> {
-        match self.status_on(peer, known)? {
+        match self.status_if_disk_is(peer, known)? {
             Some(status) if status["fenced"].is_null() => Err(format!(
                 "node {peer} runs, and still has the store that it had before, so there is nothing to replace"
             )),

@@ -42,7 +42,7 @@ impl fmt::Display for ClusterSummary {
 }
 
 #[derive(Debug, Default)]
-struct Sightings {
+struct RecentSummaries {
     own: Option<ClusterSummary>,
     /// The summary of this node's data, and the time when it was computed.
     data_summary: Option<(Instant, DataSummary)>,
@@ -53,16 +53,16 @@ struct Sightings {
 /// The nodes of other clusters that this node has recently refused, or was refused by.
 #[derive(Debug, Default)]
 pub struct OtherClusters {
-    sightings: Mutex<Sightings>,
+    summaries: Mutex<RecentSummaries>,
     /// Wakes the task that counts this node's keys.
     summary_wanted: Notify,
 }
 
 impl OtherClusters {
-    fn recent(&self) -> MutexGuard<'_, Sightings> {
-        let mut sightings = self.sightings.lock();
-        sightings.others.retain(|(at, _)| at.elapsed() < REFUSAL_TTL);
-        sightings
+    fn recent(&self) -> MutexGuard<'_, RecentSummaries> {
+        let mut summaries = self.summaries.lock();
+        summaries.others.retain(|(at, _)| at.elapsed() < REFUSAL_TTL);
+        summaries
     }
 
     /// Counts the keys of `node` whenever a handshake needs a summary. Runs until the task is
@@ -92,9 +92,9 @@ impl OtherClusters {
     /// Records a handshake with `other`, a node of another cluster. Warns when that node is first
     /// seen, and again when it first reports its data.
     pub(crate) fn record_handshake(&self, setup: Option<&Setup>, own: ClusterSummary, other: ClusterSummary) {
-        let sightings = &mut *self.recent();
-        let before = sightings.others.extract_if(.., |(_, known)| known.address == other.address).last();
-        if sightings.others.len() < FOREIGN_NODES_MAX {
+        let summaries = &mut *self.recent();
+        let before = summaries.others.extract_if(.., |(_, known)| known.address == other.address).last();
+        if summaries.others.len() < FOREIGN_NODES_MAX {
             if before.is_none_or(|(_, known)| known.data_summary.is_none() && other.data_summary.is_some()) {
                 let hint = if setup.is_some_and(|it| it.is_embedded) { "" } else { ": see `kv doctor`" };
                 tracing::warn!(
@@ -102,10 +102,10 @@ impl OtherClusters {
                      data{hint}"
                 );
             }
-            sightings.others.push((Instant::now(), other));
-            sightings.others.sort_by_key(|(_, known)| known.address.clone());
+            summaries.others.push((Instant::now(), other));
+            summaries.others.sort_by_key(|(_, known)| known.address.clone());
         }
-        sightings.own = Some(own);
+        summaries.own = Some(own);
     }
 
     /// Removes the node at `address` from the list of other clusters' nodes. Call this when this
@@ -121,7 +121,7 @@ impl OtherClusters {
     /// Returns `message`. If a node of another cluster was seen recently, appends the summaries of
     /// this node and of that node.
     pub fn appended_to(&self, message: &str) -> String {
-        let Sightings { own, others, .. } = &*self.recent();
+        let RecentSummaries { own, others, .. } = &*self.recent();
         match own.as_ref().zip(others.first()) {
             Some((own, (_, other))) => format!("{message}. This node is {own}; the other is {other}"),
             None => message.into(),

@@ -172,7 +172,7 @@ pub fn fence_in(directory: &Path) -> Result<Option<String>, String> {
 /// Lifts the fence of the stopped node whose data is in `directory`, as `node init --force` does.
 /// Returns false, and changes nothing, if the node is not fenced.
 #[doc(hidden)]
-pub fn unfence_in(directory: &Path) -> Result<bool, String> {
+pub fn unfence_directory(directory: &Path) -> Result<bool, String> {
     let _lock = crate::storage::directory::lock(directory).map_err(|error| error.to_string())?;
     Ok(fence_in(directory)?.is_some() && Pins::open_in_log(directory, true)?.init(true)?)
 }
@@ -180,20 +180,20 @@ pub fn unfence_in(directory: &Path) -> Result<bool, String> {
 /// Returns the peer address that was configured for `node` at the last start on the data in
 /// `directory`.
 #[doc(hidden)]
-pub fn last_address_in(directory: &Path, node: u64) -> Option<String> {
+pub fn last_peer_address(directory: &Path, node: u64) -> Option<String> {
     IdentityFiles::new(directory).read_record().ok()??.addresses.remove(&node)
 }
 
 /// Whether a node has ever started on the data in `directory`.
 #[doc(hidden)]
-pub fn has_run_in(directory: &Path) -> Result<bool, String> {
+pub fn was_ever_started(directory: &Path) -> Result<bool, String> {
     Ok(IdentityFiles::new(directory).read_record()?.is_some_and(|content| content.record.runs.latest().is_some()))
 }
 
 /// Whether the node with the data in `directory` joined a running cluster, and so is not listed in
 /// a configuration file.
 #[doc(hidden)]
-pub fn has_joined_in(directory: &Path) -> Result<bool, String> {
+pub fn joined_existing_cluster(directory: &Path) -> Result<bool, String> {
     Ok(IdentityFiles::new(directory).read_nodes()? == 0)
 }
 

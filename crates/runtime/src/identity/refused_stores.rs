@@ -74,7 +74,7 @@ pub struct RefusedStores {
     /// The peers that refuse this node.
     by_peers: Observations<()>,
     /// The peers that this node has refused since its start.
-    ever: Observations<()>,
+    refused_since_start: Observations<()>,
     /// The peers whose configured address is answered by a node of another cluster.
     displaced: Observations<()>,
     /// Whether a client has connected to the peer port since the node's start.
@@ -114,7 +114,7 @@ impl RefusedStores {
     /// Notes that this node has refused the store of `peer`.
     pub(crate) fn refuse(&self, peer: u64, reason: RefusalReason) {
         self.of_peers.lock().insert(peer, (reason, Instant::now()));
-        self.ever.lock().insert(peer, ((), Instant::now()));
+        self.refused_since_start.lock().insert(peer, ((), Instant::now()));
     }
 
     /// Notes that this node admits the store of `peer` from now on.
@@ -133,7 +133,7 @@ impl RefusedStores {
     }
 
     /// Notes that another cluster has answered at the address of `peer`.
-    pub(crate) fn note_displaced(&self, peer: u64) {
+    pub(crate) fn record_other_cluster_at(&self, peer: u64) {
         self.displaced.lock().insert(peer, ((), Instant::now()));
     }
 
@@ -162,7 +162,7 @@ impl RefusedStores {
 
     /// Returns the peers whose disk this node has refused since its start.
     pub fn ever_refused(&self) -> BTreeSet<u64> {
-        self.ever.lock().keys().copied().collect()
+        self.refused_since_start.lock().keys().copied().collect()
     }
 
     /// Returns the peers that currently refuse this node because of its disk ID.

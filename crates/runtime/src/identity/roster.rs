@@ -35,10 +35,10 @@ pub(crate) struct PeerSources {
     /// The addresses that peers advertised in their handshakes.
     advertised: BTreeMap<u64, AdvertisedAddress>,
     /// The hosts of the members, as reported by the peer that has the newest cluster settings.
-    vouched_hosts: Hosts,
-    /// The slot at which the cluster settings of the peer that reported `vouched_hosts` took
+    reported_hosts: Hosts,
+    /// The slot at which the cluster settings of the peer that reported `reported_hosts` took
     /// effect.
-    vouched_since: Slot,
+    reported_since: Slot,
     /// Decides which of the addresses in the log this node dials.
     pub(crate) dialing: Calling,
     /// The configured addresses of the members that the configuration identifies by name.
@@ -225,9 +225,9 @@ impl Roster {
     /// took effect.
     pub(crate) fn record_hosts(&self, since: Slot, hosts: &Hosts) {
         self.known.send_if_modified(|known| {
-            if !hosts.is_empty() && since >= known.vouched_since {
-                known.vouched_since = since;
-                known.vouched_hosts = hosts.clone();
+            if !hosts.is_empty() && since >= known.reported_since {
+                known.reported_since = since;
+                known.reported_hosts = hosts.clone();
             }
             // No address to dial has changed, so do not notify the receivers.
             false
@@ -291,8 +291,8 @@ impl PeerSources {
         let in_file = self.configured_address(node, book).and_then(host);
         let has_moved = self.dialing.abandoned().iter().any(|(other, _)| *other == node)
             && registered.as_ref().is_some_and(|address| !self.dialing.calls(node, address));
-        let since = self.vouched_since;
-        let vouched = self.vouched_hosts.get(&node).cloned();
+        let since = self.reported_since;
+        let vouched = self.reported_hosts.get(&node).cloned();
         let newer = vouched.clone().filter(|_| since > self.settings_since());
         let moved = in_file.clone().filter(|_| has_moved);
         moved.or(newer).or(registered.as_ref().and_then(host)).or(in_file).or(vouched)

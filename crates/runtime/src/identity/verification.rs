@@ -230,7 +230,7 @@ impl Pins {
     }
 
     /// Reports the refused `peer` to the operator, if it has the data of another cluster.
-    pub(crate) fn note_if_foreign(&self, peer: &Handshake) {
+    pub(crate) fn record_if_other_cluster(&self, peer: &Handshake) {
         let greeting = peer.greeting();
         let record = self.lock().identity.record().clone();
         let has_data = greeting.testimony.as_ref().is_some_and(|evidence| evidence.history != History::Blank);

@@ -7,7 +7,7 @@
 //! reason why it rejects the node. After that come frames, each with one message.
 
 use super::joining;
-use super::peers::dial::{DialFailure, DialTarget, PeerConnection, dial, limit_stalls};
+use super::peers::dial::{DialFailure, DialTarget, PeerConnection, adjust_stall_timeout, dial};
 use super::peers::peer_queue::{PeerQueueEnd, PeerQueues};
 use crate::addresses::{HostName, Listeners};
 pub use crate::compat::start::connect_tcp as connect;
@@ -119,7 +119,7 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
                     }
                 };
                 links.connected(id(node), peer.reads_probes);
-                let stalls = limit_stalls(stream.socket(), id(node), links.clone());
+                let stalls = adjust_stall_timeout(stream.socket(), id(node), links.clone());
                 // Other threads write to the connection while `write_queued` sleeps, so that
                 // function cannot check whether the peer is still trusted.
                 let ended = tokio::select! {
@@ -579,7 +579,7 @@ async fn accept_handshake(
     let is_relative = are_related(&hello.cluster, &book.me.cluster)
         && (is_certified || certifies_host(&stream, &peer.advertised.address));
     if is_relative && checked.is_err() {
-        pins.note_if_foreign(&peer);
+        pins.record_if_other_cluster(&peer);
     }
     let own = match &checked {
         Ok(()) => Some(book.handshake(hello.from, contact, pins)),

@@ -16,13 +16,13 @@ use tokio::sync::oneshot;
 pub(crate) struct PeerThread {
     /// Spawns tasks on the thread.
     pub(crate) runtime: Handle,
-    alive: oneshot::Sender<()>,
+    keep_alive: oneshot::Sender<()>,
     closed: oneshot::Receiver<()>,
 }
 
 impl PeerThread {
     pub(crate) fn start() -> Result<PeerThread, String> {
-        let (alive, ended) = oneshot::channel();
+        let (keep_alive, ended) = oneshot::channel();
         let (open, closed) = oneshot::channel();
         let (handle_sender, handle_receiver) = std::sync::mpsc::sync_channel(1);
         let work = move || match Builder::new_current_thread().enable_io().enable_time().build() {
@@ -37,12 +37,12 @@ impl PeerThread {
         };
         group::spawn("peers", work).map_err(|error| thread_spawn_error(&error))?;
         let runtime = handle_receiver.recv().map_err(|_| "the thread for peers has panicked")??;
-        Ok(PeerThread { runtime, alive, closed })
+        Ok(PeerThread { runtime, keep_alive, closed })
     }
 
     /// Ends the thread, and waits until the sockets of its tasks are closed.
     pub(crate) async fn close(self) {
-        drop(self.alive);
+        drop(self.keep_alive);
         let _ = self.closed.await;
     }
 

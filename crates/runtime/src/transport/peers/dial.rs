@@ -41,7 +41,7 @@ const STALL_ROUND_TRIPS: u32 = 10;
 
 /// Returns a future that keeps adjusting, to the measured round trip to `peer`, how long data sent
 /// on `socket` may stay unacknowledged: see [`STALL_TIMEOUT`]. The future never completes.
-pub(crate) fn limit_stalls(
+pub(crate) fn adjust_stall_timeout(
     socket: &TcpStream,
     peer: Id,
     links: Arc<Links>,
@@ -206,7 +206,7 @@ async fn perform_handshake(
         return Ok((stream, own));
     }
     if let Some(peer) = peer.as_ref().filter(|_| verdict.is_err() && !is_probe) {
-        pins.note_if_foreign(peer);
+        pins.record_if_other_cluster(peer);
         pins.apply(|identity, view| identity.heed_successor((id(node), address), &peer.predecessors, view));
         // A recovered cluster never dials the members that the recovery dropped. If such a member
         // returns with an empty disk, only this answer tells it that the cluster already exists. A
@@ -228,7 +228,7 @@ async fn perform_handshake(
     // If another cluster answers at the peers' addresses, the node logs that, and a container image
     // then erases the data directory. So record it only if this node has no data to lose.
     if is_of_other_cluster && !is_probe && pins.apply(|_, view| Identity::has_nothing_to_lose(view)) {
-        pins.refused.note_displaced(node);
+        pins.refused.record_other_cluster_at(node);
     }
     // If the peer has rejected this node for another reason than a disk ID, such as its cluster
     // name, the peer's handshake was needed only for the checks above. Ignore it from here on.

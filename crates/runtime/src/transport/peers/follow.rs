@@ -125,7 +125,7 @@ fn end_wait_for_dial(pins: &Pins) {
 /// Keeps this node's identity record up to date. Periodically updates it from the replica's state,
 /// tells it when the waiting times [`STARTUP_WAIT`] and [`QUIET_TIME_TO_RESUME`] have passed, and saves
 /// any unsaved changes. Runs until the task is aborted.
-pub(crate) async fn follow_store(pins: Arc<Pins>) {
+pub(crate) async fn maintain_identity(pins: Arc<Pins>) {
     pins.roster.until_started().await;
     // Count intervals instead of reading the clock, so that time in which the process is suspended
     // does not count.
