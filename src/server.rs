@@ -20,7 +20,7 @@ use paxos_runtime::config::Config;
 use paxos_runtime::errors::Failure;
 use paxos_runtime::machine::Hosted;
 use paxos_runtime::node::{Ended, NodeHandle, Status, Timeouts};
-use paxos_runtime::options::{Audience, NodeConfig, Options, TlsMode};
+use paxos_runtime::options::{NodeConfig, Options, PortAudience, TlsMode};
 use paxos_runtime::running::{NodeIdentity, PeerSockets, Running};
 pub use paxos_runtime::running::{limit_store, open_store};
 use paxos_runtime::storage::Store;
@@ -218,7 +218,7 @@ impl Server {
         };
         let is_on_loopback = sockets.are_on_loopback();
         let NodeSockets { peers, datagrams, clients } = sockets;
-        let client_ports = || config.serving.ports.iter().filter(|it| it.audience != Audience::Peers);
+        let client_ports = || config.serving.ports.iter().filter(|it| it.audience != PortAudience::Peers);
         // This is `Some` only if clients have no TCP port.
         let unix_socket = client_ports().next().filter(|_| client_ports().all(|it| it.is_unix));
         let address = match unix_socket {

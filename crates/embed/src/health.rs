@@ -106,9 +106,9 @@ pub enum Warning {
 /// Formats `failure`, with a remedy that refers to this library rather than to the server's
 /// commands.
 pub(crate) fn describe_failure(mut failure: Failure) -> String {
-    let cause = failure.cause().clone();
+    let cause = failure.message_mut().clone();
     match failure {
-        Failure::Damaged(_) | Failure::DamagedDiskIds(_) | Failure::Lost(_) => {
+        Failure::Damaged(_) | Failure::DamagedDiskIds(_) | Failure::NeedsReplacement(_) => {
             format!("{cause}. {EMBEDDED_LOST_DISK_ADVICE}")
         }
         Failure::OutOfMemory(_) | Failure::Other(_) => cause,

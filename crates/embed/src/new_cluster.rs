@@ -43,7 +43,8 @@ impl<M: Hosted> Node<M> {
         address: &str,
         directory: impl Into<PathBuf>,
     ) -> Result<Node<M>, StartError> {
-        let initial = Settings::of_file(&Configuration::of_voters(1), &Options::from(&config.options).of_replica());
+        let initial =
+            Settings::of_file(&Configuration::of_voters(1), &Options::from(&config.options).replica_options());
         // Treat the restored state as the result of applying slot 0. No log has an entry for that
         // slot, so every member that joins later must fetch the state as a snapshot.
         let settings = Some(Arc::new(Settings { level: backup.level.max(initial.level), since: 1, ..initial }));

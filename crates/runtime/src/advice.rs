@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use std::path::Path;
 
 /// Placeholder for the client URL of a working member. A node with an empty disk knows no such URL.
-pub const MEMBER_URL: &str = "URL-OF-A-SERVING-MEMBER";
+pub const MEMBER_URL_PLACEHOLDER: &str = "URL-OF-A-SERVING-MEMBER";
 
 /// The advice for an embedded node whose data directory can no longer be used.
 pub const EMBEDDED_LOST_DISK_ADVICE: &str = "If the cluster serves your data without this node, call `Handle::replace` at \
@@ -46,7 +46,7 @@ pub struct Setup {
     /// The number at the end of the directory names that the advice proposes, such as the 1 in
     /// `data.aside-1`. It is chosen so that these directories do not exist yet.
     #[serde(rename = "serial")]
-    serial: u32,
+    directory_suffix: u32,
     /// The configuration file that lists the node.
     file: Option<String>,
     /// The number of nodes in that file.
@@ -61,7 +61,8 @@ pub struct Setup {
 
 impl Default for Setup {
     fn default() -> Setup {
-        let [rpc, http, endpoints, data] = ["HOST:PORT", "HOST:HTTP-PORT", MEMBER_URL, "DATA-DIR"].map(String::from);
+        let [rpc, http, endpoints, data] =
+            ["HOST:PORT", "HOST:HTTP-PORT", MEMBER_URL_PLACEHOLDER, "DATA-DIR"].map(String::from);
         Setup {
             node: 0,
             rpc,
@@ -69,7 +70,7 @@ impl Default for Setup {
             has_tls: false,
             endpoints,
             data,
-            serial: 1,
+            directory_suffix: 1,
             file: None,
             nodes_in_file: 0,
             etcd: None,
@@ -119,7 +120,7 @@ impl Setup {
             setup.endpoints = urls.join(",");
         }
         while ["aside", "recovered"].iter().any(|purpose| Path::new(&setup.new_directory(purpose)).exists()) {
-            setup.serial += 1;
+            setup.directory_suffix += 1;
         }
         setup
     }
@@ -136,7 +137,7 @@ impl Setup {
     /// Returns the path of a new directory, next to the data directory. etcd's `--data-dir` is
     /// usually a mounted volume, so there the new directory is placed inside it.
     fn new_directory(&self, purpose: &str) -> String {
-        format!("{}{}{purpose}-{}", self.data, if self.is_etcd() { '/' } else { '.' }, self.serial)
+        format!("{}{}{purpose}-{}", self.data, if self.is_etcd() { '/' } else { '.' }, self.directory_suffix)
     }
 
     /// Returns the arguments that identify this node to the subcommands of `node`.
@@ -145,7 +146,7 @@ impl Setup {
     }
 
     /// Returns the command that prints the keys in the data directory.
-    pub fn show_keys(&self) -> String {
+    pub fn show_keys_command(&self) -> String {
         format!("`kv backup --data {} -`", word(&self.data))
     }
 
@@ -162,7 +163,7 @@ impl Setup {
 
     /// Returns the command that renames the data directory, so that the node starts with an empty
     /// one.
-    pub fn move_aside(&self) -> String {
+    pub fn move_aside_command(&self) -> String {
         let from = format!("{}{}", self.data, if self.is_etcd() { "/member" } else { "" });
         format!("`mv {} {}`", word(&from), word(&self.new_directory("aside")))
     }
@@ -193,7 +194,7 @@ impl Setup {
     /// stays in place if no quorum agrees to the membership change.
     fn join_steps(&self, replaces: bool) -> String {
         let endpoints_argument = word(&self.endpoints);
-        let move_aside = self.move_aside();
+        let move_aside_command = self.move_aside_command();
         let Some((name, urls)) = &self.etcd else {
             let verb = if replaces { format!("replace {}", self.node) } else { "add".into() };
             let change = format!(
@@ -201,7 +202,7 @@ impl Setup {
                 word(&self.rpc),
                 word(&self.http)
             );
-            return format!("stop it, run {change} and {move_aside}, and start it with the printed command");
+            return format!("stop it, run {change} and {move_aside_command}, and start it with the printed command");
         };
         let member = format!("etcdctl --endpoints {endpoints_argument} member");
         // A member whose disk was wiped may not know its own number, so the command looks up the
@@ -209,7 +210,7 @@ impl Setup {
         let id = format!("$({member} list | grep -F {} | cut -d, -f1)", word(&format!("//{},", self.rpc)));
         let remove = if replaces { format!("`{member} remove {id}`, ") } else { String::new() };
         format!(
-            "stop it, run {remove}`{member} add {} --peer-urls {}` and {move_aside}, and start it with the printed \
+            "stop it, run {remove}`{member} add {} --peer-urls {}` and {move_aside_command}, and start it with the printed \
              --initial-cluster and --initial-cluster-state",
             word(name),
             word(urls)
@@ -225,7 +226,7 @@ impl Setup {
         let command_list = commands.reduce(|list, command| list + ", " + &command);
         format!(
             "stop it, run {}, and start it; then stop each other node in turn, run its command, and start it: {}",
-            self.move_aside(),
+            self.move_aside_command(),
             command_list.unwrap_or_else(|| format!("`node replace {file} INDEX {node}`"))
         )
     }

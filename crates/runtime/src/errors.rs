@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::io;
 
 /// Explains why a damaged store must not be replaced with an empty one or with an older copy.
-pub(crate) const LOST_VOTES: &str = "a node that has lost its record of votes must not rejoin under its old \
+pub(crate) const LOST_VOTES_EXPLANATION: &str = "a node that has lost its record of votes must not rejoin under its old \
                                      number. An older copy of its data is no remedy, because the copy lacks those \
                                      votes too";
 
@@ -12,14 +12,14 @@ pub(crate) const LOST_VOTES: &str = "a node that has lost its record of votes mu
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
     /// The data directory is damaged. The node's peers may be able to repair it.
-    #[error("{0}. It is left as it is. Replace the node (`node replace`): {LOST_VOTES}")]
+    #[error("{0}. It is left as it is. Replace the node (`node replace`): {LOST_VOTES_EXPLANATION}")]
     Damaged(String),
     /// The file that holds the peers' disk IDs is damaged.
     #[error("{0}")]
     DamagedDiskIds(String),
     /// The node cannot continue with its data directory, so the operator must replace the node.
     #[error("{0}")]
-    Lost(String),
+    NeedsReplacement(String),
     /// The data does not fit into the memory.
     #[error("{0}")]
     OutOfMemory(String),
@@ -30,10 +30,10 @@ pub enum Failure {
 
 impl Failure {
     /// Returns the message, without the remedy that [`Failure::Damaged`] appends when displayed.
-    pub fn cause(&mut self) -> &mut String {
+    pub fn message_mut(&mut self) -> &mut String {
         let (Self::Damaged(message)
         | Self::DamagedDiskIds(message)
-        | Self::Lost(message)
+        | Self::NeedsReplacement(message)
         | Self::OutOfMemory(message)
         | Self::Other(message)) = self;
         message
@@ -41,14 +41,14 @@ impl Failure {
 
     /// Prefixes the message with `context`.
     pub fn context(mut self, context: impl Display) -> Failure {
-        self.cause().insert_str(0, &format!("{context}: "));
+        self.message_mut().insert_str(0, &format!("{context}: "));
         self
     }
 
     /// Converts an `error` from reading `file` in the data directory. The error `EIO`, which a bad
     /// sector causes, is wrapped with the constructor `kind`. Any other error becomes
     /// [`Failure::Other`].
-    pub(crate) fn unreadable(file: impl Display, error: &io::Error, kind: fn(String) -> Failure) -> Failure {
+    pub(crate) fn from_read_error(file: impl Display, error: &io::Error, kind: fn(String) -> Failure) -> Failure {
         let why = format!("{file} cannot be read: {error}");
         if error.raw_os_error() == Some(libc::EIO) { kind(why) } else { Failure::Other(why) }
     }

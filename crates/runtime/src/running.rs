@@ -47,7 +47,7 @@ const HAND_OVER_TIMEOUT: Duration = Duration::from_millis(200);
 /// How long the node loop may take to finish its last commit and to close the store.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The capacity of each input queue of the node loop: peer messages and client requests.
-const INPUTS_MAX: usize = 16 * 1024;
+const INPUT_QUEUE_CAPACITY: usize = 16 * 1024;
 
 /// Identifies a node and its cluster.
 pub struct NodeIdentity {
@@ -226,11 +226,11 @@ impl<M: Hosted> Running<M> {
         let network = Network::of_machine(transport_kind, tcp_queues, udp_queues).with_pins(&pins);
         let peers: Arc<dyn Peers<M>> = Arc::new(network);
         let configuration = Configuration::of_voters(file.len());
-        let configured = config.of_replica();
+        let configured = config.replica_options();
         let options = config.memory.within_shares(&configured);
         let file_settings = Arc::new(CommonSettings::of_file(&configuration, &options));
         let id = Id::from(number as usize);
-        let settings = Settings { id, configuration, options, inputs_max: INPUTS_MAX };
+        let settings = Settings { id, configuration, options, inputs_max: INPUT_QUEUE_CAPACITY };
         let admission = if stays_out { watch::channel(Admission::too_small()).1 } else { pins.admission.subscribe() };
         let (node, thread) =
             node::launch(settings, Some(configured), node::NodeIo { store, stored, peers, trace }, admission, config)?;

@@ -64,7 +64,7 @@ pub fn go_duration(text: &str) -> Option<Duration> {
 }
 
 /// Returns the error message for a malformed duration, with examples that are within `range`.
-fn format_hint(unit: Unit, range: &RangeInclusive<u64>) -> String {
+fn malformed_duration_message(unit: Unit, range: &RangeInclusive<u64>) -> String {
     let name = unit.name;
     let fits = |seconds: f64| seconds >= unit.seconds && range.contains(&((seconds / unit.seconds).round() as u64));
     let mut examples = vec!["500ms", "90s", "5m", "1h30m", "7d"];
@@ -80,8 +80,9 @@ pub fn duration<T: TryFrom<u64>>(unit: Unit, range: RangeInclusive<u64>) -> impl
     let name = unit.name;
     move |text| {
         let with_units = || {
-            let count =
-                parse_seconds(text.trim(), &OTHER_UNITS).ok_or_else(|| format_hint(unit, &range))? / unit.seconds;
+            let count = parse_seconds(text.trim(), &OTHER_UNITS)
+                .ok_or_else(|| malformed_duration_message(unit, &range))?
+                / unit.seconds;
             let is_whole = (count - count.round()).abs() <= count * 1e-12;
             if is_whole { Ok(count.round() as u64) } else { Err(format!("it must be a whole number of {name}")) }
         };
@@ -93,9 +94,9 @@ pub fn duration<T: TryFrom<u64>>(unit: Unit, range: RangeInclusive<u64>) -> impl
 
 /// Reads a count of `unit` from JSON: either a whole number, or a string that [`duration`] accepts.
 pub fn duration_in_json<'de, D: Deserializer<'de>, T: TryFrom<u64>>(unit: Unit, json: D) -> Result<T, D::Error> {
-    struct Count(Unit);
+    struct DurationVisitor(Unit);
 
-    impl de::Visitor<'_> for Count {
+    impl de::Visitor<'_> for DurationVisitor {
         type Value = u64;
 
         fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -111,7 +112,7 @@ pub fn duration_in_json<'de, D: Deserializer<'de>, T: TryFrom<u64>>(unit: Unit, 
         }
     }
 
-    let count = json.deserialize_any(Count(unit))?;
+    let count = json.deserialize_any(DurationVisitor(unit))?;
     T::try_from(count).map_err(|_| de::Error::custom(format!("a duration of {count} {} is too long", unit.name)))
 }
 
@@ -134,7 +135,7 @@ pub fn lease_id(text: &str) -> Result<i64, String> {
 
 /// Parses `text` as the 16 hexadecimal digits that etcdctl prints for a lease ID. [`lease_id`] may
 /// read the same digits as a decimal number.
-pub fn lease_id_of_etcdctl(text: &str) -> Option<i64> {
+pub fn parse_etcdctl_lease_id(text: &str) -> Option<i64> {
     // etcdctl pads an ID to 16 characters. A minus sign counts as one of them, unless the ID has 16
     // digits anyway.
     let text = text.trim();

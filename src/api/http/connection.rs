@@ -22,7 +22,7 @@ use hyper::server::conn::http1::{self, Parts};
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
-use paxos_runtime::options::Audience;
+use paxos_runtime::options::PortAudience;
 use paxos_runtime::tls::Secured;
 use std::future::poll_fn;
 use std::io::{self, Write};
@@ -65,7 +65,7 @@ pub(super) async fn serve(
         idle_timeout,
         mut stop,
     } = connection;
-    if audience != Audience::Probes && !etcd.client_gate.admits().await {
+    if audience != PortAudience::Probes && !etcd.client_gate.admits().await {
         return;
     }
     let client = Client {
@@ -89,7 +89,7 @@ pub(super) async fn serve(
             return std::future::ready(not_served(audience).into_response()).boxed();
         }
         if !client.is_encrypted
-            && audience != Audience::Probes
+            && audience != PortAudience::Probes
             && let Err(error) = refuse_unlisted_host(&request, etcd.allowed_http_hosts())
         {
             return std::future::ready(error.into_response()).boxed();
@@ -221,7 +221,7 @@ pub(super) async fn serve(
 }
 
 /// Returns the 404 error for a port that does not serve the requested API.
-fn not_served(audience: Audience) -> HttpError {
+fn not_served(audience: PortAudience) -> HttpError {
     let message = match (audience.has_grpc(), audience.has_gateway()) {
         (true, _) => "this port is for gRPC: see --enable-grpc-gateway and --listen-client-http-urls",
         (false, true) => "this port does not serve gRPC: use one of --listen-client-urls",

@@ -18,7 +18,7 @@ use super::{
 use crate::api::etcd;
 use crate::service::Service;
 use hyper::body::Body;
-use paxos_runtime::options::Audience;
+use paxos_runtime::options::PortAudience;
 use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -123,12 +123,12 @@ pub(super) fn is_served_beyond_limit(path: &str) -> bool {
 /// A port that is configured only for gRPC still serves the read-only administrative routes and the
 /// requests of `kv upgrade`. The reason is that peers and the `kv` tool know only a member's
 /// advertised address, which may be such a port.
-pub(super) fn is_served_to(audience: Audience, method: &Method, path: &str) -> bool {
+pub(super) fn is_served_to(audience: PortAudience, method: &Method, path: &str) -> bool {
     audience.has_gateway()
         || match path.split('/').nth(1) {
             Some("health" | "healthz" | "livez" | "readyz") => true,
-            Some("metrics") => !matches!(audience, Audience::Clients { metrics: false, .. }),
-            Some("version") => audience != Audience::Probes,
+            Some("metrics") => !matches!(audience, PortAudience::Clients { metrics: false, .. }),
+            Some("version") => audience != PortAudience::Probes,
             Some("users") => false,
             Some("session" | "upgrade") => audience.has_grpc(),
             _ => audience.has_grpc() && method.is_safe() && is_served_beyond_limit(path),

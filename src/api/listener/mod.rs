@@ -23,7 +23,7 @@ use paxos_runtime::addresses::{ClientStream, Listeners};
 use paxos_runtime::memory::Gauge;
 use paxos_runtime::memory::Pressure;
 use paxos_runtime::memory::connections::{ConnectionLimit, ConnectionPermits};
-use paxos_runtime::options::Audience;
+use paxos_runtime::options::PortAudience;
 use paxos_runtime::telemetry::log_throttle;
 use paxos_runtime::tls::{ClientCertificate, Incoming, Secured, Tls, describe_io_error};
 use std::collections::VecDeque;
@@ -74,7 +74,7 @@ pub(super) struct Connection {
     /// with an error.
     pub(super) lacks_tls: bool,
     /// The APIs that the connection's port serves.
-    pub(super) audience: Audience,
+    pub(super) audience: PortAudience,
     pub(super) idle_timeout: Duration,
     /// Becomes true when the node is asked to stop.
     pub(super) stop: watch::Receiver<bool>,
@@ -111,7 +111,7 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
             }
         };
         let tls = tls.clone().filter(|_| !port.is_some_and(|port| port.is_plain));
-        let audience = port.map_or(Audience::ALL, |port| port.audience);
+        let audience = port.map_or(PortAudience::ALL, |port| port.audience);
         let accepted = AcceptedConnection {
             stream,
             address,
@@ -196,10 +196,10 @@ struct AcceptedConnection {
     address: SocketAddr,
     tls: Option<Arc<Tls>>,
     prefers_http1: bool,
-    audience: Audience,
+    audience: PortAudience,
     /// The APIs that are served to a client without TLS, if the port accepts both TLS and plain
     /// connections. For such a client it replaces `audience`.
-    plain_audience: Option<Audience>,
+    plain_audience: Option<PortAudience>,
     stop: watch::Receiver<bool>,
     registration: Registration,
 }

@@ -8,7 +8,7 @@ use super::selection::Selection;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Parser, Subcommand};
 use paxos::model::mvcc::limits::TTL_MAX;
-use paxos::typed::{SECONDS, duration, lease_id, lease_id_of_etcdctl};
+use paxos::typed::{SECONDS, duration, lease_id, parse_etcdctl_lease_id};
 use std::ffi::OsString;
 use std::path::PathBuf;
 
@@ -548,7 +548,7 @@ pub(crate) struct LeaseIdArgument {
 }
 
 fn parse_lease_id_argument(text: &str) -> Result<LeaseIdArgument, String> {
-    lease_id(text).map(|id| LeaseIdArgument { id, etcdctl_id: lease_id_of_etcdctl(text) })
+    lease_id(text).map(|id| LeaseIdArgument { id, etcdctl_id: parse_etcdctl_lease_id(text) })
 }
 
 /// Parses the number of a node.

@@ -18,7 +18,7 @@ use paxos::storage::process_limits;
 use paxos::typed::{MILLISECONDS, duration};
 use paxos_runtime::memory;
 use paxos_runtime::options::{Listen, NodeConfig, Options, WATCH_PROGRESS};
-use paxos_runtime::options::{OwnLimits, Serving, TlsRules};
+use paxos_runtime::options::{OwnLimits, ServingOptions, TlsRules};
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -325,12 +325,12 @@ fn run(cli: Cli) -> Result<(), String> {
     let revision_jump = RevisionJump { prefers_14_digits: cli.etcd_revisions, floor: cli.revision_floor.unwrap_or(0) };
     let with_flags = |config: Options| {
         let tls = TlsRules { requires_client_certificate: cli.client_cert_auth, ..TlsRules::default() };
-        let serving = Serving {
+        let serving = ServingOptions {
             tls,
             is_auth_open: cli.etcd_auth,
             has_etcd_snapshots: cli.etcd_snapshots,
             revision_jump,
-            ..Serving::default()
+            ..ServingOptions::default()
         };
         Options { serving, watch_progress, has_small_journal: cli.small_journal, own_limits, memory, ..config }
     };

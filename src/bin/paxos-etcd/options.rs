@@ -12,7 +12,7 @@ use paxos::model::mvcc::{
 };
 use paxos::typed::{MILLISECONDS, SECONDS, go_duration};
 use paxos_runtime::memory::Gauge;
-use paxos_runtime::options::{Listen, NodeConfig, Options, OwnLimits, PasswordLogin, Serving};
+use paxos_runtime::options::{Listen, NodeConfig, Options, OwnLimits, PasswordLogin, ServingOptions};
 use paxos_runtime::storage::ETCD_SUBDIRECTORY;
 use std::path::Path;
 use std::time::Duration;
@@ -118,7 +118,7 @@ fn password_login(flags: &Flags) -> PasswordLogin {
         PasswordLogin::Off
     } else if flags.text("auth-token").starts_with("jwt") && has("pub-key=") && !has("priv-key=") {
         tracing::warn!("--auth-token has no priv-key, so users must log in at another member");
-        PasswordLogin::Elsewhere
+        PasswordLogin::TokensOnly
     } else {
         PasswordLogin::On
     }
@@ -213,7 +213,7 @@ impl<'a> FlagOptions<'a> {
         let client_urls =
             urls::parse_flag(flags, if advertises { "advertise-client-urls" } else { "listen-client-urls" })?;
         let quota_bytes = set_timeouts_and_quota(flags, &mut config)?;
-        let kept = history_retention(flags)?;
+        let history_retention = history_retention(flags)?;
         let ports = urls::ports(flags)?;
         config.own_limits = OwnLimits {
             operations: request_limit(flags, "max-txn-ops", RequestLimits::CEILING.operations)?,
@@ -221,10 +221,11 @@ impl<'a> FlagOptions<'a> {
         };
         config.watch_progress = watch_progress(flags)?.unwrap_or(ETCD_WATCH_PROGRESS).max(Duration::from_millis(1));
         let peer_urls = urls::parse_flag(flags, "initial-advertise-peer-urls")?;
-        let mut serving = Serving { is_like_etcd: true, ports, kept, quota_bytes, ..Serving::default() };
+        let mut serving =
+            ServingOptions { is_like_etcd: true, ports, history_retention, quota_bytes, ..ServingOptions::default() };
         serving.is_auth_open = true;
         serving.has_etcd_snapshots = true;
-        serving.logins = login_lifetime(flags)?;
+        serving.login_lifetime = login_lifetime(flags)?;
         // Like etcd, use the default if the cost is outside bcrypt's range.
         serving.bcrypt_cost =
             Some(flags.number("bcrypt-cost")?).filter(|cost| (4..=31).contains(cost)).map(|it| it as u32);
@@ -270,7 +271,7 @@ impl<'a> FlagOptions<'a> {
     /// Returns the node's limits, within which an etcd snapshot must fit to be restored.
     pub(crate) fn limits(&self) -> NodeLimits {
         NodeLimits {
-            requests: self.config.own_limits.over(RequestLimits::default()),
+            requests: self.config.own_limits.effective_limits(RequestLimits::default()),
             store_mib: self.config.store_max_mib,
             memory_quota_bytes: self.config.memory.quota(),
         }
@@ -292,7 +293,7 @@ impl<'a> FlagOptions<'a> {
         // Refuse to start with a certificate that peers would reject only at a first start with
         // other members. At a later start, the member may have no peers any more.
         if let Some((_, rules)) = &mut serving.peer_tls {
-            rules.starts_untrusted = bootstrap.other_names.is_empty() || has_store;
+            rules.may_start_with_untrusted_certificate = bootstrap.other_names.is_empty() || has_store;
         }
         serving.seed = bootstrap.snapshot_digest.map(|_| directory.seed());
         if bootstrap.other_names.iter().any(|other| other == name) {

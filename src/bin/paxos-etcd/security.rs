@@ -5,7 +5,7 @@ use super::flags::Flags;
 use paxos::daemon::directory::EtcdDirectory;
 use paxos::daemon::files;
 use paxos::tls::authority::{Authority, Wanted};
-use paxos_runtime::options::{Audience, CertificateFiles, CertificateLogin, Port, TlsMode, TlsOptions, TlsRules};
+use paxos_runtime::options::{CertificateFiles, CertificateLogin, Port, PortAudience, TlsMode, TlsOptions, TlsRules};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -209,7 +209,7 @@ fn read_tls_flags(
 }
 
 pub(crate) fn client_settings(flags: &Flags, ports: &[Port], self_signed: SelfSigned) -> Result<TlsSettings, String> {
-    let has_https = ports.iter().any(|port| port.audience != Audience::Peers && !port.is_plain);
+    let has_https = ports.iter().any(|port| port.audience != PortAudience::Peers && !port.is_plain);
     let min_version = flags.one_of("tls-min-version", &["TLS1.2", "TLS1.3"])?;
     let disables_tls13 = flags.one_of("tls-max-version", &["", "TLS1.2", "TLS1.3"])? == "TLS1.2";
     let suites = flags.list("cipher-suites");
@@ -229,7 +229,7 @@ pub(crate) fn client_settings(flags: &Flags, ports: &[Port], self_signed: SelfSi
 }
 
 pub(crate) fn peer_settings(flags: &Flags, ports: &[Port], self_signed: SelfSigned) -> Result<TlsSettings, String> {
-    let has_https = ports.iter().any(|port| port.audience == Audience::Peers && !port.is_plain);
+    let has_https = ports.iter().any(|port| port.audience == PortAudience::Peers && !port.is_plain);
     let Some((mut options, mut rules)) = read_tls_flags(flags, &PEER_FLAGS, has_https, self_signed)? else {
         return Ok(None);
     };

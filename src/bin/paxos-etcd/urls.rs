@@ -2,7 +2,7 @@
 
 use super::flags::Flags;
 use paxos::model::mvcc::LABEL_BYTES_MAX;
-use paxos_runtime::options::{Audience, Port, check_address, split};
+use paxos_runtime::options::{Port, PortAudience, check_address, split};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -97,20 +97,20 @@ pub(crate) fn ports(flags: &Flags) -> Result<Vec<Port>, String> {
         tracing::warn!("--host-whitelist is empty, so URLs with http:// serve keys only by gRPC");
     }
     for (name, audience) in [
-        ("listen-peer-urls", Audience::Peers),
-        ("listen-client-urls", Audience::Clients { grpc: true, gateway: gateway && is_shared, metrics: is_shared }),
-        ("listen-client-http-urls", Audience::Clients { grpc: false, gateway, metrics: true }),
-        ("listen-metrics-urls", Audience::Probes),
+        ("listen-peer-urls", PortAudience::Peers),
+        ("listen-client-urls", PortAudience::Clients { grpc: true, gateway: gateway && is_shared, metrics: is_shared }),
+        ("listen-client-http-urls", PortAudience::Clients { grpc: false, gateway, metrics: true }),
+        ("listen-metrics-urls", PortAudience::Probes),
     ] {
-        let urls = if audience == Audience::Peers { peer_listen_urls(flags)? } else { parse_flag(flags, name)? };
+        let urls = if audience == PortAudience::Peers { peer_listen_urls(flags)? } else { parse_flag(flags, name)? };
         let mut ports_of_flag = Vec::new();
         for url in urls {
             // In Go, listening on 0.0.0.0 includes all IPv6 addresses.
             let address =
                 url.address.strip_prefix("0.0.0.0:").map_or(url.address.clone(), |port| format!("[::]:{port}"));
             let audience = match audience {
-                Audience::Clients { grpc, .. } if allows_no_host && !url.is_https => {
-                    Audience::Clients { grpc, gateway: false, metrics: false }
+                PortAudience::Clients { grpc, .. } if allows_no_host && !url.is_https => {
+                    PortAudience::Clients { grpc, gateway: false, metrics: false }
                 }
                 audience => audience,
             };

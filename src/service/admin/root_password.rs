@@ -11,7 +11,7 @@ use crate::service::node::INTERNAL_TIMEOUT;
 use crate::service::request::{Caller, Context, Credentials, Error};
 use paxos_model::mvcc::{PasswordHash, ROOT, RoleChange};
 use paxos_runtime::node::{Consistency, Waiter};
-use paxos_runtime::options::Serving;
+use paxos_runtime::options::ServingOptions;
 use paxos_runtime::telemetry::log_throttle;
 use std::path::Path;
 use std::sync::Arc;
@@ -47,7 +47,7 @@ pub(crate) struct ClientGate {
 }
 
 impl ClientGate {
-    pub(crate) fn new(serving: &Serving) -> ClientGate {
+    pub(crate) fn new(serving: &ServingOptions) -> ClientGate {
         ClientGate { is_open: watch::Sender::new(serving.root_password.is_none()) }
     }
 

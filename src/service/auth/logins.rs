@@ -19,9 +19,9 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use paxos_model::mvcc::{self, LoginAges, LoginLifetime, Maintenance, RoleHolder, TimedBarrier, Users};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::message::Act;
-use paxos_runtime::machine::users::{hash, mark};
+use paxos_runtime::machine::users::{hash, owner_tag};
 use paxos_runtime::node::Consistency;
-use paxos_runtime::options::{PasswordLogin, Serving};
+use paxos_runtime::options::{PasswordLogin, ServingOptions};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -70,7 +70,7 @@ fn now_ms() -> u64 {
 fn sign_token(users: &Users, holder: &RoleHolder, time: u64, number: u64) -> Option<String> {
     let key = format!("{} {}", users.secret(), holder.password.as_ref()?.reveal().escape_ascii());
     let text = format!("{PREFIX}{}.{}.{time}.{number}", URL_SAFE_NO_PAD.encode(&*holder.name), holder.serial);
-    Some(format!("{text}.{}", mark(&key, "login", &text)))
+    Some(format!("{text}.{}", owner_tag(&key, "login", &text)))
 }
 
 /// Returns the cluster ID, which is mixed into a token's number. A restored cluster has the same
@@ -133,10 +133,10 @@ fn verify_token<'a>(token: &str, users: &'a Users) -> Option<VerifiedToken<'a>> 
 }
 
 impl Logins {
-    pub(super) fn new(serving: &Serving) -> Logins {
+    pub(super) fn new(serving: &ServingOptions) -> Logins {
         Logins {
             accepts_tokens: serving.password_login != PasswordLogin::Off,
-            lifetime: serving.logins,
+            lifetime: serving.login_lifetime,
             started: Instant::now(),
             usage: Mutex::new(TokenUsage {
                 last_use: BTreeMap::new(),

@@ -35,10 +35,10 @@ fn apply_change(change: &UserChange, users: &mut Users, takes_certificates: bool
                 (TokenChange::None, _) => None,
                 _ => return Err(mvcc::Error::LevelTooLow.into()),
             };
-            let kept = before.map(|user| user.rights.clone());
+            let kept = before.map(|user| user.permissions.clone());
             let permissions = permissions.clone().or(kept).ok_or(mvcc::Error::NoSuchUser)?;
             let tokens = token.as_deref().map(Into::into).into_iter().collect();
-            users.set(name, User { rights: permissions.clone(), token }).map_err(Error::invalid)?;
+            users.set(name, User { permissions: permissions.clone(), token }).map_err(Error::invalid)?;
             Some(Account { name: name.clone(), permissions, tokens })
         }
         UserChange::Remove(name) if users.remove(name) => None,
@@ -130,11 +130,11 @@ impl Legacy {
         if users.first_tokens.insert(token.node, token.number.to_string()).as_deref() == Some(&*token.number) {
             return Ok(());
         }
-        let mut rights = users.users.get(&*token.name).map_or_else(Vec::new, |user| user.rights.clone());
-        if !rights.contains(&Permission::Admin) {
-            rights.push(Permission::Admin);
+        let mut permissions = users.users.get(&*token.name).map_or_else(Vec::new, |user| user.permissions.clone());
+        if !permissions.contains(&Permission::Admin) {
+            permissions.push(Permission::Admin);
         }
-        users.set(&token.name, User { rights, token: Some(token.hash.to_string()) }).map_err(Error::invalid)?;
+        users.set(&token.name, User { permissions, token: Some(token.hash.to_string()) }).map_err(Error::invalid)?;
         if !is_written(&unless_raised(
             self.node.act_in_temporary_session(deadline, write_users(&users, &entry)).await?,
         )?) {

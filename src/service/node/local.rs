@@ -13,7 +13,7 @@ use paxos_runtime::memory::Gauge;
 use paxos_runtime::memory::Pressure;
 use paxos_runtime::node::vitals::Vitals;
 use paxos_runtime::node::{Common, Status, Timeouts};
-use paxos_runtime::options::{CertificateLogin, Options, OwnLimits, Port, Serving, TlsMode, WATCH_PROGRESS};
+use paxos_runtime::options::{CertificateLogin, Options, OwnLimits, Port, ServingOptions, TlsMode, WATCH_PROGRESS};
 use paxos_runtime::running::Running;
 use paxos_runtime::tls::Tls;
 use paxos_runtime::transport::pins::Pins;
@@ -63,7 +63,7 @@ pub(crate) struct Deployment {
     pub(crate) demands_certificates: bool,
     /// Whether any client that can connect may read the metrics and the alarms, as in etcd.
     pub(crate) has_open_metrics: bool,
-    pub(crate) serving: Serving,
+    pub(crate) serving: ServingOptions,
     /// The settings in the node's configuration file.
     pub(crate) file: Arc<Settings>,
     /// Whether callers are authorized once the cluster has users.
@@ -91,7 +91,7 @@ impl Default for Deployment {
             requires_tls: false,
             demands_certificates: false,
             has_open_metrics: false,
-            serving: Serving::default(),
+            serving: ServingOptions::default(),
             file: Arc::new(Settings::of_file(&Configuration::of_voters(1), &Default::default())),
             authorizes: false,
             takes_certificates: false,
@@ -217,7 +217,7 @@ impl Node {
     /// Returns this node's limits on the size of a request. `None` means the fixed limits of
     /// feature level 2.
     pub(crate) fn request_limits(&self) -> Option<RequestLimits> {
-        self.vitals().request_constraints().limits.map(|settings| self.deployment.own_limits.over(settings))
+        self.vitals().request_constraints().limits.map(|settings| self.deployment.own_limits.effective_limits(settings))
     }
 
     /// Returns whether this node refuses new values because it is out of memory.

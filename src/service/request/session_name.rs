@@ -7,7 +7,7 @@
 
 use paxos_model::mvcc::{Caller, User, Users};
 use paxos_model::replica::message::SessionId;
-use paxos_runtime::machine::users::{is_mark, mark};
+use paxos_runtime::machine::users::{is_owner_tag, owner_tag};
 use std::fmt::{self, Debug, Display};
 use std::str::FromStr;
 
@@ -21,7 +21,7 @@ pub(crate) struct SessionName {
 }
 
 fn mark_of(id: SessionId, secret: &str, owner: &str) -> String {
-    mark(secret, owner, &format!("{}.{}", id.slot, id.position))
+    owner_tag(secret, owner, &format!("{}.{}", id.slot, id.position))
 }
 
 fn mark_of_cluster(id: SessionId, cluster_id: Option<u64>) -> Option<String> {
@@ -60,7 +60,7 @@ impl FromStr for SessionName {
             let mut parts = text.splitn(3, '.');
             let id = SessionId { slot: parts.next()?.parse().ok()?, position: parts.next()?.parse().ok()? };
             let signature = parts.next();
-            signature.is_none_or(is_mark).then(|| SessionName { id, signature: signature.map(str::to_owned) })
+            signature.is_none_or(is_owner_tag).then(|| SessionName { id, signature: signature.map(str::to_owned) })
         };
         parse().ok_or_else(|| format!("{text:?} is not a session name: expected slot.position"))
     }

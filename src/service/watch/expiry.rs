@@ -29,7 +29,7 @@ const DEFAULT_AGE: Duration = Duration::from_secs(300);
 /// age applies: a revision that was current at most half of the retention time ago.
 fn estimate(node: &Node, state: &State, aging_revision: Revision) -> Revision {
     let store = &state.machine;
-    let retention = node.deployment.serving.kept;
+    let retention = node.deployment.serving.history_retention;
     let history_bytes = store.history_bytes();
     let current = store.revision();
     let (usage, free_space) = node.vitals().space();
@@ -63,7 +63,7 @@ pub(super) async fn announce(node: Arc<Node>, expiring: watch::Sender<Revision>)
     if node.deployment.progress_interval <= WATCH_PROGRESS {
         return;
     }
-    let age = if let Some(HistoryRetention::Time(ms)) = node.deployment.serving.kept {
+    let age = if let Some(HistoryRetention::Time(ms)) = node.deployment.serving.history_retention {
         Duration::from_millis(ms)
     } else {
         DEFAULT_AGE

@@ -5,7 +5,7 @@ use super::names::{all_addresses, is_ip_address};
 use super::own_host::{self, PeerLocation};
 use super::sockets::Sockets;
 use super::unix::UnixSocket;
-use crate::options::{Audience, Options, Port, split};
+use crate::options::{Options, Port, PortAudience, split};
 use futures_util::future::BoxFuture;
 use rustix::io::Errno;
 use socket2::{Domain, Socket, Type};
@@ -170,7 +170,7 @@ async fn try_bind_ports(ports: &[Port]) -> Result<NodeSockets, ListenError> {
     let mut sockets = NodeSockets { peers: Vec::new().into(), datagrams: Vec::new(), clients: Vec::new().into() };
     let mut bound = Vec::new();
     // A node whose peer URL is a Unix socket has no peers, so nobody would connect to it.
-    for port in ports.iter().filter(|port| port.is_unix && port.audience != Audience::Peers) {
+    for port in ports.iter().filter(|port| port.is_unix && port.audience != PortAudience::Peers) {
         let path = &port.address;
         let cannot_listen =
             |error| ListenError::Fatal(format!("cannot listen for clients on the Unix socket {path}: {error}"));
@@ -182,7 +182,7 @@ async fn try_bind_ports(ports: &[Port]) -> Result<NodeSockets, ListenError> {
         // `localhost` and `127.0.0.1` may both be listed.
         listen.addresses.retain(|address| !bound.contains(&(*address, port.audience, port.is_plain)));
         bound.extend(listen.addresses.iter().map(|address| (*address, port.audience, port.is_plain)));
-        let is_for_peers = port.audience == Audience::Peers;
+        let is_for_peers = port.audience == PortAudience::Peers;
         if !listen.addresses.is_empty() {
             let (listeners, datagrams) =
                 listen_on(&listen, if is_for_peers { "peers" } else { "clients" }, is_for_peers)?;

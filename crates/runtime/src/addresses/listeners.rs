@@ -25,7 +25,7 @@ pub struct AcceptedClient<'a> {
     pub stream: ClientStream,
     /// The address of the client.
     pub address: SocketAddr,
-    /// The options of the port that the client has connected to, if the node has `Serving::ports`.
+    /// The options of the port that the client has connected to, if the node has `ServingOptions::ports`.
     pub port: Option<&'a Port>,
 }
 
@@ -34,7 +34,7 @@ pub struct AcceptedClient<'a> {
 pub struct Listeners {
     sockets: Vec<TcpListener>,
     /// The options of each socket in `sockets`, at the same index. Empty if the node has no
-    /// `Serving::ports`.
+    /// `ServingOptions::ports`.
     ports: Vec<Port>,
     /// The Unix sockets with their options. Only clients connect to them.
     unix_sockets: Vec<(UnixSocket, Port)>,

@@ -60,7 +60,7 @@ impl<M: Hosted> OldStore<M> {
         let (identity, stored) = peek_locked::<M>(data, _lock.as_ref())?;
         let id = Id::from(identity.node as usize);
         let stored = stored.unwrap_or_default();
-        let replica = Replica::<M>::new(Configuration::of_voters(initial_members), config.of_replica());
+        let replica = Replica::<M>::new(Configuration::of_voters(initial_members), config.replica_options());
         let decided = replica.on_start(id, &Some(stored.clone()), &mut Out::new());
         let voted = replica.state_after_votes(id, stored.clone());
         let facts = Survivor {

@@ -4,7 +4,7 @@
 
 use crate::advice::Setup;
 use crate::cluster::maintenance::submit_in_own_session;
-use crate::errors::{Failure, LOST_VOTES};
+use crate::errors::{Failure, LOST_VOTES_EXPLANATION};
 use crate::identity::identity_files::{self, IdentityContent, IdentityFiles, binary_version};
 use crate::identity::pins::{self, Pins};
 use crate::machine::Hosted;
@@ -54,11 +54,11 @@ impl Repair {
         setup: &Setup,
     ) -> Result<StartedRepair<M>, String> {
         let data = &config.nodes[index].data;
-        let cause = failure.cause().clone();
+        let cause = failure.message_mut().clone();
         let steps = setup.lost_disk_advice(true);
         let error = match failure {
             Failure::Damaged(_) if setup.is_etcd() => {
-                format!("{cause}. It is left as it is. Replace the node: {LOST_VOTES}")
+                format!("{cause}. It is left as it is. Replace the node: {LOST_VOTES_EXPLANATION}")
             }
             _ => failure.to_string(),
         };
@@ -67,7 +67,7 @@ impl Repair {
         let damage_in_disk_ids = match failure {
             Failure::Damaged(_) => None,
             Failure::DamagedDiskIds(_) => identity_files::find_damage(|name| std::fs::read(data.join(name))),
-            Failure::Lost(_) => return Err(advise_replacement("")),
+            Failure::NeedsReplacement(_) => return Err(advise_replacement("")),
             Failure::OutOfMemory(_) | Failure::Other(_) => return Err(error),
         };
         let Ok(Some(content)) = IdentityFiles::new(data).read_record() else { return Err(advise_replacement("")) };

@@ -58,7 +58,7 @@ impl<'a, M: Hosted> StoppedNode<'a, M> {
     /// (`has_joined`), the list of nodes in `config` is ignored.
     pub fn new(config: &'a Options, number: usize, has_joined: bool, stored: Option<&StoredOf<M>>) -> Self {
         let file = if has_joined { &[] } else { &config.nodes[..] };
-        let replica = Replica::new(Configuration::of_voters(file.len()), config.of_replica());
+        let replica = Replica::new(Configuration::of_voters(file.len()), config.replica_options());
         let state = replica.on_start(Id::from(number), &stored.cloned(), &mut Out::new());
         StoppedNode { config, file, number, decided: stored.map_or(0, |stored| stored.decided), replica, state }
     }

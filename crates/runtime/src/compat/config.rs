@@ -5,7 +5,7 @@
 //! and some have accessor methods.
 
 use crate::options::Options;
-use crate::options::node::{NodeOptions, Spelling};
+use crate::options::node::{NodeOptions, OptionSpelling};
 #[doc(inline)]
 pub use crate::options::{
     ConfigError, Kind, Limits, Listen, NodeConfig, TlsMode, TlsOptions, WATCH_PROGRESS, WINDOW_MAX,
@@ -87,7 +87,7 @@ pub struct NodeDetails {
     pub listen: Listen,
     /// Peer addresses that override outdated ones in the log: `host:port`, by node number.
     pub peers: BTreeMap<u64, String>,
-    spelling: Spelling,
+    spelling: OptionSpelling,
     extra: ExtraOptions,
 }
 
@@ -238,7 +238,7 @@ impl Config {
 
     /// Returns the options of the replica.
     pub fn options(&self) -> replica::Options {
-        Options::from(self).of_replica()
+        Options::from(self).replica_options()
     }
 
     /// Returns the limits that the leader's periodic cleanup enforces, such as the timeout of idle

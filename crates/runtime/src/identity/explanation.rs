@@ -50,7 +50,7 @@ pub(crate) fn explain_exclusion(identity: &Identity, view: &View, setup: &Setup)
         format!(
             "Either cluster may have your data: {} prints the keys of this node. If this node has your data, switch \
              the other cluster off, {}",
-            setup.show_keys(),
+            setup.show_keys_command(),
             setup.unfence()
         )
     };

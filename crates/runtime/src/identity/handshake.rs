@@ -69,7 +69,7 @@ pub(crate) struct Handshake {
     /// The clusters that the sender's cluster has replaced by a recovery.
     pub(crate) predecessors: Predecessors,
     /// A digest of the sender's list of initial members: see
-    /// [`Serving::initial_members_digest`](crate::options::Serving::initial_members_digest).
+    /// [`ServingOptions::initial_members_digest`](crate::options::ServingOptions::initial_members_digest).
     pub(crate) initial_members_digest: u64,
     /// Whether the sender reads the frames that measure a link: see `node/flow/probe.rs`.
     pub(crate) reads_probes: bool,

@@ -179,7 +179,7 @@ impl IdentityFiles {
                 let peers = PeersFile::new(nodes, BTreeMap::new());
                 self.write_peers(peers).map_err(|error| format!("{FILE} cannot be written: {error}"))?;
             }
-            Err(error) => return Err(Failure::unreadable(path, &error, Failure::DamagedDiskIds)),
+            Err(error) => return Err(Failure::from_read_error(path, &error, Failure::DamagedDiskIds)),
         }
         if self.peers.nodes != nodes && !in_log {
             return Err(format!(
@@ -223,10 +223,10 @@ impl IdentityFiles {
         let path = file.display();
         let bytes = match fs::read(&file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            read => read.map_err(|error| Failure::unreadable(&path, &error, Failure::Lost))?,
+            read => read.map_err(|error| Failure::from_read_error(&path, &error, Failure::NeedsReplacement))?,
         };
         RecordFile::read(&bytes).map(Some).map_err(|why| {
-            Failure::Lost(format!(
+            Failure::NeedsReplacement(format!(
                 "{path} is damaged: {why}. This file records whether this node may vote. Restore an exact copy of \
                  the file, or replace this node as one that lost its disk"
             ))

@@ -150,7 +150,7 @@ pub struct Pins {
     /// How connections are encrypted, if they are.
     pub(crate) tls: Option<Arc<Tls>>,
     /// The local address from which this node connects to peers: see
-    /// [`Serving::peer_source`](crate::options::Serving::peer_source).
+    /// [`ServingOptions::peer_source`](crate::options::ServingOptions::peer_source).
     pub(crate) source: Option<IpAddr>,
     /// Whether the store was created by restoring a snapshot: see [`View::is_restored`].
     pub(crate) is_restored: bool,

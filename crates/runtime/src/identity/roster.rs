@@ -83,7 +83,7 @@ pub(crate) struct OwnNode {
     /// The hosts to assume for peers whose host neither the log nor another peer provides.
     pub(crate) peer_hosts: BTreeMap<u64, String>,
     /// A digest of the list of initial members: see
-    /// [`Serving::initial_members_digest`](crate::options::Serving::initial_members_digest).
+    /// [`ServingOptions::initial_members_digest`](crate::options::ServingOptions::initial_members_digest).
     pub(crate) founders: u64,
     /// Whether this node leaves changes of its peer address in the log to the operator, as in etcd,
     /// instead of registering a new address itself.

@@ -13,10 +13,10 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 /// The memory that one write of a command takes in addition to its key and value.
-const WRITE_BYTES: usize = 128;
+const WRITE_OVERHEAD_BYTES: usize = 128;
 /// Stands for the empty key on disk, because LMDB does not allow empty keys. No UTF-8 text contains
 /// the byte 0xff.
-const EMPTY_KEY: &[u8] = b"\xffusers";
+const EMPTY_KEY_ON_DISK: &[u8] = b"\xffusers";
 
 /// Whether `key` and `val` are within the size limits. The empty key is hidden from clients, and
 /// its value must be a valid user table.
@@ -25,7 +25,7 @@ fn is_valid_entry(key: &str, val: &str) -> bool {
 }
 
 pub(super) fn key_on_disk(key: &str) -> &[u8] {
-    if key.is_empty() { EMPTY_KEY } else { key.as_bytes() }
+    if key.is_empty() { EMPTY_KEY_ON_DISK } else { key.as_bytes() }
 }
 
 impl Hosted for Kv {
@@ -61,7 +61,7 @@ impl Hosted for Kv {
     }
 
     fn memory(command: &Command) -> usize {
-        let put_bytes = |put: &Put| put.key.len() + put.val.len() + WRITE_BYTES;
+        let put_bytes = |put: &Put| put.key.len() + put.val.len() + WRITE_OVERHEAD_BYTES;
         match command {
             Command::Write { puts, .. } => puts.iter().map(put_bytes).sum(),
             Command::Collect { .. } | Command::RaiseFloor { .. } => 0,
@@ -104,7 +104,8 @@ impl Hosted for Kv {
     }
 
     fn read_item(key: &[u8], record: &[u8]) -> Result<(StoreKey, Versioned), String> {
-        let key = if key == EMPTY_KEY { "" } else { str::from_utf8(key).map_err(|_| "its key is not UTF-8")? };
+        let key =
+            if key == EMPTY_KEY_ON_DISK { "" } else { str::from_utf8(key).map_err(|_| "its key is not UTF-8")? };
         Ok((StoreKey::Key(key.into()), decode_exact(record)?))
     }
 }

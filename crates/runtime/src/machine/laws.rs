@@ -2,11 +2,11 @@
 //! document, and on which the storage layer relies.
 
 use super::Hosted;
-use super::readable::{KEY_MAX, check_command, check_item, check_reply};
+use super::readable::{LMDB_KEY_BYTES_MAX, check_command, check_item, check_reply};
 use std::collections::BTreeMap;
 
 /// The number of commands to apply.
-const STEPS: usize = 200;
+const COMMANDS_TO_APPLY: usize = 200;
 
 /// Applies `commands` to a machine of type `M`, and checks that its methods of [`Hosted`] meet
 /// their documented requirements (laws). Returns a description of the first violation, if any.
@@ -25,7 +25,7 @@ pub fn broken_law<M: Hosted>(commands: &[M::Command]) -> Option<String> {
     let mut machine = M::default();
     // Cycle through the commands, but skip one in every second cycle, so that each command is
     // applied after varying predecessors.
-    let steps = (0..STEPS).filter(|step| commands.len() < 2 || step % (2 * commands.len() + 1) != 0);
+    let steps = (0..COMMANDS_TO_APPLY).filter(|step| commands.len() < 2 || step % (2 * commands.len() + 1) != 0);
     for command in steps.filter_map(|step| commands.get(step % commands.len().max(1))) {
         let before = machine.clone();
         let reply = machine.apply(command);
@@ -64,8 +64,11 @@ fn check_disk_round_trip<M: Hosted>(machine: &M) -> Option<String> {
     restored.set_floor(machine.floor());
     for (place, item) in machine.items(None) {
         let Some(key) = M::key(&place) else { continue };
-        if key.len() > KEY_MAX {
-            return Some(format!("`key` has {} bytes for {place:?}, but at most {KEY_MAX} are allowed", key.len()));
+        if key.len() > LMDB_KEY_BYTES_MAX {
+            return Some(format!(
+                "`key` has {} bytes for {place:?}, but at most {LMDB_KEY_BYTES_MAX} are allowed",
+                key.len()
+            ));
         }
         let record = M::write_item(&place, &item, Vec::new());
         match M::read_item(&key, &record) {
@@ -100,11 +103,11 @@ mod tests {
     }
 
     /// A deliberately faulty machine whose state is two numbers. It stores both under one key on
-    /// disk. If `SILENT` is true, it has a second fault: its `changes` method reports nothing.
+    /// disk. If `HIDES_CHANGES` is true, it has a second fault: its `changes` method reports nothing.
     #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-    struct Pair<const SILENT: bool>(u64, u64);
+    struct FaultyMachine<const HIDES_CHANGES: bool>(u64, u64);
 
-    impl<const SILENT: bool> StateMachine for Pair<SILENT> {
+    impl<const HIDES_CHANGES: bool> StateMachine for FaultyMachine<HIDES_CHANGES> {
         type Command = u64;
         type Reply = ();
         type Query = ();
@@ -113,7 +116,7 @@ mod tests {
         type Item = u64;
 
         fn apply(&mut self, add: &u64) {
-            *self = Pair(self.0 + add, self.1 + 1);
+            *self = FaultyMachine(self.0 + add, self.1 + 1);
         }
 
         fn size(_: &u64) -> usize {
@@ -140,13 +143,13 @@ mod tests {
         }
     }
 
-    impl<const SILENT: bool> Hosted for Pair<SILENT> {
+    impl<const HIDES_CHANGES: bool> Hosted for FaultyMachine<HIDES_CHANGES> {
         const NAME: &'static str = "pair";
 
         fn probe() {}
 
         fn changes<'a>(&'a self, _: &'a Self) -> impl Iterator<Item = (bool, Option<u64>)> + 'a {
-            self.items(None).filter(|_| !SILENT).map(|(place, item)| (place, Some(item)))
+            self.items(None).filter(|_| !HIDES_CHANGES).map(|(place, item)| (place, Some(item)))
         }
 
         fn key(_: &bool) -> Option<Cow<'_, [u8]>> {
@@ -156,9 +159,9 @@ mod tests {
 
     #[test]
     fn an_unreported_change_and_a_shared_key_are_detected() {
-        let violation = broken_law::<Pair<true>>(&[1]).unwrap_or_default();
+        let violation = broken_law::<FaultyMachine<true>>(&[1]).unwrap_or_default();
         assert!(violation.starts_with("`changes` reports []"), "{violation}");
-        let violation = broken_law::<Pair<false>>(&[1]).unwrap_or_default();
+        let violation = broken_law::<FaultyMachine<false>>(&[1]).unwrap_or_default();
         assert!(violation.starts_with("false and true have the same `key`"), "{violation}");
     }
 }

@@ -354,9 +354,9 @@ mod tests {
 
     /// A user-defined machine that relies on the default methods of `Hosted`.
     #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-    pub(crate) struct Words(BTreeMap<String, u64>);
+    pub(crate) struct WordCounts(BTreeMap<String, u64>);
 
-    impl StateMachine for Words {
+    impl StateMachine for WordCounts {
         type Command = (String, u64);
         type Reply = ();
         type Query = ();
@@ -392,14 +392,15 @@ mod tests {
         }
     }
 
-    impl Hosted for Words {
+    impl Hosted for WordCounts {
         const NAME: &'static str = "words";
         fn probe() {}
     }
 
     #[test]
     fn by_default_the_changes_are_the_items_that_differ() {
-        let words = |all: &[(&str, u64)]| Words(all.iter().map(|(word, count)| ((*word).to_owned(), *count)).collect());
+        let words =
+            |all: &[(&str, u64)]| WordCounts(all.iter().map(|(word, count)| ((*word).to_owned(), *count)).collect());
         let before = words(&[("a", 1), ("b", 1), ("d", 1)]);
         let after = words(&[("a", 2), ("c", 1), ("d", 1)]);
         let changes: Vec<_> = after.changes(&before).collect();
@@ -411,11 +412,11 @@ mod tests {
     fn places_of_any_length_get_distinct_keys() {
         let long = "x".repeat(4096);
         let places = [String::new(), "a".into(), long.clone(), long + "y"];
-        let keys: Vec<_> = places.iter().map(|place| Words::key(place).unwrap().into_owned()).collect();
+        let keys: Vec<_> = places.iter().map(|place| WordCounts::key(place).unwrap().into_owned()).collect();
         for (number, key) in keys.iter().enumerate() {
             assert!((1..=511).contains(&key.len()) && !keys[..number].contains(key), "{number}");
-            let record = Words::write_item(&places[number], &7, Vec::new());
-            assert_eq!(Words::read_item(key, &record), Ok((places[number].clone(), 7)));
+            let record = WordCounts::write_item(&places[number], &7, Vec::new());
+            assert_eq!(WordCounts::read_item(key, &record), Ok((places[number].clone(), 7)));
         }
     }
 

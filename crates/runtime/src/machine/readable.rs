@@ -7,7 +7,7 @@ use paxos_model::encoding::{check_round_trip, encoded_bytes};
 use std::fmt::Debug;
 
 /// The maximum key length in LMDB, in bytes.
-pub(super) const KEY_MAX: usize = 511;
+pub(super) const LMDB_KEY_BYTES_MAX: usize = 511;
 
 /// Fails unless every node can decode and accept `command`.
 pub fn check_command<M: Hosted>(command: &M::Command) -> Result<(), String> {
@@ -36,8 +36,8 @@ pub fn check_item<M: Hosted>(place: &M::Place, item: &M::Item) -> Result<(), Str
     }
     let Some(key) = M::key(place) else { return Ok(()) };
     match M::read_item(&key, &M::write_item(place, item, Vec::new())) {
-        _ if !(1..=KEY_MAX).contains(&key.len()) => {
-            Err(fault(&format!("needs a `Hosted::key` of 1 to {KEY_MAX} bytes")))
+        _ if !(1..=LMDB_KEY_BYTES_MAX).contains(&key.len()) => {
+            Err(fault(&format!("needs a `Hosted::key` of 1 to {LMDB_KEY_BYTES_MAX} bytes")))
         }
         Ok(read) if (&read.0, &read.1) == (place, item) => Ok(()),
         _ => Err(fault("differs after `Hosted::write_item` writes it and `Hosted::read_item` reads it back")),

@@ -9,11 +9,11 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The maximum number of removed user names to remember.
-const REMOVED_MAX: usize = 1000;
+const REMOVED_NAMES_MAX: usize = 1000;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Serials {
+pub(super) struct UserSerials {
     /// The highest serial number assigned so far.
     last: u64,
     /// For each name, the serial number of its current or next user.
@@ -22,11 +22,11 @@ pub(super) struct Serials {
     /// If so, any name may have had an earlier user, so every new user gets a serial number.
     forgotten: bool,
     /// The users that existed when all users were last removed at once. Each is stored as its owner
-    /// string (see [`Serials::owner`]) and the hash of its token. Creating a user clears this list.
+    /// string (see [`UserSerials::owner`]) and the hash of its token. Creating a user clears this list.
     pub(super) former: Vec<(String, Option<String>)>,
 }
 
-impl Serials {
+impl UserSerials {
     /// Returns the string that identifies the user `name` as the owner of sessions: `NAME/SERIAL`,
     /// or just the name if the user has no serial number. The string is unambiguous because names
     /// contain no slash.
@@ -45,7 +45,7 @@ impl Serials {
     /// Records that the user `name` was removed. `is_user` says whether a name still has a user.
     pub(super) fn remove(&mut self, name: &str, is_user: impl Fn(&str) -> bool) {
         self.assign_new_serial(name);
-        if self.by_name.keys().filter(|name| !is_user(name)).count() > REMOVED_MAX {
+        if self.by_name.keys().filter(|name| !is_user(name)).count() > REMOVED_NAMES_MAX {
             self.by_name.retain(|name, _| is_user(name));
             self.forgotten = true;
         }
@@ -64,15 +64,15 @@ mod tests {
 
     #[test]
     fn owners_are_never_reused_although_removed_names_are_forgotten() {
-        let mut serials = Serials::default();
+        let mut serials = UserSerials::default();
         let mut owners = BTreeSet::new();
         serials.remove("stays", |_| false);
         let stays = serials.owner("stays");
-        for name in (0..REMOVED_MAX + 5).chain(0..5).chain(0..5).map(|number| number.to_string()) {
+        for name in (0..REMOVED_NAMES_MAX + 5).chain(0..5).chain(0..5).map(|number| number.to_string()) {
             serials.add(&name);
             assert!(owners.insert(serials.owner(&name)), "{name}");
             serials.remove(&name, |name| name == "stays");
-            assert!(serials.by_name.len() <= REMOVED_MAX + 1);
+            assert!(serials.by_name.len() <= REMOVED_NAMES_MAX + 1);
         }
         assert!(owners.contains("0"), "the first user of a name has no number");
         assert_eq!(serials.owner("stays"), stays);

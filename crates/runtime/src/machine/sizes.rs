@@ -20,20 +20,22 @@ pub(crate) const OVERHEAD_BYTES: usize = 128;
 pub(crate) const ELEMENT_BYTES: usize = 80;
 
 /// Estimates the memory that `request` takes, in bytes.
-pub(crate) fn of_request<M: Hosted>(request: &RequestOf<M>) -> usize {
+pub(crate) fn request_memory<M: Hosted>(request: &RequestOf<M>) -> usize {
     match request {
-        Request::Write { act, .. } => of_act::<M>(act),
+        Request::Write { act, .. } => act_memory::<M>(act),
         Request::Read(_) | Request::LocalRead(_) => OVERHEAD_BYTES,
     }
 }
 
 /// Estimates the memory that `message` takes, in bytes.
-pub(crate) fn of_message<M: Hosted>(message: &MessageOf<M>) -> usize {
+pub(crate) fn message_memory<M: Hosted>(message: &MessageOf<M>) -> usize {
     match message.properties().payload {
-        Payload::Request(request) => of_request::<M>(request),
-        Payload::Operations(operations) => of_operations::<M>(operations),
-        Payload::Entries(entries) => entries.iter().map(of_entry::<M>).sum(),
-        Payload::Votes(votes) => OVERHEAD_BYTES + votes.iter().map(|vote| of_entry::<M>(&vote.entry)).sum::<usize>(),
+        Payload::Request(request) => request_memory::<M>(request),
+        Payload::Operations(operations) => operations_memory::<M>(operations),
+        Payload::Entries(entries) => entries.iter().map(entry_memory::<M>).sum(),
+        Payload::Votes(votes) => {
+            OVERHEAD_BYTES + votes.iter().map(|vote| entry_memory::<M>(&vote.entry)).sum::<usize>()
+        }
         Payload::Chunk(_, pieces) => {
             let bytes = |(key, item): &(_, _)| Executor::<M>::piece_bytes(key, item);
             OVERHEAD_BYTES + pieces.iter().map(bytes).sum::<usize>()
@@ -42,19 +44,19 @@ pub(crate) fn of_message<M: Hosted>(message: &MessageOf<M>) -> usize {
     }
 }
 
-fn of_entry<M: Hosted>(entry: &Entry<M::Command>) -> usize {
-    of_operations::<M>(entry.operations())
+fn entry_memory<M: Hosted>(entry: &Entry<M::Command>) -> usize {
+    operations_memory::<M>(entry.operations())
 }
 
-fn of_operations<M: Hosted>(operations: &[Operation<M::Command>]) -> usize {
+fn operations_memory<M: Hosted>(operations: &[Operation<M::Command>]) -> usize {
     let bytes = |operation: &_| match operation {
-        Operation::InSession { act, .. } => of_act::<M>(act),
+        Operation::InSession { act, .. } => act_memory::<M>(act),
         Operation::Open { .. } => OVERHEAD_BYTES,
     };
     OVERHEAD_BYTES + operations.iter().map(bytes).sum::<usize>()
 }
 
-fn of_act<M: Hosted>(act: &Act<M::Command>) -> usize {
+fn act_memory<M: Hosted>(act: &Act<M::Command>) -> usize {
     match act {
         Act::Apply(command) => OVERHEAD_BYTES + M::memory(command),
         Act::ChangeSettings(changes) => OVERHEAD_BYTES + changes.len() * size_of::<Change>(),
@@ -75,7 +77,7 @@ pub(crate) mod tests {
     use paxos_model::replica::message::{OperationId, SessionId};
 
     /// An operation with a value of 1 MiB.
-    pub(crate) fn large() -> Operation<Command> {
+    pub(crate) fn large_operation() -> Operation<Command> {
         let put = Put { key: "k".into(), val: "v".repeat(1 << 20).into(), ver: None };
         let act = Act::Apply(Command::Write { puts: vec![put], atomic: false });
         let id = OperationId { session: SessionId { slot: 0, position: 0 }, sequence: 1 };

@@ -5,7 +5,7 @@
 //! permission allows.
 
 use super::PermissionsRecord;
-use super::serials::Serials;
+use super::serials::UserSerials;
 use paxos_model::kv::Entry;
 use paxos_model::mvcc::Permission;
 use ring::hmac;
@@ -26,13 +26,13 @@ const PERMISSIONS_MAX: usize = 64;
 /// `first_tokens` when it changes the users.
 const SERIALS_KEY: u64 = u64::MAX;
 /// The longest name of a user, in bytes.
-const NAME_MAX: usize = 64;
+const USER_NAME_BYTES_MAX: usize = 64;
 /// The size of the HMAC tag that proves who owns a session, in bytes. The tag is part of the
-/// session's name. See [`Users::mark`].
-const MARK_BYTES: usize = 16;
+/// session's name. See [`Users::owner_tag`].
+const OWNER_TAG_BYTES: usize = 16;
 /// The name that takes the place of a user's name when the token for requests between nodes is
 /// signed. No user can have this name, because it contains a slash.
-pub const NODES: &str = "nodes/";
+pub const NODES_OWNER_NAME: &str = "nodes/";
 /// The prefix of every token, by which secret scanners can recognize it.
 const TOKEN_PREFIX: &str = "pxs_";
 
@@ -42,7 +42,7 @@ const TOKEN_PREFIX: &str = "pxs_";
 pub struct User {
     /// The user's permissions.
     #[serde(rename = "rights")]
-    pub rights: Vec<Permission>,
+    pub permissions: Vec<Permission>,
     /// The hash of the user's token. Without one, the user needs a certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<String>,
@@ -54,7 +54,7 @@ pub struct User {
 pub struct Users {
     /// Each user by name.
     pub users: BTreeMap<String, User>,
-    /// The random key with which session names are signed. See [`Users::mark`].
+    /// The random key with which session names are signed. See [`Users::owner_tag`].
     secret: String,
     /// For each node, identifies the last administrator token that was created locally with `node
     /// token` and that the node has submitted. Remembering this ensures that such a token takes
@@ -62,7 +62,7 @@ pub struct Users {
     #[serde(default)]
     pub first_tokens: BTreeMap<u64, String>,
     #[serde(skip)]
-    serials: Serials,
+    serials: UserSerials,
 }
 
 impl Users {
@@ -81,7 +81,7 @@ impl Users {
     /// Serializes the users as the value of [`USERS_KEY`].
     pub fn value(&self) -> String {
         let mut stored = self.clone();
-        if self.serials != Serials::default() {
+        if self.serials != UserSerials::default() {
             let serials = serde_json::to_string(&self.serials).expect("serial numbers can be serialized as JSON");
             stored.first_tokens.insert(SERIALS_KEY, serials);
         }
@@ -102,8 +102,8 @@ impl Users {
 
     /// Returns the tag in a session's name that proves that `owner` opened the session. The tag is
     /// an HMAC, so nobody can guess the tag of another owner.
-    pub fn mark(&self, owner: &str, session: &str) -> String {
-        mark(&self.secret, owner, session)
+    pub fn owner_tag(&self, owner: &str, session: &str) -> String {
+        owner_tag(&self.secret, owner, session)
     }
 
     /// The token that authenticates HTTP requests between nodes. Each node derives it from its
@@ -119,7 +119,7 @@ impl Users {
         if self.secret.is_empty() {
             self.secret = random_hex();
         }
-        if user.rights.len() > PERMISSIONS_MAX {
+        if user.permissions.len() > PERMISSIONS_MAX {
             return Err(format!("a user can have at most {PERMISSIONS_MAX} permissions"));
         }
         if self.users.insert(name.to_owned(), user).is_none() {
@@ -152,7 +152,7 @@ impl Users {
     /// Fails unless some administrator can authenticate. An administrator without a token can do so
     /// only if the node accepts client certificates (`takes_certificates`).
     pub fn check_has_admin(&self, takes_certificates: bool) -> Result<(), String> {
-        let mut admins = self.users.values().filter(|user| user.rights.contains(&Permission::Admin)).peekable();
+        let mut admins = self.users.values().filter(|user| user.permissions.contains(&Permission::Admin)).peekable();
         let remedy = match admins.peek() {
             None => "`kv user remove-all` lets everybody do everything again",
             Some(_) => {
@@ -170,7 +170,7 @@ impl Users {
         before.users.iter().any(|(name, old)| {
             self.users.get(name).is_none_or(|new| {
                 old.token.is_some() && old.token != new.token
-                    || old.rights.iter().any(|permission| !new.rights.contains(permission))
+                    || old.permissions.iter().any(|permission| !new.permissions.contains(permission))
             })
         })
     }
@@ -185,21 +185,21 @@ pub fn permissions_record(entry: Entry) -> PermissionsRecord {
 
 /// Returns the HMAC tag that proves that `owner` opened `session`, signed with the cluster's
 /// `secret`.
-pub fn mark(secret: &str, owner: &str, session: &str) -> String {
+pub fn owner_tag(secret: &str, owner: &str, session: &str) -> String {
     let key = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
     let tag = hmac::sign(&key, format!("{session} {owner}").as_bytes());
-    hex(&tag.as_ref()[..MARK_BYTES])
+    hex(&tag.as_ref()[..OWNER_TAG_BYTES])
 }
 
 /// Returns the token that authenticates HTTP requests between nodes, derived from the cluster's
 /// `secret`.
 pub fn peer_token(secret: &str) -> String {
-    format!("{TOKEN_PREFIX}node_{}", mark(secret, NODES, ""))
+    format!("{TOKEN_PREFIX}node_{}", owner_tag(secret, NODES_OWNER_NAME, ""))
 }
 
-/// Whether `text` has the format of a session tag. See [`Users::mark`].
-pub fn is_mark(text: &str) -> bool {
-    text.len() == 2 * MARK_BYTES && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+/// Whether `text` has the format of a session tag. See [`Users::owner_tag`].
+pub fn is_owner_tag(text: &str) -> bool {
+    text.len() == 2 * OWNER_TAG_BYTES && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 /// Whether `value` is a valid value of [`USERS_KEY`].
@@ -209,11 +209,11 @@ pub(crate) fn is_users_record(value: &str) -> bool {
 
 /// Validates a user name. User names also appear in certificates and in log messages.
 pub fn check_name(name: &str) -> Result<(), String> {
-    let is_plain = (1..=NAME_MAX).contains(&name.len()) && !name.chars().any(|c| c.is_control() || c == '/');
+    let is_plain = (1..=USER_NAME_BYTES_MAX).contains(&name.len()) && !name.chars().any(|c| c.is_control() || c == '/');
     if is_plain {
         Ok(())
     } else {
-        Err(format!("a name must have 1 to {NAME_MAX} bytes, and contain no / or control characters"))
+        Err(format!("a name must have 1 to {USER_NAME_BYTES_MAX} bytes, and contain no / or control characters"))
     }
 }
 
@@ -259,8 +259,10 @@ mod tests {
     #[test]
     fn an_administrator_must_remain_and_the_users_round_trip_through_their_record() {
         let mut users = Users::default();
-        let user =
-            |permission: &str, token: &str| User { rights: parse_permissions(&[permission]), token: Some(hash(token)) };
+        let user = |permission: &str, token: &str| User {
+            permissions: parse_permissions(&[permission]),
+            token: Some(hash(token)),
+        };
         users.set("a", user("read:", "x")).expect("a user with read permission can be added");
         assert!(users.check_has_admin(true).is_err());
         users.set("root", User { token: None, ..user("admin", "") }).expect("an administrator can be added");
@@ -272,15 +274,15 @@ mod tests {
         assert_ne!(users.owner("a"), before.owner("a"));
         let as_released: Users = serde_json::from_str(&users.value()).expect("the record has no new field");
         assert_eq!(Users::parse(&as_released.value()).as_ref(), Ok(&users));
-        for name in ["", "a/b", "a\nb", &"n".repeat(NAME_MAX + 1)] {
+        for name in ["", "a/b", "a\nb", &"n".repeat(USER_NAME_BYTES_MAX + 1)] {
             assert!(check_name(name).is_err(), "{name:?}");
         }
         assert_eq!(Users::parse(&users.value()).as_ref(), Ok(&users));
-        assert_ne!(users.mark("a", "1.0"), users.mark("b", "1.0"));
+        assert_ne!(users.owner_tag("a", "1.0"), users.owner_tag("b", "1.0"));
         assert!(users.peer_token().is_some() && Users::default().peer_token().is_none());
         let mut others = Users::default();
         others.set("root", user("admin", "y")).expect("an administrator can be added");
-        assert_ne!(users.mark("a", "1.0"), others.mark("a", "1.0"));
+        assert_ne!(users.owner_tag("a", "1.0"), others.owner_tag("a", "1.0"));
         assert_eq!(Users::parse("").map(|users| users.are_enforced()), Ok(false));
         assert!(Users::parse("{}").is_err(), "an unreadable record must not grant access");
     }

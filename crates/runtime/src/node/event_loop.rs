@@ -147,7 +147,7 @@ impl<M: Hosted> EventLoop<M> {
             self.driver.run_timers(now());
             self.submit_disk_job();
             if let Some(slot) = self.publish_status() {
-                return Err(Failure::Lost(differing_state::failure_message(slot)));
+                return Err(Failure::NeedsReplacement(differing_state::failure_message(slot)));
             }
             self.log_changes();
             if self.prepare_to_sleep() {

@@ -108,7 +108,7 @@ impl<M: Hosted> NodeHandle<M> {
     /// space. If `may_step` is true and the loop is idle, the calling thread may run the loop for
     /// this message itself: see `shared_loop.rs`.
     pub(crate) fn deliver_envelope(&self, src: Id, envelope: super::Envelope<M>, may_step: bool) -> bool {
-        let bytes = sizes::of_message::<M>(&envelope.0);
+        let bytes = sizes::message_memory::<M>(&envelope.0);
         self.memory.note_arrival(bytes);
         let queued_bytes = self.shared.signals.inbox_bytes.fetch_add(bytes, Ordering::Relaxed);
         if may_step
@@ -286,7 +286,7 @@ impl<M: Hosted> NodeHandle<M> {
 mod tests {
     use super::*;
     use crate::Request;
-    use crate::machine::sizes::tests::large;
+    use crate::machine::sizes::tests::large_operation;
     use crate::node::fake::FakeLoop;
     use paxos_model::kv::Query;
     use paxos_model::replica::message::Message;
@@ -311,7 +311,7 @@ mod tests {
         let from = Id::from(1);
         let fetch = |from| Message::Fetch { from, arriving: None };
         assert!(
-            handle.deliver(from, Message::Forward { operations: vec![large(); 300].into(), relayed: false }),
+            handle.deliver(from, Message::Forward { operations: vec![large_operation(); 300].into(), relayed: false }),
             "a single message may be larger than the limit"
         );
         assert!(!handle.deliver(from, fetch(0)));

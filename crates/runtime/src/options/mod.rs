@@ -19,7 +19,8 @@ mod transport;
 pub use address::{check as check_address, check_advertised, split};
 pub use node::{Listen, NodeConfig};
 pub use serving::{
-    Audience, CertificateFiles, CertificateLogin, OwnLimits, PasswordLogin, Port, Seed, Serving, TlsRules,
+    CertificateFiles, CertificateLogin, OwnLimits, PasswordLogin, Port, PortAudience, SeedSnapshot, ServingOptions,
+    TlsRules,
 };
 pub use tls::{TlsMode, TlsOptions};
 pub use transport::Kind;
@@ -47,7 +48,7 @@ use std::time::Duration;
 pub const WINDOW_MAX: u64 = settings::WINDOW_MAX;
 /// Limits `snapshot_every` to this many slots per MiB of store size. The log between two snapshots
 /// must not fill the store, and even a slot without a value takes space.
-const SLOTS_PER_MIB: u64 = 1024;
+const SNAPSHOT_SLOTS_PER_STORE_MIB: u64 = 1024;
 /// The default interval of progress notifications for an idle etcd watch.
 pub const WATCH_PROGRESS: Duration = Duration::from_secs(1);
 /// The default of `request_timeout_ms`.
@@ -229,7 +230,7 @@ options! {
     #[serde(skip)] own_limits: OwnLimits = OwnLimits::default();
 
     /// The options that only command-line flags, such as etcd's, can set.
-    #[serde(skip)] serving: Serving = Serving::default();
+    #[serde(skip)] serving: ServingOptions = ServingOptions::default();
 
     /// Whether the journal (the write-ahead log) is so small that it wraps around and takes
     /// checkpoints every few commits. Fault injection tests set this.
@@ -282,12 +283,12 @@ fn error<T>(why: impl Into<String>) -> Result<T, ConfigError> {
 /// How long a node that is sending a snapshot waits for the receiver to make progress before it
 /// discards the snapshot. The wait is long because the receiver may be busy with a large commit, or
 /// may be starting.
-const TRANSFER_TIMEOUT_MS: u64 = 20_000;
+const SNAPSHOT_RECEIVER_TIMEOUT_MS: u64 = 20_000;
 /// How long a node that is receiving a snapshot waits for the next chunk before it accepts a
 /// snapshot from another node instead. Too short a wait would abandon a sender that is only busy
 /// with a large commit. Too long a wait can stall a cluster that needs the receiver's vote, because
 /// the receiver is too far behind to vote until it has a snapshot.
-const SOURCE_TIMEOUT_MS: u64 = 1500;
+const SNAPSHOT_SENDER_TIMEOUT_MS: u64 = 1500;
 
 impl Options {
     /// Reads and checks the configuration in `file`.
@@ -379,7 +380,7 @@ impl Options {
         tls.is_none()
             && initial_feature_level.is_none()
             && *raise_level_after_ms == 0
-            && details.iter().all(NodeOptions::are_of_first_release)
+            && details.iter().all(NodeOptions::uses_only_first_release_options)
     }
 
     /// Returns a configuration with these nodes. All other options have their defaults.
@@ -437,11 +438,11 @@ impl Options {
         self.check_options()?;
         node::check_nodes(self)?;
         // Also check the replica's options, which are derived from these options.
-        self.of_replica().validate().or_else(error)
+        self.replica_options().validate().or_else(error)
     }
 
     /// Returns the options of the replica.
-    pub fn of_replica(&self) -> replica::Options {
+    pub fn replica_options(&self) -> replica::Options {
         let [start, end] = self.election_timeout_ms.map(Duration::from_millis);
         let defaults = replica::Options::default();
         let resends = |ms| u32::try_from(ms / self.resend_ms.max(1)).unwrap_or(u32::MAX).max(1);
@@ -462,8 +463,8 @@ impl Options {
             tail_bytes: defaults.tail_bytes.min(self.store_max_mib << 20 >> 3),
             kept_bytes: defaults.kept_bytes.min(self.store_max_mib << 20 >> 2),
             requests_max: self.requests_max,
-            patience: resends(TRANSFER_TIMEOUT_MS),
-            source_patience: resends(SOURCE_TIMEOUT_MS),
+            patience: resends(SNAPSHOT_RECEIVER_TIMEOUT_MS),
+            source_patience: resends(SNAPSHOT_SENDER_TIMEOUT_MS),
             ..defaults
         }
     }
@@ -477,7 +478,7 @@ impl Options {
 
     /// Returns the largest snapshot interval, in slots, for which the store has space.
     pub(crate) fn snapshot_every_max(&self) -> u64 {
-        SLOTS_PER_MIB.saturating_mul(self.store_max_mib.max(1) as u64)
+        SNAPSHOT_SLOTS_PER_STORE_MIB.saturating_mul(self.store_max_mib.max(1) as u64)
     }
 
     /// Returns the limits that the leader's maintenance enforces.

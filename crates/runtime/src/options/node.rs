@@ -37,19 +37,19 @@ pub struct NodeOptions {
     pub listen: Listen,
     /// Peer addresses that override outdated ones in the log: `host:port`, by node number.
     pub peers: BTreeMap<u64, String>,
-    pub(crate) spelling: Spelling,
+    pub(crate) spelling: OptionSpelling,
 }
 
 impl NodeOptions {
     /// Whether the file uses, for this node, only option names that already existed in the first
     /// release.
-    pub(super) fn are_of_first_release(&self) -> bool {
+    pub(super) fn uses_only_first_release_options(&self) -> bool {
         self.listen == Listen::default() && !self.spelling.http
     }
 
     /// Returns default options with the given listen addresses.
     pub(super) fn with_listen_addresses(listen: Listen) -> NodeOptions {
-        NodeOptions { listen, spelling: Spelling { badger: false, http: true }, ..NodeOptions::default() }
+        NodeOptions { listen, spelling: OptionSpelling { badger: false, http: true }, ..NodeOptions::default() }
     }
 }
 
@@ -66,19 +66,19 @@ pub struct Listen {
 /// Records which name the configuration file uses for the options that have two names: `badger` or
 /// `data`, and `http` or `store`. Error messages use the same name.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Spelling {
+pub(crate) struct OptionSpelling {
     badger: bool,
     http: bool,
 }
 
 /// All spellings are equal, so that configurations with the same meaning compare as equal.
-impl PartialEq for Spelling {
+impl PartialEq for OptionSpelling {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl Eq for Spelling {}
+impl Eq for OptionSpelling {}
 
 /// One entry of `nodes` as it is written in the configuration file. An option that has two names
 /// has a field for each name.
@@ -113,7 +113,7 @@ impl TryFrom<NodeInFile> for NodeConfig {
 
 impl From<NodeInFile> for NodeOptions {
     fn from(options: NodeInFile) -> Self {
-        let spelling = Spelling { badger: options.badger.is_some(), http: options.http.is_some() };
+        let spelling = OptionSpelling { badger: options.badger.is_some(), http: options.http.is_some() };
         NodeOptions { listen: options.listen, spelling, ..NodeOptions::default() }
     }
 }
@@ -188,7 +188,7 @@ impl Options {
     /// Returns the path of a node's option as spelled in the file, such as `nodes[0].http`. `name`
     /// is the field's name in [`NodeConfig`].
     pub fn field(&self, index: usize, name: &str) -> String {
-        let Spelling { badger, http, .. } = self.details(index).spelling;
+        let OptionSpelling { badger, http, .. } = self.details(index).spelling;
         let name = match name {
             "data" if badger => "badger",
             "store" if http => "http",

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 /// The options of a node that come from flags, not from its configuration file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Serving {
+pub struct ServingOptions {
     /// Whether the node is operated like an etcd member. If so, the node takes its own peer address
     /// only from the log, an operator may change a member's address before that member is reachable
     /// at the new one, and metrics need no login.
@@ -16,7 +16,7 @@ pub struct Serving {
     /// Whether anybody may create etcd's users and roles while permissions are not enforced.
     pub is_auth_open: bool,
     /// How long the token that a user gets by logging in stays valid.
-    pub logins: LoginLifetime,
+    pub login_lifetime: LoginLifetime,
     /// Whether users log in with passwords at this node.
     pub password_login: PasswordLogin,
     /// The password to give the user `root` if authentication is disabled when the node starts.
@@ -28,7 +28,7 @@ pub struct Serving {
     /// By how much the revision is raised when a backup is restored through this node.
     pub revision_jump: RevisionJump,
     /// The snapshot from which the cluster was bootstrapped.
-    pub seed: Option<Seed>,
+    pub seed: Option<SeedSnapshot>,
     /// The ports on which the node listens. If empty, the addresses in its [`Options`] are used.
     pub ports: Vec<Port>,
     /// The local IP address from which the node connects to peers. `None` lets the operating system
@@ -53,7 +53,7 @@ pub struct Serving {
     pub outdated_peers: Vec<u64>,
     /// How many old revisions are kept before they are compacted. `None` uses the store's default
     /// policy.
-    pub kept: Option<HistoryRetention>,
+    pub history_retention: Option<HistoryRetention>,
     /// The database size, in bytes, at which the node begins to refuse new values, if the operator
     /// has set one.
     pub quota_bytes: Option<u64>,
@@ -62,11 +62,11 @@ pub struct Serving {
     pub nodes_sharing_connections: Option<usize>,
 }
 
-impl Serving {
+impl ServingOptions {
     /// Whether other nodes can connect to this one. Unix sockets do not count, because nodes never
     /// connect to them.
     pub fn listens_for_peers(&self) -> bool {
-        self.ports.is_empty() || self.ports.iter().any(|port| port.audience == Audience::Peers && !port.is_unix)
+        self.ports.is_empty() || self.ports.iter().any(|port| port.audience == PortAudience::Peers && !port.is_unix)
     }
 
     /// Whether clients can log in with a certificate at the HTTP gateway, as a result of
@@ -86,7 +86,7 @@ pub enum PasswordLogin {
     #[default]
     On,
     /// The node checks no passwords, but accepts the tokens that other nodes have issued.
-    Elsewhere,
+    TokensOnly,
     /// The node accepts neither passwords nor the tokens of password logins.
     Off,
 }
@@ -106,7 +106,7 @@ pub enum CertificateLogin {
 
 /// An etcd snapshot that the initial members restore before they serve.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Seed {
+pub struct SeedSnapshot {
     /// The snapshot file.
     pub file: PathBuf,
     /// The files and folders to remove once the snapshot has been restored.
@@ -121,18 +121,18 @@ pub struct Port {
     /// Whether `address` is the path of a Unix socket.
     pub is_unix: bool,
     /// The kind of traffic that the port serves.
-    pub audience: Audience,
+    pub audience: PortAudience,
     /// Whether clients connect to this port without TLS, regardless of [`Options::tls`].
     pub is_plain: bool,
     /// What a TLS port serves to a client that does not use TLS. `None` refuses such clients.
-    pub plain_audience: Option<Audience>,
+    pub plain_audience: Option<PortAudience>,
     /// Whether other sockets may listen at the same address (`SO_REUSEPORT`).
     pub is_shared: bool,
 }
 
 /// The kind of traffic that a port serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Audience {
+pub enum PortAudience {
     /// The port serves other nodes.
     Peers,
     /// The port serves clients, with the APIs that the fields enable.
@@ -149,18 +149,18 @@ pub enum Audience {
     Probes,
 }
 
-impl Audience {
+impl PortAudience {
     /// The audience of a port that serves every client API.
-    pub const ALL: Audience = Audience::Clients { grpc: true, gateway: true, metrics: true };
+    pub const ALL: PortAudience = PortAudience::Clients { grpc: true, gateway: true, metrics: true };
 
     /// Whether the port serves gRPC.
     pub fn has_grpc(self) -> bool {
-        matches!(self, Audience::Clients { grpc: true, .. })
+        matches!(self, PortAudience::Clients { grpc: true, .. })
     }
 
     /// Whether the port serves keys over HTTP.
     pub fn has_gateway(self) -> bool {
-        matches!(self, Audience::Clients { gateway: true, .. })
+        matches!(self, PortAudience::Clients { gateway: true, .. })
     }
 }
 
@@ -184,7 +184,7 @@ pub struct TlsRules {
     pub is_like_etcd: bool,
     /// Whether the node may start even if peers would refuse its certificate. This is useful
     /// because the node may have no peers.
-    pub starts_untrusted: bool,
+    pub may_start_with_untrusted_certificate: bool,
     /// If not empty, the certificate of an incoming connection must have one of these common names.
     pub allowed_names: Vec<String>,
     /// If not empty, the certificate of an incoming connection must name one of these hosts.
@@ -239,7 +239,7 @@ pub struct OwnLimits {
 
 impl OwnLimits {
     /// Returns the effective limits, given the cluster's `settings`.
-    pub fn over(self, settings: RequestLimits) -> RequestLimits {
+    pub fn effective_limits(self, settings: RequestLimits) -> RequestLimits {
         let RequestLimits { operations, bytes } = RequestLimits::CEILING;
         RequestLimits {
             operations: self.operations.unwrap_or(settings.operations).min(operations),
@@ -259,7 +259,7 @@ impl Options {
 
     /// Whether neither peers nor clients can connect without TLS.
     pub fn requires_tls(&self) -> bool {
-        let Serving { ports, peer_tls, .. } = &self.serving;
+        let ServingOptions { ports, peer_tls, .. } = &self.serving;
         let has_plain_port = ports.iter().any(Port::serves_keys_without_tls);
         self.tls.as_ref().is_some_and(|tls| {
             tls.clients == TlsMode::Required

@@ -7,7 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use std::path::{Path, PathBuf};
 
 /// The placeholder for the node's number in file names, so that one configuration suits all nodes.
-const NODE: &str = "{node}";
+const NODE_PLACEHOLDER: &str = "{node}";
 
 /// Whether connections of one kind are encrypted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,10 +54,10 @@ impl TlsOptions {
         self.peers == TlsMode::Required && self.clients == TlsMode::Required
     }
 
-    /// Returns the options of node `number`, with [`NODE`] replaced in the file names.
+    /// Returns the options of node `number`, with [`NODE_PLACEHOLDER`] replaced in the file names.
     pub(crate) fn of_node(&self, number: u64) -> TlsOptions {
         let own = |path: &PathBuf| match path.to_str() {
-            Some(text) => text.replace(NODE, &number.to_string()).into(),
+            Some(text) => text.replace(NODE_PLACEHOLDER, &number.to_string()).into(),
             None => path.clone(),
         };
         TlsOptions {

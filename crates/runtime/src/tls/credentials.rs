@@ -211,7 +211,7 @@ impl Credentials {
             outgoing_chain,
             certificates,
         };
-        if options.peers != TlsMode::Off && !node.rules.starts_untrusted {
+        if options.peers != TlsMode::Off && !node.rules.may_start_with_untrusted_certificate {
             credentials.check_own_certificates(node)?;
         }
         Ok(credentials)

@@ -150,7 +150,9 @@ impl Tls {
         let with_prefix = |why| format!("tls.{why}");
         let texts = TlsFiles::read(&options, &node.rules, None).map_err(with_prefix)?;
         let credentials = Credentials::new(&options, &texts, &node).map_err(with_prefix)?;
-        if let Some(Err(why)) = node.rules.starts_untrusted.then(|| credentials.check_own_certificates(&node)) {
+        if let Some(Err(why)) =
+            node.rules.may_start_with_untrusted_certificate.then(|| credentials.check_own_certificates(&node))
+        {
             let message = "peers will refuse this member's certificate, so the member can only run as a cluster of one";
             log_throttle::warn(message, "own certificate", why);
         }
@@ -360,7 +362,9 @@ impl Tls {
         #[allow(clippy::disallowed_methods, reason = "certificates are valid by the clock")]
         let now = SystemTime::now();
         let loaded = Credentials::new(&self.options, &texts, &self.node).and_then(|loaded| {
-            if self.rules().starts_untrusted && self.credentials().check_own_certificates(&self.node).is_ok() {
+            if self.rules().may_start_with_untrusted_certificate
+                && self.credentials().check_own_certificates(&self.node).is_ok()
+            {
                 loaded.check_own_certificates(&self.node)?;
             }
             // Do not replace a currently valid certificate with one that is expired or not yet

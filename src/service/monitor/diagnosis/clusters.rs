@@ -97,7 +97,7 @@ impl Cluster<'_> {
     /// Returns the advice on how to print this cluster's keys.
     pub(super) fn advice_to_list_keys(&self) -> String {
         let setup = self.answered.first().map(|it| it.setup()).unwrap_or_default();
-        format!("{} at {}", setup.show_keys(), self.nodes[0].address)
+        format!("{} at {}", setup.show_keys_command(), self.nodes[0].address)
     }
 
     /// Returns the members of this cluster whose address is now used by a node of the cluster

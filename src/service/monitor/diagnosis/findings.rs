@@ -6,7 +6,7 @@ use super::status::{Expiry, Memory, Status, Vitals};
 use super::{Member, Overview};
 use crate::service::level::without_draft;
 use Severity::{Critical, Note, Warning};
-use paxos_runtime::advice::{MEMBER_URL, word};
+use paxos_runtime::advice::{MEMBER_URL_PLACEHOLDER, word};
 use paxos_runtime::node::vitals::{EventKind, LAG_TIME, LinkReading, SLOW_SYNC, in_ms};
 use paxos_runtime::tls::WARN_DAYS;
 use serde::Serialize;
@@ -409,7 +409,8 @@ impl Rules<'_> {
     fn check_fences(&mut self) {
         let overview = self.overview;
         let mut seen = BTreeSet::new();
-        let url = overview.statuses().find(|it| it.serves()).map_or(MEMBER_URL.into(), |it| word(&it.url()));
+        let url =
+            overview.statuses().find(|it| it.serves()).map_or(MEMBER_URL_PLACEHOLDER.into(), |it| word(&it.url()));
         let fenced = overview.voters().flat_map(|it| &it.status).filter(|it| it.fenced.is_some()).count();
         for (_, status) in overview.answered.iter().filter(|(_, it)| !it.removed && !it.memory.stays_out) {
             let rpc = status.setup().rpc;
@@ -417,7 +418,7 @@ impl Rules<'_> {
             let Some(why) = status.fenced.as_ref().filter(|_| seen.insert((status.node, rpc.clone()))) else {
                 continue;
             };
-            let why = why.replace(MEMBER_URL, &url);
+            let why = why.replace(MEMBER_URL_PLACEHOLDER, &url);
             // A member whose disk was wiped may report a wrong node number, so look it up by its
             // address.
             let mut members = overview.statuses().filter(|it| it.serves()).flat_map(|it| &it.members);
@@ -447,7 +448,8 @@ impl Rules<'_> {
         let kv = format!("kv --endpoint {}", word(&status.url()));
         if status.restoring && self.overview.statuses().find(|it| it.restoring).is_some_and(|it| it.node == node) {
             self.add(RESTORING, &[], "a restore or an import is unfinished", "the cluster has only a part of its data");
-            let moves = self.overview.statuses().map(|it| format!("{} at node {}", it.setup().move_aside(), it.node));
+            let moves =
+                self.overview.statuses().map(|it| format!("{} at node {}", it.setup().move_aside_command(), it.node));
             self.append_to_remedy(&format!(
                 "If a restore was interrupted, run `{kv} restore --resume FILE` with the same backup. If it was an \
                  import, repeat its command with --resume. If you abandon it, stop all nodes, and start a new cluster \

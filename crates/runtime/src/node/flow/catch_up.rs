@@ -139,7 +139,7 @@ impl<M: Hosted> CatchUpTransfer<M> {
             self.retry.get_or_insert_with(|| Retry::new(member, conditions)).restart(conditions);
         }
         self.has_more = items.is_some() || end < decided;
-        self.in_flight.push_back(Chunk { end, items, bytes: sizes::of_message::<M>(message) });
+        self.in_flight.push_back(Chunk { end, items, bytes: sizes::message_memory::<M>(message) });
     }
 
     /// Treats the chunks as lost if their answer is overdue. They are sent again on the member's

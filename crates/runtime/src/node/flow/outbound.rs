@@ -236,7 +236,7 @@ impl<M: Hosted> Outbound<M> {
             Message::Promise { ballot, votes, .. } if !votes.is_empty() => match &mut peer.promise {
                 Some(promise) if promise.ballot == *ballot => return std::mem::take(&mut promise.is_due),
                 promise => {
-                    let bytes = sizes::of_message::<M>(message);
+                    let bytes = sizes::message_memory::<M>(message);
                     let retry = Retry::new(dst, conditions);
                     *promise = Some(SentPromise { ballot: *ballot, bytes, retry, is_due: false });
                 }

@@ -41,12 +41,17 @@ pub(crate) fn write_marker(directory: &Path, slot: Slot) {
 /// Fails if `directory` contains the marker file, because the node must then be replaced.
 pub(crate) fn check(directory: &Path) -> Result<(), Failure> {
     match std::fs::read_to_string(directory.join(MARKER_FILE)) {
-        Ok(why) => {
-            Err(Failure::Lost(format!("this node stopped before and must not start again, because {}", why.trim_end())))
-        }
+        Ok(why) => Err(Failure::NeedsReplacement(format!(
+            "this node stopped before and must not start again, because {}",
+            why.trim_end()
+        ))),
         // Whether there is a data directory at all is checked elsewhere.
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(()),
-        Err(error) => Err(Failure::unreadable(format!("{MARKER_FILE} in its data directory"), &error, Failure::Lost)),
+        Err(error) => Err(Failure::from_read_error(
+            format!("{MARKER_FILE} in its data directory"),
+            &error,
+            Failure::NeedsReplacement,
+        )),
     }
 }
 

@@ -60,7 +60,7 @@ fn overload_weight(bytes: usize) -> usize {
 /// operation.
 pub fn is_urgent<M: Hosted>(request: &RequestOf<M>) -> bool {
     let is_ordinary = matches!(request, Request::Write { act: Act::Apply(command), .. } if !M::is_urgent(command));
-    !is_ordinary && sizes::of_request::<M>(request) <= URGENT_BYTES_MAX
+    !is_ordinary && sizes::request_memory::<M>(request) <= URGENT_BYTES_MAX
 }
 
 /// The answer that a waiting client gets.
@@ -300,7 +300,7 @@ impl<M: Hosted> PendingRequests<M> {
         let timeout = Duration::from_millis(timeout_ms.into());
         let waited = if let Waiter::Sliding(sliding) = waiter { sliding.waited } else { Duration::ZERO };
         let queued_at = (!is_urgent::<M>(request)).then(|| now.checked_sub(waited).unwrap_or(now));
-        self.insert(waiter, now + timeout, queued_at, sizes::of_request::<M>(request))
+        self.insert(waiter, now + timeout, queued_at, sizes::request_memory::<M>(request))
     }
 
     /// Adds a request that takes `bytes` bytes and must be answered by `deadline`. Returns its
