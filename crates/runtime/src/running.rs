@@ -204,8 +204,8 @@ impl<M: Hosted> Running<M> {
             founders: serving.initial_members_digest,
             keeps_address: serving.is_like_etcd,
         });
-        pins.versions.note(number, |it| it.snapshot_every_max = Some(config.snapshot_every_max()));
-        pins.versions.note(number, |it| it.digests = digest_kind::<M>());
+        pins.versions.update_capabilities(number, |it| it.snapshot_every_max = Some(config.snapshot_every_max()));
+        pins.versions.update_capabilities(number, |it| it.digests = digest_kind::<M>());
         pins.versions.set_supported(M::highest_level(), M::draft());
         // Load the store before `begin_run` records a new incarnation (a numbered run of this
         // node). If the store is damaged, no incarnation may be recorded, because peers verify a
@@ -279,7 +279,7 @@ impl<M: Hosted> Running<M> {
                 delay,
             )));
         }
-        let accepts_datagrams = pins.tls.as_ref().is_none_or(|tls| tls.peers() != TlsMode::Required);
+        let accepts_datagrams = pins.tls.as_ref().is_none_or(|tls| tls.peer_mode() != TlsMode::Required);
         for socket in datagrams.into_iter().filter(|_| accepts_datagrams && !stays_out) {
             background.push(peer_runtime.spawn(udp::listen(socket, book.clone(), pins.clone(), node.clone())));
         }

@@ -396,7 +396,7 @@ impl Monitor {
             size: self.database_size(status.revisions),
             quota_bytes: self.quota_bytes(status.revisions),
             keys,
-            operations: self.node.vitals().operations.get(),
+            operations: self.node.vitals().operations.totals_in_metric_order(),
         }
     }
 

@@ -26,7 +26,7 @@ use crate::identity::roster::{Advertisement, Hosts};
 use crate::machine::DataSummary;
 use crate::wire::codec::Hello;
 use crate::wire::rejection::Rejection;
-use crate::wire::tcp_frames::HELLO_MAX;
+use crate::wire::tcp_frames::HANDSHAKE_BYTES_MAX;
 use crate::wire::versions::Versions;
 use paxos_model::encoding::DigestKind;
 use paxos_model::identity::succession::Predecessors;
@@ -144,7 +144,7 @@ impl Handshake {
             let whole =
                 append(whole, &(self.reads_probes, self.lacks_quorum, self.data_summary, self.reads_delegations));
             let whole = append(whole, &self.digests);
-            if whole.len() <= HELLO_MAX || hosts.pop_first().is_none() {
+            if whole.len() <= HANDSHAKE_BYTES_MAX || hosts.pop_first().is_none() {
                 return whole;
             }
         }
@@ -216,7 +216,7 @@ mod tests {
         let drafted = Handshake { draft: 7, initial_members_digest: 9, successor: Some(u128::MAX), ..with_hosts(1) };
         assert_eq!(Handshake::read(&drafted.write(Vec::new())), Some(drafted));
         let crowded = with_hosts(64).write(Vec::new());
-        assert!(crowded.len() <= HELLO_MAX && Handshake::read(&crowded).unwrap().hosts.contains_key(&63));
+        assert!(crowded.len() <= HANDSHAKE_BYTES_MAX && Handshake::read(&crowded).unwrap().hosts.contains_key(&63));
         for verdict in [Ok(()), Err(Rejection::Store(1))] {
             let answer = Handshake::write_answer(&verdict, Some(&own));
             let (released, _) = postcard::take_from_bytes::<Result<Hello, Rejection>>(&answer).unwrap();

@@ -82,7 +82,7 @@ impl AddressBook {
             reads_reports: true,
             reads_probes: true,
             reads_delegations: true,
-            digests: pins.versions.of(self.me.from).digests,
+            digests: pins.versions.capabilities(self.me.from).digests,
             lacks_quorum,
             data_summary: pins.data_summary(),
             predecessors: pins.predecessors(),
@@ -133,7 +133,7 @@ impl AddressBook {
         }
         pins.apply_verdict(&greeting, checked)?;
         pins.refused.other_clusters.forget(&advertised.address);
-        pins.versions.note(hello.from, |it| {
+        pins.versions.update_capabilities(hello.from, |it| {
             it.draft = peer.draft;
             it.reads_reports = peer.reads_reports;
             it.digests = peer.digests;
@@ -156,7 +156,8 @@ impl AddressBook {
         pins.roster.record_hosts(advertised.since, &peer.hosts);
         pins.roster.record_advertised(hello.from, advertised, self);
         if *versions != Versions::RELEASED {
-            pins.versions.note(hello.from, |it| it.snapshot_every_max = Some(advertised.snapshot_every_max));
+            pins.versions
+                .update_capabilities(hello.from, |it| it.snapshot_every_max = Some(advertised.snapshot_every_max));
         }
         Ok(())
     }

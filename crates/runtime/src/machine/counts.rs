@@ -16,7 +16,7 @@ pub struct OperationCounts {
 
 impl OperationCounts {
     /// Returns the numbers of puts, deletes, ranges and transactions, in this order.
-    pub fn get(&self) -> [u64; 4] {
+    pub fn totals_in_metric_order(&self) -> [u64; 4] {
         [&self.puts, &self.deletes, &self.ranges, &self.transactions].map(|count| count.load(Relaxed))
     }
 

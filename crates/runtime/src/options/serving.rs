@@ -214,7 +214,7 @@ impl TlsRules {
     /// Whether an incoming connection must also pass the checks in `tls/like_etcd.rs`. They are
     /// skipped if no CA for peers is configured (`accepts_server_certificates`), because etcd then
     /// neither requests nor checks a certificate.
-    pub(crate) fn checks_callers_like_etcd(&self) -> bool {
+    pub(crate) fn checks_incoming_like_etcd(&self) -> bool {
         self.is_like_etcd && !self.accepts_server_certificates
     }
 }

@@ -25,7 +25,7 @@ use x509_cert::der::Decode;
 use x509_cert::name::Name;
 
 /// How long a new CA is valid, in days.
-const AUTHORITY_DAYS: u32 = 3650;
+const CA_VALIDITY_DAYS: u32 = 3650;
 /// Certificates are backdated by this much, since some hosts' clocks are off by days.
 const BACKDATE_BY: Duration = Duration::from_secs(30 * 24 * 3600);
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -60,7 +60,7 @@ impl Display for Wanted {
 impl Wanted {
     /// Returns whether a certificate for `self` names all the hosts that `other` needs. Always true
     /// for users, who have no hosts.
-    fn covers(&self, other: &Wanted) -> bool {
+    fn covers_hosts_of(&self, other: &Wanted) -> bool {
         let (Wanted::Node(_, own), Wanted::Node(_, hosts)) = (self, other) else { return true };
         let is_same = |own: &str, host: &str| match (own.parse::<IpAddr>(), host.parse::<IpAddr>()) {
             (Ok(own), Ok(host)) => own == host,
@@ -225,12 +225,12 @@ impl Authority {
                 format!("{}: {why}. Move the file away, or use --renew to replace all certificates", file.display())
             };
             self.verify(&pem::read_pem(&file)?).map_err(untrusted_error)?;
-            if existing.covers(wanted) {
+            if existing.covers_hosts_of(wanted) {
                 return Ok(None);
             }
         }
         let ca_error = |why: String| format!("{}: {why}", self.directory.join(CA_FILE).display());
-        self.issuer.check_time(days_from_now(0)).map_err(ca_error)?;
+        self.issuer.check_validity_period(days_from_now(0)).map_err(ca_error)?;
         let failed = |error: rcgen::Error| format!("cannot create a certificate for {name}: {error}");
         let mut params = match wanted {
             Wanted::Node(number, hosts) => {
@@ -379,7 +379,7 @@ impl Authority {
         };
         let params = CertificateRevocationListParams {
             this_update: now.into(),
-            next_update: days_from_now(AUTHORITY_DAYS).into(),
+            next_update: days_from_now(CA_VALIDITY_DAYS).into(),
             // RFC 5280 requires each new revocation list to have a higher number than the previous
             // list. The current time serves as that number.
             crl_number: SerialNumber::from(now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs()),
@@ -431,7 +431,7 @@ fn authority_params(name: &str) -> CertificateParams {
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params.not_before = (days_from_now(0) - BACKDATE_BY).into();
-    params.not_after = days_from_now(AUTHORITY_DAYS).into();
+    params.not_after = days_from_now(CA_VALIDITY_DAYS).into();
     params
 }
 

@@ -16,8 +16,12 @@ pub struct ClientCertificate {
 impl ClientCertificate {
     /// Returns the certificate that the client of `stream` presented. Returns `None` if the client
     /// presented no certificate, or if login by certificate is off.
-    pub fn of<S: AsyncRead + AsyncWrite + Unpin>(tls: &Arc<Tls>, stream: &Secured<S>) -> Option<ClientCertificate> {
-        let presented_chain = PresentedChain::of((tls.rules().login != CertificateLogin::Off).then_some(tls), stream)?;
+    pub fn from_stream<S: AsyncRead + AsyncWrite + Unpin>(
+        tls: &Arc<Tls>,
+        stream: &Secured<S>,
+    ) -> Option<ClientCertificate> {
+        let presented_chain =
+            PresentedChain::from_stream((tls.rules().login != CertificateLogin::Off).then_some(tls), stream)?;
         let holder = tls.holder(presented_chain.chain())?;
         Some(ClientCertificate { presented_chain: Arc::new(presented_chain), holder })
     }
@@ -29,7 +33,8 @@ impl ClientCertificate {
         tls: Option<&Arc<Tls>>,
         stream: &Secured<S>,
     ) -> impl Future<Output = String> + use<S> {
-        let presented_chain = PresentedChain::of(tls.filter(|tls| tls.rules().requires_client_certificate), stream);
+        let presented_chain =
+            PresentedChain::from_stream(tls.filter(|tls| tls.rules().requires_client_certificate), stream);
         async move {
             let Some(presented_chain) = presented_chain else { return std::future::pending().await };
             presented_chain

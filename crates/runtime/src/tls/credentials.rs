@@ -1,11 +1,11 @@
 //! A node's TLS credentials: its certificate, its key and the CAs that it trusts. All parts come
 //! from one read of the files, so they are consistent.
 
-use super::files::{ChainAndKey, INCOMING, OUTGOING, TlsFiles};
+use super::files::{ChainAndKey, INCOMING_CERTIFICATE_OPTIONS, OUTGOING_CERTIFICATE_OPTIONS, TlsFiles};
 use super::names::{self, CertificateInfo};
 use super::revocation::{RevocationCheckingVerifier, Revocations};
 use super::rules;
-use super::server_as_caller::ServerCertAsClientVerifier;
+use super::server_cert_as_client::ServerCertAsClientVerifier;
 use crate::options::{TlsMode, TlsOptions, TlsRules};
 use paxos_certificates::tls_errors::describe_rejection;
 use paxos_certificates::{provider, root_store};
@@ -117,15 +117,16 @@ impl Credentials {
     /// Builds and validates the credentials of `node` from the contents of its files. An error
     /// begins with the name of the option at fault.
     pub(super) fn new(options: &TlsOptions, texts: &TlsFiles, node: &LocalNode) -> Result<Credentials, String> {
-        let incoming = texts.chain_and_key(INCOMING)?;
-        let outgoing_options = if node.rules.outgoing.is_some() { OUTGOING } else { INCOMING };
+        let incoming = texts.chain_and_key(INCOMING_CERTIFICATE_OPTIONS)?;
+        let outgoing_options =
+            if node.rules.outgoing.is_some() { OUTGOING_CERTIFICATE_OPTIONS } else { INCOMING_CERTIFICATE_OPTIONS };
         let outgoing = texts.chain_and_key(outgoing_options)?;
         let outgoing_chain = node.rules.outgoing.is_some().then(|| outgoing.chain.clone());
         let roots = texts.certificates("ca")?;
         let client_roots = texts.certificates("client_ca")?;
         let mut certificates = Vec::new();
-        let mut monitored = vec![(INCOMING.certificate, &incoming.chain)];
-        monitored.extend(outgoing_chain.iter().map(|chain| (OUTGOING.certificate, chain)));
+        let mut monitored = vec![(INCOMING_CERTIFICATE_OPTIONS.certificate, &incoming.chain)];
+        monitored.extend(outgoing_chain.iter().map(|chain| (OUTGOING_CERTIFICATE_OPTIONS.certificate, chain)));
         if !node.rules.has_system_cas {
             monitored.extend([("ca", &roots), ("client_ca", &client_roots)]);
         }
@@ -135,9 +136,9 @@ impl Credentials {
                 certificates.push(MonitoredCertificate { option, path: texts.path(option).to_owned(), content });
             }
         }
-        texts.check_pair(&incoming, INCOMING)?;
+        texts.check_pair(&incoming, INCOMING_CERTIFICATE_OPTIONS)?;
         if outgoing_chain.is_some() {
-            texts.check_pair(&outgoing, OUTGOING)?;
+            texts.check_pair(&outgoing, OUTGOING_CERTIFICATE_OPTIONS)?;
         }
         let ChainAndKey { chain, key } = incoming;
         let revoked = Revocations::new(texts.revocation_lists()?, roots.iter().chain(&client_roots).chain(&chain[1..]));
@@ -224,15 +225,20 @@ impl Credentials {
                 self.certificates.iter().find(|monitored| monitored.option == option).map(|monitored| &monitored.path);
             format!("{option}: {}: {why}", path.map(|path| path.display().to_string()).unwrap_or_default())
         };
-        self.check_server(&self.chain, &node.names()).map_err(|why| option_error(INCOMING.certificate, why))?;
+        self.check_server(&self.chain, &node.names())
+            .map_err(|why| option_error(INCOMING_CERTIFICATE_OPTIONS.certificate, why))?;
         match &self.outgoing_chain {
-            Some(chain) => self.check_peer(chain).map_err(|why| option_error(OUTGOING.certificate, why)),
-            None => self.check_peer(&self.chain).map_err(|why| option_error(INCOMING.certificate, why)),
+            Some(chain) => {
+                self.check_peer(chain).map_err(|why| option_error(OUTGOING_CERTIFICATE_OPTIONS.certificate, why))
+            }
+            None => {
+                self.check_peer(&self.chain).map_err(|why| option_error(INCOMING_CERTIFICATE_OPTIONS.certificate, why))
+            }
         }
     }
 
     /// Fails if the node's own certificate is not valid at `now`. Does not check the issuer.
-    pub(super) fn check_time(&self, now: SystemTime) -> Result<(), String> {
+    pub(super) fn check_validity_period(&self, now: SystemTime) -> Result<(), String> {
         let Some(MonitoredCertificate { option, path, content: own }) = self.certificates.first() else {
             return Ok(());
         };

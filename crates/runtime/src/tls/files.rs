@@ -14,16 +14,18 @@ const CRL_BYTES_MAX: u64 = 4 << 20;
 
 /// The names of the two TLS options that give the paths of a certificate and of its private key.
 #[derive(Clone, Copy)]
-pub(super) struct PairOptions {
+pub(super) struct KeyPairOptionNames {
     pub(super) certificate: &'static str,
     pub(super) key: &'static str,
 }
 
 /// The options for the certificate that the node presents when others connect to it.
-pub(super) const INCOMING: PairOptions = PairOptions { certificate: "certificate", key: "key" };
+pub(super) const INCOMING_CERTIFICATE_OPTIONS: KeyPairOptionNames =
+    KeyPairOptionNames { certificate: "certificate", key: "key" };
 /// The options for the certificate that the node presents when it connects to others: see
 /// [`TlsRules::outgoing`].
-pub(super) const OUTGOING: PairOptions = PairOptions { certificate: "client_certificate", key: "client_key" };
+pub(super) const OUTGOING_CERTIFICATE_OPTIONS: KeyPairOptionNames =
+    KeyPairOptionNames { certificate: "client_certificate", key: "client_key" };
 
 /// A certificate chain, and the private key of its first certificate.
 pub(super) struct ChainAndKey {
@@ -65,10 +67,12 @@ impl TlsFiles {
         previous: Option<&TlsFiles>,
     ) -> Result<TlsFiles, String> {
         let mut texts = TlsFiles::default();
-        let outgoing = rules
-            .outgoing
-            .iter()
-            .flat_map(|pair| [(OUTGOING.certificate, &*pair.certificate), (OUTGOING.key, &*pair.key)]);
+        let outgoing = rules.outgoing.iter().flat_map(|pair| {
+            [
+                (OUTGOING_CERTIFICATE_OPTIONS.certificate, &*pair.certificate),
+                (OUTGOING_CERTIFICATE_OPTIONS.key, &*pair.key),
+            ]
+        });
         for (option, path) in options.files().chain(outgoing) {
             let pipe = previous.and_then(|previous| previous.0.get(option)).filter(|file| file.is_pipe);
             let file = match pipe.or_else(|| texts.0.values().find(|file| file.path == path)) {
@@ -123,7 +127,7 @@ impl TlsFiles {
 
     /// Returns the certificate chain and the key that `options` name. Does not check that the key
     /// belongs to the certificate.
-    pub(super) fn chain_and_key(&self, options: PairOptions) -> Result<ChainAndKey, String> {
+    pub(super) fn chain_and_key(&self, options: KeyPairOptionNames) -> Result<ChainAndKey, String> {
         let chain = self.certificates(options.certificate)?;
         let key = key(self.key_text(options)).map_err(|why| self.option_error(options.key, why))?;
         Ok(ChainAndKey { chain, key })
@@ -131,14 +135,14 @@ impl TlsFiles {
 
     /// Fails unless the key of `pair` belongs to its certificate. `options` supplies the names for
     /// the error message.
-    pub(super) fn check_pair(&self, pair: &ChainAndKey, options: PairOptions) -> Result<(), String> {
+    pub(super) fn check_pair(&self, pair: &ChainAndKey, options: KeyPairOptionNames) -> Result<(), String> {
         check_pair(&pair.chain, self.path(options.certificate), pair.key.clone_key()).map_err(|(part, why)| {
             self.option_error(if part == "key" { options.key } else { options.certificate }, why)
         })
     }
 
     /// Returns the text of the file with the private key.
-    pub(super) fn key_text(&self, options: PairOptions) -> &str {
+    pub(super) fn key_text(&self, options: KeyPairOptionNames) -> &str {
         self.0.get(options.key).map_or("", |file| &file.text)
     }
 

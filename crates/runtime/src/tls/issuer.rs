@@ -125,7 +125,7 @@ impl Issuer {
     }
 
     /// Fails unless the CA is valid at `now`.
-    pub(super) fn check_time(&self, now: SystemTime) -> Result<(), String> {
+    pub(super) fn check_validity_period(&self, now: SystemTime) -> Result<(), String> {
         let validity = self.content.validity();
         if now < validity.not_before.to_system_time() {
             return Err(format!("the CA is not valid before {}: check this host's clock", validity.not_before));

@@ -91,7 +91,7 @@ pub(super) fn check_revoked(file: &Path, chain: &Chain) -> Result<(), String> {
 /// connects from. The peer is still accepted if the certificate also has a DNS name; the name
 /// `localhost` counts only if `from` is a loopback address. DNS names are not resolved, so that an
 /// outage of the name server cannot partition a cluster.
-pub(super) fn check_source(chain: &Chain, from: IpAddr) -> Result<(), String> {
+pub(super) fn check_source_address(chain: &Chain, from: IpAddr) -> Result<(), String> {
     let Some(certificate) = chain.first() else { return Ok(()) };
     let CertificateInfo { names, addresses, .. } = CertificateInfo::parse(certificate)?;
     let from = from.to_canonical();
@@ -108,7 +108,7 @@ pub(super) fn check_source(chain: &Chain, from: IpAddr) -> Result<(), String> {
 }
 
 /// Returns whether the certificate lists `address`, or has a DNS name that resolves to it.
-pub(super) async fn names_address(chain: &Chain, address: IpAddr) -> bool {
+pub(super) async fn certificate_names_address(chain: &Chain, address: IpAddr) -> bool {
     let Some(Ok(certificate)) = chain.first().map(|certificate| CertificateInfo::parse(certificate)) else {
         return false;
     };

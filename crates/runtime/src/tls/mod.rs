@@ -7,7 +7,7 @@
 //! | `credentials.rs` | builds the TLS configurations, and verifies certificates |
 //! | `rules.rs` | restricts cipher suites, and the names in client certificates |
 //! | `like_etcd.rs` | makes etcd's additional checks of a client certificate |
-//! | `server_as_caller.rs` | accepts a peer that has only a server certificate |
+//! | `server_cert_as_client.rs` | accepts a peer that has only a server certificate |
 //! | `https.rs` | sends HTTPS requests to other nodes |
 //! | `secured.rs` | a plain or encrypted connection |
 //! | `presented_chain.rs` | re-verifies the certificates of open connections |
@@ -36,15 +36,15 @@ mod presented_chain;
 mod revocation;
 mod rules;
 mod secured;
-mod server_as_caller;
+mod server_cert_as_client;
 mod signed;
 #[cfg(feature = "server")]
 pub mod simulated;
 
 #[cfg(test)]
-mod tests;
+mod file_format_tests;
 #[cfg(test)]
-mod usual_files;
+mod tests;
 
 pub(crate) use credentials::{Chain, Credentials};
 pub(crate) use presented_chain::PresentedChain;
@@ -85,12 +85,12 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 /// The node warns about a certificate that expires within this many days.
 #[doc(hidden)]
-pub const WARN_DAYS: u64 = 30;
+pub const EXPIRY_WARNING_DAYS: u64 = 30;
 /// The interval between repeated warnings about expiring or unusable certificates.
 const WARNING_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
 /// The log message for changed files that fail validation.
-const UNUSABLE_MESSAGE: &str = "the new certificates cannot be used, so the old ones stay in use";
+const UNUSABLE_CERTIFICATES_MESSAGE: &str = "the new certificates cannot be used, so the old ones stay in use";
 /// Signals all nodes in this process to reload their certificates immediately.
 static RELOAD_REQUESTS: LazyLock<watch::Sender<()>> = LazyLock::new(watch::Sender::default);
 
@@ -179,12 +179,12 @@ impl Tls {
     }
 
     /// Returns the TLS mode for connections between nodes.
-    pub(crate) fn peers(&self) -> TlsMode {
+    pub(crate) fn peer_mode(&self) -> TlsMode {
         self.options.peers
     }
 
     /// Returns the TLS mode for client connections.
-    pub(crate) fn clients(&self) -> TlsMode {
+    pub(crate) fn client_mode(&self) -> TlsMode {
         self.options.clients
     }
 
@@ -215,8 +215,8 @@ impl Tls {
     /// If this node has no separate certificate for outgoing connections, `host` must also resolve
     /// to `source`. Without that rule, any machine with a certificate of the CA could pose as a
     /// member.
-    pub(crate) async fn certifies_caller(&self, chain: &Chain, source: IpAddr, host: Option<&str>) -> bool {
-        if !self.rules().is_like_etcd || !like_etcd::names_address(chain, source).await {
+    pub(crate) async fn certifies_source_address(&self, chain: &Chain, source: IpAddr, host: Option<&str>) -> bool {
+        if !self.rules().is_like_etcd || !like_etcd::certificate_names_address(chain, source).await {
             return false;
         }
         match host {
@@ -228,9 +228,9 @@ impl Tls {
 
     /// Applies the [`TlsRules`] to the certificate chain of an incoming connection, after the
     /// handshake.
-    async fn check_caller(&self, chain: Vec<CertificateDer<'static>>) -> Result<(), String> {
+    async fn check_incoming_chain(&self, chain: Vec<CertificateDer<'static>>) -> Result<(), String> {
         rules::check_names(self.rules(), &chain)?;
-        if !self.rules().checks_callers_like_etcd() || chain.is_empty() {
+        if !self.rules().checks_incoming_like_etcd() || chain.is_empty() {
             return Ok(());
         }
         let credentials = self.credentials();
@@ -266,16 +266,16 @@ impl Tls {
     pub(crate) async fn accept_peer(&self, stream: TcpStream) -> Result<Secured<TcpStream>, String> {
         let config = self.credentials().peer_server_config.clone();
         let from = stream.peer_addr().map_err(|error| describe_io_error(&error))?.ip();
-        match accept(stream, self.peers(), config, self.buffer_bytes())
+        match accept(stream, self.peer_mode(), config, self.buffer_bytes())
             .await
             .map_err(|error| describe_io_error(&error))?
         {
             Incoming::Secured(stream) => {
                 let chain = stream.certificates().unwrap_or_default();
-                if self.rules().checks_callers_like_etcd() && !self.rules().allows_any_peer_host {
-                    like_etcd::check_source(&chain, from)?;
+                if self.rules().checks_incoming_like_etcd() && !self.rules().allows_any_peer_host {
+                    like_etcd::check_source_address(&chain, from)?;
                 }
-                self.check_caller(chain).await.map(|()| stream)
+                self.check_incoming_chain(chain).await.map(|()| stream)
             }
             Incoming::Refused(_) => Err("the peer does not use TLS, which this node requires".into()),
         }
@@ -292,10 +292,10 @@ impl Tls {
         if prefers_http1 {
             Arc::make_mut(&mut config).alpn_protocols.reverse();
         }
-        let incoming = accept(stream, self.clients(), Some(config), self.buffer_bytes()).await?;
+        let incoming = accept(stream, self.client_mode(), Some(config), self.buffer_bytes()).await?;
         if let Incoming::Secured(stream) = &incoming {
             let chain = stream.certificates().unwrap_or_default();
-            self.check_caller(chain).await.map_err(io::Error::other)?;
+            self.check_incoming_chain(chain).await.map_err(io::Error::other)?;
         }
         Ok(incoming)
     }
@@ -369,8 +369,8 @@ impl Tls {
             }
             // Do not replace a currently valid certificate with one that is expired or not yet
             // valid.
-            if self.credentials().check_time(now).is_ok() {
-                loaded.check_time(now)?;
+            if self.credentials().check_validity_period(now).is_ok() {
+                loaded.check_validity_period(now)?;
             }
             Ok(loaded)
         });
@@ -389,7 +389,7 @@ impl Tls {
             }
             Err(why) => {
                 if always_logs || !is_unchanged || validation_error.as_ref() != Some(&why) {
-                    tracing::warn!(%why, "{UNUSABLE_MESSAGE}");
+                    tracing::warn!(%why, "{UNUSABLE_CERTIFICATES_MESSAGE}");
                 }
                 *validation_error = Some(why);
             }
@@ -437,7 +437,7 @@ impl Tls {
             let days = content.days_left(now);
             // Two CAs may have the same name. The gauge then shows the one that expires first.
             earliest.entry((*option, subject)).and_modify(|earliest| *earliest = days.min(*earliest)).or_insert(days);
-            if should_warn && days <= WARN_DAYS {
+            if should_warn && days <= EXPIRY_WARNING_DAYS {
                 tracing::warn!(file = %path.display(), subject, days, "a certificate expires soon, or has expired");
             }
         }

@@ -15,7 +15,7 @@ use x509_cert::ext::pkix::SubjectAltName;
 use x509_cert::ext::pkix::name::{DirectoryString, GeneralName};
 
 /// The suffix of each node's DNS name. `.internal` is reserved, so nobody can register it publicly.
-const DOMAIN: &str = ".paxos.internal";
+const NODE_DOMAIN_SUFFIX: &str = ".paxos.internal";
 /// The longest cluster name, in bytes, that is used verbatim in nodes' DNS names. A longer name is
 /// replaced by its hash. This limit must stay within the 63 bytes of a DNS label.
 const PLAIN_LABEL_BYTES_MAX: usize = 48;
@@ -24,7 +24,7 @@ const HASHED_LABEL_PREFIX: &str = "x--";
 
 /// Returns the DNS name that identifies node `node` of `cluster` in its certificate.
 pub fn of_node(cluster: &str, node: u64) -> String {
-    format!("node-{node}.{}{DOMAIN}", cluster_label(cluster))
+    format!("node-{node}.{}{NODE_DOMAIN_SUFFIX}", cluster_label(cluster))
 }
 
 /// Converts a cluster name to a DNS label, which is unique to that name. A name that is not a valid
@@ -110,7 +110,7 @@ impl CertificateInfo {
 
     /// Returns the node of `cluster` that the certificate names, or else the user in its subject.
     pub(crate) fn holder(&self, cluster: &str) -> Holder {
-        let node_suffix = format!(".{}{DOMAIN}", cluster_label(cluster));
+        let node_suffix = format!(".{}{NODE_DOMAIN_SUFFIX}", cluster_label(cluster));
         let node = self.names.iter().find(|name| name.ends_with(&node_suffix));
         node.map_or_else(|| Holder::User(self.subject.clone()), |name| Holder::Node(name.clone()))
     }
@@ -119,7 +119,7 @@ impl CertificateInfo {
     /// [`of_node`] generates.
     #[cfg(feature = "server")]
     pub(super) fn hosts(&self) -> Vec<String> {
-        let names = self.names.iter().filter(|name| !name.ends_with(DOMAIN)).cloned();
+        let names = self.names.iter().filter(|name| !name.ends_with(NODE_DOMAIN_SUFFIX)).cloned();
         names.chain(self.addresses.iter().map(IpAddr::to_string)).collect()
     }
 

@@ -27,7 +27,7 @@ pub(crate) struct PresentedChain {
 impl PresentedChain {
     /// Returns the chain that the other side of `stream` presented. Returns `None` if the
     /// connection is not encrypted, or if no certificate was presented.
-    pub(crate) fn of<S>(tls: Option<&Arc<Tls>>, stream: &Secured<S>) -> Option<PresentedChain>
+    pub(crate) fn from_stream<S>(tls: Option<&Arc<Tls>>, stream: &Secured<S>) -> Option<PresentedChain>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {

@@ -27,11 +27,11 @@ pub(super) struct SignedDer {
 }
 
 /// Returns the elements of a DER sequence.
-fn elements(sequence: &Any) -> Result<Vec<Any>> {
-    Vec::from_der(&sequence.to_der()?)
+fn elements(nth_sequence_field: &Any) -> Result<Vec<Any>> {
+    Vec::from_der(&nth_sequence_field.to_der()?)
 }
 
-fn missing_field() -> x509_cert::der::Error {
+fn missing_field_error() -> x509_cert::der::Error {
     Tag::Sequence.value_error().into()
 }
 
@@ -40,27 +40,27 @@ fn find_serial(fields: &[Any]) -> Result<Vec<u8>> {
         .iter()
         .find(|field| field.tag() == Tag::Integer)
         .map(|field| field.value().to_vec())
-        .ok_or_else(missing_field)
+        .ok_or_else(missing_field_error)
 }
 
 impl SignedDer {
     pub(super) fn read(der: &[u8]) -> Result<SignedDer> {
         let [fields, algorithm, signature] =
-            <[Any; 3]>::try_from(Vec::<Any>::from_der(der)?).map_err(|_| missing_field())?;
+            <[Any; 3]>::try_from(Vec::<Any>::from_der(der)?).map_err(|_| missing_field_error())?;
         Ok(SignedDer { fields: elements(&fields)?, algorithm, signature: BitString::from_der(&signature.to_der()?)? })
     }
 
-    fn sequence(&self, position: usize) -> Result<&Any> {
-        self.fields.iter().filter(|field| field.tag() == Tag::Sequence).nth(position).ok_or_else(missing_field)
+    fn nth_sequence_field(&self, position: usize) -> Result<&Any> {
+        self.fields.iter().filter(|field| field.tag() == Tag::Sequence).nth(position).ok_or_else(missing_field_error)
     }
 
     pub(super) fn issuer(&self) -> Result<Name> {
-        Name::from_der(&self.sequence(ISSUER_INDEX)?.to_der()?)
+        Name::from_der(&self.nth_sequence_field(ISSUER_INDEX)?.to_der()?)
     }
 
     /// Returns the subject of a certificate.
     pub(super) fn subject(&self) -> Result<Name> {
-        Name::from_der(&self.sequence(SUBJECT_INDEX)?.to_der()?)
+        Name::from_der(&self.nth_sequence_field(SUBJECT_INDEX)?.to_der()?)
     }
 
     /// Returns the serial number of a certificate.
@@ -70,7 +70,7 @@ impl SignedDer {
 
     /// Returns the serial numbers in a revocation list, each with the extensions of its entry.
     pub(super) fn revoked_entries(&self) -> Result<Vec<(Vec<u8>, Option<Any>)>> {
-        let entries = self.sequence(ENTRIES_INDEX).map_or(Ok(Vec::new()), elements)?;
+        let entries = self.nth_sequence_field(ENTRIES_INDEX).map_or(Ok(Vec::new()), elements)?;
         entries
             .iter()
             .map(|entry| elements(entry).and_then(|fields| Ok((find_serial(&fields)?, fields.get(2).cloned()))))
@@ -80,8 +80,8 @@ impl SignedDer {
     /// Returns whether the signature was made with the key of the certificate `ca`.
     pub(super) fn is_signed_by(&self, ca: &SignedDer) -> bool {
         let check = || -> Result<bool> {
-            let [key_algorithm, key] =
-                <[Any; 2]>::try_from(elements(ca.sequence(PUBLIC_KEY_INDEX)?)?).map_err(|_| missing_field())?;
+            let [key_algorithm, key] = <[Any; 2]>::try_from(elements(ca.nth_sequence_field(PUBLIC_KEY_INDEX)?)?)
+                .map_err(|_| missing_field_error())?;
             let key = BitString::from_der(&key.to_der()?)?;
             let message = self.fields.to_der()?;
             Ok(provider().signature_verification_algorithms.all.iter().any(|algorithm| {
@@ -98,9 +98,9 @@ impl SignedDer {
     #[cfg_attr(not(feature = "server"), allow(dead_code, reason = "only the CA needs it"))]
     pub(super) fn reissue(mut self, ca: &SignedDer, sign: impl Fn(&[u8]) -> Option<Vec<u8>>) -> Result<Vec<u8>> {
         let issuer = self.fields.iter_mut().filter(|field| field.tag() == Tag::Sequence).nth(ISSUER_INDEX);
-        *issuer.ok_or_else(missing_field)? = ca.sequence(SUBJECT_INDEX)?.clone();
+        *issuer.ok_or_else(missing_field_error)? = ca.nth_sequence_field(SUBJECT_INDEX)?.clone();
         let message = self.fields.to_der()?;
-        let signature = BitString::from_bytes(&sign(&message).ok_or_else(missing_field)?)?;
+        let signature = BitString::from_bytes(&sign(&message).ok_or_else(missing_field_error)?)?;
         vec![Any::from_der(&message)?, self.algorithm, Any::from_der(&signature.to_der()?)?].to_der()
     }
 }

@@ -33,15 +33,15 @@ fn open(options: &TlsOptions, number: u64) -> Result<Tls, String> {
 
 /// The result of a connection attempt, as each side sees it.
 #[derive(Debug, PartialEq)]
-struct Outcomes {
+struct ConnectionOutcomes {
     server: Result<(), String>,
     client: Result<(), String>,
 }
 
-const CONNECTED: Outcomes = Outcomes { server: Ok(()), client: Ok(()) };
+const CONNECTED: ConnectionOutcomes = ConnectionOutcomes { server: Ok(()), client: Ok(()) };
 
 /// Connects `client` to `server`, which the client expects to be node `number`.
-async fn try_connect(server: &Tls, client: &Tls, number: u64) -> Outcomes {
+async fn try_connect(server: &Tls, client: &Tls, number: u64) -> ConnectionOutcomes {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address");
     let serve = async {
@@ -64,7 +64,7 @@ async fn try_connect(server: &Tls, client: &Tls, number: u64) -> Outcomes {
         stream.read_u8().await.map(drop).map_err(|error| describe_io_error(&error))
     };
     let (server, client) = tokio::join!(serve, connect);
-    Outcomes { server, client }
+    ConnectionOutcomes { server, client }
 }
 
 /// Creates a CA with certificates for nodes 0 and 1.
@@ -86,7 +86,7 @@ async fn a_node_accepts_valid_certificates_and_explains_why_it_rejects_others() 
     let good = open(&options(directory, "node0", "ca.pem"), 0).expect("a valid configuration");
     let peer = open(&options(directory, "node1", "ca.pem"), 1).expect("a valid configuration");
     assert_eq!(try_connect(&good, &peer, 0).await, CONNECTED);
-    let Outcomes { server, client } = try_connect(&good, &peer, 7).await;
+    let ConnectionOutcomes { server, client } = try_connect(&good, &peer, 7).await;
     assert!(client.as_ref().is_err_and(|why| why.contains("belongs to")), "{server:?} {client:?}");
 
     let params = |not_before: i32, not_after: i32| {
@@ -133,9 +133,9 @@ async fn a_node_accepts_valid_certificates_and_explains_why_it_rejects_others() 
         // it. To test that, load the certificate with peer TLS off, which skips the owner's check.
         let bad = open(&TlsOptions { peers: TlsMode::Off, ..own }, 1)
             .expect("without peer TLS, a node does not check its own certificate");
-        let Outcomes { server, client } = try_connect(&good, &bad, 0).await;
+        let ConnectionOutcomes { server, client } = try_connect(&good, &bad, 0).await;
         assert!(server.as_ref().is_err_and(|why| why.contains(expected)), "{name} connects: {server:?} {client:?}");
-        let Outcomes { server, client } = try_connect(&bad, &good, 1).await;
+        let ConnectionOutcomes { server, client } = try_connect(&bad, &good, 1).await;
         assert!(
             client.as_ref().is_err_and(|why| why.contains(expected)),
             "{name} is connected to: {server:?} {client:?}"
@@ -253,7 +253,7 @@ async fn an_open_connection_notices_that_its_certificate_expired() {
         peer.connect(TcpStream::connect(address).await.expect("the server accepts the connection"), &names).await
     };
     let (stream, _connected) = tokio::join!(serve, connect);
-    let shown = PresentedChain::of(Some(&good), &stream).expect("a certificate");
+    let shown = PresentedChain::from_stream(Some(&good), &stream).expect("a certificate");
     assert_eq!(shown.check(Credentials::check_peer), Ok(()));
     while shown.check(Credentials::check_peer).is_ok() {
         sleep(Duration::from_millis(100)).await;

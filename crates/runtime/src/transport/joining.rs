@@ -9,7 +9,7 @@ use crate::identity::pins::Pins;
 use crate::options::{Options, split};
 use crate::tls::{self, Secured, Tls};
 use crate::wire::codec::Seal;
-use crate::wire::tcp_frames::{HELLO_MAX, read, write};
+use crate::wire::tcp_frames::{HANDSHAKE_BYTES_MAX, read, write};
 use futures_util::future::{join_all, select_all};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt, stream};
@@ -122,7 +122,7 @@ pub(super) fn encode_answer(request: &JoinRequest, book: &AddressBook, pins: &Pi
     let whole = pins.tls.as_ref().map(|_| encode_with(pins.roster.hosts(book)));
     // If the answer is too long with the hosts of the other members, omit them. The new node learns
     // them when this node dials it.
-    whole.filter(|bytes| bytes.len() <= HELLO_MAX).unwrap_or_else(|| encode_with(BTreeMap::new()))
+    whole.filter(|bytes| bytes.len() <= HANDSHAKE_BYTES_MAX).unwrap_or_else(|| encode_with(BTreeMap::new()))
 }
 
 fn peer_tls(config: &Options, own: &str) -> Result<Option<Tls>, String> {
@@ -154,7 +154,7 @@ async fn send_join_request_on(
     };
     let request = postcard::to_stdvec(&(JOIN_REQUEST_TAG, request)).expect("a join request can be serialized");
     write(&mut stream, &request).await.map_err(|error| describe_io_error(&error))?;
-    let answer = read(&mut stream, Seal::NONE, HELLO_MAX).await.ok();
+    let answer = read(&mut stream, Seal::NONE, HANDSHAKE_BYTES_MAX).await.ok();
     let not_a_node = "it does not answer the join request. It may be an etcd server, which cannot be in one cluster \
         with this node. Or its TLS settings differ from this node's, or it refuses this node's peer certificate";
     answer.and_then(|answer| postcard::from_bytes(&answer).ok()).ok_or_else(|| not_a_node.into())
@@ -287,7 +287,7 @@ async fn answer_before_start(own: &str, listeners: &Listeners, config: &Options,
             Some(tls) => tls.accept_peer(stream).await.ok()?,
             None => Secured::plain(stream),
         };
-        decode_request(&read(&mut stream, Seal::NONE, HELLO_MAX).await.ok()?)?;
+        decode_request(&read(&mut stream, Seal::NONE, HANDSHAKE_BYTES_MAX).await.ok()?)?;
         let answer =
             JoinResponse { join_answer: JoinAnswer::Unknown, cluster: config.cluster.clone(), hosts: BTreeMap::new() };
         write(&mut stream, &postcard::to_stdvec(&answer).ok()?).await.ok()

@@ -95,8 +95,8 @@ impl<M: Hosted> Network<M> {
             let report = report.filter(|_| Report::goes_with::<M>(&message));
             let with_report = Encoded::from(report.iter().fold(encoded, |bytes, report| append_encoded(report, bytes)));
             for dst in to.into_iter().filter(|dst| self.versions.can_read(*dst, &message)) {
-                let has_report =
-                    self.versions.of(usize::from(dst) as u64).reads_reports && with_report.len() <= MESSAGE_MAX;
+                let has_report = self.versions.capabilities(usize::from(dst) as u64).reads_reports
+                    && with_report.len() <= MESSAGE_MAX;
                 let encoded = with_report.slice(..if has_report { with_report.len() } else { length });
                 let fits = !is_promise && encoded.len() <= udp::BODY_MAX;
                 let by_udp = self.kind == Kind::Udp && self.tcp.links.should_send_as_datagram(dst, fits);

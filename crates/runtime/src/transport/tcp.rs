@@ -27,7 +27,7 @@ use crate::util::mutex::Mutex;
 use crate::wire::codec::{self, Encoded, Hello, MESSAGE_MAX, Seal};
 use crate::wire::rejection::Rejection;
 use crate::wire::side_frame::SideFrame;
-use crate::wire::tcp_frames::{HELLO_MAX, IDLE_TIMEOUT, read, read_observed, write};
+use crate::wire::tcp_frames::{HANDSHAKE_BYTES_MAX, IDLE_TIMEOUT, read, read_observed, write};
 use crate::wire::versions::has_incomparable_digests;
 use crate::wire::versions::{NEWEST, Versions};
 use paxos_model::identity::lineage::{are_different_restores, are_related, descends_from};
@@ -109,7 +109,7 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
                 tracing::info!(node, %address, %at, "connected");
                 let begun = Instant::now();
                 let seal = Seal::of(&Hello { to: node, ..book.me.clone() });
-                let presented = PresentedChain::of(pins.tls.as_ref(), &stream);
+                let presented = PresentedChain::from_stream(pins.tls.as_ref(), &stream);
                 let host = pins.roster.host(node, &book);
                 let names = pins.tls.as_ref().map_or_else(Vec::new, |tls| tls.accepted_names(node, host.as_deref()));
                 let distrusted = async {
@@ -385,7 +385,7 @@ async fn receive<M: Hosted>(
         }
     };
     let (book, pins) = to.upgrade().map(|listening| (listening.book.clone(), listening.pins.clone()))?;
-    let _connected = pins.versions.connected(peer.hello.from);
+    let _connected = pins.versions.track_connection(peer.hello.from);
     pins.arrivals.signal_for(peer.hello.from).notify_one();
     tracing::debug!(peer = peer.hello.from, %from, "a peer connected");
     // A peer that is refused from now on learns the reason in its next handshake.
@@ -410,7 +410,7 @@ async fn receive_frames<M: Hosted>(
     let peer = handshake.hello.from;
     let seal = Seal::of(&handshake.hello);
     let (book, pins, mut log) = to.upgrade().map(|to| (to.book.clone(), to.pins.clone(), to.node.common()))?;
-    let presented = PresentedChain::of(pins.tls.as_ref(), &stream);
+    let presented = PresentedChain::from_stream(pins.tls.as_ref(), &stream);
     let links = to.upgrade()?.node.links.clone();
     let mut body = Vec::new();
     let received_bytes = metrics::counter!("paxos_peer_received_bytes_total", group::labels(&[]));
@@ -481,7 +481,7 @@ async fn accept_handshake(
         log_throttle::warn("a client has called the peer port", "client", why);
         return Err(("introduction", "it comes from a client, not from a peer".into()));
     }
-    let hello = read(&mut start.as_slice().chain(&mut stream), Seal::NONE, HELLO_MAX).await.map_err(fault)?;
+    let hello = read(&mut start.as_slice().chain(&mut stream), Seal::NONE, HANDSHAKE_BYTES_MAX).await.map_err(fault)?;
     let certifies_host = |stream: &Secured<_>, address: &str| match (&pins.tls, stream.certificates()) {
         (Some(tls), Some(chain)) => split(address).is_some_and(|(host, _)| tls.has_host(&chain, host)),
         _ => true,
@@ -489,8 +489,8 @@ async fn accept_handshake(
     let chain = stream.certificates();
     // Checks the certificate against the caller's IP address. This may need a DNS lookup, so it is
     // called only after the other certificate checks have failed.
-    let certifies_caller = async |host: Option<&str>| match (&pins.tls, &chain) {
-        (Some(tls), Some(chain)) => tls.certifies_caller(chain, caller, host).await,
+    let certifies_source_address = async |host: Option<&str>| match (&pins.tls, &chain) {
+        (Some(tls), Some(chain)) => tls.certifies_source_address(chain, caller, host).await,
         _ => false,
     };
     if let Some(question) = joining::decode_request(&hello) {
@@ -499,7 +499,7 @@ async fn accept_handshake(
         // node's address instead of its own, so its certificate need not name that address.
         let asks_about_this_node = *address == pins.roster.own_address();
         let host = split(address).map(|(host, _)| host);
-        if !asks_about_this_node && !certifies_host(&stream, address) && !certifies_caller(host).await {
+        if !asks_about_this_node && !certifies_host(&stream, address) && !certifies_source_address(host).await {
             return Err((
                 "certificate",
                 format!("it asks to join at {address:?}, which its certificate does not name"),
@@ -514,7 +514,7 @@ async fn accept_handshake(
     let is_certified = match (&pins.tls, &chain) {
         (Some(tls), Some(chain)) => {
             let host = pins.roster.host(hello.from, book);
-            tls.is_node(chain, hello.from, host.as_deref()) || certifies_caller(host.as_deref()).await
+            tls.is_node(chain, hello.from, host.as_deref()) || certifies_source_address(host.as_deref()).await
         }
         _ => true,
     };

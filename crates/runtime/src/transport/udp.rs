@@ -34,10 +34,10 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 const RECEIVE_RETRY_DELAY: Duration = Duration::from_millis(20);
 /// The largest `Hello` in a datagram, in bytes. The cluster's name takes up to 64 bytes, and the
 /// numeric fields take up to 56.
-const HELLO_MAX: usize = 128;
+const HANDSHAKE_BYTES_MAX: usize = 128;
 /// The largest message that is sent in a datagram, in bytes.
 #[doc(hidden)]
-pub const BODY_MAX: usize = SENT_DATAGRAM_BYTES_MAX - HEADER - HELLO_MAX;
+pub const BODY_MAX: usize = SENT_DATAGRAM_BYTES_MAX - HEADER - HANDSHAKE_BYTES_MAX;
 
 /// The sockets from which datagrams are sent.
 #[derive(Clone, Debug)]
@@ -154,7 +154,7 @@ fn deliver_datagram<M: Hosted>(
     let envelope =
         codec::decode_envelope::<M>(message).ok_or_else(drop_reason("undecodable", "its message cannot be decoded"))?;
     node.links.arrived(src, message.len(), message.len(), Duration::ZERO, Instant::now().into_std());
-    let is_ignored = has_incomparable_digests::<M>(&envelope.0, || pins.versions.of(hello.from).digests);
+    let is_ignored = has_incomparable_digests::<M>(&envelope.0, || pins.versions.capabilities(hello.from).digests);
     if is_ignored || node.deliver_envelope(src, envelope, true) {
         Ok(())
     } else {

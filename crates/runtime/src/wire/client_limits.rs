@@ -40,9 +40,9 @@ pub(crate) fn is_allowed_from_peer<M: Hosted>(message: &MessageOf<M>) -> bool {
 /// The maximum number of members in a cluster.
 const MEMBERS_MAX: usize = 64;
 /// The maximum number of settings that one operation changes.
-const CHANGES_MAX: usize = 16;
+const SETTING_CHANGES_MAX: usize = 16;
 
-fn members_fit(settings: &Settings) -> bool {
+fn is_membership_within_limits(settings: &Settings) -> bool {
     let is_short = |(_, registration): &(_, Registration)| registration.is_short();
     settings.configurations.iter().all(|(_, configuration)| configuration.members.len() <= MEMBERS_MAX)
         && settings.registered.len() <= 2 * MEMBERS_MAX
@@ -56,8 +56,8 @@ fn is_operation_allowed<M: Hosted>(operation: &Operation<M::Command>) -> bool {
             Act::OpenSession | Act::ExpireSession(_) | Act::ExpireUnused(_) => true,
             // The replica validates the contents of these operations when it applies them. Only
             // their size is checked here.
-            Act::RaiseLevel(settings) => members_fit(settings),
-            Act::ChangeSettings(changes) => changes.len() <= CHANGES_MAX,
+            Act::RaiseLevel(settings) => is_membership_within_limits(settings),
+            Act::ChangeSettings(changes) => changes.len() <= SETTING_CHANGES_MAX,
             Act::ChangeMembers { members, .. } => members.len() <= MEMBERS_MAX,
             Act::Register { registration, .. } => registration.is_short(),
             Act::Apply(command) => M::is_allowed(command),
@@ -75,7 +75,7 @@ fn is_snapshot_key_allowed<M: Hosted>(place: &SnapshotKeyOf<M>) -> bool {
 fn is_snapshot_item_allowed<M: Hosted>(place: &SnapshotKeyOf<M>, item: &SnapshotItemOf<M>) -> bool {
     match item {
         SnapshotItem::Item(item) => matches!(place, SnapshotKey::Item(place) if M::is_allowed_at(place, Some(item))),
-        SnapshotItem::Settings(settings) => members_fit(settings),
+        SnapshotItem::Settings(settings) => is_membership_within_limits(settings),
         // These items need no check. A cached reply is stored on disk under the ID of its
         // operation, so the keys inside the reply never become disk keys.
         SnapshotItem::Session { .. } | SnapshotItem::Done(_) => true,

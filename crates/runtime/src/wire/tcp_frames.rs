@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 /// A connection that transfers no data for this long is closed.
 pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum size of a handshake message, in bytes.
-pub(crate) const HELLO_MAX: usize = 4096;
+pub(crate) const HANDSHAKE_BYTES_MAX: usize = 4096;
 /// The maximum buffer size, in bytes, that is allocated for a frame's body before any of the body
 /// has arrived. The length in the header is not trusted beyond this size, which is enough for a
 /// full batch of operations.

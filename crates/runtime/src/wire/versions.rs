@@ -33,10 +33,10 @@ use std::sync::atomic::{AtomicU32, Ordering};
 pub const NEWEST: u16 = 4;
 /// The protocol version that added the messages for feature levels, leadership transfer and state
 /// comparison. It stays fixed when [`NEWEST`] is raised.
-const WITH_FEATURE_LEVELS: u16 = 4;
+const PROTOCOL_WITH_FEATURE_LEVELS: u16 = 4;
 /// Indexed by feature level: the first protocol version that has all messages of that level. Levels
 /// beyond the end of this array change only the state machine, and add no kind of message.
-const PROTOCOL_BY_LEVEL: [u16; LEVEL as usize + 1] = [PROTOCOL, WITH_FEATURE_LEVELS];
+const PROTOCOL_BY_LEVEL: [u16; LEVEL as usize + 1] = [PROTOCOL, PROTOCOL_WITH_FEATURE_LEVELS];
 
 /// The versions that a node advertises in its handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -108,16 +108,16 @@ pub(crate) struct ConnectionGuard<'a>(&'a PeerVersions, u64);
 
 impl Drop for ConnectionGuard<'_> {
     fn drop(&mut self) {
-        self.0.note(self.1, |it| it.connections -= 1);
+        self.0.update_capabilities(self.1, |it| it.connections -= 1);
     }
 }
 
 impl PeerVersions {
-    pub(crate) fn of(&self, peer: u64) -> PeerCapabilities {
+    pub(crate) fn capabilities(&self, peer: u64) -> PeerCapabilities {
         self.peers.lock().get(&peer).copied().unwrap_or_default()
     }
 
-    pub(crate) fn note(&self, peer: u64, change: impl FnOnce(&mut PeerCapabilities)) {
+    pub(crate) fn update_capabilities(&self, peer: u64, change: impl FnOnce(&mut PeerCapabilities)) {
         change(self.peers.lock().entry(peer).or_default());
     }
 
@@ -138,7 +138,7 @@ impl PeerVersions {
     /// that both nodes support. `level` is the peer's highest feature level.
     fn check_draft(&self, peer: u64, level: u32) -> Result<(), Rejection> {
         let own = (self.own().level, self.own_draft());
-        let theirs = (level, self.of(peer).draft);
+        let theirs = (level, self.capabilities(peer).draft);
         // Draft number 0 means that the level is released, which is newer than all its drafts. The
         // wrapping subtraction makes 0 sort last.
         let order = |(level, draft): (u32, u32)| (level, draft.wrapping_sub(1));
@@ -166,7 +166,7 @@ impl PeerVersions {
     /// Records the versions that `peer` has announced. Refuses the peer if the two nodes have no
     /// version in common, or if the peer does not support the feature level of the cluster.
     pub(crate) fn admit(&self, peer: u64, versions: Versions) -> Result<(), Rejection> {
-        self.note(peer, |it| it.versions = Some(versions));
+        self.update_capabilities(peer, |it| it.versions = Some(versions));
         if versions.common_version().is_none() {
             return Err(Rejection::Versions(versions.newest < PROTOCOL, env!("CARGO_PKG_VERSION").into()));
         }
@@ -186,7 +186,7 @@ impl PeerVersions {
     /// Like [`Self::admit`], for a datagram. Datagrams carry no versions, so this uses those from
     /// the peer's last TCP handshake.
     pub(crate) fn admit_datagram(&self, peer: u64) -> Result<(), Rejection> {
-        self.admit(peer, self.of(peer).versions.unwrap_or(Versions::RELEASED))
+        self.admit(peer, self.capabilities(peer).versions.unwrap_or(Versions::RELEASED))
     }
 
     /// Whether `peer` can read `message`.
@@ -197,25 +197,25 @@ impl PeerVersions {
     ) -> bool {
         let needed = PROTOCOL_BY_LEVEL[message.level() as usize];
         let spoken = |versions: Versions| versions.common_version().is_some_and(|version| version >= needed);
-        needed == PROTOCOL || self.of(usize::from(peer) as u64).versions.is_some_and(spoken)
+        needed == PROTOCOL || self.capabilities(usize::from(peer) as u64).versions.is_some_and(spoken)
     }
 
     /// Returns the most slots between two snapshots for which the stores of all `nodes` have space.
     /// Nodes that have reported no limit are ignored.
     #[doc(hidden)]
     pub fn snapshot_every_max(&self, nodes: impl Iterator<Item = u64>) -> u64 {
-        nodes.filter_map(|node| self.of(node).snapshot_every_max).min().unwrap_or(u64::MAX)
+        nodes.filter_map(|node| self.capabilities(node).snapshot_every_max).min().unwrap_or(u64::MAX)
     }
 
     /// Counts one more connection from `peer` to this node, until the returned guard is dropped.
-    pub(crate) fn connected(&self, peer: u64) -> ConnectionGuard<'_> {
-        self.note(peer, |it| it.connections += 1);
+    pub(crate) fn track_connection(&self, peer: u64) -> ConnectionGuard<'_> {
+        self.update_capabilities(peer, |it| it.connections += 1);
         ConnectionGuard(self, peer)
     }
 
     /// Whether `peer` has a connection to this node.
     pub(crate) fn is_connected(&self, peer: u64) -> bool {
-        self.of(peer).connections > 0
+        self.capabilities(peer).connections > 0
     }
 
     /// Returns the highest feature level that each connected peer supports.
@@ -267,7 +267,7 @@ mod tests {
         let versions = PeerVersions::default();
         versions.set_supported(3, 2);
         let refusal = |level, draft| {
-            versions.note(1, |it| it.draft = draft);
+            versions.update_capabilities(1, |it| it.draft = draft);
             let verdict = versions.admit(1, Versions { level, ..Versions::OWN });
             assert_eq!(versions.admit_datagram(1), verdict);
             verdict.err().map(|rejection| rejection.to_string())
@@ -297,7 +297,7 @@ mod tests {
         let versions = PeerVersions::default();
         assert_eq!(versions.snapshot_every_max(0..3), u64::MAX, "no node has reported a limit");
         for (node, slots) in [(0, 9000), (1, 1024), (7, 1)] {
-            versions.note(node, |it| it.snapshot_every_max = Some(slots));
+            versions.update_capabilities(node, |it| it.snapshot_every_max = Some(slots));
         }
         assert_eq!(versions.snapshot_every_max(0..3), 1024, "node 7 is not a member, so its limit is ignored");
     }

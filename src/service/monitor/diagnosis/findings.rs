@@ -8,7 +8,7 @@ use crate::service::level::without_draft;
 use Severity::{Critical, Note, Warning};
 use paxos_runtime::advice::{MEMBER_URL_PLACEHOLDER, word};
 use paxos_runtime::node::vitals::{EventKind, LAG_TIME, LinkReading, SLOW_SYNC, in_ms};
-use paxos_runtime::tls::WARN_DAYS;
+use paxos_runtime::tls::EXPIRY_WARNING_DAYS;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -673,7 +673,9 @@ impl Rules<'_> {
     fn check_security(&mut self) {
         let mut expiring = BTreeMap::<_, Vec<u64>>::new();
         for status in self.overview.statuses() {
-            if let Some(Vitals { certificate: Some(Expiry { days: days @ ..=WARN_DAYS, file }), .. }) = &status.vitals {
+            if let Some(Vitals { certificate: Some(Expiry { days: days @ ..=EXPIRY_WARNING_DAYS, file }), .. }) =
+                &status.vitals
+            {
                 expiring.entry((*days, file)).or_default().push(status.node);
             }
             if let Some(Vitals { certificate_error: Some(why), .. }) = &status.vitals {

@@ -14,7 +14,7 @@ use crate::tls::is_revocation;
 use crate::tls::{Secured, describe_io_error};
 use crate::wire::codec::Seal;
 use crate::wire::rejection::Rejection;
-use crate::wire::tcp_frames::{HELLO_MAX, read, write};
+use crate::wire::tcp_frames::{HANDSHAKE_BYTES_MAX, read, write};
 use paxos_model::identity::lineage::descends_from;
 use paxos_model::identity::repair::Request;
 use paxos_model::identity::{Contact, Greeting, History, Identity, Participation, Refusal};
@@ -145,7 +145,7 @@ pub(crate) async fn dial(
                 Err(error) => Err(error.to_string().into()),
             })
         };
-        let mode = pins.tls.as_ref().map_or(TlsMode::Off, |tls| tls.peers());
+        let mode = pins.tls.as_ref().map_or(TlsMode::Off, |tls| tls.peer_mode());
         let mut result = attempt(mode != TlsMode::Off).await;
         // Never fall back to plain text after a revoked certificate: that would bypass the
         // revocation.
@@ -198,7 +198,7 @@ async fn perform_handshake(
     let mut own = book.handshake(node, contact, pins);
     own.identity_part.iter_mut().for_each(|identity_part| identity_part.is_probe = is_probe);
     write(&mut stream, &own.write(Vec::new())).await?;
-    let answer = read(&mut stream, Seal::NONE, HELLO_MAX).await?;
+    let answer = read(&mut stream, Seal::NONE, HANDSHAKE_BYTES_MAX).await?;
     let no_handshake = || "the answer is not a handshake".to_owned();
     let (verdict, peer) = Handshake::read_answer(&answer).ok_or_else(no_handshake)?;
     if node == book.me.from && verdict == Err(Rejection::Sender(node)) {
@@ -326,7 +326,7 @@ mod tests {
         let answering = tokio::spawn(async move {
             for _ in 0..2 {
                 let (mut stream, _) = peer.accept().await.unwrap();
-                read(&mut stream, Seal::NONE, HELLO_MAX).await.unwrap();
+                read(&mut stream, Seal::NONE, HANDSHAKE_BYTES_MAX).await.unwrap();
                 let answer: Result<Hello, Rejection> = Ok(hello(1, 0));
                 write(&mut stream, &postcard::to_stdvec(&answer).unwrap()).await.unwrap();
             }

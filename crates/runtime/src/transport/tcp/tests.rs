@@ -12,7 +12,7 @@ fn hello(from: u64, to: u64) -> Hello {
 /// Accepts a connection as node 1, answers its handshake, and closes it.
 async fn accept_and_close(listener: &TcpListener) {
     let (mut stream, _) = timeout(Duration::from_secs(20), listener.accept()).await.expect("it comes here").unwrap();
-    read(&mut stream, Seal::NONE, HELLO_MAX).await.unwrap();
+    read(&mut stream, Seal::NONE, HANDSHAKE_BYTES_MAX).await.unwrap();
     let answer: Result<Hello, Rejection> = Ok(hello(1, 0));
     write(&mut stream, &postcard::to_stdvec(&answer).unwrap()).await.unwrap();
 }

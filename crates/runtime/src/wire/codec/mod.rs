@@ -35,13 +35,13 @@ const _: () = assert!(2 * WINDOW_MAX as usize * ((1 << 20) + 4096) + VOTES_BYTES
 /// The maximum total size, in bytes, of those log entries in one promise that consist of many small
 /// parts, such as operations or writes. [`ELEMENTS_MAX`] is derived from this limit. If a single
 /// request makes an entry larger than 1 MiB, each part of the request counts as 80 bytes.
-const BATCHED_MAX: usize = 72 << 20;
+const BATCHED_ENTRIES_BYTES_MAX: usize = 72 << 20;
 /// The maximum number of elements in all sequences of one message together. The decoder enforces
 /// this limit to bound its memory use. An element that is large in memory counts as several, so a
 /// decoded message takes a few hundred MiB at most. A valid message never reaches the limit,
 /// because log entries are limited in size, and each write in an entry adds more than 16 bytes to
 /// that size.
-pub const ELEMENTS_MAX: usize = BATCHED_MAX / 16;
+pub const ELEMENTS_MAX: usize = BATCHED_ENTRIES_BYTES_MAX / 16;
 
 /// The size of a frame's header, in bytes. The header has the length of the body, a checksum of
 /// that length, and a checksum of the body. The length has its own checksum so that the receiver

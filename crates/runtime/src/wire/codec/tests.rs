@@ -2,7 +2,7 @@
 
 use crate::config::{Config, WINDOW_MAX};
 use crate::storage::identity::StoreId;
-use crate::wire::codec::{self, BATCHED_MAX, ELEMENTS_MAX, HEADER, Hello, PROTOCOL, Seal};
+use crate::wire::codec::{self, BATCHED_ENTRIES_BYTES_MAX, ELEMENTS_MAX, HEADER, Hello, PROTOCOL, Seal};
 use crate::wire::versions::{PeerVersions, Versions};
 use crate::{Command, KEY_MAX, Msg, VALUE_MAX};
 use paxos_model::kv::{self, Kv, Put, Query, Reply, Versioned, Written};
@@ -418,5 +418,8 @@ fn a_message_with_too_many_elements_is_not_accepted() {
         assert_eq!(codec::decode(&bytes).is_some(), expected, "{count}");
     }
     let write = operation_bytes::<Kv>(&operation(2)) - operation_bytes::<Kv>(&operation(1));
-    assert!(ELEMENTS_MAX > BATCHED_MAX / write + BATCHED_MAX / operation_bytes::<Kv>(&operation(0)));
+    assert!(
+        ELEMENTS_MAX
+            > BATCHED_ENTRIES_BYTES_MAX / write + BATCHED_ENTRIES_BYTES_MAX / operation_bytes::<Kv>(&operation(0))
+    );
 }
