@@ -23,7 +23,7 @@ use paxos_runtime::advice::Setup;
 use paxos_runtime::cluster::repair::Repair;
 use paxos_runtime::errors::Failure;
 use paxos_runtime::memory::Gauge;
-use paxos_runtime::memory::INSUFFICIENT_MEMORY;
+use paxos_runtime::memory::INSUFFICIENT_MEMORY_MESSAGE;
 use paxos_runtime::memory::connections::CONNECTIONS_MIN;
 use paxos_runtime::memory::shares;
 use paxos_runtime::options::{NodeConfig, Options};
@@ -81,7 +81,7 @@ pub fn block_on(memory: Gauge, work: impl Future<Output = Result<(), String>>) -
     runtime.spawn(super::allocator::return_memory());
     // Start watching for changes of the system's memory limit now. The node watches the limit too,
     // but only once it runs, and it may first wait a long time for its peers.
-    runtime.spawn(memory.follow_limit());
+    runtime.spawn(memory.poll_cgroup_limit());
     super::allocator::measure_memory(memory).map_err(|error| format!("cannot start: {error}"))?;
     let ended = runtime.block_on(work);
     // Limit the wait for the shutdown: a thread may still be in a DNS lookup for a peer, which
@@ -210,7 +210,7 @@ pub async fn run_node_with_signals(
         // over and over, and could not report the problem to `kv doctor`.
         if let Failure::OutOfMemory(_) = error {
             let config = Options { stays_out: true, ..config.clone() };
-            tracing::error!("this node stays out of its cluster: {INSUFFICIENT_MEMORY}");
+            tracing::error!("this node stays out of its cluster: {INSUFFICIENT_MEMORY_MESSAGE}");
             let empty_store = MemoryStore::of_machine(&config.cluster, local_node.number());
             let pins = Pins::open(None, 0, false)?;
             let mut idle = vec![(
@@ -228,7 +228,7 @@ pub async fn run_node_with_signals(
             // Wait until the memory limit exceeds the limit under which loading failed. That is the
             // lower of the limits before and after the attempt, since it may have been lowered
             // meanwhile.
-            let raised = config.memory.allow_load_above(memory_limit.min(config.memory.system_limit()));
+            let raised = config.memory.wait_for_limit_above(memory_limit.min(config.memory.system_limit()));
             if run_until_stopped(&mut idle, &mut signals, |_| {}, raised).await?.is_none() {
                 return Ok(());
             }

@@ -4,7 +4,7 @@
 //! with `postcard`. It holds the state machine's name, its version and the feature level, then
 //! `Some((place, item))` for each item, and finally `None`.
 
-use crate::shared::Shared;
+use crate::shared::SharedMachine;
 use crate::{Error, Handle};
 use paxos_model::machine::StateMachine;
 use paxos_model::replica::executor::Executor;
@@ -57,8 +57,8 @@ impl<M: Hosted> Backup<M> {
     /// replaced atomically. This function blocks, so do not call it on a tokio worker thread.
     pub fn save(&self, path: impl AsRef<Path>) -> io::Result<()> {
         let save = || {
-            Shared::check_snapshot(
-                &Executor { machine: Shared(self.state.clone()), ..Executor::default() },
+            SharedMachine::check_snapshot(
+                &Executor { machine: SharedMachine(self.state.clone()), ..Executor::default() },
                 &Executor::default(),
             )
             .map_err(invalid_data)?;

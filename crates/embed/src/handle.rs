@@ -1,7 +1,7 @@
 //! Writes, reads and subscriptions. `members.rs` and `backup.rs` have the handle's other methods.
 
 use crate::session::into_reply;
-use crate::shared::{Answer, ProcessLocal, Query, Shared, SizedCommand};
+use crate::shared::{Answer, ProcessLocal, Query, SharedMachine, SizedCommand};
 use crate::{Error, Health, NodeState, Session};
 use paxos_model::replica::message::{Act, Outcome, Request};
 use paxos_runtime::RequestOf;
@@ -23,7 +23,7 @@ use tokio::time::timeout;
 /// whether or not it is the leader. Once the node has ended, calls fail immediately.
 #[derive(Clone)]
 pub struct Handle<M: Hosted> {
-    pub(crate) node: NodeHandle<Shared<M>>,
+    pub(crate) node: NodeHandle<SharedMachine<M>>,
     pub(crate) members: Members,
     pub(crate) book: Arc<AddressBook>,
     pub(crate) pins: Arc<Pins>,
@@ -34,7 +34,7 @@ pub struct Handle<M: Hosted> {
 }
 
 impl<M: Hosted> Handle<M> {
-    pub(crate) fn new(running: &Running<Shared<M>>, options: &Options, health: watch::Receiver<Health>) -> Self {
+    pub(crate) fn new(running: &Running<SharedMachine<M>>, options: &Options, health: watch::Receiver<Health>) -> Self {
         Handle {
             node: running.node.clone(),
             members: running.members.clone(),
@@ -139,7 +139,7 @@ impl<M: Hosted> Handle<M> {
         Ok(Act::Apply(command.into()))
     }
 
-    async fn submit_read(&self, request: RequestOf<Shared<M>>) -> Result<Answer<M::Answer>, Error> {
+    async fn submit_read(&self, request: RequestOf<SharedMachine<M>>) -> Result<Answer<M::Answer>, Error> {
         // A read has no effect, so it can always be retried, and its outcome is never unknown.
         match self.submit_with_retries(request, |_| true).await {
             Ok(Outcome::Answer { answer, .. }) => Ok(answer),

@@ -1,7 +1,7 @@
 //! Publishes a node's health to its handles, and stops a node that can never serve again.
 
 use crate::Handle;
-use crate::shared::Shared;
+use crate::shared::SharedMachine;
 use paxos_model::replica::message::Act;
 use paxos_runtime::advice::EMBEDDED_LOST_DISK_ADVICE;
 use paxos_runtime::cluster::maintenance::submit;
@@ -21,9 +21,9 @@ use tokio::time::{sleep, timeout};
 const REFRESH_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The pause between two attempts to discard the replies that sessions have stored: see
-/// [`Monitor::release_replies`]. One attempt may not suffice, because writes may still be in
+/// [`Monitor::discard_stored_replies`]. One attempt may not suffice, because writes may still be in
 /// flight.
-const RELEASE_PAUSE: Duration = Duration::from_secs(20);
+const DISCARD_REPLIES_PAUSE: Duration = Duration::from_secs(20);
 
 /// The health of a node: see [`Handle::health`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -117,7 +117,7 @@ pub(crate) fn describe_failure(mut failure: Failure) -> String {
 
 /// Owns a running node until it has ended.
 pub(crate) struct Monitor<M: Hosted> {
-    running: Mutex<Option<Running<Shared<M>>>>,
+    running: Mutex<Option<Running<SharedMachine<M>>>>,
     handle: Handle<M>,
     health: watch::Sender<Health>,
     group: Arc<str>,
@@ -125,7 +125,7 @@ pub(crate) struct Monitor<M: Hosted> {
 
 impl<M: Hosted> Monitor<M> {
     pub(crate) fn new(
-        running: Running<Shared<M>>,
+        running: Running<SharedMachine<M>>,
         handle: Handle<M>,
         health: watch::Sender<Health>,
         group: Arc<str>,
@@ -135,8 +135,8 @@ impl<M: Hosted> Monitor<M> {
 
     pub(crate) async fn run(self: Arc<Self>) {
         tokio::select! {
-            final_state = self.publish_until_ended() => self.finish(final_state).await,
-            never = self.release_replies() => match never {},
+            final_state = self.publish_until_ended() => self.stop_and_publish(final_state).await,
+            never = self.discard_stored_replies() => match never {},
         }
     }
 
@@ -146,14 +146,14 @@ impl<M: Hosted> Monitor<M> {
     /// snapshot, the log fills up, and a full log refuses the write that would discard the reply.
     /// To break this cycle, this task acknowledges the replies in the node's own session, and ends
     /// the idle sessions.
-    async fn release_replies(&self) -> Infallible {
+    async fn discard_stored_replies(&self) -> Infallible {
         let node = &self.handle.node;
         let mut health = self.health.subscribe();
         loop {
             let _ = health.wait_for(|health| health.warnings.contains(&Warning::LogFull)).await;
             let applied = node.status().borrow().applied;
             submit(node, Act::ExpireUnused(applied)).await;
-            sleep(RELEASE_PAUSE).await;
+            sleep(DISCARD_REPLIES_PAUSE).await;
         }
     }
 
@@ -209,7 +209,7 @@ impl<M: Hosted> Monitor<M> {
 
     /// Stops the node, and only then publishes `state` or the node's failure. So a caller that sees
     /// the final state can immediately start a new node in its place.
-    async fn finish(&self, state: NodeState) {
+    async fn stop_and_publish(&self, state: NodeState) {
         let mut slot = self.running.lock().await;
         let Some(running) = slot.as_mut() else { return };
         let ended = running.shut_down().await;
@@ -224,13 +224,13 @@ impl<M: Hosted> Monitor<M> {
     }
 
     pub(crate) async fn stop(&self) -> Result<(), String> {
-        self.finish(NodeState::Stopped).await;
+        self.stop_and_publish(NodeState::Stopped).await;
         if let NodeState::Failed(why) = &self.health.borrow().state { Err(why.clone()) } else { Ok(()) }
     }
 
     /// Tells the node to stop, without waiting for it. If `running` is locked, the monitor's task
     /// is already stopping the node.
-    pub(crate) fn abandon(&self) {
+    pub(crate) fn stop_without_waiting(&self) {
         self.running.try_lock().ok().and_then(|mut slot| slot.take()).iter().for_each(Running::end);
         if !self.health.borrow().state.has_ended() {
             self.publish(Health { state: NodeState::Stopped, warnings: Vec::new() });

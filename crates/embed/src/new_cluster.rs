@@ -6,9 +6,9 @@
 //! can both start. If the survivor's disk is read-only, its directory cannot be retired, and a
 //! warning is logged.
 
-use crate::node::{listen, open_error, peek_error, refuse_retired};
-use crate::shared::Shared;
-use crate::ticket::write_line;
+use crate::node::{inspection_error, listen, open_error, refuse_retired};
+use crate::shared::SharedMachine;
+use crate::ticket::replace_file_with_line;
 use crate::{Backup, Config, Node, StartError, Ticket};
 use paxos_model::identity::lineage;
 use paxos_model::identity::succession::retires_survivor;
@@ -48,7 +48,8 @@ impl<M: Hosted> Node<M> {
         // Treat the restored state as the result of applying slot 0. No log has an entry for that
         // slot, so every member that joins later must fetch the state as a snapshot.
         let settings = Some(Arc::new(Settings { level: backup.level.max(initial.level), since: 1, ..initial }));
-        let snapshot = Executor { applied: 1, machine: Shared(backup.state), settings, sessions: Default::default() };
+        let snapshot =
+            Executor { applied: 1, machine: SharedMachine(backup.state), settings, sessions: Default::default() };
         Node::start_new_cluster(
             config,
             Durable { decided: 1, snapshot, ..Durable::default() },
@@ -80,8 +81,8 @@ impl<M: Hosted> Node<M> {
         // lacks the writes of the newer cluster.
         refuse_retired(survivor)?;
         let initial_members = if joined_existing_cluster(survivor) == Ok(true) { 0 } else { config.addresses.len() };
-        let read = || OldStore::<Shared<M>>::read(survivor, initial_members, &Options::from(&config.options));
-        let old = (!is_in_use).then(read).transpose().map_err(peek_error)?;
+        let read = || OldStore::<SharedMachine<M>>::read(survivor, initial_members, &Options::from(&config.options));
+        let old = (!is_in_use).then(read).transpose().map_err(inspection_error)?;
         let facts =
             HostState { is_in_use, survivor: old.as_ref().map(|old| old.facts.clone()), ..HostState::default() };
         let old = match (plan(Request::Recover { accepts_loss: true }, &facts), old) {
@@ -107,8 +108,8 @@ impl<M: Hosted> Node<M> {
     /// survivor's data in a recovery, and `None` in a restore.
     pub(crate) async fn start_new_cluster(
         config: &Config,
-        mut state: Durable<Shared<M>>,
-        old: Option<OldStore<Shared<M>>>,
+        mut state: Durable<SharedMachine<M>>,
+        old: Option<OldStore<SharedMachine<M>>>,
         address: &str,
         directory: &Path,
     ) -> Result<Node<M>, StartError> {
@@ -146,7 +147,7 @@ impl<M: Hosted> Node<M> {
             )));
         }
         refuse_network(directory, false).map_err(StartError::Storage)?;
-        Shared::check_snapshot(&state.snapshot, &Executor::default())
+        SharedMachine::check_snapshot(&state.snapshot, &Executor::default())
             .map_err(|why| StartError::Storage(format!("nothing was changed: {why}")))?;
         options
             .tls
@@ -156,8 +157,12 @@ impl<M: Hosted> Node<M> {
         let sockets = listen(config, &options, 0).await?;
 
         let build = || -> Result<(), Box<dyn std::error::Error>> {
-            let mut store =
-                DiskStore::<Shared<M>>::of_machine(directory, &ticket.cluster, number, options.store_max_mib << 20)?;
+            let mut store = DiskStore::<SharedMachine<M>>::of_machine(
+                directory,
+                &ticket.cluster,
+                number,
+                options.store_max_mib << 20,
+            )?;
             store.load()?;
             Pins::open(Some(directory), 0, false)?;
             old.iter().try_for_each(|old| PredecessorFile::write(directory, &old.predecessors()))?;
@@ -183,7 +188,7 @@ fn retire_survivor<M: Hosted>(old: &OldStore<M>, address: &str, successor: &Path
     if !retires_survivor(address, &Vec::from_iter(old_addresses)) {
         return Ok(());
     }
-    match write_line(&old.data.join(RETIRED_FILE), successor.display()) {
+    match replace_file_with_line(&old.data.join(RETIRED_FILE), successor.display()) {
         // A failing disk may never be writable again, and must not prevent the recovery.
         Err(why) if why.kind() == ErrorKind::ReadOnlyFilesystem => {
             tracing::warn!(%why, "the survivor's directory is read-only, so it cannot be marked as replaced: do \

@@ -1,7 +1,7 @@
 //! Starts and stops a node.
 
 use crate::health::{Monitor, describe_failure};
-use crate::shared::Shared;
+use crate::shared::SharedMachine;
 use crate::{Config, Error, Handle, Session, Ticket};
 use paxos_runtime::addresses::NodeSockets;
 use paxos_runtime::advice::Setup;
@@ -126,7 +126,7 @@ impl<M: Hosted> Node<M> {
         let name = Arc::<str>::from(config.full_cluster_name::<M>());
         let _span = tracing::error_span!(parent: None, "paxos", group = &*name, node = number).entered();
         let running = group::within(Some(name.clone()), || {
-            let (store, pins) = open_directory::<Shared<M>>(&options, index, number, ticket.is_some(), false)
+            let (store, pins) = open_directory::<SharedMachine<M>>(&options, index, number, ticket.is_some(), false)
                 .map_err(|failure| StartError::Storage(describe_failure(failure)))?;
             ticket.map_or(Ok(()), |ticket| ticket.save(directory)).map_err(StartError::Storage)?;
             let mut setup = Setup::unknown(number);
@@ -195,7 +195,7 @@ impl<M: Hosted> Node<M> {
 impl<M: Hosted> Drop for Node<M> {
     fn drop(&mut self) {
         self.task.abort();
-        self.monitor.abandon();
+        self.monitor.stop_without_waiting();
     }
 }
 
@@ -216,7 +216,7 @@ pub(crate) fn open_error(error: OpenError) -> StartError {
 /// Converts an error from a read-only inspection of a data directory. An inspection accepts the
 /// data of any node, so [`OpenError::Foreign`] can only mean that the data was written by a state
 /// machine with a different encoding.
-pub(crate) fn peek_error(error: OpenError) -> StartError {
+pub(crate) fn inspection_error(error: OpenError) -> StartError {
     let OpenError::Foreign { path, why } = error else { return open_error(error) };
     let remedy = "Nothing was changed. Run the version of your program that wrote the data, or a version whose \
                   types have the same encoding";
@@ -228,8 +228,8 @@ pub(crate) fn peek_error(error: OpenError) -> StartError {
 /// because they may come from a crash, and opening the directory repairs those.
 fn refuse_undecodable<M: Hosted>(directory: &Path) -> Result<(), StartError> {
     let lock = lock_for_reading(directory).filter(|_| !M::IS_BUILT_IN);
-    match lock.map(|lock| peek_locked::<Shared<M>>(directory, Some(&lock))) {
-        Some(Err(error @ OpenError::Foreign { .. })) => Err(peek_error(error)),
+    match lock.map(|lock| peek_locked::<SharedMachine<M>>(directory, Some(&lock))) {
+        Some(Err(error @ OpenError::Foreign { .. })) => Err(inspection_error(error)),
         _ => Ok(()),
     }
 }

@@ -1,7 +1,7 @@
 //! Sessions and retries: a write is applied at most once, however often it is sent.
 
 use crate::Handle;
-use crate::shared::Shared;
+use crate::shared::SharedMachine;
 use paxos_model::machine::StateMachine;
 use paxos_model::replica::message::{Act, Done, OperationId, Outcome, Refusal, Request, SessionId, Uncertainty};
 use paxos_runtime::cluster::maintenance::submit;
@@ -48,13 +48,16 @@ impl<M: Hosted> Handle<M> {
     /// attempt's outcome is unknown, `may_repeat` decides whether to retry.
     pub(crate) async fn submit_with_retries(
         &self,
-        request: RequestOf<Shared<M>>,
+        request: RequestOf<SharedMachine<M>>,
         may_repeat: impl Fn(Option<Uncertainty>) -> bool,
-    ) -> Result<OutcomeOf<Shared<M>>, Error> {
+    ) -> Result<OutcomeOf<SharedMachine<M>>, Error> {
         let node = &self.node;
         let default_timeout = self.timeout;
-        let bytes =
-            if let Request::Write { act: Act::Apply(command), .. } = &request { Shared::<M>::size(command) } else { 0 };
+        let bytes = if let Request::Write { act: Act::Apply(command), .. } = &request {
+            SharedMachine::<M>::size(command)
+        } else {
+            0
+        };
         let began = Instant::now();
         let deadline = began + default_timeout.for_request(node.timeouts(), bytes);
         // Once an attempt has had an unknown outcome, a later refusal does not prove that the
@@ -189,7 +192,7 @@ impl<M: Hosted> Drop for Session<M> {
     }
 }
 
-pub(crate) fn into_reply<M: Hosted>(outcome: OutcomeOf<Shared<M>>) -> Result<M::Reply, Error> {
+pub(crate) fn into_reply<M: Hosted>(outcome: OutcomeOf<SharedMachine<M>>) -> Result<M::Reply, Error> {
     match outcome {
         Outcome::Done(Done::Applied(reply)) => Ok(reply),
         other => Err(Error::Unknown(format!("unexpected outcome of a write: {other:?}"))),

@@ -29,7 +29,7 @@ const ITEM_COST_BYTES: u64 = 512;
 
 /// A user's state machine, shared by copy-on-write.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Shared<M>(pub(crate) Arc<M>);
+pub(crate) struct SharedMachine<M>(pub(crate) Arc<M>);
 
 /// Wraps a value that never leaves this process, and is ignored by comparisons and hashes.
 #[derive(Clone, Debug, Default)]
@@ -99,7 +99,7 @@ pub(crate) enum Answer<A> {
     State(ProcessLocal<Arc<dyn Any + Send + Sync>>),
 }
 
-impl<M: Hosted> Shared<M> {
+impl<M: Hosted> SharedMachine<M> {
     /// Returns `estimate`, or the encoded size of `value` if that is larger. With an estimate that
     /// is too low, a batch could exceed the maximum frame size.
     fn size_at_least_encoded(estimate: usize, value: &impl Serialize) -> usize {
@@ -134,7 +134,7 @@ macro_rules! forward {
     )*};
 }
 
-impl<M: Hosted> StateMachine for Shared<M> {
+impl<M: Hosted> StateMachine for SharedMachine<M> {
     type Command = SizedCommand<M::Command>;
     type Reply = M::Reply;
     type Query = Query<M::Query>;
@@ -223,7 +223,7 @@ impl<M: Hosted> StateMachine for Shared<M> {
     }
 }
 
-impl<M: Hosted> Hosted for Shared<M> {
+impl<M: Hosted> Hosted for SharedMachine<M> {
     const NAME: &'static str = M::NAME;
     const VERSION: u32 = M::VERSION;
     const NESTING_MAX: usize = M::NESTING_MAX;
@@ -238,7 +238,7 @@ impl<M: Hosted> Hosted for Shared<M> {
     /// built-in store, or if there are tombstones to remove. Sharing the real state forces the next
     /// write to copy it.
     fn clone_for_background_tasks(&self) -> Self {
-        if M::IS_BUILT_IN || self.tombstones() > 0 { self.clone() } else { Shared::default() }
+        if M::IS_BUILT_IN || self.tombstones() > 0 { self.clone() } else { SharedMachine::default() }
     }
 
     forward! {

@@ -52,12 +52,12 @@ impl Ticket {
         if Ticket::read(directory).is_ok_and(|saved| saved.as_ref() == Some(self)) {
             return Ok(());
         }
-        write_line(&directory.join(TICKET_FILE), self).map_err(|error| error.to_string())
+        replace_file_with_line(&directory.join(TICKET_FILE), self).map_err(|error| error.to_string())
     }
 }
 
 /// Replaces a file in a data directory with one line of text, atomically and durably.
-pub(crate) fn write_line(path: &Path, line: impl fmt::Display) -> io::Result<()> {
+pub(crate) fn replace_file_with_line(path: &Path, line: impl fmt::Display) -> io::Result<()> {
     let written =
         NewFile::in_data_directory(path).and_then(|mut file| writeln!(file, "{line}").and_then(|()| file.finish(true)));
     written.map_err(|error| io::Error::new(error.kind(), format!("{} cannot be written: {error}", path.display())))

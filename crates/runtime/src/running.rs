@@ -227,7 +227,7 @@ impl<M: Hosted> Running<M> {
         let peers: Arc<dyn Peers<M>> = Arc::new(network);
         let configuration = Configuration::of_voters(file.len());
         let configured = config.replica_options();
-        let options = config.memory.within_shares(&configured);
+        let options = config.memory.cap_replica_options(&configured);
         let file_settings = Arc::new(CommonSettings::of_file(&configuration, &options));
         let id = Id::from(number as usize);
         let settings = Settings { id, configuration, options, inputs_max: INPUT_QUEUE_CAPACITY };
@@ -258,7 +258,7 @@ impl<M: Hosted> Running<M> {
             spawn(removal::run(node.clone(), pins.versions.clone(), pins.refused.removed())),
             spawn(replacement::run(pins.clone(), node.clone())),
             spawn(repair::run(pins.clone(), node.clone())),
-            spawn(config.memory.follow_limit()),
+            spawn(config.memory.poll_cgroup_limit()),
             spawn(slow_disk::run(node.clone(), number)),
             spawn(maintenance::run(node.clone(), config.limits())),
         ];

@@ -49,8 +49,8 @@ struct WideWindowPermit {
 
 impl Windows {
     pub(super) fn new(memory: Gauge) -> Windows {
-        let narrow = memory.share(shares::NARROW_WINDOW, 256 << 10).max(64 << 10) as u32;
-        let wide = memory.share(shares::WIDE_WINDOW, 8 << 20).max(1 << 20) as u32;
+        let narrow = memory.share(shares::DEFAULT_HTTP2_WINDOW, 256 << 10).max(64 << 10) as u32;
+        let wide = memory.share(shares::ENLARGED_HTTP2_WINDOW, 8 << 20).max(1 << 20) as u32;
         Windows { narrow, wide, is_wide: false, connection_window: wide, permit: None }
     }
 

@@ -2,7 +2,7 @@
 
 use super::cluster::{TestCluster, until_health, within_timeout, write};
 use super::machine::{Command, IS_NEXT_VERSION, Shape, Shapes, UNREADABLE, number, put};
-use crate::shared::Shared;
+use crate::shared::SharedMachine;
 use crate::{Error, Node, NodeState, StateMachine, Warning};
 use paxos_model::mvcc::Mvcc;
 use paxos_runtime::storage::disk::peek_of;
@@ -165,7 +165,7 @@ async fn deletes_free_space_for_a_large_value_in_a_store_that_was_never_quite_fu
 /// A value that no quorum can store would block the log, so the leader must not propose it.
 #[tokio::test]
 async fn every_node_still_accepts_deletes_when_all_stores_are_full() {
-    let needs_free_space = |command: Command| Shared::<Shapes>::adds_data(&command.into());
+    let needs_free_space = |command: Command| SharedMachine::<Shapes>::adds_data(&command.into());
     assert!(needs_free_space(put(0)) && !needs_free_space(Command::Remove(number(0))));
 
     let mut cluster = TestCluster::new(3);

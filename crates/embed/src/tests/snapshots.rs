@@ -2,7 +2,7 @@
 
 use super::machine::number;
 use super::machine::{Command, Shape, Shapes, put};
-use crate::shared::{Shared, SizedCommand};
+use crate::shared::{SharedMachine, SizedCommand};
 use crate::{Backup, Hosted, StateMachine};
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::durable::Durable;
@@ -14,7 +14,7 @@ use stateright::actor::{Actor, Command as Output, Out};
 use std::borrow::Cow;
 use std::sync::Arc;
 
-pub(super) type Machine = Shared<Shapes>;
+pub(super) type Machine = SharedMachine<Shapes>;
 
 /// Builds the entry for `slot`: one command in the session that slot 0 opens.
 pub(super) fn entry(slot: u64, command: Command) -> Entry<SizedCommand<Command>> {

@@ -105,7 +105,7 @@ impl LimitSources {
 impl Gauge {
     /// Polls the cgroup's limit until the task is aborted. Every node in the process runs this
     /// task, but only one of them polls at a time.
-    pub async fn follow_limit(self) {
+    pub async fn poll_cgroup_limit(self) {
         let _poller_guard = self.0.poller.lock().await;
         loop {
             // Use a blocking thread: to report a cgroup's statistics, the kernel sums them over all
@@ -152,7 +152,7 @@ impl Gauge {
     /// Waits until the [system's limit](Gauge::system_limit) exceeds `bytes`, and then lets
     /// [`Gauge::check_load`] succeed again. Pass the limit at which loading a node's data failed
     /// for lack of memory.
-    pub async fn allow_load_above(self, bytes: u64) {
+    pub async fn wait_for_limit_above(self, bytes: u64) {
         while self.system_limit() <= bytes {
             sleep(POLL_INTERVAL).await;
         }

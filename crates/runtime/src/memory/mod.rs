@@ -25,7 +25,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use tokio::sync::watch;
 
 /// The message, with a remedy, for a node that has stopped voting and serving for lack of memory.
-pub const INSUFFICIENT_MEMORY: &str = "the node has too little memory for the data, so it neither votes nor serves. \
+pub const INSUFFICIENT_MEMORY_MESSAGE: &str = "the node has too little memory for the data, so it neither votes nor serves. \
     Its store is intact: restart the node with more memory, and raise --memory-max-mib if that flag is set";
 
 /// The memory that a running node needs in addition to its loaded data, in bytes.
@@ -75,7 +75,7 @@ pub(crate) enum Headroom {
 
 /// The result of one call of [`Gauge::measure`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Reading {
+struct MemoryReading {
     pressure: Pressure,
     headroom: Headroom,
 }
@@ -128,7 +128,7 @@ struct GaugeState {
     /// value by 1/128, so that old requests are gradually forgotten.
     largest_recent_bytes: AtomicU64,
     /// The last measurement. Until there is one, the system's limit is not enforced.
-    reading: watch::Sender<Option<Reading>>,
+    reading: watch::Sender<Option<MemoryReading>>,
     has_refused_load: AtomicBool,
     pools: Mutex<Vec<&'static (dyn Any + Send + Sync)>>,
 }
@@ -176,15 +176,15 @@ impl Gauge {
     pub(crate) fn enforce_default_quota(self, is_new_store: bool) -> Option<u64> {
         self.0.is_enforced.store(is_new_store, Relaxed);
         let limits = self.0.limits.load();
-        Some(limits.quota).filter(|quota| *quota == self.limit_under(limits))
+        Some(limits.quota).filter(|quota| *quota == self.effective_limit(limits))
     }
 
     /// Returns the number of bytes that the process may use.
     pub fn limit(self) -> u64 {
-        self.limit_under(self.0.limits.load())
+        self.effective_limit(self.0.limits.load())
     }
 
-    fn limit_under(self, Limits { quota, ceiling, .. }: Limits) -> u64 {
+    fn effective_limit(self, Limits { quota, ceiling, .. }: Limits) -> u64 {
         // Keep a margin: the system counts more memory than `used` does, and kills the process
         // without warning.
         let safe_max = ceiling.saturating_sub((ceiling / 16).max(48 << 20));
@@ -247,7 +247,7 @@ impl Gauge {
             1 => (Pressure::Tight, Headroom::Low),
             _ => (Pressure::Low, Headroom::Enough),
         };
-        let reading = Some(Reading { pressure: pressure_of(used + expected, limit).max(pressure_min), headroom });
+        let reading = Some(MemoryReading { pressure: pressure_of(used + expected, limit).max(pressure_min), headroom });
         self.0.reading.send_if_modified(|before| std::mem::replace(before, reading) != reading);
         (limit / 2).saturating_sub(used).min(free.saturating_sub(2 * safety_margin(system_limit)))
     }
@@ -298,7 +298,7 @@ impl Gauge {
     /// Fails unless the process can allocate `bytes` for the data that it is loading.
     pub(crate) fn check_load(self, bytes: u64) -> Result<(), String> {
         self.0.has_refused_load.fetch_or(!self.can_allocate(bytes, 0), Relaxed);
-        if self.has_refused_load() { Err(INSUFFICIENT_MEMORY.into()) } else { Ok(()) }
+        if self.has_refused_load() { Err(INSUFFICIENT_MEMORY_MESSAGE.into()) } else { Ok(()) }
     }
 
     /// Returns a callback that the loader calls with the size of each record that it reads from
@@ -317,7 +317,7 @@ impl Gauge {
     }
 
     /// Returns whether loading a node's data from disk has failed for lack of memory. If so,
-    /// [`Gauge::check_load`] keeps failing until [`Gauge::allow_load_above`] returns.
+    /// [`Gauge::check_load`] keeps failing until [`Gauge::wait_for_limit_above`] returns.
     pub(crate) fn has_refused_load(self) -> bool {
         self.0.has_refused_load.load(Relaxed)
     }

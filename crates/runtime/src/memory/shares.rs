@@ -24,7 +24,7 @@ impl super::Gauge {
 
     /// Returns the `configured` replica options, with the byte limits for the log and for undecided
     /// proposals lowered to their shares of the memory quota.
-    pub(crate) fn within_shares(self, configured: &Options) -> Options {
+    pub(crate) fn cap_replica_options(self, configured: &Options) -> Options {
         Options {
             tail_bytes: self.share(LOG_TAIL, configured.tail_bytes),
             kept_bytes: self.share(KEPT_LOG, configured.kept_bytes),
@@ -83,10 +83,10 @@ shares! {
     }
     per_item {
         /// The default HTTP/2 flow-control window of a stream. It counts towards [`STREAMS`].
-        NARROW_WINDOW = 1 / 4096;
+        DEFAULT_HTTP2_WINDOW = 1 / 4096;
         /// The enlarged HTTP/2 flow-control window of a connection that sends large requests. It
         /// counts towards [`STREAMS`].
-        WIDE_WINDOW = 1 / 128;
+        ENLARGED_HTTP2_WINDOW = 1 / 128;
         /// The TLS buffer of one client connection.
         TLS_BUFFER = 1 / 16384;
         /// The kernel's socket buffer for one client connection.

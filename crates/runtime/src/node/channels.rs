@@ -5,7 +5,7 @@ use super::notifier::Notifier;
 use super::requests::applied_state::StatePublisher;
 use crate::RequestOf;
 use crate::machine::{Hosted, PermissionsRecord};
-use crate::memory::INSUFFICIENT_MEMORY;
+use crate::memory::INSUFFICIENT_MEMORY_MESSAGE;
 use crossbeam_channel::Receiver;
 use paxos_model::identity::{Participation, View};
 use paxos_model::kv::Kv;
@@ -88,7 +88,7 @@ pub(crate) struct Admission {
 impl Admission {
     /// Returns the value for a node that is fenced because it lacks the memory to load its data.
     pub(crate) fn too_small() -> Admission {
-        let fenced = Some(INSUFFICIENT_MEMORY.into());
+        let fenced = Some(INSUFFICIENT_MEMORY_MESSAGE.into());
         Admission { participation: Participation::Excluded, fenced, is_removed: false, is_too_small: true }
     }
 }

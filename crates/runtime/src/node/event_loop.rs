@@ -226,7 +226,7 @@ impl<M: Hosted> EventLoop<M> {
     /// quota.
     fn apply_memory_quota(&mut self) {
         let Some(configured) = &self.configured else { return };
-        let options = self.router.memory.within_shares(configured);
+        let options = self.router.memory.cap_replica_options(configured);
         if options != self.options {
             self.driver.set_options(&options);
             self.options = options;

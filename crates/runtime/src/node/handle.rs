@@ -17,7 +17,7 @@ use super::shared_loop::SharedLoop;
 use crate::machine::sizes;
 use crate::machine::{Hosted, PermissionsRecord};
 use crate::memory::Gauge;
-use crate::memory::INSUFFICIENT_MEMORY;
+use crate::memory::INSUFFICIENT_MEMORY_MESSAGE;
 use crate::memory::shares;
 use crate::{MessageOf, RequestOf};
 use crossbeam_channel::{Sender, bounded};
@@ -236,7 +236,7 @@ impl<M: Hosted> NodeHandle<M> {
     /// the remedy. See [`paxos_model::identity`].
     pub fn fenced(&self) -> Option<Arc<str>> {
         let fenced = self.admission.borrow().fenced.clone();
-        fenced.or_else(|| self.stays_out().then(|| INSUFFICIENT_MEMORY.into()))
+        fenced.or_else(|| self.stays_out().then(|| INSUFFICIENT_MEMORY_MESSAGE.into()))
     }
 
     /// Whether this node is fenced for lack of memory.

@@ -7,7 +7,7 @@
 use crate::MessageOf;
 use crate::machine::Hosted;
 use crate::memory::Gauge;
-use crate::memory::{Headroom, INSUFFICIENT_MEMORY, REQUEST_COPIES};
+use crate::memory::{Headroom, INSUFFICIENT_MEMORY_MESSAGE, REQUEST_COPIES};
 use crate::telemetry::log_throttle;
 use paxos_model::replica::message::{Act, Operation, Payload};
 use std::sync::atomic::AtomicBool;
@@ -77,7 +77,7 @@ impl MemoryGuard {
         self.ignoring = self.ignoring.filter(|shortage| self.lacks_memory(shortage.is_for_chunk));
         let is_fenced = self.ignoring.is_some_and(|shortage| now >= shortage.since + SHORTAGE_TIME_BEFORE_FENCING);
         if !fenced_flag.swap(is_fenced, Relaxed) && is_fenced {
-            log_throttle::warn("this node stays out of its cluster", "too_small", INSUFFICIENT_MEMORY);
+            log_throttle::warn("this node stays out of its cluster", "too_small", INSUFFICIENT_MEMORY_MESSAGE);
         }
     }
 }

@@ -22,7 +22,8 @@ use macos as system;
 compile_error!("a node runs only on Linux and macOS");
 
 pub(crate) use system::files::{
-    DSYNC_IS_DURABLE, allocate, clone_file, copies_on_write, evict, network_file_system, open_uncached,
+    DSYNC_IS_DURABLE, allocate, clone_file, evict_from_page_cache, is_on_copy_on_write_file_system,
+    network_file_system, open_uncached,
 };
 pub(crate) use system::memory::{cgroup_limits, machine_memory, process_memory};
 pub use system::memory::{disable_huge_pages, trim_c_heap};

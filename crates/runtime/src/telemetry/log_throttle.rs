@@ -68,7 +68,7 @@ struct ChangeWindow {
 
 impl ChangeLimit {
     /// Counts a change. Returns whether to log it.
-    pub(crate) fn admits(&mut self, now: Instant) -> bool {
+    pub(crate) fn should_log(&mut self, now: Instant) -> bool {
         let window = self.window.get_or_insert(ChangeWindow { began: now, changes: 0 });
         window.changes += 1;
         window.changes <= LOGGED_CHANGES_PER_MINUTE_MAX
@@ -96,7 +96,7 @@ pub(crate) struct DisconnectReasons {
 impl DisconnectReasons {
     /// Records that an attempt to reach the peer failed for the reason `why`. Returns whether to
     /// log this reason.
-    pub(crate) fn admits(&mut self, why: &str) -> bool {
+    pub(crate) fn should_log(&mut self, why: &str) -> bool {
         if why == self.last {
             return false;
         }
@@ -192,13 +192,13 @@ mod tests {
     fn changes_beyond_the_limit_are_reported_at_the_end_of_the_minute() {
         let now = Instant::now();
         let mut limit = ChangeLimit::default();
-        assert_eq!((0..12).filter(|_| limit.admits(now)).count(), 10);
+        assert_eq!((0..12).filter(|_| limit.should_log(now)).count(), 10);
         assert_eq!(limit.take_suppressed_count(now + MINUTE / 2), None);
         assert_eq!(
             (limit.take_suppressed_count(now + MINUTE), limit.take_suppressed_count(now + MINUTE)),
             (Some(2), None)
         );
-        assert!(limit.admits(now + MINUTE));
+        assert!(limit.should_log(now + MINUTE));
         assert_eq!(limit.take_suppressed_count(now + 3 * MINUTE), None);
     }
 
@@ -206,7 +206,7 @@ mod tests {
     fn alternating_reasons_are_logged_once_until_the_peer_is_connected() {
         let mut reasons = DisconnectReasons::default();
         let admitted =
-            |reasons: &mut DisconnectReasons, all: &[&str]| all.iter().filter(|why| reasons.admits(why)).count();
+            |reasons: &mut DisconnectReasons, all: &[&str]| all.iter().filter(|why| reasons.should_log(why)).count();
         assert_eq!(admitted(&mut reasons, &["silent", "no route", "silent", "no route", "refused", "silent"]), 3);
         reasons.mark_connected();
         assert_eq!(
@@ -218,7 +218,7 @@ mod tests {
         reasons.mark_connection_stable();
         assert_eq!(admitted(&mut reasons, &["silent", "silent"]), 1);
         let many: Vec<String> = (0..100).map(|n| n.to_string()).collect();
-        assert_eq!(many.iter().filter(|why| reasons.admits(why)).count(), LOGGED_REASONS_MAX - 1);
+        assert_eq!(many.iter().filter(|why| reasons.should_log(why)).count(), LOGGED_REASONS_MAX - 1);
     }
 
     /// Checks the reasons that are string literals at call sites. The reasons for rejected

@@ -157,7 +157,7 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
                 (why, pins.roster.address_after(node, &address, &book))
             }
         };
-        if reasons.admits(&why) {
+        if reasons.should_log(&why) {
             tracing::warn!(node, %address, %why, "not connected");
         }
         if let Some(next) = moved_to.filter(|next| *next != address) {

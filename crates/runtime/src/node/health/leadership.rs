@@ -126,7 +126,7 @@ impl LeadershipLog {
         }
         if let Some(event) = self.detect_change(view, now) {
             self.record_for_console(event, vitals);
-            if self.limit.admits(now) {
+            if self.limit.should_log(now) {
                 self.log(event);
             }
         } else if let Some(left_out) = self.limit.take_suppressed_count(now) {

@@ -72,7 +72,7 @@ impl PeerContact {
         let Some(known) = self.peers.get_mut(&peer) else { return };
         known.heard = Some(now);
         if let Some(since) = known.silent.take()
-            && known.limit.admits(now)
+            && known.limit.should_log(now)
         {
             let this_node = usize::from(self.node);
             let peer = usize::from(peer);
@@ -103,7 +103,7 @@ impl PeerContact {
             let silence = now.saturating_duration_since(heard);
             if peer.silent.is_none() && silence >= self.silent_time {
                 peer.silent = Some(heard);
-                if peer.limit.admits(now) {
+                if peer.limit.should_log(now) {
                     let seconds = silence.as_secs();
                     tracing::warn!(
                         this_node,

@@ -44,7 +44,7 @@ fn file_system_magic(path: &Path) -> Option<u32> {
 }
 
 /// Whether `path` is on a copy-on-write file system.
-pub(crate) fn copies_on_write(path: &Path) -> bool {
+pub(crate) fn is_on_copy_on_write_file_system(path: &Path) -> bool {
     file_system_magic(path).is_some_and(|magic| COPY_ON_WRITE_MAGICS.contains(&magic))
 }
 
@@ -84,7 +84,7 @@ pub(crate) fn open_uncached(path: &Path) -> io::Result<File> {
 
 /// Drops `bytes` bytes of `file`, from the offset `at`, from the page cache. Modified or mapped
 /// pages stay cached. If `bytes` is 0, the range extends to the end of the file.
-pub(crate) fn evict(file: &File, at: u64, bytes: u64) -> io::Result<()> {
+pub(crate) fn evict_from_page_cache(file: &File, at: u64, bytes: u64) -> io::Result<()> {
     Ok(rustix::fs::fadvise(file, at, bytes.try_into().ok(), Advice::DontNeed)?)
 }
 

@@ -1,6 +1,6 @@
 //! File system types, disk block allocation, and the page cache.
 
-use super::checked;
+use super::status_to_result;
 use rustix::fs::{CWD, CloneFlags, StatFs, statfs};
 use rustix::io::Errno;
 use std::fs::File;
@@ -15,7 +15,7 @@ fn file_system_type(status: &StatFs) -> String {
     status.f_fstypename.iter().take_while(|byte| **byte != 0).map(|byte| char::from(*byte as u8)).collect()
 }
 
-pub(crate) fn copies_on_write(path: &Path) -> bool {
+pub(crate) fn is_on_copy_on_write_file_system(path: &Path) -> bool {
     statfs(path).is_ok_and(|status| file_system_type(&status) == "apfs")
 }
 
@@ -41,7 +41,7 @@ pub(crate) fn allocate(file: &File, at: u64, bytes: u64) -> rustix::io::Result<(
         fst_bytesalloc: 0,
     };
     // SAFETY: this command reads and writes one `fstore_t`.
-    let allocated = checked(unsafe { libc::fcntl(file.as_raw_fd(), libc::F_PREALLOCATE, &raw mut request) });
+    let allocated = status_to_result(unsafe { libc::fcntl(file.as_raw_fd(), libc::F_PREALLOCATE, &raw mut request) });
     match allocated.map_err(|error| Errno::from_io_error(&error)) {
         Ok(()) => rustix::fs::ftruncate(file, at + bytes),
         Err(None | Some(Errno::NOTSUP | Errno::INVAL)) => Err(Errno::OPNOTSUPP),
@@ -62,6 +62,6 @@ pub(crate) fn open_uncached(path: &Path) -> io::Result<File> {
 }
 
 /// Does nothing: macOS has no `posix_fadvise`.
-pub(crate) fn evict(_file: &File, _at: u64, _bytes: u64) -> io::Result<()> {
+pub(crate) fn evict_from_page_cache(_file: &File, _at: u64, _bytes: u64) -> io::Result<()> {
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! Socket options and addresses.
 
-use super::checked;
+use super::status_to_result;
 use std::ffi::{OsStr, c_int};
 use std::io;
 use std::os::fd::{AsFd, AsRawFd};
@@ -16,7 +16,9 @@ fn set_tcp_option(socket: &impl AsFd, option: c_int, value: u32) -> io::Result<(
     let socket = socket.as_fd().as_raw_fd();
     let bytes = size_of_val(&value) as libc::socklen_t;
     // SAFETY: the call reads `bytes` bytes of `value`.
-    match checked(unsafe { libc::setsockopt(socket, libc::IPPROTO_TCP, option, (&raw const value).cast(), bytes) }) {
+    match status_to_result(unsafe {
+        libc::setsockopt(socket, libc::IPPROTO_TCP, option, (&raw const value).cast(), bytes)
+    }) {
         // macOS refuses to set options on a closed connection. Ignore the error, because the next
         // read or write reports that the connection is closed.
         Err(error) if matches!(error.raw_os_error(), Some(libc::EINVAL | libc::ECONNRESET)) => Ok(()),

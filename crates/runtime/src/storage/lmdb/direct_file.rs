@@ -26,7 +26,7 @@ impl DirectFile {
 
     /// Evicts the file's clean, unmapped pages from the page cache.
     pub(crate) fn evict(&self) -> io::Result<()> {
-        platform::evict(&self.cached, 0, 0)
+        platform::evict_from_page_cache(&self.cached, 0, 0)
     }
 }
 
@@ -45,7 +45,7 @@ impl FileReader for DirectFile {
             // The file system does not support direct reads. Evict the range and read it normally.
             // If the eviction fails too, the data comes from the page cache.
             _ => {
-                let _ = platform::evict(&self.cached, aligned_offset, length as u64);
+                let _ = platform::evict_from_page_cache(&self.cached, aligned_offset, length as u64);
                 self.cached.read_exact_at(bytes, offset)?;
             }
         }

@@ -8,7 +8,7 @@
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
 use super::file_names::{FILE, READER_TABLE_FILE};
-use crate::platform::{self, copies_on_write};
+use crate::platform::{self, is_on_copy_on_write_file_system};
 use crate::storage::OpenError;
 use crate::storage::directory::{Lock, is_in_use};
 use crate::util::private_files;
@@ -43,7 +43,7 @@ pub(crate) fn environment(path: &Path, bytes_max: Option<usize>) -> Result<Env<W
 
 /// Like [`environment`], but returns LMDB's error unchanged.
 pub(crate) fn map(path: &Path, bytes_max: Option<usize>) -> heed::Result<Env<WithoutTls>> {
-    map_with(path, bytes_max, !copies_on_write(path))
+    map_with(path, bytes_max, !is_on_copy_on_write_file_system(path))
 }
 
 /// Opens the store in `path` for reading, and changes no file. The caller's lock on the directory
@@ -98,7 +98,7 @@ pub(crate) fn commit_durably(env: &Env<WithoutTls>, txn: RwTxn) -> heed::Result<
 
 /// Opens the store in `path` for reading, while another process may be writing it.
 pub(crate) fn map_concurrently(path: &Path) -> Result<Env<WithoutTls>, OpenError> {
-    if !copies_on_write(path) {
+    if !is_on_copy_on_write_file_system(path) {
         return environment(path, None);
     }
     match clone_data_file(path) {
