@@ -13,7 +13,7 @@ use rustls::sign::{CertifiedKey, SigningKey};
 use rustls::{Error, RootCertStore};
 use std::path::Path;
 use std::sync::Arc;
-use tls_errors::{SUPPORTED_KEYS, describe_rejection};
+use tls_errors::{SUPPORTED_KEY_TYPES, describe_rejection};
 
 /// Returns the crypto provider, `ring`. The alternative, `aws-lc-rs`, adds post-quantum algorithms
 /// but takes minutes to build.
@@ -43,7 +43,9 @@ pub fn root_store(roots: &[CertificateDer<'static>]) -> Result<Arc<RootCertStore
 #[doc(hidden)]
 pub fn load_key(key: PrivateKeyDer<'static>) -> Result<Arc<dyn SigningKey>, String> {
     provider().key_provider.load_private_key(key).map_err(|_| {
-        format!("the key is damaged, or has an unsupported type, such as P-521: create one that is {SUPPORTED_KEYS}")
+        format!(
+            "the key is damaged, or has an unsupported type, such as P-521: create one that is {SUPPORTED_KEY_TYPES}"
+        )
     })
 }
 

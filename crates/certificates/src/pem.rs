@@ -11,15 +11,15 @@ use std::io::Read;
 use std::path::Path;
 
 /// The maximum file size, in bytes. The CA bundle of an operating system takes about 300 KB.
-const BYTES_MAX: u64 = 4 << 20;
-const BEGIN: &str = "-----BEGIN ";
+const PEM_FILE_BYTES_MAX: u64 = 4 << 20;
+const BEGIN_MARKER: &str = "-----BEGIN ";
 const DASHES: &str = "-----";
 /// The bytes with which an attribute of an X.509 name begins in the binary DER format. A file that
 /// contains them holds a binary certificate or revocation list, rather than PEM text.
 const DER_NAME_PREFIX: [u8; 4] = [0x06, 0x03, 0x55, 0x04];
-const ENCRYPTED_KEY: &str = "ENCRYPTED PRIVATE KEY";
+const ENCRYPTED_KEY_LABEL: &str = "ENCRYPTED PRIVATE KEY";
 
-/// A PEM block: the text from a `BEGIN` line to its `END` line.
+/// A PEM block: the text from a `BEGIN_MARKER` line to its `END` line.
 #[doc(hidden)]
 #[derive(Clone)]
 pub struct PemBlock {
@@ -46,7 +46,7 @@ impl PemBlock {
     pub fn text(&self) -> String {
         let PemBlock { label, base64 } = self;
         let lines: Vec<_> = base64.as_bytes().chunks(64).map(String::from_utf8_lossy).collect();
-        format!("{BEGIN}{label}{DASHES}\n{}\n-----END {label}{DASHES}\n", lines.join("\n"))
+        format!("{BEGIN_MARKER}{label}{DASHES}\n{}\n-----END {label}{DASHES}\n", lines.join("\n"))
     }
 
     /// Decodes the block's base64 content.
@@ -82,12 +82,12 @@ pub fn read_pem(file: &Path) -> Result<String, String> {
         _ => file_error(error.to_string()),
     })?;
     let mut bytes = Vec::new();
-    opened.take(BYTES_MAX + 1).read_to_end(&mut bytes).map_err(|error| file_error(error.to_string()))?;
+    opened.take(PEM_FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(|error| file_error(error.to_string()))?;
     if bytes.is_empty() {
         return Err(file_error("it is empty".into()));
     }
-    if bytes.len() as u64 > BYTES_MAX {
-        return Err(file_error(format!("it is too large: at most {BYTES_MAX} bytes are read")));
+    if bytes.len() as u64 > PEM_FILE_BYTES_MAX {
+        return Err(file_error(format!("it is too large: at most {PEM_FILE_BYTES_MAX} bytes are read")));
     }
     let blocks = blocks(&bytes).map_err(file_error)?;
     if blocks.is_empty() {
@@ -112,13 +112,13 @@ pub fn blocks(bytes: &[u8]) -> Result<Vec<PemBlock>, String> {
     // encodings.
     let text: String = bytes.iter().filter(|byte| (1..0x80).contains(*byte)).map(|byte| char::from(*byte)).collect();
     if bytes.windows(DER_NAME_PREFIX.len()).any(|window| window == DER_NAME_PREFIX) {
-        return Err(not_pem_error(if text.contains(BEGIN) { "a part of it" } else { "it" }));
+        return Err(not_pem_error(if text.contains(BEGIN_MARKER) { "a part of it" } else { "it" }));
     }
     let line_error = |offset: usize, why: &str| format!("line {}: {why}", 1 + text[..offset].matches('\n').count());
     let mut blocks = Vec::new();
     let mut offset = 0;
     loop {
-        let comment = text[offset..].split(BEGIN).next().unwrap_or_default();
+        let comment = text[offset..].split(BEGIN_MARKER).next().unwrap_or_default();
         if let Some(found) = find_block_fragment(comment) {
             return Err(line_error(
                 offset + found,
@@ -126,7 +126,7 @@ pub fn blocks(bytes: &[u8]) -> Result<Vec<PemBlock>, String> {
             ));
         }
         offset += comment.len();
-        let Some(rest) = text[offset..].strip_prefix(BEGIN) else { return Ok(blocks) };
+        let Some(rest) = text[offset..].strip_prefix(BEGIN_MARKER) else { return Ok(blocks) };
         if comment.rsplit(['\n', '\r']).next().is_some_and(|line| line.contains('#')) {
             return Err(line_error(offset, "a PEM block begins in a comment: remove the block, or the `#`"));
         }
@@ -138,7 +138,7 @@ pub fn blocks(bytes: &[u8]) -> Result<Vec<PemBlock>, String> {
         }
         let base64: String = body.split_ascii_whitespace().collect();
         if base64.starts_with("Proc-Type:4,ENCRYPTED") {
-            blocks.push(PemBlock { label: ENCRYPTED_KEY.into(), base64: String::new() });
+            blocks.push(PemBlock { label: ENCRYPTED_KEY_LABEL.into(), base64: String::new() });
         } else if base64.chars().all(is_base64) {
             blocks.push(PemBlock { label: label.into(), base64 });
         } else {
@@ -153,7 +153,7 @@ fn is_base64(char: char) -> bool {
 }
 
 /// Searches `comment`, the text between two PEM blocks, for the remains of a damaged block: a piece
-/// of a `BEGIN` or `END` line, or a line of base64. Returns the offset of the first one found.
+/// of a `BEGIN_MARKER` or `END` line, or a line of base64. Returns the offset of the first one found.
 fn find_block_fragment(comment: &str) -> Option<usize> {
     let marks = ["-----BEG", "-----END", "BEGIN CERTIFICATE", "END CERTIFICATE", "BEGIN X509", "END X509", "KEY---"];
     let capitals = comment.to_ascii_uppercase();
@@ -192,7 +192,7 @@ pub fn key_text(text: &str) -> Result<String, String> {
     let keys: Vec<PemBlock> = blocks(text.as_bytes())?.into_iter().filter(PemBlock::is_key).collect();
     match &keys[..] {
         [] => Err("it has no private key (`BEGIN PRIVATE KEY`)".into()),
-        [key] if key.label == ENCRYPTED_KEY => Err("the key is encrypted: remove the passphrase with \
+        [key] if key.label == ENCRYPTED_KEY_LABEL => Err("the key is encrypted: remove the passphrase with \
                                                     `openssl pkey -in FILE`, and make the file \
                                                     readable only by its owner"
             .into()),

@@ -6,7 +6,7 @@ use std::fmt::Debug;
 use std::io;
 
 /// The key types that `ring` supports, for use in error messages.
-pub(crate) const SUPPORTED_KEYS: &str = "P-256, P-384, Ed25519, or RSA of 2048 to 4096 bits";
+pub(crate) const SUPPORTED_KEY_TYPES: &str = "P-256, P-384, Ed25519, or RSA of 2048 to 4096 bits";
 
 /// The phrase that says that a certificate is revoked. It is part of the error message both at the
 /// side that rejects the certificate and at the side that presented it.
@@ -48,7 +48,7 @@ fn describe_certificate_error(error: &CertificateError) -> String {
         CertificateError::UnsupportedSignatureAlgorithmContext { .. }
         | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => format!(
             "it was signed with an algorithm that is not supported, such as P-521, Ed448 or SHA-1: issue it with \
-             SHA-256 or SHA-384, from a CA whose key is {SUPPORTED_KEYS}"
+             SHA-256 or SHA-384, from a CA whose key is {SUPPORTED_KEY_TYPES}"
         ),
         CertificateError::NotValidForNameContext { expected, presented } => {
             // rustls formats each name like `DnsName("db-1")`, so extract the quoted part.
@@ -150,7 +150,7 @@ pub fn describe_tls_error(error: &Error) -> String {
         Error::PeerMisbehaved(how) => protocol_violation(how),
         Error::InappropriateMessage { .. } | Error::InappropriateHandshakeMessage { .. } => protocol_violation(error),
         Error::PeerIncompatible(how) => format!(
-            "the two sides have no TLS version or algorithm in common ({}): use TLS 1.3, and keys that are {SUPPORTED_KEYS}",
+            "the two sides have no TLS version or algorithm in common ({}): use TLS 1.3, and keys that are {SUPPORTED_KEY_TYPES}",
             variant_in_words(how)
         ),
         Error::General(why) => why.clone(),

@@ -14,7 +14,7 @@ use proc_macro2::{Delimiter, Group, Spacing, TokenStream, TokenTree};
 
 /// Two-character operators, whose meaning changes if a space separates the characters. A
 /// three-character operator is treated as two overlapping pairs.
-const OPERATORS: [&str; 21] = [
+const TWO_CHARACTER_OPERATORS: [&str; 21] = [
     "&&", "||", "<<", ">>", "->", "=>", "==", "!=", "<=", ">=", "+=", "-=", "*=", "/=", "%=", "^=", "&=", "|=", "::",
     "..", ".=",
 ];
@@ -65,7 +65,7 @@ fn append_code(tokens: TokenStream, commas: TrailingComma, code: &mut String) {
             }
             token => *code += &token.to_string(),
         }
-        if !is_joined(token, tokens.get(index + 1).copied()) {
+        if !forms_operator(token, tokens.get(index + 1).copied()) {
             code.push(' ');
         }
     }
@@ -133,11 +133,12 @@ fn is_tuple_of_one(group: &Group, before: Option<&TokenTree>) -> bool {
 }
 
 /// Returns whether `token` and `next` are parts of one operator.
-fn is_joined(token: &TokenTree, next: Option<&TokenTree>) -> bool {
+fn forms_operator(token: &TokenTree, next: Option<&TokenTree>) -> bool {
     match (token, next) {
         (TokenTree::Punct(first), Some(TokenTree::Punct(second))) => {
             let pair = [first.as_char(), second.as_char()];
-            first.spacing() == Spacing::Joint && OPERATORS.iter().any(|operator| operator.chars().eq(pair))
+            first.spacing() == Spacing::Joint
+                && TWO_CHARACTER_OPERATORS.iter().any(|operator| operator.chars().eq(pair))
         }
         _ => false,
     }

@@ -10,11 +10,11 @@ use std::collections::BTreeSet;
 use std::fs;
 
 /// Names of crates with their versions. A crate from a path or from git has no version.
-type Crates = BTreeSet<(String, Option<String>)>;
+type CrateVersions = BTreeSet<(String, Option<String>)>;
 
 /// Returns all transitive dependencies of the direct dependency `name`. `flags` are the compiler's
 /// command-line arguments.
-pub(crate) fn linked_crates(flags: &[String], name: &str) -> Option<Crates> {
+pub(crate) fn linked_crates(flags: &[String], name: &str) -> Option<CrateVersions> {
     let metadata = fs::read(flags.iter().find_map(|flag| flag.strip_prefix(name)?.strip_prefix('='))?).ok()?;
     let metadata = String::from_utf8_lossy(&metadata);
     let identify = |entry: fs::DirEntry| {
@@ -44,7 +44,7 @@ fn version_from_dep_file(name: &str, rule: &str) -> Option<String> {
 /// if no version differs. `linked` holds the crates of this build, and `recorded` those of the last
 /// model check, as `NAME VERSION,…`. Only crates that appear in both are compared, because the set
 /// of crates varies with the platform and with features.
-pub(crate) fn difference_note(linked: &Crates, recorded: &str) -> String {
+pub(crate) fn difference_note(linked: &CrateVersions, recorded: &str) -> String {
     let recorded: Vec<_> = recorded.split(',').filter_map(|entry| entry.split_once(' ')).collect();
     let shared: Vec<_> = linked.iter().filter(|(name, _)| recorded.iter().any(|(other, _)| other == name)).collect();
     if shared.iter().all(|(_, version)| version.is_none()) {

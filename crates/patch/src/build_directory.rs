@@ -15,7 +15,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-const DIRECTORY: &str = "target/mutants";
+const BUILD_DIRECTORY: &str = "target/mutants";
 /// The timeout of a build, which is enough for a cold build on a busy machine.
 const BUILD_TIMEOUT_SECONDS: u64 = 1800;
 
@@ -33,13 +33,13 @@ impl Workshop {
     /// Creates or updates the copy of the workspace at `root`. Waits while another process is using
     /// it.
     pub fn open(root: &Path) -> Result<Workshop, String> {
-        let failed = |error| format!("cannot open {DIRECTORY}: {error}");
+        let failed = |error| format!("cannot open {BUILD_DIRECTORY}: {error}");
         let root = fs::canonicalize(root).map_err(failed)?;
-        let directory = root.join(DIRECTORY);
+        let directory = root.join(BUILD_DIRECTORY);
         fs::create_dir_all(&directory).map_err(failed)?;
         let lock = fs::OpenOptions::new().create(true).append(true).open(directory.join("lock")).map_err(failed)?;
         if lock.try_lock().is_err() {
-            eprintln!("waiting for another run of mutants in {DIRECTORY}");
+            eprintln!("waiting for another run of mutants in {BUILD_DIRECTORY}");
             lock.lock().map_err(failed)?;
         }
         let workshop = Workshop { root, copy: directory.join("work"), _lock: lock };
@@ -54,7 +54,7 @@ impl Workshop {
 
     /// Resets the copy of the workspace to the original sources, which undoes any mutant's changes.
     pub fn restore(&self) -> Result<(), String> {
-        let failed = |error| format!("cannot copy the workspace to {DIRECTORY}: {error}");
+        let failed = |error| format!("cannot copy the workspace to {BUILD_DIRECTORY}: {error}");
         mirror(&self.root, &self.copy, true).map_err(failed)
     }
 
@@ -68,7 +68,7 @@ impl Workshop {
     /// Builds `binaries` from the copy in its current state, and returns their directory. `options`
     /// are passed to cargo. An error is the compiler's first error, on one line.
     pub fn build(&self, binaries: &[&str], options: &[&str]) -> Result<PathBuf, String> {
-        let target = self.root.join(DIRECTORY).join("build");
+        let target = self.root.join(BUILD_DIRECTORY).join("build");
         let mut cargo = cargo();
         // Pass `--workspace`, so that dependencies get the same features as in a normal build and
         // need not be recompiled.

@@ -32,12 +32,12 @@ pub(super) enum LineKind {
 impl Hunk {
     /// Returns the hunk with outdated identifiers replaced by their current names in `file`.
     pub(super) fn with_current_names(&self, file: &Path) -> Hunk {
-        let lines = self.lines.iter().map(|(kind, line)| (*kind, names::present_line(line, file)));
+        let lines = self.lines.iter().map(|(kind, line)| (*kind, names::line_with_current_names(line, file)));
         Hunk { line: self.line, lines: lines.collect() }
     }
 
     /// Returns whether the hunk creates a new file.
-    pub(super) fn is_whole_file(&self) -> bool {
+    pub(super) fn only_adds_lines(&self) -> bool {
         self.lines.iter().all(|(kind, _)| *kind == LineKind::Added)
     }
 

@@ -15,7 +15,7 @@ pub(super) struct HunkMatch {
     /// For each context line and removed line of the hunk: the lines of the text that it matches,
     /// counted from 0. `None` if the line was not found, which is allowed for comments, blank lines
     /// and ignored context.
-    partners: Vec<Option<Range<usize>>>,
+    matched_lines: Vec<Option<Range<usize>>>,
     /// The offset of the match from the line number in the hunk's header. Positive means further
     /// down.
     pub(super) shift: isize,
@@ -28,8 +28,13 @@ impl Hunk {
     /// The first search requires comments and blank lines to match too. If it finds nothing and
     /// `is_rust` is true, a second search compares code only. Returns `None` if the hunk fits
     /// nowhere, and an error if the two nearest matches are equally near.
-    pub(super) fn nearest_place(&self, text: &str, is_rust: bool, shift: isize) -> Result<Option<HunkMatch>, String> {
-        let mut places = self.places_requiring(text, 0, |_| true);
+    pub(super) fn find_nearest_match(
+        &self,
+        text: &str,
+        is_rust: bool,
+        shift: isize,
+    ) -> Result<Option<HunkMatch>, String> {
+        let mut places = self.find_matches_requiring(text, 0, |_| true);
         if places.is_empty() && is_rust {
             places = self.find_matches(text, 0);
         }
@@ -45,13 +50,13 @@ impl Hunk {
     /// Finds all places where the hunk fits in the Rust source `text`. Ignores comments, and up to
     /// `fuzz` context lines at each end of the hunk.
     pub(super) fn find_matches(&self, text: &str, fuzz: usize) -> Vec<HunkMatch> {
-        self.places_requiring(text, fuzz, is_code)
+        self.find_matches_requiring(text, fuzz, is_code)
     }
 
     /// Finds all places where the hunk matches `text`. Of its context lines and removed lines, only
     /// those for which `is_required` returns true must be found. Up to `fuzz` context lines at each
     /// end are ignored.
-    fn places_requiring(&self, text: &str, fuzz: usize, is_required: fn(&str) -> bool) -> Vec<HunkMatch> {
+    fn find_matches_requiring(&self, text: &str, fuzz: usize, is_required: fn(&str) -> bool) -> Vec<HunkMatch> {
         let lines: Vec<&str> = text.lines().collect();
         let old: Vec<&str> = self.old_lines().map(|(_, line)| line).collect();
         let wanted = self.required_lines(fuzz, is_required);
@@ -61,16 +66,16 @@ impl Hunk {
         let expected_line = (self.line.saturating_sub(1) + first).cast_signed();
         let candidates = (0..lines.len()).filter(|line| is_required(lines[*line]));
         let match_at = |begin: usize| {
-            let mut partners = vec![None; old.len()];
+            let mut matched_lines = vec![None; old.len()];
             let mut next = begin;
             for wanted in &wanted {
                 next += lines[next..].iter().take_while(|line| !is_required(line)).count();
                 let partner = next..next + matching_line_count(old[*wanted], &lines[next..])?;
                 next = partner.end;
-                partners[*wanted] = Some(partner);
+                matched_lines[*wanted] = Some(partner);
             }
-            find_comments(&old, &lines, &mut partners);
-            Some(HunkMatch { partners, shift: begin.cast_signed() - expected_line })
+            find_comments(&old, &lines, &mut matched_lines);
+            Some(HunkMatch { matched_lines, shift: begin.cast_signed() - expected_line })
         };
         candidates.filter_map(match_at).collect()
     }
@@ -99,7 +104,7 @@ impl Hunk {
         let lines: Vec<&str> = text.lines().collect();
         let mut removed = vec![false; lines.len()];
         for (index, (kind, line)) in self.old_lines().enumerate() {
-            if let (LineKind::Removed, Some(partner)) = (kind, &place.partners[index]) {
+            if let (LineKind::Removed, Some(partner)) = (kind, &place.matched_lines[index]) {
                 removed[partner.clone()].fill(true);
                 // If the hunk removes the comment above this line, remove the comment that is there
                 // now, even if it has been reworded since the patch was written.
@@ -144,7 +149,7 @@ impl Hunk {
 impl HunkMatch {
     /// Returns the line number at which the match begins, counted from 1.
     pub(super) fn line(&self) -> usize {
-        self.partners.iter().flatten().next().map_or(0, |partner| partner.start + 1)
+        self.matched_lines.iter().flatten().next().map_or(0, |partner| partner.start + 1)
     }
 
     /// Returns the line index in the text at which to insert an added line. `old_lines_before` is
@@ -155,7 +160,7 @@ impl HunkMatch {
     /// text. Otherwise it goes before the next old line that was found or, if there is none, after
     /// the last old line that was found.
     fn insertion_index(&self, old_lines_before: usize) -> usize {
-        let (above, below) = self.partners.split_at(old_lines_before);
+        let (above, below) = self.matched_lines.split_at(old_lines_before);
         let after_preceding = above.last().cloned().flatten().map(|partner| partner.end);
         let before_next = || below.iter().flatten().next().map(|partner| partner.start);
         let after_last = || above.iter().flatten().next_back().map(|partner| partner.end);
@@ -197,23 +202,23 @@ fn matching_line_count(wanted: &str, lines: &[&str]) -> Option<usize> {
     None
 }
 
-/// Finds the hunk's comments and blank lines in `lines`, the text being patched. `partners[i]` is
+/// Finds the hunk's comments and blank lines in `lines`, the text being patched. `matched_lines[i]` is
 /// the range of `lines` that matches the hunk's line `old[i]`, and this function fills in the
 /// missing entries where it can. Each search starts next to a line that is already matched, and
 /// stops at the next line of code.
-fn find_comments(old: &[&str], lines: &[&str], partners: &mut [Option<Range<usize>>]) {
+fn find_comments(old: &[&str], lines: &[&str], matched_lines: &mut [Option<Range<usize>>]) {
     let find = |index: usize, line: usize| (lines[line].trim() == old[index].trim()).then_some(line..line + 1);
     for index in 1..old.len() {
-        if let (None, Some(above)) = (&partners[index], partners[..index].iter().flatten().next_back()) {
+        if let (None, Some(above)) = (&matched_lines[index], matched_lines[..index].iter().flatten().next_back()) {
             let mut between = (above.end..lines.len()).take_while(|line| !is_code(lines[*line]));
-            partners[index] = between.find_map(|line| find(index, line));
+            matched_lines[index] = between.find_map(|line| find(index, line));
         }
     }
     // For comments above the first line of code, search upwards.
     for index in (0..old.len()).rev() {
-        if let (None, Some(below)) = (&partners[index], partners[index..].iter().flatten().next()) {
+        if let (None, Some(below)) = (&matched_lines[index], matched_lines[index..].iter().flatten().next()) {
             let mut between = (0..below.start).rev().take_while(|line| !is_code(lines[*line]));
-            partners[index] = between.find_map(|line| find(index, line));
+            matched_lines[index] = between.find_map(|line| find(index, line));
         }
     }
 }

@@ -64,7 +64,7 @@ pub struct Change {
 /// with a one-line message if the patch changes nothing, or if a hunk does not fit. In the latter
 /// case the message names the hunk.
 pub fn changes(patch: &str, root: &Path) -> Result<Vec<Change>, String> {
-    let mut sources = Sources { root, changed: BTreeMap::new() };
+    let mut sources = PatchedSources { root, changed: BTreeMap::new() };
     for diff in diff::parse(patch)? {
         sources.apply(&diff)?;
     }
@@ -94,13 +94,13 @@ fn write_changes(changes: &[Change], root: &Path) -> Result<(), String> {
 }
 
 /// Sources that a patch is being applied to.
-struct Sources<'a> {
+struct PatchedSources<'a> {
     root: &'a Path,
     /// The new text of each file that a hunk has changed so far.
     changed: BTreeMap<PathBuf, String>,
 }
 
-impl Sources<'_> {
+impl PatchedSources<'_> {
     fn changes(&self) -> Result<Vec<Change>, String> {
         let mut changes = Vec::new();
         for (file, after) in &self.changed {
@@ -123,8 +123,8 @@ impl Sources<'_> {
         let Some(path_in_patch) = diff.new.as_deref().or(diff.old.as_deref()).map(names::renamed_file) else {
             return Ok(());
         };
-        let file = names::present_file(&path_in_patch, self.root);
-        if let Some(old) = diff.old.as_deref().map(|old| names::present_file(old, self.root))
+        let file = names::current_path(&path_in_patch, self.root);
+        if let Some(old) = diff.old.as_deref().map(|old| names::current_path(old, self.root))
             && old != file
         {
             let text = self.text(&old)?.ok_or_else(|| format!("{} does not exist", old.display()))?;
@@ -154,11 +154,11 @@ impl Sources<'_> {
     /// crate.
     fn locate_hunk(&self, hunk: &Hunk, file: &Path, shift: isize) -> Result<FileMatch, String> {
         let text = self.text(file)?;
-        if text.is_none() && hunk.is_whole_file() {
+        if text.is_none() && hunk.only_adds_lines() {
             return Ok(FileMatch { file: file.to_path_buf(), text: String::new(), place: HunkMatch::default() });
         }
         if let Some(text) = &text
-            && let Some(place) = hunk.nearest_place(text, is_rust(file), shift)?
+            && let Some(place) = hunk.find_nearest_match(text, is_rust(file), shift)?
         {
             return Ok(FileMatch { file: file.to_path_buf(), text: text.clone(), place });
         }

@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-/// Renamed files: the path in the first release, and the path before the moves of [`MOVES`].
-pub(super) const FILES: [(&str, &str); 4] = [
+/// Renamed files: the path in the first release, and the path before the moves of [`CRATE_SPLIT_MOVES`].
+pub(super) const RENAMED_FILES: [(&str, &str); 4] = [
     ("model/src/mark.rs", "model/src/coverage.rs"),
     ("model/src/replica/gateway.rs", "model/src/replica/client_requests.rs"),
     ("model/src/replica/handing.rs", "model/src/replica/forwarding.rs"),
@@ -13,7 +13,7 @@ pub(super) const FILES: [(&str, &str); 4] = [
 /// The files and directories that moved when `paxos-model` was split into the crates
 /// `model/consensus` and `model/store`: the old path, and the current path. The first entry that
 /// matches a file applies.
-const MOVES: [(&str, &str); 5] = [
+const CRATE_SPLIT_MOVES: [(&str, &str); 5] = [
     ("model/src/identity/calling.rs", "model/consensus/src/identity/dialing.rs"),
     ("model/src/identity/greeting.rs", "model/consensus/src/identity/handshake.rs"),
     ("model/src/mvcc/mod.rs", "model/store/src/lib.rs"),
@@ -22,11 +22,11 @@ const MOVES: [(&str, &str); 5] = [
 ];
 
 /// The directory of the replica's sources. Up to release 0.4.0 it had no subdirectories.
-const REPLICA: &str = "model/consensus/src/replica";
+const REPLICA_DIRECTORY: &str = "model/consensus/src/replica";
 
 /// Code in the replica's files that has changed since release 0.4.0, when those files were all
-/// directly in [`REPLICA`]: the old text, and the current text.
-const SORTED: [(&str, &str); 8] = [
+/// directly in [`REPLICA_DIRECTORY`]: the old text, and the current text.
+const REPLICA_REWRITES: [(&str, &str); 8] = [
     ("pub(super) fn", "pub(crate) fn"),
     ("super::IMMEDIATELY", "crate::replica::IMMEDIATELY"),
     ("allowance.takes_shortcuts", "mode.takes_shortcuts"),
@@ -39,7 +39,7 @@ const SORTED: [(&str, &str); 8] = [
 
 /// The module paths in the store's code that changed when the store became a crate of its own: the
 /// old prefix, and the current prefix.
-const STORE_PATHS: [(&str, &str); 4] = [
+const STORE_MODULE_PATHS: [(&str, &str); 4] = [
     ("crate::mvcc::", "crate::"),
     ("crate::kv", "paxos_consensus::kv"),
     ("crate::machine", "paxos_consensus::machine"),
@@ -48,7 +48,7 @@ const STORE_PATHS: [(&str, &str); 4] = [
 
 /// Renamed identifiers of the model: the old name, and the current name. The type `Place` is not
 /// listed, since its new name depends on the file: see [`current_name_of_place_type`].
-pub(super) const IDENTIFIERS: [(&str, &str); 18] = [
+pub(super) const RENAMED_IDENTIFIERS: [(&str, &str); 18] = [
     ("Gateway", "ClientRequests"),
     ("Mark", "CoveragePoint"),
     ("Piece", "SnapshotItem"),
@@ -70,7 +70,7 @@ pub(super) const IDENTIFIERS: [(&str, &str); 18] = [
 ];
 
 /// Expressions of the model that were rewritten: the old text, and the current text.
-const PATHS: [(&str, &str); 3] = [
+const REWRITTEN_EXPRESSIONS: [(&str, &str); 3] = [
     ("message::fitting", "operation::fitting"),
     // The call that applies a log entry with the limits of feature level 0.
     (
@@ -83,7 +83,7 @@ const PATHS: [(&str, &str); 3] = [
 
 /// The expressions that read a replicated setting: the text in the first release, and the current
 /// text.
-const OPTIONS: [(&str, &str); 10] = [
+const SETTING_EXPRESSIONS: [(&str, &str); 10] = [
     ("self.replica.configurations.at(slot)", "self.all_configurations().at(slot)"),
     ("self.replica.configurations.at(*slot)", "self.all_configurations().at(*slot)"),
     ("self.replica.configurations.at(decided)", "self.all_configurations().at(decided)"),
@@ -96,11 +96,11 @@ const OPTIONS: [(&str, &str); 10] = [
     ("self.replica.options.snapshot_every", "self.state.executor.snapshot_every(&self.replica.options)"),
 ];
 
-/// Replaces each old expression of `OPTIONS` in `line` with the expression that reads the same
+/// Replaces each old expression of `SETTING_EXPRESSIONS` in `line` with the expression that reads the same
 /// setting now. A match must not end inside a name: `window` does not match `window_bytes_max`.
-fn with_present_options(line: &str) -> String {
+fn with_current_setting_expressions(line: &str) -> String {
     let is_part_of_word = |character: char| character.is_alphanumeric() || character == '_';
-    OPTIONS.iter().fold(line.to_string(), |line, (old, new)| {
+    SETTING_EXPRESSIONS.iter().fold(line.to_string(), |line, (old, new)| {
         let mut parts = line.split(old);
         let first = parts.next().unwrap_or_default().to_string();
         parts.fold(first, |line, rest| line + if rest.starts_with(is_part_of_word) { old } else { new } + rest)
@@ -108,50 +108,54 @@ fn with_present_options(line: &str) -> String {
 }
 
 /// Translates `file`, a path in a patch, to the file's current path in the workspace at `root`.
-/// [`MOVES`] is applied only if that workspace has `model/consensus`, and the file no longer exists
+/// [`CRATE_SPLIT_MOVES`] is applied only if that workspace has `model/consensus`, and the file no longer exists
 /// at its old path.
-pub(super) fn present_file(file: &Path, root: &Path) -> PathBuf {
+pub(super) fn current_path(file: &Path, root: &Path) -> PathBuf {
     let file = renamed_file(file);
     if root.join(&file).exists() || !root.join("model/consensus").is_dir() {
         return file;
     }
-    let moved = MOVES.iter().find_map(|(old, new)| Some(format!("{new}{}", file.to_str()?.strip_prefix(old)?)));
+    let moved =
+        CRATE_SPLIT_MOVES.iter().find_map(|(old, new)| Some(format!("{new}{}", file.to_str()?.strip_prefix(old)?)));
     let file = moved.map_or(file, PathBuf::from);
-    let sorted = |folder: &str| Some(Path::new(REPLICA).join(folder).join(file.strip_prefix(REPLICA).ok()?));
+    let sorted =
+        |folder: &str| Some(Path::new(REPLICA_DIRECTORY).join(folder).join(file.strip_prefix(REPLICA_DIRECTORY).ok()?));
     let mut places = ["", "paxos", "log", "membership", "clients"].into_iter().filter_map(sorted);
     places.find(|place| root.join(place).exists()).unwrap_or(file)
 }
 
-/// Returns the new path of `file` if [`FILES`] lists it as renamed, or else `file` itself.
+/// Returns the new path of `file` if [`RENAMED_FILES`] lists it as renamed, or else `file` itself.
 pub(super) fn renamed_file(file: &Path) -> PathBuf {
-    let renamed = FILES.iter().find(|(old, _)| file == Path::new(old));
+    let renamed = RENAMED_FILES.iter().find(|(old, _)| file == Path::new(old));
     renamed.map_or(file, |(_, new)| Path::new(new)).to_path_buf()
 }
 
 /// Returns `line`, a line of a patch for `file`, with outdated names replaced by the current ones.
 /// The path `file` shows how old the patch is: only a path of an earlier release, such as
 /// `model/src/…`, causes replacements.
-pub(super) fn present_line(line: &str, file: &Path) -> String {
-    let line = line_of_two_crates(line, file);
-    if ![REPLICA, "model/src/replica"].iter().any(|folder| file.parent() == Some(Path::new(folder))) {
+pub(super) fn line_with_current_names(line: &str, file: &Path) -> String {
+    let line = update_line_from_before_split(line, file);
+    if ![REPLICA_DIRECTORY, "model/src/replica"].iter().any(|folder| file.parent() == Some(Path::new(folder))) {
         return line;
     }
-    SORTED.iter().fold(line, |line, (old, new)| line.replace(old, new))
+    REPLICA_REWRITES.iter().fold(line, |line, (old, new)| line.replace(old, new))
 }
 
 /// Replaces the outdated names in `line` if `file` is below `model/src`, where the model was before
 /// it was split into two crates.
-fn line_of_two_crates(line: &str, file: &Path) -> String {
+fn update_line_from_before_split(line: &str, file: &Path) -> String {
     // Do not rename identifiers in the MVCC store. It never had the old names, and uses some of the
     // same words for other things.
     if file.starts_with("model/src/mvcc") {
-        return STORE_PATHS.iter().fold(line.to_string(), |line, (old, new)| line.replace(old, new));
+        return STORE_MODULE_PATHS.iter().fold(line.to_string(), |line, (old, new)| line.replace(old, new));
     }
     if !file.starts_with("model/src") {
         return line.to_string();
     }
     let is_part_of_word = |character: char| character.is_alphanumeric() || character == '_';
-    let line = PATHS.iter().fold(with_present_options(line), |line, (old, new)| line.replace(old, new));
+    let line = REWRITTEN_EXPRESSIONS
+        .iter()
+        .fold(with_current_setting_expressions(line), |line, (old, new)| line.replace(old, new));
     let mut present = String::with_capacity(line.len());
     let mut rest = line.as_str();
     while let Some(start) = rest.find(is_part_of_word) {
@@ -161,7 +165,7 @@ fn line_of_two_crates(line: &str, file: &Path) -> String {
         rest = &rest[end..];
         present += if rest.starts_with("::") { current_module_name(word) } else { None }
             .or_else(|| current_name_of_place_type(word, &present, file))
-            .or_else(|| IDENTIFIERS.iter().find(|(old, _)| *old == word).map(|(_, new)| *new))
+            .or_else(|| RENAMED_IDENTIFIERS.iter().find(|(old, _)| *old == word).map(|(_, new)| *new))
             .unwrap_or(word);
     }
     present + rest
@@ -170,7 +174,7 @@ fn line_of_two_crates(line: &str, file: &Path) -> String {
 /// Returns the current name of the module `word`, if its file was renamed.
 fn current_module_name(word: &str) -> Option<&'static str> {
     let stem = |file: &'static str| Path::new(file).file_stem().and_then(|stem| stem.to_str());
-    FILES.iter().find(|(old, _)| stem(old) == Some(word)).and_then(|(_, new)| stem(new))
+    RENAMED_FILES.iter().find(|(old, _)| stem(old) == Some(word)).and_then(|(_, new)| stem(new))
 }
 
 /// If `word` names the former type `Place`, returns the name that this type now has in `file`.

@@ -5,7 +5,7 @@
 //! editing a source file only affects the patches that quote the edited lines.
 
 use super::{
-    CONTEXT_LINES, Change, Sources, changes,
+    CONTEXT_LINES, Change, PatchedSources, changes,
     diff::{self, Hunk, LineKind},
     files,
     table::is_table,
@@ -17,7 +17,7 @@ use std::{
 };
 
 /// The directories that hold mutants: deliberate bugs in the protocol, and in the node.
-const DIRECTORIES: [&str; 2] = ["spec/mutants", "tests/faults/mutants"];
+const MUTANT_DIRECTORIES: [&str; 2] = ["spec/mutants", "tests/faults/mutants"];
 
 /// A patch that `git apply` would reject, or might apply at the wrong place.
 #[derive(Debug, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub struct Stale {
 /// misplace. Writes nothing.
 pub fn stale(root: &Path) -> Result<Vec<Stale>, String> {
     let mut stale = Vec::new();
-    for directory in DIRECTORIES {
+    for directory in MUTANT_DIRECTORIES {
         let mut patches = files(root, Path::new(directory))?;
         let has_tables = patches.iter().any(|file| is_table(file));
         patches.retain(|file| file.extension().is_some_and(|extension| extension == "patch"));
@@ -54,7 +54,7 @@ pub fn stale(root: &Path) -> Result<Vec<Stale>, String> {
 /// `git apply` already applies it correctly.
 pub(super) fn refreshed(patch: &str, root: &Path) -> Result<Option<String>, String> {
     let mutant = changes(patch, root)?;
-    let is_fresh = |patch: &str| exact_changes(patch, root).as_ref() == Some(&mutant);
+    let is_fresh = |patch: &str| changes_by_git_apply(patch, root).as_ref() == Some(&mutant);
     if is_fresh(patch) {
         return Ok(None);
     }
@@ -83,8 +83,8 @@ fn unified_diff(Change { file, before, after }: &Change) -> String {
 
 /// Returns the changes that `git apply` would make for `patch`. Returns `None` if git would refuse
 /// the patch, or would have to choose between several places.
-fn exact_changes(patch: &str, root: &Path) -> Option<Vec<Change>> {
-    let mut sources = Sources { root, changed: BTreeMap::new() };
+fn changes_by_git_apply(patch: &str, root: &Path) -> Option<Vec<Change>> {
+    let mut sources = PatchedSources { root, changed: BTreeMap::new() };
     for diff in diff::parse(patch).ok()? {
         let file = diff.new.or(diff.old)?;
         let text = sources.text(&file).ok()?.unwrap_or_default();

@@ -5,7 +5,7 @@ use super::tokens::tokens;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-const TABLE: &str = include_str!("renamed.txt");
+const RENAMES_TEXT: &str = include_str!("renamed.txt");
 
 /// An identifier that was renamed after release 0.5, as listed in `renamed.txt`.
 pub(super) struct Rename {
@@ -18,7 +18,7 @@ pub(super) struct Rename {
 pub(super) fn renames() -> Vec<Rename> {
     let mut path = Path::new("");
     let mut renames = Vec::new();
-    for line in TABLE.lines().filter(|line| !line.starts_with('#')) {
+    for line in RENAMES_TEXT.lines().filter(|line| !line.starts_with('#')) {
         if line.starts_with(' ') {
             let pairs = line.split_whitespace().filter_map(|pair| pair.split_once('='));
             renames.extend(pairs.map(|(old, new)| Rename { path, old, new }));

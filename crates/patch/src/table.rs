@@ -19,7 +19,7 @@ use std::{
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Table {
+struct MutantTable {
     file: PathBuf,
     mutant: Vec<Entry>,
 }
@@ -52,7 +52,7 @@ pub struct Entry {
     /// injection.
     pub run: Option<Run>,
     /// The mutant's edits; there is at least one. If the TOML file gives `find` and `replace`
-    /// directly in the `[[mutant]]` section, `read_one` moves them here.
+    /// directly in the `[[mutant]]` section, `read_table` moves them here.
     #[serde(default, rename = "edit")]
     pub edits: Vec<Edit>,
     find: Option<String>,
@@ -84,7 +84,7 @@ pub struct Edit {
 pub fn read_all(root: &Path, directory: &str) -> Result<Vec<Entry>, String> {
     let mut entries = Vec::new();
     for table in files(root, Path::new(directory))?.iter().filter(|file| is_table(file)) {
-        entries.extend(read_one(root, table)?);
+        entries.extend(read_table(root, table)?);
     }
     entries.sort_by(|a, b| a.name.cmp(&b.name));
     match entries.windows(2).find(|pair| pair[0].name == pair[1].name) {
@@ -99,9 +99,9 @@ pub fn is_table(file: &Path) -> bool {
 }
 
 /// Reads the mutants of one table. An error is one line that names the table.
-pub fn read_one(root: &Path, table: &Path) -> Result<Vec<Entry>, String> {
+pub fn read_table(root: &Path, table: &Path) -> Result<Vec<Entry>, String> {
     let text = read_source(root, table)?;
-    let Table { file, mutant: mut entries } = toml::from_str(&text).map_err(|error| {
+    let MutantTable { file, mutant: mut entries } = toml::from_str(&text).map_err(|error| {
         let line = line_at(&text, error.span().map_or(0, |span| span.start));
         format!("{}:{line}: {}", table.display(), error.message().replace('\n', " "))
     })?;

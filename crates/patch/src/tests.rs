@@ -1,7 +1,7 @@
 use super::{Change, changes, files, names, refresh::refreshed, renamed, stale};
 use std::{fs, path::Path};
 
-const LEADER: &str = "\
+const LEADER_SOURCE: &str = "\
 //! A leader.
 
 fn heed(ballot: Ballot) {
@@ -59,31 +59,31 @@ fn apply_to_one_file(texts: &[(&str, &str)], patch: &str) -> Result<PatchedFile,
 
 #[test]
 fn a_hunk_is_placed_by_its_code_regardless_of_comments() {
-    let leader = |patch: &str| apply_to_one_file(&[("leader.rs", LEADER)], patch).map(|file| file.text);
+    let leader = |patch: &str| apply_to_one_file(&[("leader.rs", LEADER_SOURCE)], patch).map(|file| file.text);
     let patch = patch_with_hunk(
         "leader.rs",
         3,
         " fn heed(ballot: Ballot) {\n     // The old comment.\n-    if ballot < self.promised {\n+    if false {\n         return;\n",
     );
-    assert_eq!(leader(&patch), Ok(LEADER.replacen("ballot < self.promised", "false", 1)));
+    assert_eq!(leader(&patch), Ok(LEADER_SOURCE.replacen("ballot < self.promised", "false", 1)));
     // A line that is added above a comment stays above it.
     let patch = patch_with_hunk(
         "leader.rs",
         8,
         "     self.vote();\n }\n \n+fn new() {}\n+\n /// An old one.\n fn refuse(ballot: Ballot) {\n",
     );
-    assert_eq!(leader(&patch), Ok(LEADER.replace("/// Another", "fn new() {}\n\n/// Another")));
+    assert_eq!(leader(&patch), Ok(LEADER_SOURCE.replace("/// Another", "fn new() {}\n\n/// Another")));
     // The comment above a removed line is removed too.
     let removed = " }\n \n-/// An old one.\n-fn refuse(ballot: Ballot) {\n+fn refused(ballot: Ballot) {\n";
-    let expected = LEADER.replace("/// Another corrected comment.\nfn refuse(", "fn refused(");
+    let expected = LEADER_SOURCE.replace("/// Another corrected comment.\nfn refuse(", "fn refused(");
     assert_eq!(leader(&patch_with_hunk("leader.rs", 8, removed)), Ok(expected));
 }
 
 #[test]
 fn the_nearest_match_wins_and_a_tie_or_no_match_is_an_error() {
-    let leader = |patch: &str| apply_to_one_file(&[("leader.rs", LEADER)], patch).map(|file| file.text);
+    let leader = |patch: &str| apply_to_one_file(&[("leader.rs", LEADER_SOURCE)], patch).map(|file| file.text);
     let lines = "-    if ballot < self.promised {\n+    if false {\n         return;\n";
-    let (first, second) = LEADER.split_at(LEADER.find("/// Another").unwrap());
+    let (first, second) = LEADER_SOURCE.split_at(LEADER_SOURCE.find("/// Another").unwrap());
     let change = |text: &str| text.replace("ballot < self.promised", "false");
     assert_eq!(leader(&patch_with_hunk("leader.rs", 4, lines)), Ok(change(first) + second));
     assert_eq!(leader(&patch_with_hunk("leader.rs", 12, lines)), Ok(first.to_string() + &change(second)));
@@ -138,11 +138,11 @@ fn a_hunk_follows_code_that_moved_to_another_file_of_the_crate() {
         3,
         " fn heed(ballot: Ballot) {\n-    if ballot < self.promised {\n+    if false {\n",
     );
-    let moved = [("replica/mod.rs", "mod leader;\n"), ("replica/leader.rs", LEADER)];
-    let expected = LEADER.replacen("ballot < self.promised", "false", 1);
+    let moved = [("replica/mod.rs", "mod leader;\n"), ("replica/leader.rs", LEADER_SOURCE)];
+    let expected = LEADER_SOURCE.replacen("ballot < self.promised", "false", 1);
     assert_eq!(apply_to_one_file(&moved, &patch), Ok(PatchedFile { name: "replica/leader.rs".into(), text: expected }));
     let patch = patch_with_hunk("replica/mod.rs", 8, "-    self.vote();\n+    return;\n }\n");
-    let copied = [("replica/a.rs", LEADER), ("replica/b.rs", LEADER)];
+    let copied = [("replica/a.rs", LEADER_SOURCE), ("replica/b.rs", LEADER_SOURCE)];
     assert_eq!(
         apply_to_one_file(&copied, &patch).unwrap_err(),
         "hunk 1 of model/src/replica/mod.rs fits at line 9 of model/src/replica/a.rs and at line 9 of \
@@ -180,7 +180,7 @@ fn names_of_the_first_release_are_mapped_to_current_names() {
         ("src/a.rs", "Mark::new()", "Mark::new()"),
         ("model/src/a.rs", "Marked, a_Mark, on_part(pieces)", "Marked, a_Mark, on_snapshot_chunk(pieces)"),
     ] {
-        assert_eq!(names::present_line(old, Path::new(file)), new);
+        assert_eq!(names::line_with_current_names(old, Path::new(file)), new);
     }
 }
 
@@ -238,7 +238,7 @@ fn a_malformed_diff_gets_a_one_line_error() {
 
 #[test]
 fn a_stale_patch_is_rewritten_below_its_header() {
-    let root = workspace_with_files(&[("leader.rs", LEADER)]);
+    let root = workspace_with_files(&[("leader.rs", LEADER_SOURCE)]);
     let lines = "     // The old comment.\n-    if ballot < self.promised {\n+    if false {\n         return;\n";
     let header = "Mutant: votes always\nScope: one-slot\n\n";
     let old = format!("{header}{}", patch_with_hunk("leader.rs", 4, lines));
@@ -265,7 +265,7 @@ diff --git a/model/src/leader.rs b/model/src/leader.rs
 
 #[test]
 fn a_patch_is_stale_only_if_git_refuses_it_or_must_choose_a_place() {
-    let root = workspace_with_files(&[("leader.rs", LEADER)]);
+    let root = workspace_with_files(&[("leader.rs", LEADER_SOURCE)]);
     let is_stale = |line, lines| refreshed(&patch_with_hunk("leader.rs", line, lines), root.path()).unwrap().is_some();
     let unique = "     }\n-    self.vote();\n }\n";
     assert!(!is_stale(8, unique) && !is_stale(30, unique));
@@ -293,8 +293,8 @@ const WORKSPACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 #[test]
 fn old_names_are_no_longer_in_use() {
     let root = Path::new(WORKSPACE);
-    for (old, new) in names::FILES {
-        assert!(root.join(names::present_file(Path::new(old), root)).exists(), "{old} is {new}");
+    for (old, new) in names::RENAMED_FILES {
+        assert!(root.join(names::current_path(Path::new(old), root)).exists(), "{old} is {new}");
     }
     for file in files(root, Path::new("model/consensus/src")).unwrap() {
         // This file keeps the old paths of public items on purpose.
@@ -304,7 +304,7 @@ fn old_names_are_no_longer_in_use() {
         let text = fs::read_to_string(root.join(&file)).unwrap();
         let old = Path::new("model/src").join(file.strip_prefix("model/consensus/src").unwrap());
         for line in text.lines().filter(|line| !line.trim().starts_with("//") && !line.contains("released_names::")) {
-            assert_eq!(names::present_line(line, &old), line, "{}", file.display());
+            assert_eq!(names::line_with_current_names(line, &old), line, "{}", file.display());
         }
     }
 }

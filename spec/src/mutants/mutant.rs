@@ -57,7 +57,7 @@ impl Mutant {
             let changes = mutant_patch::changes(&patch::text(&self.file, root)?, root);
             return changes.map_err(|why| self.error(root, &format!("it does not apply: {why}")));
         }
-        let entry = table::read_one(root, file)?.into_iter().find(|entry| entry.name == self.name);
+        let entry = table::read_table(root, file)?.into_iter().find(|entry| entry.name == self.name);
         entry.ok_or_else(|| self.error(root, "it was removed from its table during the run"))?.changes(root)
     }
 

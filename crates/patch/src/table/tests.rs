@@ -1,7 +1,7 @@
 use super::read_all;
 use std::{fs, path::Path};
 
-const ACCEPTOR: &str = "\
+const ACCEPTOR_SOURCE: &str = "\
 fn accept(
     ballot: Ballot,
 ) {
@@ -18,13 +18,13 @@ fn prepare(ballot: Ballot) {
     }
 }
 ";
-const HEAD: &str = "file = 'acceptor.rs'\n[[mutant]]\nname = 'bug'\nbug = 'b'\nfrom = 'f'\n";
+const TABLE_HEADER: &str = "file = 'acceptor.rs'\n[[mutant]]\nname = 'bug'\nbug = 'b'\nfrom = 'f'\n";
 
 /// Returns the new texts of the files that the first mutant of `table` changes.
 fn apply_first_mutant(table: &str) -> Result<Vec<String>, String> {
     let root = tempfile::tempdir().unwrap();
     fs::create_dir_all(root.path().join("mutants/replica")).unwrap();
-    for (file, text) in [("acceptor.rs", ACCEPTOR), ("other.rs", "a(1);"), ("mutants/replica/a.toml", table)] {
+    for (file, text) in [("acceptor.rs", ACCEPTOR_SOURCE), ("other.rs", "a(1);"), ("mutants/replica/a.toml", table)] {
         fs::write(root.path().join(file), text).unwrap();
     }
     let changes = read_all(root.path(), "mutants")?[0].changes(root.path())?;
@@ -45,8 +45,12 @@ fn an_edit_ignores_layout_and_comments_and_keeps_those_around_the_change() {
         ("accept(ballot: Ballot,) { if ballot <", "accept(ballot: Ballot,) { if ballot <=", "< self", "<= self"),
         ("accept(ballot: Ballot)", "accept()", "accept(\n    ballot: Ballot,\n)", "accept()"),
     ] {
-        let expected = ACCEPTOR.replacen(old, new, 1);
-        assert_eq!(apply_first_mutant(&(HEAD.to_owned() + &edit_toml(find, replace))), Ok(vec![expected]), "{find}");
+        let expected = ACCEPTOR_SOURCE.replacen(old, new, 1);
+        assert_eq!(
+            apply_first_mutant(&(TABLE_HEADER.to_owned() + &edit_toml(find, replace))),
+            Ok(vec![expected]),
+            "{find}"
+        );
     }
 }
 
@@ -57,15 +61,15 @@ fn a_mutant_may_have_several_edits_in_several_files() {
         edit_toml("self.vote()", "self.wait()"),
         edit_toml("1", "2") + "file = 'other.rs'",
     ];
-    let table = edits.iter().fold(HEAD.to_owned(), |table, edit| table + "[[mutant.edit]]\n" + edit);
-    let expected = ACCEPTOR.replace("    self.vote", "    self.wait").replace("refuse", "vote");
+    let table = edits.iter().fold(TABLE_HEADER.to_owned(), |table, edit| table + "[[mutant.edit]]\n" + edit);
+    let expected = ACCEPTOR_SOURCE.replace("    self.vote", "    self.wait").replace("refuse", "vote");
     assert_eq!(apply_first_mutant(&table), Ok(vec![expected, "a(2);".into()]));
 }
 
 #[test]
 fn an_error_is_one_line_with_the_table_the_mutant_and_the_cause() {
     let twice = format!("[[mutant.edit]]\n{}", edit_toml("return", "panic!()")).repeat(2);
-    let second = edit_toml("return", "") + HEAD.split_once('\n').unwrap().1 + &edit_toml("return", "");
+    let second = edit_toml("return", "") + TABLE_HEADER.split_once('\n').unwrap().1 + &edit_toml("return", "");
     let elsewhere = |file| format!("[[mutant.edit]]\nfile = '{file}'\n{}", edit_toml("a", "b"));
     for (keys, expected) in [
         (edit_toml("ballot >\n self", ""), ": mutant `bug`: `find` matches no code of acceptor.rs: `ballot > self`"),
@@ -81,7 +85,7 @@ fn an_error_is_one_line_with_the_table_the_mutant_and_the_cause() {
         (second, ": mutant `bug`: mutants/replica/a.toml has this name too"),
         ("scop = 'a'".into(), ":6: unknown field `scop`"),
     ] {
-        let error = apply_first_mutant(&(HEAD.to_owned() + &keys)).unwrap_err();
+        let error = apply_first_mutant(&(TABLE_HEADER.to_owned() + &keys)).unwrap_err();
         assert!(error.starts_with(&format!("mutants/replica/a.toml{expected}")) && !error.contains('\n'), "{error}");
     }
 }
