@@ -59,7 +59,7 @@ fn mallctl(name: &CStr) -> c_int {
 }
 
 /// Starts a thread that measures the memory use of this process until the process exits.
-pub(crate) fn measure_memory(memory: Gauge) -> std::io::Result<()> {
+pub(crate) fn spawn_memory_monitor(memory: Gauge) -> std::io::Result<()> {
     memory.measure(|| {});
     let measure = move || {
         loop {
@@ -82,7 +82,7 @@ pub(crate) fn measure_memory(memory: Gauge) -> std::io::Result<()> {
 /// jemalloc returns pages only during later allocations, so an idle node would keep them.
 /// jemalloc's own background thread does not help: it also delays the return of large blocks, which
 /// raises the peak memory use.
-pub(crate) async fn return_memory() {
+pub(crate) async fn release_free_memory_periodically() {
     let mut seconds = tokio::time::interval(Duration::from_secs(1));
     seconds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {

@@ -23,14 +23,14 @@ async fn create_placeholders(data: &Path) {
 }
 
 /// Notifies the service manager once the member serves clients. Also creates the placeholders for
-/// etcd's files once the cluster's feature level has reached [`placeholders::LEVEL`]. Never
+/// etcd's files once the cluster's feature level has reached [`placeholders::FIRST_LEVEL_WITH_PLACEHOLDERS`]. Never
 /// returns.
 async fn announce_readiness(
     mut phase: watch::Receiver<LifecyclePhase>,
     mut status: watch::Receiver<Status>,
     data: &Path,
 ) {
-    let has_level = |status: &Status| status.level >= placeholders::LEVEL;
+    let has_level = |status: &Status| status.level >= placeholders::FIRST_LEVEL_WITH_PLACEHOLDERS;
     let serves = |phase: &LifecyclePhase| *phase == LifecyclePhase::Serving;
     tokio::select! {
         _ = status.wait_for(has_level) => {}

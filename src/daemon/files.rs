@@ -65,7 +65,7 @@ pub fn link(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 /// Returns an unused path in `folder`: `name`, or else `name-2`, `name-3` and so on.
-pub fn unused_name(folder: &Path, name: &str) -> PathBuf {
+pub fn unused_path(folder: &Path, name: &str) -> PathBuf {
     let numbered = (2..u32::MAX).map(|number| folder.join(format!("{name}-{number}")));
     std::iter::once(folder.join(name)).chain(numbered).find(|path| !path.exists()).unwrap_or_default()
 }

@@ -8,7 +8,7 @@ use tracing_subscriber::filter::LevelFilter;
 
 /// Maps module paths of earlier releases (below `paxos::`) to the current paths, so that existing
 /// log filters keep working. The first matching entry applies.
-const RENAMED: &[(&str, &[&str])] = &[
+const RENAMED_MODULES: &[(&str, &[&str])] = &[
     ("addresses", &["paxos_runtime::addresses"]),
     ("cluster_settings", &["paxos_runtime::node::health::cluster_settings"]),
     ("config", &["paxos_runtime::options"]),
@@ -41,7 +41,7 @@ const RENAMED: &[(&str, &[&str])] = &[
 
 /// Modules below `paxos_runtime::` that log and have moved: the path in an earlier release, and the
 /// current path.
-const MOVED: &[(&str, &str)] = &[
+const MOVED_RUNTIME_MODULES: &[(&str, &str)] = &[
     ("identity::introduction", "identity::verification"),
     ("identity::pin_files", "identity::identity_files"),
     ("identity::probe", "transport::probe"),
@@ -98,7 +98,7 @@ fn with_current_module_names(directives: &str) -> String {
             return Some(format!("{directive},paxos::daemon{}", rest.replace("::token", "::commands::token")));
         }
         let module = directive.trim_start().strip_prefix("paxos::")?;
-        let (rest, names) = RENAMED.iter().find_map(|(old, names)| Some((module.strip_prefix(old)?, names)))?;
+        let (rest, names) = RENAMED_MODULES.iter().find_map(|(old, names)| Some((module.strip_prefix(old)?, names)))?;
         Some(names.iter().map(|name| format!("{name}{rest}")).collect::<Vec<_>>().join(","))
     };
     let directives = directives.split(',').map(|directive| translate(directive).unwrap_or_else(|| directive.into()));
@@ -106,14 +106,14 @@ fn with_current_module_names(directives: &str) -> String {
 }
 
 /// Extends the log filter `directives` so that a directive for a module's old path also applies to
-/// its current path in [`MOVED`]. If several directives match a module, the most specific one sets
+/// its current path in [`MOVED_RUNTIME_MODULES`]. If several directives match a module, the most specific one sets
 /// its level.
 fn with_moved_modules(directives: &str) -> String {
     let levels = directives.split(',').filter_map(|directive| {
         let directive = directive.trim().strip_prefix("paxos_runtime::")?;
         Some(directive.split_once('=').unwrap_or((directive, "trace")))
     });
-    MOVED.iter().fold(directives.into(), |all, (old, new)| {
+    MOVED_RUNTIME_MODULES.iter().fold(directives.into(), |all, (old, new)| {
         let matching = levels.clone().filter(|(target, _)| old.starts_with(target) || new.starts_with(target));
         match matching.max_by_key(|(target, _)| target.len()) {
             Some((target, level)) if !new.starts_with(target) => format!("{all},paxos_runtime::{new}={level}"),
@@ -138,8 +138,8 @@ mod tests {
         );
         let filter = with_moved_modules("paxos_runtime::transport::pins=debug,paxos_runtime::transport=off");
         assert!(filter.contains("identity::pins=debug") && filter.contains("identity::identity_files=off"), "{filter}");
-        let moved = MOVED.iter().map(|(_, new)| format!("paxos_runtime::{new}"));
-        for name in RENAMED.iter().flat_map(|(_, names)| *names).map(ToString::to_string).chain(moved) {
+        let moved = MOVED_RUNTIME_MODULES.iter().map(|(_, new)| format!("paxos_runtime::{new}"));
+        for name in RENAMED_MODULES.iter().flat_map(|(_, names)| *names).map(ToString::to_string).chain(moved) {
             let path = name.replace("paxos_runtime::", "crates/runtime/src/").replace("paxos::", "src/");
             let path = paxos_harness::programs::workspace().join(path.replace("::", "/"));
             assert!(path.exists() || path.with_extension("rs").exists(), "there is no {name}");

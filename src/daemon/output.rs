@@ -37,14 +37,14 @@ pub fn start(binary: &'static str) -> io::Result<()> {
 /// `files`.
 pub fn start_with(binary: &'static str, stream: impl AsFd, files: Vec<File>) -> io::Result<()> {
     let is_terminal = stream.as_fd().is_terminal();
-    let log_writer = InstalledNamesWriter { stream: Descriptor::duplicate(stream)?, copies: files };
+    let log_writer = InstalledNamesWriter { stream: OutputDescriptor::duplicate(stream)?, copies: files };
     let log = LineQueue::start(log_writer, is_terminal, |missing| {
         tracing::warn!(
             missing,
             "{missing} lines of the log are missing here: they were dropped because the log was not read fast enough"
         );
     })?;
-    let stdout_writer = InstalledNamesWriter { stream: Descriptor::duplicate(io::stdout())?, copies: Vec::new() };
+    let stdout_writer = InstalledNamesWriter { stream: OutputDescriptor::duplicate(io::stdout())?, copies: Vec::new() };
     let printed = LineQueue::start(stdout_writer, false, |missing| {
         tracing::warn!(missing, "{missing} lines could not be printed: the standard output was not read fast enough");
     })?;
@@ -109,7 +109,7 @@ fn log_panic(panic: &PanicHookInfo<'_>) {
 /// installed: for example, `kv get` may become `paxos-kv get`. Each write must consist of whole
 /// lines.
 struct InstalledNamesWriter {
-    stream: Descriptor,
+    stream: OutputDescriptor,
     /// Log files that get a copy of each line.
     copies: Vec<File>,
 }
@@ -133,15 +133,15 @@ impl Write for InstalledNamesWriter {
 
 /// A duplicate of the file descriptor of stdout or stderr. Writes to it bypass the standard
 /// library's lock for that stream, so a blocked write does not hold the lock.
-struct Descriptor(File);
+struct OutputDescriptor(File);
 
-impl Descriptor {
-    fn duplicate(output: impl AsFd) -> io::Result<Descriptor> {
-        Ok(Descriptor(output.as_fd().try_clone_to_owned()?.into()))
+impl OutputDescriptor {
+    fn duplicate(output: impl AsFd) -> io::Result<OutputDescriptor> {
+        Ok(OutputDescriptor(output.as_fd().try_clone_to_owned()?.into()))
     }
 }
 
-impl Write for Descriptor {
+impl Write for OutputDescriptor {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         loop {
             match self.0.write(bytes) {

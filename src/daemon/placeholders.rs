@@ -15,7 +15,7 @@ use std::path::Path;
 
 /// The feature level from which the placeholders `snap/db` and `wal` are created. It is the first
 /// level that release 0.3.0, which rejects these paths, does not support.
-pub(super) const LEVEL: u32 = 4;
+pub(super) const FIRST_LEVEL_WITH_PLACEHOLDERS: u32 = 4;
 
 /// The name of the first segment of a WAL.
 const FIRST_WAL_SEGMENT: &str = "0000000000000000-0000000000000000.wal";

@@ -78,11 +78,11 @@ pub fn block_on(memory: Gauge, work: impl Future<Output = Result<(), String>>) -
     let workers = memory.share(shares::WORKERS, cpus).max(1);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(workers).enable_all().build();
     let runtime = runtime.map_err(|error| format!("cannot start: {error}"))?;
-    runtime.spawn(super::allocator::return_memory());
+    runtime.spawn(super::allocator::release_free_memory_periodically());
     // Start watching for changes of the system's memory limit now. The node watches the limit too,
     // but only once it runs, and it may first wait a long time for its peers.
     runtime.spawn(memory.poll_cgroup_limit());
-    super::allocator::measure_memory(memory).map_err(|error| format!("cannot start: {error}"))?;
+    super::allocator::spawn_memory_monitor(memory).map_err(|error| format!("cannot start: {error}"))?;
     let ended = runtime.block_on(work);
     // Limit the wait for the shutdown: a thread may still be in a DNS lookup for a peer, which
     // cannot be cancelled.

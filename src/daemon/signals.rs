@@ -18,7 +18,7 @@ const SAME_SIGNAL_WINDOW: Duration = Duration::from_millis(100);
 /// Signals that log rotation tools send, and that by default would end the process. The node keeps
 /// running. On SIGHUP it reloads its certificates, if it has any. In all other cases it only logs
 /// the signal.
-const IGNORED: [(SignalKind, &str); 3] = [
+const NON_FATAL_SIGNALS: [(SignalKind, &str); 3] = [
     (SignalKind::hangup(), "SIGHUP"),
     (SignalKind::user_defined1(), "SIGUSR1"),
     (SignalKind::user_defined2(), "SIGUSR2"),
@@ -35,7 +35,7 @@ impl Signals {
     /// thread besides the calling one.
     pub fn listen() -> Result<Signals, String> {
         let listen = |kind| signal(kind).map_err(|error| format!("cannot install signal handlers: {error}"));
-        for (kind, name) in IGNORED {
+        for (kind, name) in NON_FATAL_SIGNALS {
             let mut ignored = listen(kind)?;
             tokio::spawn(async move {
                 while ignored.recv().await.is_some() {

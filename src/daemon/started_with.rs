@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
-const FILE: &str = "started_with.json";
-const REMEDY: &str = "Name the file with the node's options: --config FILE";
+const STARTED_WITH_FILE: &str = "started_with.json";
+const CONFIG_FLAG_HINT: &str = "Name the file with the node's options: --config FILE";
 
 /// The options with which a node was last started.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -34,7 +34,7 @@ impl StartedWith {
     /// Reads the recorded options from the data directory `data`. If `config` is given, it replaces
     /// the recorded path of the configuration file.
     pub(crate) fn read(data: &Path, config: Option<&Path>) -> Result<StartedWith, String> {
-        let path = data.join(FILE);
+        let path = data.join(STARTED_WITH_FILE);
         let recorded: Result<StartedWith, String> = match std::fs::read(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(StartedWith::default()),
             Err(error) => Err(error.to_string()),
@@ -42,7 +42,7 @@ impl StartedWith {
         };
         match config {
             Some(config) => Ok(StartedWith { config: Some(absolute(config)), ..recorded.unwrap_or_default() }),
-            None => recorded.map_err(|why| format!("{}: {why}. {REMEDY}", path.display())),
+            None => recorded.map_err(|why| format!("{}: {why}. {CONFIG_FLAG_HINT}", path.display())),
         }
     }
 
@@ -53,12 +53,12 @@ impl StartedWith {
             return;
         }
         let write = || -> io::Result<()> {
-            let mut file = NewFile::in_data_directory(&data.join(FILE))?;
+            let mut file = NewFile::in_data_directory(&data.join(STARTED_WITH_FILE))?;
             file.write_all(&serde_json::to_vec(self)?)?;
             file.finish(true)
         };
         if let Err(error) = write() {
-            tracing::warn!(%error, "cannot write {FILE}: `node recover` and `node replace` will need --config for this node");
+            tracing::warn!(%error, "cannot write {STARTED_WITH_FILE}: `node recover` and `node replace` will need --config for this node");
         }
     }
 
@@ -66,7 +66,7 @@ impl StartedWith {
     /// options if no file is recorded.
     pub(crate) fn options(&self) -> Result<Options, String> {
         let options = self.config.as_deref().map_or_else(|| Ok(Options::default()), super::config_file::read_options);
-        options.map_err(|error| format!("{error}. {REMEDY}"))
+        options.map_err(|error| format!("{error}. {CONFIG_FLAG_HINT}"))
     }
 
     pub(crate) fn listen(&self) -> Listen {

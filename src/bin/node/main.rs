@@ -34,7 +34,7 @@ paxos::use_jemalloc!();
 #[command(version = paxos::checked_build::VERSION, subcommand_negates_reqs = true)]
 struct Cli {
     #[command(subcommand)]
-    command: Option<Task>,
+    command: Option<NodeCommand>,
     /// The configuration file.
     #[arg(required = true)]
     config: Option<PathBuf>,
@@ -117,7 +117,7 @@ struct LogFlags {
 }
 
 #[derive(Subcommand)]
-enum Task {
+enum NodeCommand {
     /// Runs a whole cluster in one process, and prints its addresses.
     Dev {
         /// How many nodes: 1, 2, 3, 5 or 7.
@@ -286,7 +286,7 @@ pub(crate) fn main() -> ExitCode {
         // would do that too, but it would also forbid the logging flags before a subcommand.
         exit_with_usage_error(ErrorKind::ArgumentConflict, "the configuration file must come after the subcommand");
     }
-    if let Some(Task::Init { config, index: None, .. }) = &cli.command
+    if let Some(NodeCommand::Init { config, index: None, .. }) = &cli.command
         && !config.is_dir()
     {
         exit_with_usage_error(ErrorKind::MissingRequiredArgument, &token::missing_node_number_error(config));
@@ -308,7 +308,7 @@ fn run(cli: Cli) -> Result<(), String> {
     // `node dev` logs only errors by default, so that the log does not bury the few lines that a
     // new user needs. Warnings would be too noisy: each node warns about its peers while they start
     // and stop.
-    let is_quiet = matches!(cli.command, Some(Task::Dev { .. })) && !cli.log.log_json;
+    let is_quiet = matches!(cli.command, Some(NodeCommand::Dev { .. })) && !cli.log.log_json;
     let default_level = if is_quiet { "error" } else { "info" };
     log::start(cli.log.log_level.as_deref().unwrap_or(default_level), cli.log.log_json)?;
     if cli.require_checked {
@@ -336,15 +336,17 @@ fn run(cli: Cli) -> Result<(), String> {
     };
     let start_policy = |requires_init| serve::StartPolicy { requires_init, may_repair: !cli.no_repair };
     match cli.command {
-        Some(Task::Init { config, index: Some(index), force }) => init::init(&config, index, force, cli.overrides),
-        Some(Task::Init { config, index: None, .. }) => init::unfence(&config),
-        Some(Task::Replace { from, index, peer, accept_lost_writes, config }) => {
+        Some(NodeCommand::Init { config, index: Some(index), force }) => {
+            init::init(&config, index, force, cli.overrides)
+        }
+        Some(NodeCommand::Init { config, index: None, .. }) => init::unfence(&config),
+        Some(NodeCommand::Replace { from, index, peer, accept_lost_writes, config }) => {
             replace::replace(&from, config.as_deref(), index, peer, accept_lost_writes)
         }
-        Some(Task::Recover { from, index, into, config, accept_lost_writes, add }) => {
+        Some(NodeCommand::Recover { from, index, into, config, accept_lost_writes, add }) => {
             recover::Recovery { from, index, into, config, accept_lost_writes, add }.run(revision_jump)
         }
-        Some(Task::Join {
+        Some(NodeCommand::Join {
             cluster,
             cluster_id,
             node,
@@ -379,14 +381,14 @@ fn run(cli: Cli) -> Result<(), String> {
             serve::block_on(memory, serving)
                 .map_err(|why| certs::with_certificate_hint(why, &config, local_node, &certs))
         }
-        Some(Task::Dev { nodes, data, listen, tls, initial_feature_level }) => {
+        Some(NodeCommand::Dev { nodes, data, listen, tls, initial_feature_level }) => {
             let options =
                 |config: Options| with_flags(Options { initial_feature_level: Some(initial_feature_level), ..config });
             let cluster = DevCluster { nodes, data, listen, uses_tls: tls, logs_json: cli.log.log_json };
             serve::block_on(memory, cluster.run(options, &cli.trace, cli.overrides))
         }
-        Some(Task::Certs(certs)) => certs.run(),
-        Some(Task::Token { from, index, user, prepare }) => token::token(&from, index, &user, prepare),
+        Some(NodeCommand::Certs(certs)) => certs.run(),
+        Some(NodeCommand::Token { from, index, user, prepare }) => token::token(&from, index, &user, prepare),
         None => match (cli.config, cli.index) {
             (Some(file), Some(index)) => {
                 let config = config_file::read(&file).and_then(|config| config.with_peer_hosts(cli.peer_host));

@@ -12,7 +12,7 @@ use std::sync::Arc;
 /// How long a new certificate is valid, as with `node certs`.
 const VALIDITY_DAYS: u32 = 365;
 /// The maximum number of nodes that one recovery adds.
-const ADDED_MAX: usize = 8;
+const ADDED_NODES_MAX: usize = 8;
 
 /// A node's addresses for peers and for clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,8 +55,10 @@ pub fn parse_added_nodes(add: &[String], own: &Addresses, lost: &[Addresses]) ->
         }
         all.push(new);
     }
-    if add.len() > ADDED_MAX {
-        return Err(format!("--add may be given at most {ADDED_MAX} times. Add further nodes with `kv member add`"));
+    if add.len() > ADDED_NODES_MAX {
+        return Err(format!(
+            "--add may be given at most {ADDED_NODES_MAX} times. Add further nodes with `kv member add`"
+        ));
     }
     Ok(all.split_off(1))
 }

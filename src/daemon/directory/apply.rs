@@ -89,14 +89,14 @@ pub async fn apply(plan: &Plan, found: Inspection, inputs: PlanInputs<'_>) -> Re
 }
 
 /// Returns `path` if it exists, or else its nearest ancestor that does.
-fn nearest_existing(path: &Path) -> &Path {
+fn nearest_existing_ancestor(path: &Path) -> &Path {
     path.ancestors().find(|it| it.exists()).unwrap_or(Path::new("."))
 }
 
 /// Lists the files of the store in `data`, in a safe order for removal. The database comes first,
 /// since no node starts without it. The origin file comes last, since it marks the remaining files
 /// as leftovers of a recovery.
-fn files_of_attempt(data: &Path) -> io::Result<Vec<PathBuf>> {
+fn store_files_in_removal_order(data: &Path) -> io::Result<Vec<PathBuf>> {
     let mut paths = fs::read_dir(data)?.map(|file| Ok(file?.path())).collect::<io::Result<Vec<_>>>()?;
     paths.retain(|path| path.is_file());
     paths.sort_by_key(|path| (!path.ends_with(STORE_FILE), path.ends_with(ORIGIN_FILE)));
@@ -127,7 +127,7 @@ impl PlanExecution<'_> {
                 let StorePaths { new, etcd, .. } = &self.found.paths;
                 let of_etcd = etcd.iter().filter(|_| self.found.etcd.is_some());
                 let mut paths = Vec::from_iter(of_etcd.flat_map(|it| [it.member.join("snap"), it.wal.clone()]));
-                paths.extend([nearest_existing(self.target_directory()).into(), new.join(STORE_FILE)]);
+                paths.extend([nearest_existing_ancestor(self.target_directory()).into(), new.join(STORE_FILE)]);
                 for path in paths.iter().filter(|path| path.exists()) {
                     accessat(CWD, path, Access::WRITE_OK, AtFlags::empty()).map_err(|error| {
                         format!("nothing was changed: {} cannot be written: {error}", path.display())
@@ -143,7 +143,7 @@ impl PlanExecution<'_> {
                     None => (self.inputs.seed_bytes, self.etcd_data().freed_bytes(self.etcd_directory())),
                 };
                 let needed = required_free_bytes(bytes);
-                let free = free_bytes(nearest_existing(self.target_directory())).saturating_add(freed);
+                let free = free_bytes(nearest_existing_ancestor(self.target_directory())).saturating_add(freed);
                 if needed >= free {
                     let upper_bound_mib =
                         self.inputs.new.as_ref().map(|_| required_free_bytes(3 * bytes).div_ceil(1 << 20));
@@ -187,8 +187,8 @@ impl PlanExecution<'_> {
         match step {
             Step::Check(_) => {}
             Step::DeleteNewStore => files::remove(new)?,
-            Step::MoveNewStoreAside => self.set_new_aside()?,
-            Step::CreateNewStore => self.begin_new()?,
+            Step::MoveNewStoreAside => self.move_earlier_attempt_aside()?,
+            Step::CreateNewStore => self.create_new_store()?,
             Step::FillNewStore => {
                 let (cluster, building) =
                     self.inputs.new.take().zip(self.building.as_mut()).expect("`BeginNew` precedes `FillNew`");
@@ -205,7 +205,7 @@ impl PlanExecution<'_> {
                 revision_jump::log(cluster.jump, cluster.state.snapshot.machine.revision());
             }
             Step::MoveOldStoreAside => {
-                let aside = files::unused_name(self.target_directory(), BEFORE_RECOVERY_PREFIX);
+                let aside = files::unused_path(self.target_directory(), BEFORE_RECOVERY_PREFIX);
                 files::rename(store, &aside)?;
                 tracing::warn!(
                     old_files = %aside.display(),
@@ -242,16 +242,16 @@ impl PlanExecution<'_> {
         Ok(())
     }
 
-    fn set_new_aside(&self) -> io::Result<()> {
+    fn move_earlier_attempt_aside(&self) -> io::Result<()> {
         let new = &self.found.paths.new;
-        let aside = files::unused_name(self.target_directory(), ABANDONED_DIRECTORY);
+        let aside = files::unused_path(self.target_directory(), ABANDONED_DIRECTORY);
         if self.found.paths.etcd.is_some() {
             files::rename(new, &aside)?;
         } else {
             // Move the files one by one, since the directory itself may be a mount point.
             Origin::read(new).map_or_else(|| Origin::default().record(new), |_| Ok(()))?;
             files::create_folder(&aside)?;
-            for file in files_of_attempt(new)? {
+            for file in store_files_in_removal_order(new)? {
                 files::rename(&file, &aside.join(file.file_name().unwrap_or_default()))?;
             }
         }
@@ -259,7 +259,7 @@ impl PlanExecution<'_> {
         Ok(())
     }
 
-    fn begin_new(&mut self) -> Result<(), Box<dyn Error>> {
+    fn create_new_store(&mut self) -> Result<(), Box<dyn Error>> {
         let data = &self.found.paths.new;
         let new = self.inputs.new.as_mut().expect("the plan is a recovery");
         new.config.limit_store(1)?;
@@ -280,7 +280,7 @@ impl PlanExecution<'_> {
             Some(_) if etcd.is_some() => files::remove(new),
             // Delete everything but the file that `node token` wrote: the operator expects that
             // token to take effect at the next attempt.
-            Some(_) => files_of_attempt(new).and_then(|all| {
+            Some(_) => store_files_in_removal_order(new).and_then(|all| {
                 all.iter().filter(|file| !file.ends_with(NEW_TOKEN_FILE)).try_for_each(|file| files::remove(file))
             }),
         };

@@ -224,7 +224,7 @@ impl EtcdData {
         files::write(&member.join(INITIAL_MEMBERS_FILE), &serde_json::to_vec(&self.cluster)?)?;
         let aside = member.join(UNFINISHED_PRESERVED_DIRECTORY);
         if aside.exists() {
-            let kept = files::unused_name(member, PRESERVED_DIRECTORY);
+            let kept = files::unused_path(member, PRESERVED_DIRECTORY);
             files::rename(&aside, &kept)?;
             tracing::info!(path = %kept.display(), "etcd's original files are preserved in this directory");
         }

@@ -92,7 +92,7 @@ pub fn inspect(request: Request, paths: StorePaths, settings: &Settings) -> Resu
         facts.had_force_flag = directory.member.join(FORCE_MARKER_FILE).exists();
     }
     if !facts.has_store && paths.new.exists() {
-        facts.set_aside = store.parent().map(stores_set_aside).unwrap_or_default();
+        facts.set_aside = store.parent().map(find_replaced_stores).unwrap_or_default();
     }
     let read = || settings.read_old_store(store);
     let old = match request {
@@ -173,7 +173,7 @@ fn read_stored_state(data: &Path) -> Result<(Identity, Option<StoredOf<Mvcc>>), 
 
 /// Returns the disk ID and the log position of each old store that `--force-new-cluster` has moved
 /// to a `before-recovery` directory in `member`. Skips stores that cannot be read.
-fn stores_set_aside(member: &Path) -> Vec<Source> {
+fn find_replaced_stores(member: &Path) -> Vec<Source> {
     let folders = fs::read_dir(member).into_iter().flatten().flatten();
     let folders = folders.filter(|it| it.file_name().to_string_lossy().starts_with(BEFORE_RECOVERY_PREFIX));
     let stores = folders.filter_map(|folder| read_stored_state(&folder.path()).ok());

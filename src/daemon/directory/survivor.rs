@@ -59,7 +59,7 @@ impl Settings {
         let Settings { config, jump, .. } = self;
         let Identity { ref cluster, node, store, .. } = old.identity;
         let mut state = revision_jump::recover(&old.replica, node as usize, old.stored.clone(), added, *jump);
-        replace_secret(&mut state.snapshot.machine);
+        replace_session_secret(&mut state.snapshot.machine);
 
         NewCluster {
             name: lineage::recovered_cluster_name(cluster, rand::random()),
@@ -83,7 +83,7 @@ impl Settings {
 /// Replaces the secret in the user table with a random one, as restoring a backup does. The secret
 /// signs the session names that are given to users. The new cluster may reuse the IDs of sessions
 /// that the recovery lost, so the names that the old cluster signed must become invalid.
-fn replace_secret(store: &mut Mvcc) {
+fn replace_session_secret(store: &mut Mvcc) {
     let with_new_secret = |mut users: Value| {
         users["secret"] = random_hex().into();
         users
