@@ -26,7 +26,7 @@ use tokio::time::Instant;
 pub(super) const CHUNK_BYTES: usize = 32 << 10;
 /// Maximum number of bytes of a value that are copied or encoded at once. It must be a multiple of
 /// 3, so that the pieces of a longer value can be encoded in base64 separately.
-const PART_BYTES: usize = 12 << 10;
+const VALUE_PIECE_BYTES_MAX: usize = 12 << 10;
 /// Maximum number of parts or list items that are processed to fill one chunk. This bounds the work
 /// per chunk even if the items produce no output.
 const PARTS_PER_CHUNK_MAX: usize = 256;
@@ -37,21 +37,21 @@ const YIELD_AFTER_BYTES: usize = 1 << 20;
 ///
 /// A response that is counted towards its connection's memory (see [`Body::pending`]) is aborted
 /// only if that connection also uses more than its fair share of memory.
-const SLOW_RESPONSE_TIME: Duration = Duration::from_secs(10);
+const SLOW_RESPONSE_THRESHOLD: Duration = Duration::from_secs(10);
 
 /// A closure that appends the next piece of a body on each call, and returns whether more follows.
 trait LazyWriter: FnMut(&mut Body) -> bool + Send + Sync {
-    fn boxed(&self) -> Box<dyn LazyWriter>;
+    fn clone_boxed(&self) -> Box<dyn LazyWriter>;
 }
 
 impl<F: FnMut(&mut Body) -> bool + Clone + Send + Sync + 'static> LazyWriter for F {
-    fn boxed(&self) -> Box<dyn LazyWriter> {
+    fn clone_boxed(&self) -> Box<dyn LazyWriter> {
         Box::new(self.clone())
     }
 }
 
-enum Part {
-    Ready(Bytes),
+enum BodyPart {
+    Encoded(Bytes),
     Lazy(Box<dyn LazyWriter>),
     External(Arc<dyn ChunkSource>),
 }
@@ -66,12 +66,12 @@ pub(super) trait ChunkSource: Send + Sync {
     fn is_aborted(&self) -> bool;
 }
 
-impl Clone for Part {
-    fn clone(&self) -> Part {
+impl Clone for BodyPart {
+    fn clone(&self) -> BodyPart {
         match self {
-            Part::Ready(bytes) => Part::Ready(bytes.clone()),
-            Part::Lazy(write) => Part::Lazy(LazyWriter::boxed(&**write)),
-            Part::External(chunks) => Part::External(chunks.clone()),
+            BodyPart::Encoded(bytes) => BodyPart::Encoded(bytes.clone()),
+            BodyPart::Lazy(write) => BodyPart::Lazy(LazyWriter::clone_boxed(&**write)),
+            BodyPart::External(chunks) => BodyPart::External(chunks.clone()),
         }
     }
 }
@@ -79,7 +79,7 @@ impl Clone for Part {
 /// A response body: a queue of parts, followed by a buffer that receives appended bytes.
 #[derive(Clone, Default)]
 pub(super) struct Body {
-    parts: VecDeque<Part>,
+    parts: VecDeque<BodyPart>,
     /// The total length of `parts` in bytes. It is exact only if the encoded length of each lazy
     /// part was supplied when that part was queued.
     length: usize,
@@ -157,8 +157,8 @@ impl Body {
     }
 
     /// Creates a body that reads its bytes from `chunks`. Its length is unknown.
-    pub(super) fn external(chunks: Arc<dyn ChunkSource>) -> Body {
-        Body { parts: [Part::External(chunks)].into(), ..Body::default() }
+    pub(super) fn from_chunk_source(chunks: Arc<dyn ChunkSource>) -> Body {
+        Body { parts: [BodyPart::External(chunks)].into(), ..Body::default() }
     }
 
     /// Returns the body's length in bytes. The result is correct only before the first chunk is
@@ -182,10 +182,10 @@ impl Body {
 
     /// Moves the bytes buffered in `tail` to the end of `parts`, and then appends `part`, if given.
     /// `length` is added to the body's total length.
-    fn queue_part(&mut self, length: usize, part: Option<Part>) {
+    fn queue_part(&mut self, length: usize, part: Option<BodyPart>) {
         self.length += self.tail.len() + length;
         if !self.tail.is_empty() {
-            self.parts.push_back(Part::Ready(std::mem::take(&mut self.tail).into()));
+            self.parts.push_back(BodyPart::Encoded(std::mem::take(&mut self.tail).into()));
         }
         self.parts.extend(part);
     }
@@ -202,16 +202,16 @@ impl Body {
     /// Appends `bytes` without encoding them. Long values are shared rather than copied.
     pub(super) fn push_bytes(&mut self, bytes: &mvcc::Bytes) {
         match bytes.len() {
-            ..=PART_BYTES => self.tail.extend_from_slice(bytes),
-            length => self.queue_part(length, Some(Part::Ready(to_shared_bytes(bytes.clone())))),
+            ..=VALUE_PIECE_BYTES_MAX => self.tail.extend_from_slice(bytes),
+            length => self.queue_part(length, Some(BodyPart::Encoded(to_shared_bytes(bytes.clone())))),
         }
     }
 
     /// Appends `bytes` as a JSON string: as escaped text if `is_text`, and otherwise in base64.
     pub(super) fn push_json_string(&mut self, bytes: &mvcc::Bytes, is_text: bool) {
-        /// Encodes up to [`PART_BYTES`] of `bytes`. Returns the number of input bytes consumed.
-        fn write_part(bytes: &[u8], is_text: bool, to: &mut Vec<u8>) -> usize {
-            let part = &bytes[..bytes.len().min(PART_BYTES)];
+        /// Encodes up to [`VALUE_PIECE_BYTES_MAX`] of `bytes`. Returns the number of input bytes consumed.
+        fn encode_piece(bytes: &[u8], is_text: bool, to: &mut Vec<u8>) -> usize {
+            let part = &bytes[..bytes.len().min(VALUE_PIECE_BYTES_MAX)];
             let start = to.len();
             if !is_text {
                 to.resize(start + part.len().div_ceil(3) * 4, 0);
@@ -228,16 +228,16 @@ impl Body {
         }
 
         self.push_str("\"");
-        if bytes.len() <= PART_BYTES {
-            write_part(bytes, is_text, &mut self.tail);
+        if bytes.len() <= VALUE_PIECE_BYTES_MAX {
+            encode_piece(bytes, is_text, &mut self.tail);
         } else {
             let bytes = bytes.clone();
             let mut consumed = 0;
             let write = move |to: &mut Body| {
-                consumed += write_part(&bytes[consumed..], is_text, &mut to.tail);
+                consumed += encode_piece(&bytes[consumed..], is_text, &mut to.tail);
                 consumed < bytes.len()
             };
-            self.queue_part(0, Some(Part::Lazy(Box::new(write))));
+            self.queue_part(0, Some(BodyPart::Lazy(Box::new(write))));
         }
         self.push_str("\"");
     }
@@ -263,7 +263,7 @@ impl Body {
             }
             None => items.next_page().map(|next| page = next.into_iter()).is_some(),
         };
-        self.queue_part(length, Some(Part::Lazy(Box::new(write_next))));
+        self.queue_part(length, Some(BodyPart::Lazy(Box::new(write_next))));
     }
 
     /// Removes and returns the next chunk, of about `bytes` bytes. An empty chunk does not mean
@@ -277,23 +277,25 @@ impl Body {
         for _ in 0..PARTS_PER_CHUNK_MAX {
             match self.parts.pop_front() {
                 None => break,
-                Some(Part::Ready(ready)) if ready.len() <= PART_BYTES => chunk.extend_from_slice(&ready),
-                Some(Part::Ready(ready)) if chunk.is_empty() => return ready,
-                Some(Part::External(chunks)) if chunk.is_empty() => {
+                Some(BodyPart::Encoded(ready)) if ready.len() <= VALUE_PIECE_BYTES_MAX => {
+                    chunk.extend_from_slice(&ready)
+                }
+                Some(BodyPart::Encoded(ready)) if chunk.is_empty() => return ready,
+                Some(BodyPart::External(chunks)) if chunk.is_empty() => {
                     let (next, has_more) = chunks.next_chunk(bytes);
                     if has_more {
-                        self.parts.push_front(Part::External(chunks));
+                        self.parts.push_front(BodyPart::External(chunks));
                     }
                     return next;
                 }
-                Some(part @ (Part::Ready(_) | Part::External(_))) => {
+                Some(part @ (BodyPart::Encoded(_) | BodyPart::External(_))) => {
                     self.parts.push_front(part);
                     break;
                 }
-                Some(Part::Lazy(mut write)) => {
+                Some(BodyPart::Lazy(mut write)) => {
                     let mut next = Body::from(std::mem::take(&mut chunk));
                     if write(&mut next) {
-                        self.parts.push_front(Part::Lazy(write));
+                        self.parts.push_front(BodyPart::Lazy(write));
                     }
                     if next.is_fully_buffered() {
                         chunk = next.tail;
@@ -337,10 +339,10 @@ impl Body {
             self.pending = None;
             return Ok(());
         }
-        let is_too_slow = self.started_at.get_or_insert_with(Instant::now).elapsed() > SLOW_RESPONSE_TIME
+        let is_too_slow = self.started_at.get_or_insert_with(Instant::now).elapsed() > SLOW_RESPONSE_THRESHOLD
             && self.memory.is_some_and(|memory| memory.pressure() >= Pressure::Short)
-            && self.pending.as_ref().is_none_or(|pending| pending.share.excess() > 0);
-        if is_too_slow || matches!(self.parts.front(), Some(Part::External(chunks)) if chunks.is_aborted()) {
+            && self.pending.as_ref().is_none_or(|pending| pending.share.bytes_over_fair_share() > 0);
+        if is_too_slow || matches!(self.parts.front(), Some(BodyPart::External(chunks)) if chunks.is_aborted()) {
             return Err("the client reads slowly, and the node is short of memory".into());
         }
         yield_now().await;
@@ -350,7 +352,7 @@ impl Body {
 
 /// Converts `bodies` to a stream of chunks. At most two chunks are in memory at a time: the next
 /// one is generated only after the connection has written an earlier one.
-pub(super) fn chunks(
+pub(super) fn to_chunk_stream(
     bodies: impl Stream<Item = Body> + Send + Sync + 'static,
 ) -> impl Stream<Item = Result<Bytes, String>> + Send + Sync + 'static {
     let state = (Box::pin(bodies), Body::default(), Arc::new(Semaphore::new(2)));
@@ -411,9 +413,9 @@ struct CachedBatch {
 
 impl EventEncodingCache {
     /// Maximum total size of the records in one cached batch, in bytes.
-    pub(super) const BYTES_MAX: usize = 2 * CHUNK_BYTES;
+    pub(super) const BATCH_BYTES_MAX: usize = 2 * CHUNK_BYTES;
     /// The number of batches in the cache.
-    const CAPACITY: usize = 16;
+    const CACHED_BATCHES_MAX: usize = 16;
 
     pub(super) const fn new() -> EventEncodingCache {
         EventEncodingCache(Mutex::new(VecDeque::new()))
@@ -435,7 +437,7 @@ impl EventEncodingCache {
             return Some(batch.encoded.clone());
         }
         let records = events.iter().flat_map(|event| [&event.record].into_iter().chain(&event.previous));
-        if records.map(mvcc::Record::size).sum::<usize>() > EventEncodingCache::BYTES_MAX {
+        if records.map(mvcc::Record::size).sum::<usize>() > EventEncodingCache::BATCH_BYTES_MAX {
             return None;
         }
         let mut body = Body::default();
@@ -445,7 +447,7 @@ impl EventEncodingCache {
             write(event, &mut body);
         }
         let bytes = Bytes::from(body.into_vec());
-        batches.truncate(EventEncodingCache::CAPACITY - 1);
+        batches.truncate(EventEncodingCache::CACHED_BATCHES_MAX - 1);
         batches.push_front(CachedBatch { ids: events.iter().map(EventId::new).collect(), encoded: bytes.clone() });
         Some(bytes)
     }
@@ -458,7 +460,13 @@ mod tests {
 
     #[test]
     fn strings_and_lists_come_out_the_same_in_chunks_of_any_size() {
-        let texts = ["", "a\"\n", &"é\u{1}€".repeat(PART_BYTES), &"x".repeat(PART_BYTES), &"y".repeat(PART_BYTES + 1)];
+        let texts = [
+            "",
+            "a\"\n",
+            &"é\u{1}€".repeat(VALUE_PIECE_BYTES_MAX),
+            &"x".repeat(VALUE_PIECE_BYTES_MAX),
+            &"y".repeat(VALUE_PIECE_BYTES_MAX + 1),
+        ];
         let texts: Vec<&str> = texts.into_iter().chain(std::iter::repeat_n("z", 1000)).collect();
         let items = InMemoryPages::from(Vec::from_iter(texts.iter().map(|text| mvcc::Bytes::from(*text))));
         for (is_text, bytes) in [(true, 1), (true, CHUNK_BYTES), (false, 1), (false, CHUNK_BYTES)] {
@@ -468,7 +476,7 @@ mod tests {
             body.push_str("]");
             while !body.is_empty() {
                 let chunk = body.next_chunk(bytes);
-                assert!(chunk.len() <= bytes + 6 * PART_BYTES, "{}", chunk.len());
+                assert!(chunk.len() <= bytes + 6 * VALUE_PIECE_BYTES_MAX, "{}", chunk.len());
                 all.extend(chunk);
             }
             let expected = texts.iter().map(|text| if is_text { text.to_string() } else { STANDARD.encode(text) });

@@ -204,7 +204,8 @@ pub const METRICS: &[Metric] = &[
 ];
 
 /// The upper bounds of the histograms' buckets, in seconds.
-const BUCKETS: [f64; 14] = [0.0002, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0];
+const HISTOGRAM_BUCKETS_SECONDS: [f64; 14] =
+    [0.0002, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0];
 /// How often recorded samples are merged into the histograms. Each sample occupies memory until it
 /// is merged.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
@@ -212,7 +213,7 @@ const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
 /// Installs the metrics recorder for this process. Must be called within a tokio runtime.
 pub fn install() -> Result<PrometheusHandle, String> {
     let failed = |error| format!("cannot record metrics: {error}");
-    let builder = PrometheusBuilder::new().set_buckets(&BUCKETS).map_err(failed)?;
+    let builder = PrometheusBuilder::new().set_buckets(&HISTOGRAM_BUCKETS_SECONDS).map_err(failed)?;
     let handle = builder.install_recorder().map_err(failed)?;
     for Metric { name, kind, help, .. } in METRICS {
         match kind {

@@ -23,50 +23,50 @@ use tokio::time::{Instant, sleep, sleep_until};
 /// time, each call takes 1/n of the permits, so n can change without resizing the semaphore.
 const ALL_CALL_PERMITS: usize = 1 << 28;
 /// Every connection may reserve this many bytes, regardless of what the others have reserved.
-const GUARANTEED_BYTES: usize = 32 << 10;
+const GUARANTEED_RESERVATION_BYTES: usize = 32 << 10;
 /// A request of up to this many bytes is received without first reserving memory for it with an
-/// [`Upload`].
-pub(super) const SMALL_REQUEST_BYTES: usize = 16 << 10;
+/// [`UploadReservation`].
+pub(super) const SMALL_REQUEST_BYTES_MAX: usize = 16 << 10;
 /// Requests of up to this many bytes wait for memory in a separate queue, so that they never wait
 /// behind larger requests of other connections.
-const MEDIUM_REQUEST_BYTES: usize = 256 << 10;
+const MEDIUM_REQUEST_BYTES_MAX: usize = 256 << 10;
 /// The time that a client may take to send a large request, plus [`UPLOAD_TIME_PER_BYTE`] for each
 /// byte received. The limit is enforced only while other requests are waiting for memory.
-const UPLOAD_TIME: Duration = Duration::from_secs(2);
+const UPLOAD_BASE_TIMEOUT: Duration = Duration::from_secs(2);
 const UPLOAD_TIME_PER_BYTE: Duration = Duration::from_micros(4);
 /// A request that has waited this long for memory may be demoted, which means that newer requests
-/// overtake it in the queue. See [`MemoryPools::wait_for_upload`].
-const LONG_WAIT: Duration = Duration::from_secs(5);
+/// overtake it in the queue. See [`MemoryPools::wait_for_upload_memory`].
+const WAIT_BEFORE_DEMOTION: Duration = Duration::from_secs(5);
 /// Among the requests that wait for memory, this many of the newest always keep their place in the
-/// queue. See [`MemoryPools::wait_for_upload`].
-const NEWEST_WAITERS: usize = 8;
+/// queue. See [`MemoryPools::wait_for_upload_memory`].
+const NEWEST_WAITERS_NEVER_DEMOTED: usize = 8;
 /// While a large request is being received, the node measures at this interval how late the
 /// connection's task is woken, so that the delay is not blamed on the client.
-const LAG_SAMPLE_TIME: Duration = Duration::from_millis(50);
+const SCHEDULING_DELAY_SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The memory pools that all client connections share, across all nodes in this process.
 #[derive(Debug)]
 pub(super) struct MemoryPools {
     pub(super) memory: Gauge,
-    reserved: AtomicUsize,
+    reserved_bytes: AtomicUsize,
     connections: AtomicUsize,
-    /// The queue for requests of up to [`MEDIUM_REQUEST_BYTES`].
+    /// The queue for requests of up to [`MEDIUM_REQUEST_BYTES_MAX`].
     medium_uploads: UploadQueue,
-    /// The queue for requests of more than [`MEDIUM_REQUEST_BYTES`].
+    /// The queue for requests of more than [`MEDIUM_REQUEST_BYTES_MAX`].
     large_uploads: UploadQueue,
     /// Each request that waits for upload memory holds a receiver, so the number of receivers is
     /// the number of waiters.
-    waiting: watch::Sender<()>,
+    upload_waiters: watch::Sender<()>,
     waiter_added: Notify,
-    waits_begun: AtomicUsize,
+    upload_waits_started: AtomicUsize,
     /// Notified when an upload is aborted for being too slow.
     slow_upload_aborted: Notify,
     /// The number of response bytes that all HTTP/2 connections have buffered for sending, not
     /// counting the small amount that each connection may always buffer.
-    unsent: AtomicUsize,
+    unsent_bytes: AtomicUsize,
     /// The memory budget of the connections that use large HTTP/2 receive windows. See
     /// `etcd/windows.rs`.
-    pub(super) wide_windows: Semaphore,
+    pub(super) large_window_memory: Semaphore,
 }
 
 /// The memory for receiving requests of one size class (medium or large), and the queue of requests
@@ -75,13 +75,13 @@ pub(super) struct MemoryPools {
 struct UploadQueue {
     memory: Semaphore,
     /// A request that has lost its place in the queue must take this semaphore's only permit before
-    /// it waits for `memory` again. See [`MemoryPools::wait_for_upload`].
-    demoted_place: Semaphore,
+    /// it waits for `memory` again. See [`MemoryPools::wait_for_upload_memory`].
+    demoted_waiter_slot: Semaphore,
 }
 
 impl UploadQueue {
     fn new() -> UploadQueue {
-        UploadQueue { memory: Semaphore::new(ALL_PERMITS), demoted_place: Semaphore::new(1) }
+        UploadQueue { memory: Semaphore::new(ALL_PERMITS), demoted_waiter_slot: Semaphore::new(1) }
     }
 }
 
@@ -90,16 +90,16 @@ impl MemoryPools {
     pub(super) fn for_gauge(memory: Gauge) -> &'static MemoryPools {
         memory.pool(|| MemoryPools {
             memory,
-            reserved: 0.into(),
+            reserved_bytes: 0.into(),
             connections: 0.into(),
             medium_uploads: UploadQueue::new(),
             large_uploads: UploadQueue::new(),
-            waiting: watch::Sender::default(),
+            upload_waiters: watch::Sender::default(),
             waiter_added: Notify::new(),
-            waits_begun: 0.into(),
+            upload_waits_started: 0.into(),
             slow_upload_aborted: Notify::new(),
-            unsent: 0.into(),
-            wide_windows: Semaphore::new(ALL_PERMITS),
+            unsent_bytes: 0.into(),
+            large_window_memory: Semaphore::new(ALL_PERMITS),
         })
     }
 
@@ -110,52 +110,52 @@ impl MemoryPools {
 
     /// Returns the maximum total size, in bytes, of the large requests that are received at the
     /// same time. They occupy twice that much memory while they are decoded.
-    fn upload_bytes(&self) -> usize {
+    fn large_upload_budget_bytes(&self) -> usize {
         self.memory.share(shares::LARGE_UPLOADS, 256 << 20)
     }
 
-    /// Returns the number of permits of `wide_windows` that a connection needs for an HTTP/2
+    /// Returns the number of permits of `large_window_memory` that a connection needs for an HTTP/2
     /// receive window of `bytes`.
-    pub(super) fn window_permits(&self, bytes: u32) -> u32 {
+    pub(super) fn permits_for_window(&self, bytes: u32) -> u32 {
         permits_for(bytes as usize, self.reservable_bytes() / 2)
     }
 
     /// Reserves `bytes` of the send buffer space that all connections share. Returns false if too
     /// little is left.
-    pub(super) fn borrow_unsent(&self, bytes: usize) -> bool {
+    pub(super) fn try_reserve_send_buffer(&self, bytes: usize) -> bool {
         let max = self.memory.share(shares::UNSENT_ANSWERS, 1 << 30);
-        let fits = self.unsent.fetch_add(bytes, Relaxed) + bytes <= max;
+        let fits = self.unsent_bytes.fetch_add(bytes, Relaxed) + bytes <= max;
         if !fits {
-            self.return_unsent(bytes);
+            self.release_send_buffer(bytes);
         }
         fits
     }
 
-    pub(super) fn return_unsent(&self, bytes: usize) {
-        self.unsent.fetch_sub(bytes, Relaxed);
+    pub(super) fn release_send_buffer(&self, bytes: usize) {
+        self.unsent_bytes.fetch_sub(bytes, Relaxed);
     }
 
     /// Whether connections have reserved more than three quarters of [`Self::reservable_bytes`],
     /// which leaves little for a new connection.
     pub(super) fn are_nearly_full(&self) -> bool {
-        self.reserved.load(Relaxed) > self.reservable_bytes() / 4 * 3
+        self.reserved_bytes.load(Relaxed) > self.reservable_bytes() / 4 * 3
     }
 
     /// Waits for `count` permits of `queue`.
     ///
     /// A client that has stopped sending is detected only when its request reaches the front of the
     /// queue and times out, so thousands of such clients would block the queue for a long time.
-    /// Therefore, once one has been detected, the requests that have waited for [`LONG_WAIT`] are
+    /// Therefore, once one has been detected, the requests that have waited for [`WAIT_BEFORE_DEMOTION`] are
     /// demoted, except for the newest ones. A demoted request leaves the queue, and demoted
     /// requests rejoin it only one at a time.
-    async fn wait_for_upload<'a>(&self, queue: &'a UploadQueue, count: u32) -> Option<SemaphorePermit<'a>> {
-        let _waits = self.waiting.subscribe();
+    async fn wait_for_upload_memory<'a>(&self, queue: &'a UploadQueue, count: u32) -> Option<SemaphorePermit<'a>> {
+        let _waits = self.upload_waiters.subscribe();
         self.waiter_added.notify_waiters();
-        let number = self.waits_begun.fetch_add(1, Relaxed);
+        let number = self.upload_waits_started.fetch_add(1, Relaxed);
         let demoted = async {
-            sleep(LONG_WAIT).await;
+            sleep(WAIT_BEFORE_DEMOTION).await;
             self.slow_upload_aborted.notified().await;
-            while self.waits_begun.load(Relaxed) - number <= NEWEST_WAITERS {
+            while self.upload_waits_started.load(Relaxed) - number <= NEWEST_WAITERS_NEVER_DEMOTED {
                 self.slow_upload_aborted.notified().await;
             }
         };
@@ -163,7 +163,7 @@ impl MemoryPools {
             permit = queue.memory.acquire_many(count) => return permit.ok(),
             () = demoted => {}
         }
-        let _place = queue.demoted_place.acquire().await;
+        let _place = queue.demoted_waiter_slot.acquire().await;
         queue.memory.acquire_many(count).await.ok()
     }
 }
@@ -172,12 +172,12 @@ impl MemoryPools {
 #[derive(Debug)]
 pub(super) struct ConnectionShare {
     pub(super) pools: &'static MemoryPools,
-    reserved: AtomicUsize,
-    pending: AtomicUsize,
+    reserved_bytes: AtomicUsize,
+    pending_bytes: AtomicUsize,
     /// The bytes that the connection's HTTP/2 streams have received, but not yet returned to the
     /// client's flow-control window.
-    unread: AtomicUsize,
-    largest_upload: AtomicUsize,
+    unread_bytes: AtomicUsize,
+    largest_upload_bytes: AtomicUsize,
     /// Reads and writes have separate limits, so that a read never waits for a write.
     read_permits: Semaphore,
     write_permits: Semaphore,
@@ -190,10 +190,10 @@ impl ConnectionShare {
         pools.connections.fetch_add(1, Relaxed);
         ConnectionShare {
             pools,
-            reserved: 0.into(),
-            pending: 0.into(),
-            unread: 0.into(),
-            largest_upload: 0.into(),
+            reserved_bytes: 0.into(),
+            pending_bytes: 0.into(),
+            unread_bytes: 0.into(),
+            largest_upload_bytes: 0.into(),
             read_permits: Semaphore::new(ALL_CALL_PERMITS),
             write_permits: Semaphore::new(ALL_CALL_PERMITS),
             uploads: Arc::new(Semaphore::new(ALL_PERMITS)),
@@ -216,7 +216,7 @@ pub(super) struct PendingMessage {
 
 impl Drop for PendingMessage {
     fn drop(&mut self) {
-        self.share.pending.fetch_sub(self.bytes, Relaxed);
+        self.share.pending_bytes.fetch_sub(self.bytes, Relaxed);
     }
 }
 
@@ -224,19 +224,19 @@ impl Drop for PendingMessage {
 pub(super) struct Reservation {
     share: Arc<ConnectionShare>,
     bytes: usize,
-    unread: usize,
+    unread_bytes: usize,
 }
 
 /// The memory reserved for one large request. It is released when this guard is dropped.
 #[derive(Debug)]
-pub(super) struct Upload {
+pub(super) struct UploadReservation {
     pools: &'static MemoryPools,
     pub(super) bytes: usize,
-    since: Instant,
+    started_at: Instant,
     received: AtomicUsize,
     /// How long the connection's task has waited for a CPU, in milliseconds. The client's deadline
     /// for sending the request is extended by this time.
-    lag_ms: AtomicUsize,
+    scheduling_delay_ms: AtomicUsize,
     _permits: Option<(OwnedSemaphorePermit, SemaphorePermit<'static>)>,
 }
 
@@ -244,33 +244,34 @@ impl ConnectionShare {
     /// Reserves `bytes` of memory for this connection. Returns `None` if the connection would
     /// exceed its limit, which depends on how much memory is still free.
     pub(super) fn reserve(self: &Arc<Self>, bytes: usize) -> Option<Reservation> {
-        let mut reservation = Reservation { share: self.clone(), bytes: 0, unread: 0 };
+        let mut reservation = Reservation { share: self.clone(), bytes: 0, unread_bytes: 0 };
         reservation.grow(bytes).then_some(reservation)
     }
 
     /// Counts a message of `bytes`, which the client is still sending or reading, towards this
     /// connection's memory use until the returned guard is dropped.
     pub(super) fn count_pending_message(self: &Arc<Self>, bytes: usize) -> PendingMessage {
-        self.pending.fetch_add(bytes, Relaxed);
+        self.pending_bytes.fetch_add(bytes, Relaxed);
         PendingMessage { share: self.clone(), bytes }
     }
 
     /// Returns the number of bytes by which this connection's reservations and unfinished messages
     /// exceed its fair share. The fair share is [`MemoryPools::reservable_bytes`] divided equally
     /// among all connections.
-    pub(super) fn excess(&self) -> usize {
-        let fair = GUARANTEED_BYTES.max(self.pools.reservable_bytes() / self.pools.connections.load(Relaxed).max(1));
-        (self.reserved.load(Relaxed) + self.pending.load(Relaxed)).saturating_sub(fair)
+    pub(super) fn bytes_over_fair_share(&self) -> usize {
+        let fair = GUARANTEED_RESERVATION_BYTES
+            .max(self.pools.reservable_bytes() / self.pools.connections.load(Relaxed).max(1));
+        (self.reserved_bytes.load(Relaxed) + self.pending_bytes.load(Relaxed)).saturating_sub(fair)
     }
 
-    pub(super) fn unread(&self) -> usize {
-        self.unread.load(Relaxed)
+    pub(super) fn unread_bytes(&self) -> usize {
+        self.unread_bytes.load(Relaxed)
     }
 
     /// Returns the size in bytes of the largest request that was granted memory since the previous
     /// call of this method, or 0 if there was none.
-    pub(super) fn take_largest_upload(&self) -> usize {
-        self.largest_upload.swap(0, Relaxed)
+    pub(super) fn take_largest_upload_bytes(&self) -> usize {
+        self.largest_upload_bytes.swap(0, Relaxed)
     }
 
     /// Waits until this connection has fewer than `max_calls` calls in progress. Reads and writes
@@ -289,32 +290,36 @@ impl ConnectionShare {
 
     /// Waits until memory for a request of `bytes` is available, and reserves it. The memory is
     /// reserved all at once, because requests with partial reservations could deadlock.
-    pub(super) async fn upload(&self, bytes: usize) -> Upload {
-        let own = self.uploads.clone().acquire_many_owned(permits_for(bytes, self.pools.upload_bytes() / 2)).await;
+    pub(super) async fn reserve_upload(&self, bytes: usize) -> UploadReservation {
+        let own = self
+            .uploads
+            .clone()
+            .acquire_many_owned(permits_for(bytes, self.pools.large_upload_budget_bytes() / 2))
+            .await;
         let pools: &'static MemoryPools = self.pools;
         let (queue, count) = match bytes {
-            ..=MEDIUM_REQUEST_BYTES => {
+            ..=MEDIUM_REQUEST_BYTES_MAX => {
                 (&pools.medium_uploads, permits_for(bytes, pools.memory.share(shares::MEDIUM_UPLOADS, 128 << 20)))
             }
-            _ => (&pools.large_uploads, permits_for(bytes, pools.upload_bytes())),
+            _ => (&pools.large_uploads, permits_for(bytes, pools.large_upload_budget_bytes())),
         };
         let all = match queue.memory.try_acquire_many(count) {
             Ok(permit) => Some(permit),
-            Err(_) => self.pools.wait_for_upload(queue, count).await,
+            Err(_) => self.pools.wait_for_upload_memory(queue, count).await,
         };
-        self.largest_upload.fetch_max(bytes, Relaxed);
-        Upload {
+        self.largest_upload_bytes.fetch_max(bytes, Relaxed);
+        UploadReservation {
             pools: self.pools,
             bytes,
-            since: Instant::now(),
+            started_at: Instant::now(),
             received: 0.into(),
-            lag_ms: 0.into(),
+            scheduling_delay_ms: 0.into(),
             _permits: own.ok().zip(all),
         }
     }
 }
 
-impl Upload {
+impl UploadReservation {
     /// Resolves when this request must be aborted because the client sends it too slowly while
     /// other requests are waiting for memory. `received` is the number of bytes that have arrived
     /// so far; each of them extends the deadline.
@@ -322,14 +327,14 @@ impl Upload {
         // Use the highest value of `received` so far. The caller passes the length of its buffer,
         // which drops to 0 once the message is decoded and only the end of the stream is missing.
         let received = self.received.fetch_max(received, Relaxed).max(received);
-        let due = self.since + UPLOAD_TIME + UPLOAD_TIME_PER_BYTE * received as u32;
-        while Instant::now() < due + Duration::from_millis(self.lag_ms.load(Relaxed) as u64) {
-            let wake = Instant::now() + LAG_SAMPLE_TIME;
+        let due = self.started_at + UPLOAD_BASE_TIMEOUT + UPLOAD_TIME_PER_BYTE * received as u32;
+        while Instant::now() < due + Duration::from_millis(self.scheduling_delay_ms.load(Relaxed) as u64) {
+            let wake = Instant::now() + SCHEDULING_DELAY_SAMPLE_INTERVAL;
             sleep_until(wake).await;
-            self.lag_ms.fetch_add(wake.elapsed().as_millis() as usize, Relaxed);
+            self.scheduling_delay_ms.fetch_add(wake.elapsed().as_millis() as usize, Relaxed);
         }
         let waiter_added = self.pools.waiter_added.notified();
-        if self.pools.waiting.receiver_count() == 0 {
+        if self.pools.upload_waiters.receiver_count() == 0 {
             waiter_added.await;
         }
         self.pools.slow_upload_aborted.notify_waiters();
@@ -340,12 +345,12 @@ impl Reservation {
     /// Enlarges the reservation by `bytes`. Returns false, and changes nothing, if the connection
     /// would exceed its memory limit.
     pub(super) fn grow(&mut self, bytes: usize) -> bool {
-        let own = self.share.reserved.fetch_add(bytes, Relaxed) + bytes;
+        let own = self.share.reserved_bytes.fetch_add(bytes, Relaxed) + bytes;
         let pool_max = self.share.pools.reservable_bytes();
-        let pool_total = self.share.pools.reserved.fetch_add(bytes, Relaxed) + bytes;
+        let pool_total = self.share.pools.reserved_bytes.fetch_add(bytes, Relaxed) + bytes;
         let free = pool_max.saturating_sub(pool_total);
         self.bytes += bytes;
-        let fits = own <= GUARANTEED_BYTES.max(2 * free);
+        let fits = own <= GUARANTEED_RESERVATION_BYTES.max(2 * free);
         if !fits {
             self.shrink(bytes);
         }
@@ -353,28 +358,28 @@ impl Reservation {
     }
 
     /// Counts `bytes` as received from the client but not yet consumed by the call, until
-    /// [`Reservation::note_read`] is called or the reservation is dropped.
-    pub(super) fn note_unread(&mut self, bytes: usize) {
-        self.unread += bytes;
-        self.share.unread.fetch_add(bytes, Relaxed);
+    /// [`Reservation::note_bytes_consumed`] is called or the reservation is dropped.
+    pub(super) fn note_bytes_received(&mut self, bytes: usize) {
+        self.unread_bytes += bytes;
+        self.share.unread_bytes.fetch_add(bytes, Relaxed);
     }
 
-    pub(super) fn note_read(&mut self, bytes: usize) {
-        self.unread -= bytes;
-        self.share.unread.fetch_sub(bytes, Relaxed);
+    pub(super) fn note_bytes_consumed(&mut self, bytes: usize) {
+        self.unread_bytes -= bytes;
+        self.share.unread_bytes.fetch_sub(bytes, Relaxed);
     }
 
     pub(super) fn shrink(&mut self, bytes: usize) {
         self.bytes -= bytes;
-        self.share.reserved.fetch_sub(bytes, Relaxed);
-        self.share.pools.reserved.fetch_sub(bytes, Relaxed);
+        self.share.reserved_bytes.fetch_sub(bytes, Relaxed);
+        self.share.pools.reserved_bytes.fetch_sub(bytes, Relaxed);
     }
 }
 
 impl Drop for Reservation {
     fn drop(&mut self) {
         self.shrink(self.bytes);
-        self.note_read(self.unread);
+        self.note_bytes_consumed(self.unread_bytes);
     }
 }
 
@@ -393,7 +398,7 @@ mod tests {
             (bytes[0] * 3 / 2).abs_diff(pools.reservable_bytes()) < 1 << 20 && bytes[1] > bytes[0] / 4,
             "{bytes:?}"
         );
-        assert_eq!(bytes[19], GUARANTEED_BYTES);
+        assert_eq!(bytes[19], GUARANTEED_RESERVATION_BYTES);
         drop(all);
         assert!(
             Arc::new(ConnectionShare::new(pools)).reserve(pools.reservable_bytes() / 2).is_some(),
@@ -406,9 +411,11 @@ mod tests {
         let pools = MemoryPools::for_gauge(Gauge::new(Some(1 << 30)));
         let busy = ConnectionShare::new(pools);
         let other = ConnectionShare::new(pools);
-        let first = busy.upload(pools.upload_bytes() / 2).await;
-        assert!(busy.upload(1).now_or_never().is_none() && other.upload(1 << 20).now_or_never().is_some());
+        let first = busy.reserve_upload(pools.large_upload_budget_bytes() / 2).await;
+        assert!(
+            busy.reserve_upload(1).now_or_never().is_none() && other.reserve_upload(1 << 20).now_or_never().is_some()
+        );
         drop(first);
-        assert!(busy.upload(1).now_or_never().is_some());
+        assert!(busy.reserve_upload(1).now_or_never().is_some());
     }
 }

@@ -5,7 +5,7 @@
 
 use super::encoding::{EncodeResponse, Message, WireFormat};
 use super::messages::{Header, LeaseTimeToLiveResponse, WatchResponse};
-use super::range_stream::LastPartFields;
+use super::range_stream::LastMessageFields;
 use crate::api::body::{self, Body, EventEncodingCache};
 use crate::service::{DeferredRecords, InMemoryPages, Paged, Records};
 use bytes::Bytes;
@@ -19,18 +19,18 @@ pub(super) const DELETE: i32 = 1;
 
 /// If a response has at most this many bytes of records, they are encoded immediately rather than
 /// as the client reads them. For so little data, deferring the work would cost more than it saves.
-const EAGER_ENCODING_BYTES: usize = 6 << 10;
+const EAGER_ENCODING_BYTES_MAX: usize = 6 << 10;
 
 /// Identifies a message field by its tag in protobuf and by its name in JSON.
 #[derive(Clone, Copy)]
-struct FieldName {
+struct FieldId {
     /// The protobuf tag. It must be below 16, so that it is encoded in one byte.
     tag: u32,
     json: &'static str,
 }
 
-const fn field(tag: u32, json: &'static str) -> FieldName {
-    FieldName { tag, json }
+const fn field(tag: u32, json: &'static str) -> FieldId {
+    FieldId { tag, json }
 }
 
 /// The elements of a repeated field, and their total size in protobuf.
@@ -45,7 +45,7 @@ fn field_len(length: usize) -> usize {
     1 + encoded_len_varint(length as u64) + length
 }
 
-fn begin_field(tag: u32, length: usize, to: &mut Body) {
+fn write_tag_and_length(tag: u32, length: usize, to: &mut Body) {
     encode_key(tag, WireType::LengthDelimited, &mut to.tail);
     encode_varint(length as u64, &mut to.tail);
 }
@@ -76,22 +76,22 @@ impl<'a> FieldWriter<'a> {
 
     /// Writes what precedes a field's value: its name in JSON, or its tag and length in protobuf.
     /// `length` is the size of the value in protobuf, or `None` if the value is a varint.
-    fn begin(&mut self, FieldName { tag, json }: FieldName, length: Option<usize>) {
+    fn write_field_prefix(&mut self, FieldId { tag, json }: FieldId, length: Option<usize>) {
         match (self.format, length) {
             (WireFormat::Json, _) => {
                 self.to.push_str(std::mem::replace(&mut self.next_prefix, ",\""));
                 self.to.push_str(json);
                 self.to.push_str("\":");
             }
-            (WireFormat::Protobuf, Some(length)) => begin_field(tag, length, self.to),
+            (WireFormat::Protobuf, Some(length)) => write_tag_and_length(tag, length, self.to),
             (WireFormat::Protobuf, None) => encode_key(tag, WireType::Varint, &mut self.to.tail),
         }
     }
 
     /// Writes a scalar field, as `number` in protobuf or as `json` in JSON.
-    fn scalar(&mut self, name: FieldName, number: i64, json: impl std::fmt::Display) {
+    fn write_scalar(&mut self, name: FieldId, number: i64, json: impl std::fmt::Display) {
         if number != 0 {
-            self.begin(name, None);
+            self.write_field_prefix(name, None);
             match self.format {
                 WireFormat::Protobuf => encode_varint(number as u64, &mut self.to.tail),
                 WireFormat::Json => drop(std::io::Write::write_fmt(&mut self.to.tail, format_args!("{json}"))),
@@ -99,35 +99,35 @@ impl<'a> FieldWriter<'a> {
         }
     }
 
-    fn write_int64(&mut self, name: FieldName, number: i64) {
-        self.scalar(name, number, format_args!("\"{number}\""));
+    fn write_int64(&mut self, name: FieldId, number: i64) {
+        self.write_scalar(name, number, format_args!("\"{number}\""));
     }
 
-    fn flag(&mut self, name: FieldName, is_set: bool) {
-        self.scalar(name, is_set.into(), "true");
+    fn write_bool(&mut self, name: FieldId, is_set: bool) {
+        self.write_scalar(name, is_set.into(), "true");
     }
 
-    fn write_bytes(&mut self, name: FieldName, bytes: &mvcc::Bytes) {
+    fn write_bytes(&mut self, name: FieldId, bytes: &mvcc::Bytes) {
         if !bytes.is_empty() {
-            self.begin(name, Some(bytes.len()));
+            self.write_field_prefix(name, Some(bytes.len()));
             write_bytes(self.format, bytes, self.to);
         }
     }
 
-    fn write_message(&mut self, name: FieldName, message: Body) {
-        self.begin(name, Some(message.len()));
+    fn write_message(&mut self, name: FieldId, message: Body) {
+        self.write_field_prefix(name, Some(message.len()));
         self.to.append(message);
     }
 
-    fn write_record(&mut self, name: FieldName, record: &Record) {
-        self.begin(name, Some(record_len(record)));
+    fn write_record(&mut self, name: FieldId, record: &Record) {
+        self.write_field_prefix(name, Some(record_len(record)));
         write_record(self.format, record, self.to);
     }
 
     /// Writes a repeated field. `write` appends all its elements.
-    fn repeated(&mut self, name: FieldName, write: impl FnOnce(&mut Body)) {
+    fn write_repeated(&mut self, name: FieldId, write: impl FnOnce(&mut Body)) {
         if self.format == WireFormat::Json {
-            self.begin(name, None);
+            self.write_field_prefix(name, None);
             self.to.push_str("[");
         }
         write(self.to);
@@ -139,12 +139,12 @@ impl<'a> FieldWriter<'a> {
     /// Writes a repeated field whose elements are encoded lazily.
     fn write_lazy_list<P: Paged<Item: ListElement>>(
         &mut self,
-        name: FieldName,
+        name: FieldId,
         MeasuredList { items, length }: MeasuredList<P>,
     ) {
         let format = self.format;
         if length > 0 {
-            self.repeated(name, |to| {
+            self.write_repeated(name, |to| {
                 to.push_list(items, length, format.list_separator(), move |item, to| {
                     item.write_field(format, name.tag, to)
                 })
@@ -157,7 +157,7 @@ impl<'a> FieldWriter<'a> {
     /// them.
     fn write_records(
         &mut self,
-        name: FieldName,
+        name: FieldId,
         inline: &[Record],
         lists: &mut impl Iterator<Item = MeasuredList<Records>>,
     ) {
@@ -165,7 +165,7 @@ impl<'a> FieldWriter<'a> {
             return self.write_lazy_list(name, lists.next().unwrap_or_default());
         }
         let format = self.format;
-        self.repeated(name, |to| {
+        self.write_repeated(name, |to| {
             to.tail.reserve(inline.iter().map(Record::size).sum());
             for (index, record) in inline.iter().enumerate() {
                 to.push_str(if index == 0 { "" } else { format.list_separator() });
@@ -190,7 +190,7 @@ trait ListElement {
 
     fn write_field(&self, format: WireFormat, tag: u32, to: &mut Body) {
         if format == WireFormat::Protobuf {
-            begin_field(tag, self.protobuf_len(), to);
+            write_tag_and_length(tag, self.protobuf_len(), to);
         }
         self.write(format, to);
     }
@@ -265,7 +265,7 @@ impl ListElement for Event {
 
     fn write(&self, format: WireFormat, to: &mut Body) {
         let mut fields = FieldWriter::new(format, to);
-        fields.scalar(field(1, "type"), event_type(self).into(), "\"DELETE\"");
+        fields.write_scalar(field(1, "type"), event_type(self).into(), "\"DELETE\"");
         fields.write_record(field(2, "kv"), &self.record);
         self.previous.iter().for_each(|previous| fields.write_record(field(3, "prev_kv"), previous));
         fields.end();
@@ -276,29 +276,35 @@ impl ListElement for Event {
 pub(super) struct KvResponse {
     pub(super) header: Header,
     pub(super) response: OperationResponse,
-    pub(super) stored: DeferredRecords,
+    pub(super) deferred_records: DeferredRecords,
 }
 
 /// Returns the total size of the records in the range and delete results of `response`.
-fn listed_bytes(response: &OperationResponse) -> usize {
+fn result_records_bytes(response: &OperationResponse) -> usize {
     match response {
         OperationResponse::Range(mvcc::RangeResponse { records, .. })
         | OperationResponse::Delete { previous: records, .. } => records.iter().map(Record::size).sum(),
-        OperationResponse::Txn(txn) => txn.responses.iter().map(listed_bytes).sum(),
+        OperationResponse::Txn(txn) => txn.responses.iter().map(result_records_bytes).sum(),
         _ => 0,
     }
 }
 
 /// Appends the records of each range and delete result to `lists`, in the order of the operations.
-/// The records come from `stored` if they are yet to be read from the store, and are otherwise
+/// The records come from `deferred_records` if they are yet to be read from the store, and are otherwise
 /// moved out of `response`.
-fn take_lists(response: &mut OperationResponse, stored: &mut DeferredRecords, lists: &mut Vec<MeasuredList<Records>>) {
+fn take_record_lists(
+    response: &mut OperationResponse,
+    deferred_records: &mut DeferredRecords,
+    lists: &mut Vec<MeasuredList<Records>>,
+) {
     match response {
         OperationResponse::Range(mvcc::RangeResponse { records, .. })
         | OperationResponse::Delete { previous: records, .. } => {
-            lists.push(MeasuredList { items: stored.next_or(std::mem::take(records)), length: 0 })
+            lists.push(MeasuredList { items: deferred_records.next_or(std::mem::take(records)), length: 0 })
         }
-        OperationResponse::Txn(txn) => txn.responses.iter_mut().for_each(|it| take_lists(it, stored, lists)),
+        OperationResponse::Txn(txn) => {
+            txn.responses.iter_mut().for_each(|it| take_record_lists(it, deferred_records, lists))
+        }
         _ => {}
     }
 }
@@ -313,8 +319,8 @@ fn encode_operation(
     header: Option<Header>,
     response: &OperationResponse,
     lists: &mut impl Iterator<Item = MeasuredList<Records>>,
-) -> (FieldName, Body) {
-    let (name, revision): (FieldName, Revision) = match response {
+) -> (FieldId, Body) {
+    let (name, revision): (FieldId, Revision) = match response {
         OperationResponse::Range(range) => (field(1, "response_range"), range.revision),
         OperationResponse::Put { revision, .. } => (field(2, "response_put"), *revision),
         OperationResponse::Delete { revision, .. } => (field(3, "response_delete_range"), *revision),
@@ -327,7 +333,7 @@ fn encode_operation(
     match response {
         OperationResponse::Range(range) => {
             fields.write_records(field(2, "kvs"), &range.records, lists);
-            fields.flag(field(3, "more"), range.more);
+            fields.write_bool(field(3, "more"), range.more);
             fields.write_int64(field(4, "count"), range.count);
         }
         OperationResponse::Put { previous, .. } => {
@@ -338,9 +344,9 @@ fn encode_operation(
             fields.write_records(field(3, "prev_kvs"), previous, lists);
         }
         OperationResponse::Txn(txn) => {
-            fields.flag(field(2, "succeeded"), txn.succeeded);
+            fields.write_bool(field(2, "succeeded"), txn.succeeded);
             if !txn.responses.is_empty() {
-                fields.repeated(field(3, "responses"), |to| write_responses(format, &txn.responses, lists, to));
+                fields.write_repeated(field(3, "responses"), |to| write_responses(format, &txn.responses, lists, to));
             }
         }
         _ => {}
@@ -358,7 +364,7 @@ fn write_responses(
     for (index, response) in responses.iter().enumerate() {
         let (name, message) = encode_operation(format, None, response, lists);
         match format {
-            WireFormat::Protobuf => begin_field(3, field_len(message.len()), to),
+            WireFormat::Protobuf => write_tag_and_length(3, field_len(message.len()), to),
             WireFormat::Json => to.push_str(if index == 0 { "" } else { "," }),
         }
         let mut fields = FieldWriter::new(format, to);
@@ -370,8 +376,8 @@ fn write_responses(
 impl EncodeResponse for KvResponse {
     async fn encode(mut self, format: WireFormat) -> Body {
         let mut lists = Vec::new();
-        if !self.stored.is_empty() || listed_bytes(&self.response) > EAGER_ENCODING_BYTES {
-            take_lists(&mut self.response, &mut self.stored, &mut lists);
+        if !self.deferred_records.is_empty() || result_records_bytes(&self.response) > EAGER_ENCODING_BYTES_MAX {
+            take_record_lists(&mut self.response, &mut self.deferred_records, &mut lists);
         }
         for list in lists.iter_mut().filter(|list| !list.items.is_empty()) {
             // JSON has no length prefixes, so skip measuring. The length 1 only marks the list as
@@ -388,19 +394,19 @@ pub(super) fn record_field_len(record: &Record) -> usize {
     field_len(record_len(record))
 }
 
-/// Encodes one message of a `RangeStream` response. `ending` is set for the last message. The
+/// Encodes one message of a `RangeStream` response. `last_message_fields` is set for the last message. The
 /// encoding is always protobuf, since the JSON gateway does not offer this call.
-pub(super) fn range_part(records: &[Record], ending: Option<&LastPartFields>) -> Body {
+pub(super) fn encode_range_stream_message(records: &[Record], last_message_fields: Option<&LastMessageFields>) -> Body {
     let format = WireFormat::Protobuf;
     let mut range = Body::default();
     let mut fields = FieldWriter::new(format, &mut range);
-    if let Some(ending) = ending {
-        fields.write_message(field(1, "header"), format.encode(&ending.header));
+    if let Some(last_message_fields) = last_message_fields {
+        fields.write_message(field(1, "header"), format.encode(&last_message_fields.header));
     }
     fields.write_records(field(2, "kvs"), records, &mut std::iter::empty());
-    if let Some(ending) = ending {
-        fields.flag(field(3, "more"), ending.more);
-        fields.write_int64(field(4, "count"), ending.count);
+    if let Some(last_message_fields) = last_message_fields {
+        fields.write_bool(field(3, "more"), last_message_fields.more);
+        fields.write_int64(field(4, "count"), last_message_fields.count);
     }
     let mut part = Body::default();
     FieldWriter::new(format, &mut part).write_message(field(1, "range_response"), range);
@@ -432,23 +438,23 @@ pub(super) enum Events<P = InMemoryPages<Event>> {
     Shared(Bytes),
     /// Events that are too large to cache, and their total size in protobuf. They are encoded
     /// separately for each watcher, as it reads them.
-    Large(P, usize),
+    Lazy(P, usize),
 }
 
-const EVENTS: FieldName = field(11, "events");
+const EVENTS_FIELD: FieldId = field(11, "events");
 /// An upper bound on the protobuf size of a [`WatchResponse`] without its events, in bytes.
-const WATCH_HEAD_BYTES: usize = 64;
+const WATCH_RESPONSE_OVERHEAD_BYTES: usize = 64;
 
 impl Events {
     pub(super) fn new(format: WireFormat, events: Vec<Event>) -> Events {
         static CACHES: [EventEncodingCache; 2] = [EventEncodingCache::new(), EventEncodingCache::new()];
-        let write = |event: &Event, to: &mut Body| event.write_field(format, EVENTS.tag, to);
+        let write = |event: &Event, to: &mut Body| event.write_field(format, EVENTS_FIELD.tag, to);
         CACHES[format as usize]
             .get_or_encode(&events, format.list_separator(), write)
             .map(Events::Shared)
             .unwrap_or_else(|| {
                 let length = events.iter().map(|event| field_len(event_len(event))).sum();
-                Events::Large(events.into(), length)
+                Events::Lazy(events.into(), length)
             })
     }
 }
@@ -458,19 +464,19 @@ impl<P: Paged<Item = Event>> Events<P> {
     /// reads them. Returns `None` if there are no events.
     pub(super) async fn from_pages(events: P) -> Option<Events<P>> {
         let MeasuredList { items: events, length } = measure_list(events).await;
-        (length > 0).then_some(Events::Large(events, length))
+        (length > 0).then_some(Events::Lazy(events, length))
     }
 
     /// Encodes a watch response with these events. The other fields are taken from `head`.
     pub(super) fn encode_response(&self, format: WireFormat, head: &WatchResponse) -> Body {
         // This runs once for each watcher, so allocate the full buffer up front.
         let shared = if let Events::Shared(bytes) = self { bytes.len() } else { 0 };
-        let mut body = Body::from(Vec::with_capacity(WATCH_HEAD_BYTES + shared));
+        let mut body = Body::from(Vec::with_capacity(WATCH_RESPONSE_OVERHEAD_BYTES + shared));
         let mut fields = FieldWriter::extending(head, format, &mut body);
         match self {
-            Events::Shared(bytes) => fields.repeated(EVENTS, |to| to.tail.extend_from_slice(bytes)),
-            Events::Large(events, length) => {
-                fields.write_lazy_list(EVENTS, MeasuredList { items: events.clone(), length: *length })
+            Events::Shared(bytes) => fields.write_repeated(EVENTS_FIELD, |to| to.tail.extend_from_slice(bytes)),
+            Events::Lazy(events, length) => {
+                fields.write_lazy_list(EVENTS_FIELD, MeasuredList { items: events.clone(), length: *length })
             }
         }
         fields.end();
@@ -515,7 +521,7 @@ mod tests {
         store.poll(&Caller::Anonymous, &store.watch(KeyRange::all(), 1), usize::MAX).expect("allowed").events
     }
 
-    fn assert_same(format: WireFormat, body: Body, expected: &impl Message) {
+    fn assert_encodes_as(format: WireFormat, body: Body, expected: &impl Message) {
         let length = body.len();
         let expected = format.encode(expected).tail;
         assert!(body.into_vec() == expected && (format == WireFormat::Json || length == expected.len()), "{format:?}");
@@ -536,7 +542,7 @@ mod tests {
             let expected = WatchEvents { watch_id: 3, events: events.iter().cloned().map(change).collect() };
             let events = Events::new(format, events);
             assert_eq!(matches!(events, Events::Shared(_)), count == 4);
-            assert_same(
+            assert_encodes_as(
                 format,
                 events.encode_response(format, &WatchResponse { watch_id: 3, ..WatchResponse::default() }),
                 &expected,
@@ -586,9 +592,9 @@ mod tests {
             let done = KvResponse {
                 header: header.clone(),
                 response: txn(true, responses.clone()),
-                stored: DeferredRecords::default(),
+                deferred_records: DeferredRecords::default(),
             };
-            assert_same(format, done.encode(format).await, &expected);
+            assert_encodes_as(format, done.encode(format).await, &expected);
         }
     }
 }

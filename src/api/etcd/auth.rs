@@ -3,7 +3,7 @@
 use super::call::Call;
 use super::kv::key_range;
 use super::messages::{
-    AuthNames, AuthPermission, AuthRequest, AuthRoleGetResponse, AuthRoleGrantRequest, AuthRoleRequest,
+    AuthNameRequest, AuthPermission, AuthRoleGetResponse, AuthRoleGrantRequest, AuthRoleListResponse, AuthRoleRequest,
     AuthRoleRevokeRequest, AuthStatusResponse, AuthUserAddRequest, AuthUserGrantRequest, AuthUserListResponse,
     AuthUserPasswordRequest, AuthUserRevokeRequest, AuthenticateRequest, AuthenticateResponse, Empty, HeaderResponse,
 };
@@ -75,7 +75,7 @@ pub(super) async fn set_password(call: &Call, request: AuthUserPasswordRequest) 
     apply_role_change(call, RoleChange::SetPassword(name.into(), hash)).await
 }
 
-pub(super) async fn remove_user(call: &Call, request: AuthRequest) -> ChangeResult {
+pub(super) async fn remove_user(call: &Call, request: AuthNameRequest) -> ChangeResult {
     apply_role_change(call, RoleChange::RemoveUser(request.name.into())).await
 }
 
@@ -87,7 +87,7 @@ pub(super) async fn revoke_role(call: &Call, request: AuthUserRevokeRequest) -> 
     apply_role_change(call, RoleChange::TakeRole(request.name.into(), request.role.into())).await
 }
 
-pub(super) async fn add_role(call: &Call, request: AuthRequest) -> ChangeResult {
+pub(super) async fn add_role(call: &Call, request: AuthNameRequest) -> ChangeResult {
     apply_role_change(call, RoleChange::AddRole(request.name.into())).await
 }
 
@@ -112,12 +112,12 @@ pub(super) async fn revoke_permission(call: &Call, request: AuthRoleRevokeReques
 async fn query_names(
     call: &Call,
     query: impl FnOnce(&Users, &Caller) -> Result<Vec<Arc<str>>, Error>,
-) -> Result<AuthNames, Status> {
+) -> Result<AuthRoleListResponse, Status> {
     let (revision, names) = call.service().users.inspect_users(&call.context(), query).await?;
-    Ok(AuthNames { header: call.header(revision), roles: names.iter().map(ToString::to_string).collect() })
+    Ok(AuthRoleListResponse { header: call.header(revision), roles: names.iter().map(ToString::to_string).collect() })
 }
 
-pub(super) async fn get_user(call: &Call, request: AuthRequest) -> Result<AuthNames, Status> {
+pub(super) async fn get_user(call: &Call, request: AuthNameRequest) -> Result<AuthRoleListResponse, Status> {
     query_names(call, |users, caller| users.roles_of(caller, &request.name).map(Vec::from)).await
 }
 
@@ -128,7 +128,7 @@ pub(super) async fn list_users(call: &Call, _: Empty) -> Result<AuthUserListResp
     Ok(AuthUserListResponse { header: found.header, users: found.roles })
 }
 
-pub(super) async fn list_roles(call: &Call, _: Empty) -> Result<AuthNames, Status> {
+pub(super) async fn list_roles(call: &Call, _: Empty) -> Result<AuthRoleListResponse, Status> {
     let all = |users: &Users| users.roles().roles.iter().map(|role| role.name.clone()).collect();
     query_names(call, |users, caller| users.authorize(caller, &Required::Admin).map(|()| all(users))).await
 }

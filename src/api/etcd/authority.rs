@@ -26,22 +26,22 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// The replacement for an invalid `:authority`. The domain `.invalid` is reserved (RFC 6761), so no
 /// host check trusts this name.
-const REPLACEMENT: &[u8] = b"authority.invalid";
+const REPLACEMENT_AUTHORITY: &[u8] = b"authority.invalid";
 
 /// HTTP/2's default for `SETTINGS_MAX_FRAME_SIZE`. The server must not announce more.
-const PAYLOAD_MAX: usize = 16 << 10;
+const FRAME_PAYLOAD_BYTES_MAX: usize = 16 << 10;
 /// HTTP/2's default for `SETTINGS_HEADER_TABLE_SIZE`. The server must not announce more.
-const TABLE_BYTES: usize = 4096;
+const HPACK_TABLE_BYTES: usize = 4096;
 /// Maximum number of frames in one header block. `h2` closes the connection beyond this limit.
-const BLOCK_FRAMES_MAX: usize = HEAD_MAX / PAYLOAD_MAX * 5 / 4 + 2;
+const BLOCK_FRAMES_MAX: usize = HEAD_MAX / FRAME_PAYLOAD_BYTES_MAX * 5 / 4 + 2;
 /// Maximum decoded size of one header block, in bytes. `h2` closes the connection beyond this
 /// limit.
-const DECODED_MAX: usize = 4 * HEAD_MAX;
+const DECODED_BLOCK_BYTES_MAX: usize = 4 * HEAD_MAX;
 /// The size that HTTP/2 counts for each header field in addition to its name and value, in bytes.
-const FIELD_OVERHEAD: usize = 32;
+const FIELD_OVERHEAD_BYTES: usize = 32;
 
 const PREFACE_BYTES: usize = 24;
-const FRAME_HEAD_BYTES: usize = 9;
+const FRAME_HEADER_BYTES: usize = 9;
 const PRIORITY_BYTES: usize = 5;
 
 // Frame types.
@@ -55,7 +55,7 @@ const PADDED: u8 = 0x8;
 const PRIORITY: u8 = 0x20;
 
 /// Wraps a client's socket so that `h2` always reads a valid `:authority`.
-pub(super) struct AnyAuthority<S> {
+pub(super) struct AuthorityRewriter<S> {
     stream: S,
     /// `None` once the connection has switched to passing all bytes through unchanged.
     transcoder: Option<Box<Transcoder>>,
@@ -64,18 +64,18 @@ pub(super) struct AnyAuthority<S> {
     output: BytesMut,
 }
 
-impl<S> AnyAuthority<S> {
+impl<S> AuthorityRewriter<S> {
     /// Wraps `stream`, which must begin with the client's HTTP/2 preface.
     pub(super) fn new(stream: S) -> Self {
         let mut decoder = Decoder::new();
-        decoder.set_max_allowed_table_size(TABLE_BYTES);
+        decoder.set_max_allowed_table_size(HPACK_TABLE_BYTES);
         let transcoder =
-            Transcoder { input: BytesMut::new(), forward_bytes: PREFACE_BYTES, decoder, has_replaced: false };
-        AnyAuthority { stream, transcoder: Some(Box::new(transcoder)), output: BytesMut::new() }
+            Transcoder { input: BytesMut::new(), forward_bytes: PREFACE_BYTES, decoder, has_replaced_authority: false };
+        AuthorityRewriter { stream, transcoder: Some(Box::new(transcoder)), output: BytesMut::new() }
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for AnyAuthority<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for AuthorityRewriter<S> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         while this.output.is_empty() {
@@ -84,11 +84,11 @@ impl<S: AsyncRead + Unpin> AsyncRead for AnyAuthority<S> {
             };
             match transcoder.next_output() {
                 Ok(output) => this.output = output,
-                Err(NoOutput::PassThrough) => {
+                Err(NoOutputReason::PassThrough) => {
                     this.output = std::mem::take(&mut transcoder.input);
                     this.transcoder = None;
                 }
-                Err(NoOutput::Incomplete) => {
+                Err(NoOutputReason::Incomplete) => {
                     let before = buffer.filled().len();
                     ready!(Pin::new(&mut this.stream).poll_read(cx, buffer))?;
                     let read = &buffer.filled()[before..];
@@ -107,7 +107,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for AnyAuthority<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for AnyAuthority<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for AuthorityRewriter<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(cx, bytes)
     }
@@ -140,7 +140,7 @@ fn take_front(bytes: &mut BytesMut, count: usize) -> BytesMut {
 }
 
 /// Why the transcoder has no output.
-enum NoOutput {
+enum NoOutputReason {
     Incomplete,
     /// The connection needs no transcoding, or has an error that `h2` will report.
     PassThrough,
@@ -152,32 +152,33 @@ struct Transcoder {
     /// The number of bytes that remain of the preface, or of a frame that is forwarded unchanged.
     forward_bytes: usize,
     decoder: Decoder<'static>,
-    has_replaced: bool,
+    has_replaced_authority: bool,
 }
 
 impl Transcoder {
     /// Processes newly read `bytes`. Returns the length of the prefix that can be forwarded in
     /// place, and buffers the rest.
     fn receive(&mut self, bytes: &[u8]) -> usize {
-        let passed = if self.input.is_empty() { skip_to_block(bytes, &mut self.forward_bytes) } else { 0 };
+        let passed = if self.input.is_empty() { bytes_before_header_block(bytes, &mut self.forward_bytes) } else { 0 };
         self.input.extend_from_slice(&bytes[passed..]);
         passed
     }
 
-    fn next_output(&mut self) -> Result<BytesMut, NoOutput> {
-        let passed = skip_to_block(&self.input, &mut self.forward_bytes);
+    fn next_output(&mut self) -> Result<BytesMut, NoOutputReason> {
+        let passed = bytes_before_header_block(&self.input, &mut self.forward_bytes);
         if passed > 0 {
             return Ok(take_front(&mut self.input, passed));
         }
-        let block = Block::parse(&self.input)?;
-        let fields = self.transcode(&block.fields).filter(|_| self.has_replaced).ok_or(NoOutput::PassThrough)?;
+        let block = HeaderBlock::parse(&self.input)?;
+        let fields =
+            self.transcode(&block.fields).filter(|_| self.has_replaced_authority).ok_or(NoOutputReason::PassThrough)?;
         take_front(&mut self.input, block.wire_bytes);
-        Ok(block.frames_with(&fields))
+        Ok(block.encode_frames(&fields))
     }
 
     /// Decodes the HPACK header block `fields`, replaces an invalid `:authority`, and re-encodes
     /// each field as a literal, without references to the HPACK table. Returns `None` if the block
-    /// is malformed or decodes to more than [`DECODED_MAX`] bytes.
+    /// is malformed or decodes to more than [`DECODED_BLOCK_BYTES_MAX`] bytes.
     fn transcode(&mut self, mut fields: &[u8]) -> Option<Vec<u8>> {
         let mut literals = Vec::new();
         let mut field = Vec::new();
@@ -188,14 +189,14 @@ impl Transcoder {
             take_field(&mut fields, &mut field)?;
             let outcome = self.decoder.decode_with_cb(&field, |name, value| {
                 let is_refused = *name == *b":authority" && Authority::try_from(&*value).is_err();
-                self.has_replaced |= is_refused;
-                decoded += name.len() + value.len() + FIELD_OVERHEAD;
+                self.has_replaced_authority |= is_refused;
+                decoded += name.len() + value.len() + FIELD_OVERHEAD_BYTES;
                 if decoded < HEAD_MAX {
-                    put_literal(&mut literals, &name, if is_refused { REPLACEMENT } else { &value });
+                    put_literal(&mut literals, &name, if is_refused { REPLACEMENT_AUTHORITY } else { &value });
                 }
             });
             match outcome {
-                Ok(()) if decoded <= DECODED_MAX => {}
+                Ok(()) if decoded <= DECODED_BLOCK_BYTES_MAX => {}
                 // This was a table size update rather than a field. HPACK allows that before the
                 // first field of a block.
                 Err(DecoderError::SizeUpdateAtEnd) if decoded == 0 => {}
@@ -216,29 +217,29 @@ impl Transcoder {
 /// Returns how many leading `bytes` can be forwarded unchanged: all up to the next `HEADERS` frame
 /// or incomplete frame header. If a frame extends beyond `bytes`, `forward_bytes` carries its
 /// remaining length to the next call.
-fn skip_to_block(bytes: &[u8], forward_bytes: &mut usize) -> usize {
+fn bytes_before_header_block(bytes: &[u8], forward_bytes: &mut usize) -> usize {
     let mut end = *forward_bytes;
-    while let Some(head) = bytes.get(end..).and_then(FrameHead::parse).filter(|head| head.kind != HEADERS) {
-        end += FRAME_HEAD_BYTES + head.length;
+    while let Some(head) = bytes.get(end..).and_then(FrameHeader::parse).filter(|head| head.kind != HEADERS) {
+        end += FRAME_HEADER_BYTES + head.length;
     }
     *forward_bytes = end.saturating_sub(bytes.len());
     end.min(bytes.len())
 }
 
-struct FrameHead {
+struct FrameHeader {
     length: usize,
     kind: u8,
     flags: u8,
     stream: u32,
 }
 
-impl FrameHead {
-    fn parse(bytes: &[u8]) -> Option<FrameHead> {
-        let mut head = bytes.get(..FRAME_HEAD_BYTES)?;
+impl FrameHeader {
+    fn parse(bytes: &[u8]) -> Option<FrameHeader> {
+        let mut head = bytes.get(..FRAME_HEADER_BYTES)?;
         let length = head.get_uint(3) as usize;
         let kind = head.get_u8();
         let flags = head.get_u8();
-        Some(FrameHead { length, kind, flags, stream: head.get_u32() & 0x7fff_ffff })
+        Some(FrameHeader { length, kind, flags, stream: head.get_u32() & 0x7fff_ffff })
     }
 }
 
@@ -249,46 +250,55 @@ fn put_frame(output: &mut BytesMut, kind: u8, flags: u8, stream: u32, payload: &
 }
 
 /// A `HEADERS` frame with its `CONTINUATION` frames.
-struct Block {
-    first: FrameHead,
+struct HeaderBlock {
+    first: FrameHeader,
     priority: Vec<u8>,
     fields: Vec<u8>,
     wire_bytes: usize,
 }
 
-impl Block {
+impl HeaderBlock {
     /// Parses the header block at the start of `input`. Nothing is copied until the block is
     /// complete, since this runs again after each read.
-    fn parse(input: &[u8]) -> Result<Block, NoOutput> {
-        let first = FrameHead::parse(input).ok_or(NoOutput::Incomplete)?;
+    fn parse(input: &[u8]) -> Result<HeaderBlock, NoOutputReason> {
+        let first = FrameHeader::parse(input).ok_or(NoOutputReason::Incomplete)?;
         let mut rest = input;
         let mut payloads = [&[][..]; BLOCK_FRAMES_MAX];
         for index in 0..BLOCK_FRAMES_MAX {
-            let head = FrameHead::parse(rest).ok_or(NoOutput::Incomplete)?;
-            if head.length > PAYLOAD_MAX || head.stream != first.stream || (index > 0 && head.kind != CONTINUATION) {
-                return Err(NoOutput::PassThrough);
+            let head = FrameHeader::parse(rest).ok_or(NoOutputReason::Incomplete)?;
+            if head.length > FRAME_PAYLOAD_BYTES_MAX
+                || head.stream != first.stream
+                || (index > 0 && head.kind != CONTINUATION)
+            {
+                return Err(NoOutputReason::PassThrough);
             }
             (payloads[index], rest) =
-                rest[FRAME_HEAD_BYTES..].split_at_checked(head.length).ok_or(NoOutput::Incomplete)?;
+                rest[FRAME_HEADER_BYTES..].split_at_checked(head.length).ok_or(NoOutputReason::Incomplete)?;
             if head.flags & END_HEADERS != 0 {
-                let priority = take_padding_and_priority(&mut payloads[0], first.flags).ok_or(NoOutput::PassThrough)?;
-                return Ok(Block { first, priority, fields: payloads.concat(), wire_bytes: input.len() - rest.len() });
+                let priority =
+                    take_padding_and_priority(&mut payloads[0], first.flags).ok_or(NoOutputReason::PassThrough)?;
+                return Ok(HeaderBlock {
+                    first,
+                    priority,
+                    fields: payloads.concat(),
+                    wire_bytes: input.len() - rest.len(),
+                });
             }
         }
-        Err(NoOutput::PassThrough)
+        Err(NoOutputReason::PassThrough)
     }
 
     /// Builds the frames of this block with `fields` as its content. Dropping padding and changing
     /// lengths is safe, because flow control counts only `DATA` frames.
-    fn frames_with(&self, fields: &[u8]) -> BytesMut {
+    fn encode_frames(&self, fields: &[u8]) -> BytesMut {
         let payloads = [&self.priority, fields].concat();
-        let mut frames = BytesMut::with_capacity(payloads.len() + BLOCK_FRAMES_MAX * FRAME_HEAD_BYTES);
+        let mut frames = BytesMut::with_capacity(payloads.len() + BLOCK_FRAMES_MAX * FRAME_HEADER_BYTES);
         let mut rest = &payloads[..];
         let mut kind = HEADERS;
         let mut flags = self.first.flags & (END_STREAM | PRIORITY);
-        while rest.len() > PAYLOAD_MAX {
-            put_frame(&mut frames, kind, flags, self.first.stream, &rest[..PAYLOAD_MAX]);
-            rest = &rest[PAYLOAD_MAX..];
+        while rest.len() > FRAME_PAYLOAD_BYTES_MAX {
+            put_frame(&mut frames, kind, flags, self.first.stream, &rest[..FRAME_PAYLOAD_BYTES_MAX]);
+            rest = &rest[FRAME_PAYLOAD_BYTES_MAX..];
             kind = CONTINUATION;
             flags = 0;
         }

@@ -1,14 +1,14 @@
 //! The lifecycle of one call of etcd's API, over gRPC or the gateway: its caller, its deadline, its
 //! admission, and the events that end it early.
 
-use super::KIND;
-use super::inbox::{CALL_TIME_MAX, Inbox, Source};
+use super::METRICS_KIND_LABEL;
+use super::inbox::{CALL_WAIT_TIME_MAX, Inbox, RequestSource};
 use super::messages::Header;
-use super::methods::{Admission, Method, Shape};
+use super::methods::{Admission, Method, ResponseShape};
 use super::metrics::RpcMetrics;
 use super::outbox::Outbox;
 use super::status::{
-    CLIENT_GONE, Code, DEADLINE_EXCEEDED, DENIED, INVALID_TOKEN, NO_CREDENTIALS, NO_LEADER, OVERLOADED, STOPPED,
+    CLIENT_GONE, Code, DEADLINE_EXCEEDED, DENIED, INVALID_TOKEN, NO_CREDENTIALS, NO_LEADER, STOPPED, STREAM_OVERLOADED,
     Status, TOO_MANY_REQUESTS,
 };
 use crate::api::listener::{ConnectionActivity, LongLivedMarker, stopped};
@@ -34,18 +34,19 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The etcd member ID of node 0. It cannot be 0, which means "no member" in etcd. With this offset,
 /// an ID in hexadecimal ends with the node's number.
 const FIRST_MEMBER_ID: u64 = 0x1000;
-const STARTING: Status = Code::Unavailable.with_text("this node is starting: try another node");
+const NODE_STARTING: Status = Code::Unavailable.with_text("this node is starting: try another node");
 const NODE_TOO_SLOW: Status =
     Code::Unavailable.with_text("the request timed out and was not carried out: this node is lagging or overloaded");
-const LOST_CERTIFICATE: Status = Code::Unavailable.with_text("the client's certificate has expired or was revoked");
+const CERTIFICATE_NO_LONGER_VALID: Status =
+    Code::Unavailable.with_text("the client's certificate has expired or was revoked");
 
 // These metrics are looked up once rather than for each call.
-static DONE: LazyLock<Counter> = LazyLock::new(|| request_counter("done"));
-static SECONDS: LazyLock<Histogram> =
-    LazyLock::new(|| metrics::histogram!("paxos_http_request_seconds", "kind" => KIND));
+static SUCCESSFUL_REQUESTS_COUNTER: LazyLock<Counter> = LazyLock::new(|| request_counter("done"));
+static REQUEST_SECONDS_HISTOGRAM: LazyLock<Histogram> =
+    LazyLock::new(|| metrics::histogram!("paxos_http_request_seconds", "kind" => METRICS_KIND_LABEL));
 
 fn request_counter(outcome: &'static str) -> Counter {
-    metrics::counter!("paxos_http_requests_total", "kind" => KIND, "outcome" => outcome)
+    metrics::counter!("paxos_http_requests_total", "kind" => METRICS_KIND_LABEL, "outcome" => outcome)
 }
 
 pub(super) fn member_id(node: u64) -> u64 {
@@ -82,7 +83,7 @@ pub(super) struct Call {
     needs_leader: bool,
     /// Whether the call occupies a whole connection for an unbounded time, as a watch or a lock
     /// does at the gateway.
-    pub(super) keeps_connection: bool,
+    pub(super) occupies_connection: bool,
     /// The certificate that identifies a gRPC client.
     certificate: Option<ClientCertificate>,
 }
@@ -144,13 +145,13 @@ impl Call {
             caller: Caller::new(credentials).with_address(Some(client.address)),
             deadline: text("grpc-timeout").and_then(|text| Instant::now().checked_add(parse_timeout(&text)?)),
             deadline_inputs: Arc::default(),
-            keeps_connection: false,
+            occupies_connection: false,
             needs_leader: text("hasleader").or_else(|| text("grpc-metadata-hasleader")).is_some_and(|it| it == "true"),
         }
     }
 
     /// Whether the certificate has expired, or was revoked, since the client connected.
-    pub(super) fn has_lost_certificate(&self) -> bool {
+    pub(super) fn has_invalid_certificate(&self) -> bool {
         self.certificate.as_ref().is_some_and(|certificate| certificate.holder().is_none())
     }
 
@@ -168,7 +169,7 @@ impl Call {
         let waiter = match context.waiter {
             Waiter::ExtendableDeadline => Waiter::Sliding(SlidingDeadline {
                 timeout: context.deadline - now,
-                limit: cap_at_client_deadline(context.deadline.max(now + CALL_TIME_MAX)).into_std(),
+                limit: cap_at_client_deadline(context.deadline.max(now + CALL_WAIT_TIME_MAX)).into_std(),
                 waited: Duration::from_millis(self.deadline_inputs.waited_ms.load(Relaxed)),
             }),
             // The operator has configured a fixed timeout.
@@ -208,7 +209,7 @@ impl Call {
     /// Marks the call as long-lived (a watch, a lock or a lease stream) until the returned guard is
     /// dropped. This protects its connection from being evicted as idle.
     pub(super) fn mark_long_lived(&self) -> Result<LongLivedGuard, Status> {
-        let permit = self.keeps_connection.then(|| self.service.watches.acquire_connection_permit()).transpose()?;
+        let permit = self.occupies_connection.then(|| self.service.watches.acquire_connection_permit()).transpose()?;
         Ok(LongLivedGuard { _marker: self.activity.stalls.mark_long_lived(), _connection_permit: permit })
     }
 
@@ -263,14 +264,14 @@ impl Call {
         Some(Header { cluster_id, member_id, revision, raft_term: service.leader.term() })
     }
 
-    pub(super) fn inbox(&self, method: &Method, source: Source) -> Inbox {
+    pub(super) fn inbox(&self, method: &Method, source: RequestSource) -> Inbox {
         let mut inbox = Inbox::new(source, self.service.clone(), self.activity.clone());
-        inbox.deadline = self.deadline.filter(|_| method.shape == Shape::Unary);
+        inbox.deadline = self.deadline.filter(|_| method.shape == ResponseShape::Unary);
         inbox
     }
 
     /// Refuses a call on a connection beyond `connections_max`.
-    pub(super) fn check_connection(&self) -> Result<(), Status> {
+    pub(super) fn check_connection_limit(&self) -> Result<(), Status> {
         self.over_limit.as_ref().map_or(Ok(()), |why| Err(Code::Unavailable.with_message(why)))
     }
 
@@ -281,7 +282,7 @@ impl Call {
         if error == INVALID_TOKEN && !self.caller.has_token() { DENIED } else { error }
     }
 
-    pub(super) fn note_if_denied(&self, path: &str, error: &Status) {
+    pub(super) fn audit_if_denied(&self, path: &str, error: &Status) {
         if error.is_denial() {
             self.service().audit.record_denial(&self.caller, path, &error.message);
         }
@@ -296,26 +297,26 @@ impl Call {
         self.activity.load.count_request();
         let result = tokio::select! {
             biased;
-            result = self.answer(method, inbox, &outbox) => result.map_err(|error| self.adjust_error_for_caller(error)),
+            result = self.admit_and_run_handler(method, inbox, &outbox) => result.map_err(|error| self.adjust_error_for_caller(error)),
             () = outbox.closed() => Err(CLIENT_GONE),
         };
         if let Err(error) = &result {
             self.note_user();
-            self.note_if_denied(method.path, error);
+            self.audit_if_denied(method.path, error);
         }
         // If the call failed because the client's certificate is no longer valid, make the client
         // reconnect. It can present a renewed certificate only on a new connection.
-        let must_reconnect = result == Err(NO_CREDENTIALS) && self.has_lost_certificate();
-        let result = if must_reconnect { Err(LOST_CERTIFICATE) } else { result };
+        let must_reconnect = result == Err(NO_CREDENTIALS) && self.has_invalid_certificate();
+        let result = if must_reconnect { Err(CERTIFICATE_NO_LONGER_VALID) } else { result };
         let time = started_at.elapsed();
         calls.record_result(&result, time);
         if result != Err(CLIENT_GONE) {
             match &result {
-                Ok(()) => DONE.increment(1),
+                Ok(()) => SUCCESSFUL_REQUESTS_COUNTER.increment(1),
                 Err(error) => request_counter(error.outcome()).increment(1),
             }
-            if method.shape == Shape::Unary {
-                SECONDS.record(time);
+            if method.shape == ResponseShape::Unary {
+                REQUEST_SECONDS_HISTOGRAM.record(time);
                 self.service().monitor.count_request(result.as_ref().map_or_else(Status::outcome, |()| "done"), time);
             }
         }
@@ -324,16 +325,16 @@ impl Call {
     }
 
     /// Applies admission control, and then runs the handler.
-    async fn answer(&self, method: &Method, inbox: &mut Inbox, outbox: &Outbox) -> Result<(), Status> {
+    async fn admit_and_run_handler(&self, method: &Method, inbox: &mut Inbox, outbox: &Outbox) -> Result<(), Status> {
         if self.over_limit.is_some() && !method.runs_over_connection_limit() {
-            return self.check_connection();
+            return self.check_connection_limit();
         }
         self.deadline_inputs.is_admin.store(method.admission == Admission::Admin, Relaxed);
         let _permit = match method.admission {
             Admission::Admin | Admission::Unqueued => None,
             Admission::Write => {
                 inbox
-                    .queue(
+                    .wait_in_queue(
                         Inbox::announced_bytes,
                         self.share.acquire_call_permit(true, self.service.writes_in_flight_max()),
                     )
@@ -352,10 +353,10 @@ impl Call {
             // on that to survive a restart of the server.
             Box::pin(timeout_at(self.context().deadline, self.service().leader.until_leader_known()))
                 .await
-                .map_err(|_| STARTING)?;
+                .map_err(|_| NODE_STARTING)?;
         }
         let answered = (method.handler)(self, inbox, outbox);
-        if method.shape == Shape::Unary {
+        if method.shape == ResponseShape::Unary {
             // Add no timeout here. The service enforces the deadline, since only the service knows
             // whether a timed-out write may have been executed.
             let has_leader = |error: &Status| *error == NO_LEADER && self.service.leader.knows_leader();
@@ -378,7 +379,7 @@ impl Call {
                 Err(error) if error == NO_LEADER && !self.needs_leader => {
                     Err(error.code.with_text("this node has lost contact with the leader: try another node"))
                 }
-                Err(error) if error == TOO_MANY_REQUESTS => Err(OVERLOADED),
+                Err(error) if error == TOO_MANY_REQUESTS => Err(STREAM_OVERLOADED),
                 result => result,
             },
             () = stopped(&mut stop) => Err(STOPPED),

@@ -33,7 +33,7 @@ fn find_member(prepared: &PreparedChange, id: u64) -> Result<&ListedMember, Stat
 
 /// Converts an etcd member ID to a node ID. An unknown member ID yields the ID of a node that does
 /// not exist.
-fn node_of(id: u64) -> Id {
+fn to_node_id(id: u64) -> Id {
     Id::from(id.wrapping_sub(member_id(0)) as usize)
 }
 
@@ -69,7 +69,7 @@ fn list_response(call: &Call, members: Vec<ListedMember>) -> MemberListResponse 
 }
 
 /// Builds the response to a successful membership change.
-async fn change_response(call: &Call) -> MemberListResponse {
+async fn membership_change_response(call: &Call) -> MemberListResponse {
     // A node that has removed itself cannot list the members. Return an empty list, because an
     // error would suggest that the change had failed.
     list_response(call, members(call, Consistency::Local).await.unwrap_or_default())
@@ -112,22 +112,22 @@ pub(super) async fn add(call: &Call, request: MemberAddRequest) -> Result<Member
     if let Some(command) = added.command.filter(|_| !call.service().is_like_etcd()) {
         tracing::info!("a member was added through etcd's API. Start it with: {command}");
     }
-    let MemberListResponse { header, members } = change_response(call).await;
+    let MemberListResponse { header, members } = membership_change_response(call).await;
     let member = members.iter().find(|member| Some(member.id) == added.node.map(member_id)).cloned();
     Ok(MemberAddResponse { header, member, members })
 }
 
 pub(super) async fn remove(call: &Call, request: MemberRequest) -> Result<MemberListResponse, Status> {
-    let desired = Desired::Gone(node_of(request.id));
+    let desired = Desired::Gone(to_node_id(request.id));
     let prepared = call.service().cluster.prepare_change(&call.context(), desired, ChangeOptions::default()).await?;
     find_member(&prepared, request.id)?;
     call.service().cluster.execute_change(&call.context(), prepared).await?;
-    Ok(change_response(call).await)
+    Ok(membership_change_response(call).await)
 }
 
 pub(super) async fn update(call: &Call, request: MemberRequest) -> Result<MemberListResponse, Status> {
     let rpc = peer_address(&request.peer_urls)?;
-    let desired = Desired::At { node: node_of(request.id), rpc: Some(rpc.clone()), http: None };
+    let desired = Desired::At { node: to_node_id(request.id), rpc: Some(rpc.clone()), http: None };
     // With etcd, operators change a member's address first, and only then restart the member at the
     // new address. So when imitating etcd, skip the check that the member answers there.
     let how = ChangeOptions { force: call.service().is_like_etcd(), ..ChangeOptions::default() };
@@ -135,11 +135,11 @@ pub(super) async fn update(call: &Call, request: MemberRequest) -> Result<Member
     check_address_unused(&prepared, &rpc, Some(find_member(&prepared, request.id)?.node))?;
     prepared.peer_urls = Some(request.peer_urls.join(","));
     call.service().cluster.execute_change(&call.context(), prepared).await?;
-    Ok(change_response(call).await)
+    Ok(membership_change_response(call).await)
 }
 
 pub(super) async fn promote(call: &Call, request: MemberRequest) -> Result<MemberListResponse, Status> {
-    let desired = Desired::Votes(node_of(request.id));
+    let desired = Desired::Votes(to_node_id(request.id));
     let prepared = call.service().cluster.prepare_change(&call.context(), desired, ChangeOptions::default()).await?;
     let member = find_member(&prepared, request.id)?;
     if member.member_state == MemberState::Voter {
@@ -150,5 +150,5 @@ pub(super) async fn promote(call: &Call, request: MemberRequest) -> Result<Membe
         return Err(Code::FailedPrecondition.with_text(text));
     }
     call.service().cluster.execute_change(&call.context(), prepared).await?;
-    Ok(change_response(call).await)
+    Ok(membership_change_response(call).await)
 }

@@ -17,16 +17,16 @@ use paxos_model::mvcc::{self, Bytes, KeyRange, OperationResponse, Range, Record,
 use tokio::sync::oneshot;
 
 /// If a `Lock` or `Campaign` request names no lease, the node grants one with this TTL, in seconds.
-const DEFAULT_LEASE_TTL: i64 = 60;
+const DEFAULT_LEASE_TTL_SECONDS: i64 = 60;
 /// Maximum number of attempts to delete the key of a client that has given up waiting for a lock or
 /// an election. Without a quorum, each attempt lasts one request timeout.
 const WITHDRAW_ATTEMPTS_MAX: usize = 12;
-const NO_LEADER_KEY: Status = Code::Unknown.with_text("\"leader\" field must be provided");
+const LEADER_FIELD_MISSING: Status = Code::Unknown.with_text("\"leader\" field must be provided");
 
-/// Collects all records of the next range result in a response: from `stored` if they are yet to be
+/// Collects all records of the next range result in a response: from `deferred_records` if they are yet to be
 /// read from the store, and otherwise from `listed`. Use this only for ranges with few records.
-fn collect_records(stored: &mut DeferredRecords, listed: Vec<Record>) -> Vec<Record> {
-    let mut records = stored.next_or(listed);
+fn collect_records(deferred_records: &mut DeferredRecords, listed: Vec<Record>) -> Vec<Record> {
+    let mut records = deferred_records.next_or(listed);
     std::iter::from_fn(|| records.next_page()).flatten().collect()
 }
 
@@ -34,12 +34,12 @@ fn collect_records(stored: &mut DeferredRecords, listed: Vec<Record>) -> Vec<Rec
 /// transaction's ranges return few records; they may still scan many keys.
 async fn transact(call: &Call, txn: Txn) -> Result<AtRevision<TxnResponse>, Status> {
     let done = call.service().store.transact(&call.context(), txn, Consistency::Linearizable, None).await?;
-    let AtRevision { revision, repeated, value: (mut value, mut stored) } = done;
+    let AtRevision { revision, repeated, value: (mut value, mut deferred_records) } = done;
     for response in &mut value.responses {
         if let OperationResponse::Range(mvcc::RangeResponse { records, .. })
         | OperationResponse::Delete { previous: records, .. } = response
         {
-            *records = collect_records(&mut stored, std::mem::take(records));
+            *records = collect_records(&mut deferred_records, std::mem::take(records));
         }
     }
     Ok(AtRevision { revision, repeated, value })
@@ -59,7 +59,7 @@ async fn until_changed(call: &Call, keys: KeyRange, revision: Revision) -> Resul
 
 /// Waits until `own`, this client's key, is the oldest key in the queue of the lock or election
 /// `name`, which makes the client the holder. Returns a revision at which that was true.
-async fn until_first(call: &Call, name: &[u8], own: &Record) -> Result<Revision, Status> {
+async fn until_first_in_queue(call: &Call, name: &[u8], own: &Record) -> Result<Revision, Status> {
     loop {
         let seen = transact(call, lock::read_predecessor_txn(name, own)).await?;
         let [predecessor_key, own_key] = match lock::status_from_response(own, seen.value) {
@@ -82,19 +82,19 @@ struct Acquisition {
     own: Record,
 }
 
-type ContendResult = Result<Acquisition, Status>;
+type AcquisitionResult = Result<Acquisition, Status>;
 
 /// Joins the queue of a lock or an election, waits to become the holder, and sends the outcome to
 /// `answer`. If that fails, or the receiver of `answer` is dropped, it deletes the client's key
 /// from the queue.
-async fn contend(call: Call, request: CampaignRequest, mut answer: oneshot::Sender<ContendResult>) {
+async fn compete_for_lock(call: Call, request: CampaignRequest, mut answer: oneshot::Sender<AcquisitionResult>) {
     let own = match call.retry_transient(|| !answer.is_closed(), || create_contender_key(&call, &request)).await {
         Ok(own) => own,
         Err(error) => return drop(answer.send(Err(error))),
     };
     call.note_authorized();
     let won = tokio::select! {
-        won = call.retry_transient(|| true, || until_first(&call, &request.name, &own)) => Some(won),
+        won = call.retry_transient(|| true, || until_first_in_queue(&call, &request.name, &own)) => Some(won),
         () = answer.closed() => None,
     };
     if let Some(Ok(revision)) = won {
@@ -113,7 +113,7 @@ async fn contend(call: Call, request: CampaignRequest, mut answer: oneshot::Send
 /// record.
 async fn create_contender_key(call: &Call, request: &CampaignRequest) -> Result<Record, Status> {
     let lease = match request.lease {
-        0 => call.service().store.grant_lease(&call.context(), 0, DEFAULT_LEASE_TTL, None).await?.value.0,
+        0 => call.service().store.grant_lease(&call.context(), 0, DEFAULT_LEASE_TTL_SECONDS, None).await?.value.0,
         lease => lease,
     };
     let entered = transact(call, lock::join_queue_txn(&request.name, lease, request.value[..].into())).await?;
@@ -134,12 +134,12 @@ async fn withdraw(call: &Call, name: &[u8], own: &Record) {
     let _ = call.retry_transient(|| attempts.next().is_some(), attempt).await;
 }
 
-async fn acquire(call: &Call, request: CampaignRequest) -> ContendResult {
+async fn acquire(call: &Call, request: CampaignRequest) -> AcquisitionResult {
     let (answer, answered) = oneshot::channel();
     let _long_lived = call.mark_long_lived()?;
     // Use a separate task, so that the client's key is removed from the queue even if the client
     // cancels the call.
-    tokio::spawn(contend(call.clone(), request, answer));
+    tokio::spawn(compete_for_lock(call.clone(), request, answer));
     answered.await.unwrap_or(Err(OUTCOME_UNKNOWN))
 }
 
@@ -163,7 +163,7 @@ pub(super) async fn campaign(call: &Call, request: CampaignRequest) -> Result<Ca
 }
 
 pub(super) async fn proclaim(call: &Call, request: ProclaimRequest) -> Result<HeaderResponse, Status> {
-    let leader = request.leader.ok_or(NO_LEADER_KEY)?;
+    let leader = request.leader.ok_or(LEADER_FIELD_MISSING)?;
     let key = Bytes::from(&leader.key[..]);
     let done = transact(call, lock::proclaim(&key, leader.rev, leader.lease, request.value[..].into())).await?;
     let response = HeaderResponse { header: call.header(done.revision) };
@@ -171,7 +171,7 @@ pub(super) async fn proclaim(call: &Call, request: ProclaimRequest) -> Result<He
 }
 
 pub(super) async fn resign(call: &Call, request: ProclaimRequest) -> Result<HeaderResponse, Status> {
-    let leader = request.leader.ok_or(NO_LEADER_KEY)?;
+    let leader = request.leader.ok_or(LEADER_FIELD_MISSING)?;
     let key = Bytes::from(&leader.key[..]);
     let done = transact(call, lock::resign(&key, leader.rev)).await?;
     Ok(HeaderResponse { header: call.header(done.revision) })
@@ -184,8 +184,8 @@ async fn leader_at(call: &Call, name: &[u8], revision: Revision) -> Result<(Opti
     // A local read suffices for a past revision, whose content never changes.
     let consistency = if revision > 0 { Consistency::Local } else { Consistency::Linearizable };
     let found = call.service().store.range(&call.context(), first, consistency).await?;
-    let (range, mut stored) = found.value;
-    Ok((collect_records(&mut stored, range.records).pop(), found.revision))
+    let (range, mut deferred_records) = found.value;
+    Ok((collect_records(&mut deferred_records, range.records).pop(), found.revision))
 }
 
 pub(super) async fn leader(call: &Call, request: LeaderRequest) -> Result<LeaderResponse, Status> {

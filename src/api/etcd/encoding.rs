@@ -14,10 +14,10 @@ use std::fmt::Write;
 
 /// Maximum number of fields in a request, including nested fields, under the default request
 /// limits. The largest valid transaction has fewer than half this many.
-pub(super) const FIELDS_MAX: usize = 1 << 16;
+pub(super) const REQUEST_FIELDS_MAX: usize = 1 << 16;
 /// Maximum nesting depth of a request. A nested transaction adds two levels in protobuf, and three
 /// in JSON.
-const DEPTH_MAX: usize = 64;
+const NESTING_DEPTH_MAX: usize = 64;
 
 /// The names of an enum's values, indexed by their numbers.
 type EnumNames = &'static [&'static str];
@@ -59,7 +59,7 @@ impl<M: Message> EncodeResponse for M {
 
 /// Returns the maximum number of fields in a request under `limits`.
 pub(super) fn fields_max(limits: RequestLimits) -> usize {
-    FIELDS_MAX.max(8 * limits.total_operations_max())
+    REQUEST_FIELDS_MAX.max(8 * limits.total_operations_max())
 }
 
 /// A type that a field of a message can have.
@@ -77,10 +77,10 @@ pub(super) trait Field: Sized {
 }
 
 /// Subtracts one from `left`, the number of fields that the request may still contain. Fails if
-/// `left` is already 0, or if `depth` exceeds [`DEPTH_MAX`].
+/// `left` is already 0, or if `depth` exceeds [`NESTING_DEPTH_MAX`].
 fn count_field(depth: usize, left: &mut usize) -> Result<(), String> {
-    if depth > DEPTH_MAX {
-        return Err(format!("the message nests deeper than {DEPTH_MAX} levels"));
+    if depth > NESTING_DEPTH_MAX {
+        return Err(format!("the message nests deeper than {NESTING_DEPTH_MAX} levels"));
     }
     *left = left.checked_sub(1).ok_or("the message has more fields than max_txn_ops allows")?;
     Ok(())
@@ -158,7 +158,7 @@ impl JsonScanner {
 }
 
 /// Whether `key` matches the field `name`, either exactly or in camel case.
-pub(super) fn is_name(key: &str, name: &str) -> bool {
+pub(super) fn matches_field_name(key: &str, name: &str) -> bool {
     let capital = |part: &'_ str| part[..1].to_ascii_uppercase() + &part[1..];
     let camel = |(first, rest): (&str, &str)| first.to_owned() + &rest.split('_').map(capital).collect::<String>();
     key == name
@@ -171,7 +171,7 @@ fn must_be_error(what: &str) -> String {
 
 /// Parses an integer from a JSON number or string. A fraction or an exponent is accepted if the
 /// value is whole.
-fn integer<T: TryFrom<i128>>(value: &Value) -> Result<T, String> {
+fn parse_integer<T: TryFrom<i128>>(value: &Value) -> Result<T, String> {
     let text = value.as_str().map_or_else(|| value.as_number().map(ToString::to_string), |text| Some(text.into()));
     let exact = |number: &f64| number.fract() == 0.0 && number.abs() < 2_f64.powi(53);
     let parse = |text: String| text.parse().ok().or_else(|| text.parse().ok().filter(exact).map(|it| it as i128));
@@ -194,7 +194,7 @@ pub(super) fn read_field<T: Field>(name: &str, value: Value, names: EnumNames) -
 
 /// Implements [`Field`] for integers. 64-bit integers are written as strings, since some JSON
 /// parsers cannot represent them.
-macro_rules! integers {
+macro_rules! impl_field_for_integers {
     ($($type:ty: $format:literal),*) => {$(
         impl Field for $type {
             fn write_json(&self, _: EnumNames, to: &mut String) {
@@ -202,13 +202,13 @@ macro_rules! integers {
             }
 
             fn from_json(value: Value, _: EnumNames) -> Result<Self, String> {
-                integer(&value)
+                parse_integer(&value)
             }
         }
     )*};
 }
 
-integers!(i64: "\"{}\"", u64: "\"{}\"", u32: "{}");
+impl_field_for_integers!(i64: "\"{}\"", u64: "\"{}\"", u32: "{}");
 
 /// An `i32` field is a protobuf enum, which JSON represents by the names of its values. An unknown
 /// name is rejected. etcd instead treats it as the enum's first value, and so executes a request
@@ -224,7 +224,7 @@ impl Field for i32 {
                 Some(number) => Ok(number as i32),
                 None => Err(must_be_error(&format!("one of {}", names.join(", ")))),
             },
-            None => integer(&value),
+            None => parse_integer(&value),
         }
     }
 }
@@ -300,7 +300,7 @@ impl<T: Field> Field for Vec<T> {
     fn write_json(&self, names: EnumNames, to: &mut String) {
         to.push('[');
         for field in self {
-            separate(to);
+            push_comma_if_needed(to);
             field.write_json(names, to);
         }
         to.push(']');
@@ -318,7 +318,7 @@ impl<T: Field> Field for Vec<T> {
     }
 }
 
-fn separate(to: &mut String) {
+fn push_comma_if_needed(to: &mut String) {
     if !to.ends_with(['{', '[']) {
         to.push(',');
     }
@@ -327,7 +327,7 @@ fn separate(to: &mut String) {
 /// Writes a field of an object, unless it is zero, false or empty.
 pub(super) fn write_field<T: Field + Default + PartialEq>(name: &str, field: &T, names: EnumNames, to: &mut String) {
     if *field != T::default() {
-        separate(to);
+        push_comma_if_needed(to);
         to.extend(["\"", name, "\":"]);
         field.write_json(names, to);
     }
@@ -385,7 +385,7 @@ macro_rules! messages {
                 let Value::Object(fields) = value else { return Err("must be an object".into()) };
                 let mut message = Self::default();
                 for (key, value) in fields.into_iter().filter(|(_, value)| !value.is_null()) {
-                    $(if encoding::is_name(&key, $json) {
+                    $(if encoding::matches_field_name(&key, $json) {
                         let field = encoding::read_field($json, value, &[$(stringify!($names)),*]);
                         message.$field = field.map_err(|why| format!("{key}: {why}"))?;
                         continue;

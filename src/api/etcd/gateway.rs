@@ -6,12 +6,12 @@
 use super::call::Call;
 pub(in crate::api) use super::call::Client;
 use super::encoding::JsonScanner;
-use super::inbox::{AnyBody, Source};
-use super::methods::{self, Method, Shape};
-use super::outbox::{Outbox, Sink};
+use super::inbox::{AnyBody, RequestSource};
+use super::methods::{self, Method, ResponseShape};
+use super::outbox::{Outbox, ResponseSink};
 use super::slow_reader::guard_against_slow_reader;
 use super::status::{Code, Status};
-use crate::api::body::{Body, CHUNK_BYTES, chunks, with_guard};
+use crate::api::body::{Body, CHUNK_BYTES, to_chunk_stream, with_guard};
 use crate::api::http::{HttpResponse, add_length, endless, json_body, refuse_foreign_page, stream};
 use crate::api::listener::ConnectionActivity;
 use crate::api::shares::ConnectionShare;
@@ -28,10 +28,10 @@ use tokio::sync::{Semaphore, mpsc};
 
 /// After a call has ended, the node reads and discards the rest of its request for at most this
 /// long.
-const DRAIN_TIME: Duration = Duration::from_secs(1);
+const REQUEST_DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Maximum length of a response line that is sent as a single HTTP chunk, in bytes.
-const LINE_BYTES: usize = 32 << 20;
+const SINGLE_CHUNK_LINE_BYTES_MAX: usize = 32 << 20;
 
 /// Strips the gateway's prefix from `path`. Returns `None` if the path does not belong to the
 /// gateway.
@@ -39,14 +39,14 @@ pub(in crate::api) fn strip_gateway_prefix(path: &str) -> Option<&str> {
     path.strip_prefix("/v3/").or_else(|| path.strip_prefix("/v3beta/"))
 }
 
-fn as_json(mut response: HttpResponse) -> HttpResponse {
+fn with_json_headers(mut response: HttpResponse) -> HttpResponse {
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response
 }
 
 /// Formats an error as a response body, or as the last line of a stream.
-fn error_text(Status { code, message }: &Status, is_stream: bool) -> String {
+fn error_json(Status { code, message }: &Status, is_stream: bool) -> String {
     let number = *code as u16;
     let http = code.http_status();
     if !is_stream {
@@ -59,15 +59,15 @@ fn error_text(Status { code, message }: &Status, is_stream: bool) -> String {
     format!("{}\n", json!({"error": error}))
 }
 
-fn failure(error: Status, is_stream: bool) -> HttpResponse {
-    let body = error_text(&error, is_stream);
-    let mut response = as_json(HttpResponse::new(body.into()));
+fn error_response(error: Status, is_stream: bool) -> HttpResponse {
+    let body = error_json(&error, is_stream);
+    let mut response = with_json_headers(HttpResponse::new(body.into()));
     *response.status_mut() =
         StatusCode::from_u16(error.code.http_status()).expect("each gRPC code maps to a valid HTTP status");
     response
 }
 
-fn method_of(service: &Service, request: &Request<AnyBody>) -> Result<&'static Method, Status> {
+fn resolve_method(service: &Service, request: &Request<AnyBody>) -> Result<&'static Method, Status> {
     let method = methods::find_by_gateway_path(strip_gateway_prefix(request.uri().path()).unwrap_or_default())?;
     if request.method() != http::Method::POST {
         return Err(Code::Unimplemented.with_text("Method Not Allowed"));
@@ -92,7 +92,7 @@ fn lines_to_chunks(
         }
         let mut chunk = Vec::new();
         let mut reservation = share.reserve(0);
-        while !line.is_empty() && chunk.len() < LINE_BYTES {
+        while !line.is_empty() && chunk.len() < SINGLE_CHUNK_LINE_BYTES_MAX {
             let part = line.next_chunk(CHUNK_BYTES);
             chunk.extend_from_slice(&part);
             if let Err(why) = line.yield_or_abort().await {
@@ -117,39 +117,39 @@ pub(in crate::api) async fn answer(
     activity: &ConnectionActivity,
     request: Request<AnyBody>,
 ) -> HttpResponse {
-    let method = match method_of(&service, &request) {
+    let method = match resolve_method(&service, &request) {
         Ok(method) => method,
         Err(error) => {
-            Call::new(service, &client, request.headers()).note_if_denied("POST /v3", &error);
-            return failure(error, false);
+            Call::new(service, &client, request.headers()).audit_if_denied("POST /v3", &error);
+            return error_response(error, false);
         }
     };
     let (is_long_lived, is_stream) = match method.shape {
-        Shape::Unary => (false, false),
-        Shape::Waiting => (true, false),
-        Shape::Stream(_) => (false, true),
-        Shape::Endless(_) => (true, true),
+        ResponseShape::Unary => (false, false),
+        ResponseShape::Waiting => (true, false),
+        ResponseShape::Stream(_) => (false, true),
+        ResponseShape::Endless(_) => (true, true),
     };
     if is_long_lived {
         // Fail early if too many connections are already held by long-lived calls. The permit is
         // released at once; the call acquires its own after it is authorized, in
         // `Call::mark_long_lived`.
         if let Err(error) = service.watches.acquire_connection_permit() {
-            return failure(error.into(), is_stream);
+            return error_response(error.into(), is_stream);
         }
         // The call may send nothing for hours, so no failed write would reveal that the client is
         // gone. Cancel the call when the client closes its sending side instead.
         activity.end_at_half_close();
     }
     let mut call = Call::new(service.clone(), &client, request.headers());
-    call.keeps_connection = is_long_lived;
-    let mut inbox = call.inbox(method, Source::Gateway(request.into_body(), JsonScanner::default()));
+    call.occupies_connection = is_long_lived;
+    let mut inbox = call.inbox(method, RequestSource::Gateway(request.into_body(), JsonScanner::default()));
     let (lines, mut sent) = mpsc::channel(1);
-    let sink = Sink::Gateway { lines, is_stream };
+    let sink = ResponseSink::Gateway { lines, is_stream };
     let outbox = Outbox { sink, service: service.clone(), share: client.share.clone() };
     let run = async move {
         call.run(method, &mut inbox, outbox).await;
-        inbox.drain(DRAIN_TIME).await;
+        inbox.drain(REQUEST_DRAIN_TIMEOUT).await;
     };
     if is_stream {
         // The task ends when the response is dropped.
@@ -159,7 +159,7 @@ pub(in crate::api) async fn answer(
     }
     let first = match sent.recv().await.transpose() {
         Ok(first) => first,
-        Err(error) => return failure(error, is_stream),
+        Err(error) => return error_response(error, is_stream),
     };
     if !is_stream {
         let body = first.unwrap_or_default();
@@ -173,7 +173,7 @@ pub(in crate::api) async fn answer(
             add_length(&mut response, service.memory()).await;
             let length = response.headers().get(CONTENT_LENGTH).and_then(|it| it.to_str().ok()?.parse().ok());
             let large = guard_against_slow_reader(large, length.unwrap_or(i32::MAX as usize), &service, &client.share);
-            *response.body_mut() = stream(chunks(iter([large]))).into_body();
+            *response.body_mut() = stream(to_chunk_stream(iter([large]))).into_body();
         }
         add_length(&mut response, service.memory()).await;
         let length = hyper::body::Body::size_hint(response.body()).exact();
@@ -181,10 +181,10 @@ pub(in crate::api) async fn answer(
         return response;
     }
     let rest = poll_fn(move |cx| sent.poll_recv(cx))
-        .map(|line| line.unwrap_or_else(|error| error_text(&error, true).into_bytes().into()));
+        .map(|line| line.unwrap_or_else(|error| error_json(&error, true).into_bytes().into()));
     let lines = lines_to_chunks(iter(first).chain(rest), client.share);
     // Do not send `connection: close`. That header makes Python's HTTP client give up its handle on
     // the socket. Patroni (a PostgreSQL failover manager) could then not interrupt its watch on a
     // hung node, and would demote its primary database.
-    as_json(if is_long_lived { endless(lines) } else { stream(lines) })
+    with_json_headers(if is_long_lived { endless(lines) } else { stream(lines) })
 }

@@ -4,17 +4,17 @@
 //! All streams of a connection run in the connection's task. No stream can therefore outlive the
 //! connection, and responses that are ready together are sent in one write.
 
-use super::authority::AnyAuthority;
+use super::authority::AuthorityRewriter;
 use super::call::{Call, Client};
 use super::gateway::strip_gateway_prefix;
-use super::inbox::{AnyBody, Source};
-use super::methods::{self, Shape};
-use super::outbox::{Outbox, Sink};
+use super::inbox::{AnyBody, RequestSource};
+use super::methods::{self, ResponseShape};
+use super::outbox::{Outbox, ResponseSink};
 use super::paced_socket::PacedSocket;
 use super::request_body::RequestBody;
 use super::response_stream::{ResponseStream, SendBudget};
-use super::status::{Code, OVERLOADED, Status, TOO_MANY_REQUESTS};
-use super::windows::Windows;
+use super::status::{Code, STREAM_OVERLOADED, Status, TOO_MANY_REQUESTS};
+use super::windows::ReceiveWindows;
 use crate::api::http::{HEAD_MAX, HttpResponse};
 use crate::api::listener::{ConnectionActivity, stopped};
 use crate::api::shares::Reservation;
@@ -41,16 +41,16 @@ use tokio::time::{Instant, sleep, timeout};
 pub(in crate::api) const PREFACE: &[u8] = b"PRI * HTTP/2";
 /// The number of locally reset streams that `h2` remembers, in order to ignore their frames that
 /// are still in flight.
-const RESET_STREAMS_MAX: usize = 1024;
+const REMEMBERED_RESET_STREAMS_MAX: usize = 1024;
 /// The approximate memory of an open stream, excluding its headers, in bytes.
-const STREAM_BYTES: usize = 3 << 10;
+const STREAM_MEMORY_BYTES: usize = 3 << 10;
 /// Maximum number of unsent bytes that `h2` buffers for one stream.
-const SEND_BUFFER_BYTES: usize = 128 << 10;
+const SEND_BUFFER_BYTES_MAX: usize = 128 << 10;
 /// How long a connection that is shutting down stays open after its last call has ended, so that
 /// its final frames can be delivered.
-const CLOSE_TIME: Duration = Duration::from_secs(1);
+const CLOSE_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
-type Route<'a> = dyn Fn(Request<AnyBody>) -> BoxFuture<'a, HttpResponse> + Send + Sync + 'a;
+type PlainHttpHandler<'a> = dyn Fn(Request<AnyBody>) -> BoxFuture<'a, HttpResponse> + Send + Sync + 'a;
 
 /// The properties of an accepted connection that [`serve`] needs.
 pub(in crate::api) struct ConnectionSetup<'a> {
@@ -60,7 +60,7 @@ pub(in crate::api) struct ConnectionSetup<'a> {
     /// If set, every gRPC call on this connection fails with this message.
     pub(in crate::api) refusal: Option<String>,
     /// Answers requests that are not gRPC calls.
-    pub(in crate::api) route: &'a Route<'a>,
+    pub(in crate::api) route: &'a PlainHttpHandler<'a>,
 }
 
 /// Serves a connection until it closes. `stream` begins with the client's preface.
@@ -80,14 +80,14 @@ pub(in crate::api) async fn serve(
         return;
     }
     let mut stop = service.stop().clone();
-    let socket = PacedSocket::new(AnyAuthority::new(stream));
+    let socket = PacedSocket::new(AuthorityRewriter::new(stream));
     let send_budget = Arc::new(SendBudget::new(client.share.pools));
-    let mut windows = Windows::new(service.memory());
+    let mut windows = ReceiveWindows::new(service.memory());
     let handshake = Builder::new()
         .max_header_list_size(HEAD_MAX as u32)
-        .initial_window_size(windows.narrow)
-        .initial_connection_window_size(windows.wide)
-        .max_send_buffer_size(SEND_BUFFER_BYTES)
+        .initial_window_size(windows.small_window_bytes)
+        .initial_connection_window_size(windows.large_window_bytes)
+        .max_send_buffer_size(SEND_BUFFER_BYTES_MAX)
         // The next three settings disable `h2`'s protections against abuse. These would close the
         // connection of a client that sends many small messages, cancels many calls, or keeps
         // sending on calls that the node has ended. Raising the limits is not enough, since two of
@@ -96,7 +96,7 @@ pub(in crate::api) async fn serve(
         .data_frame_budget(usize::MAX)
         .max_pending_accept_reset_streams(usize::MAX)
         .max_local_error_reset_streams(None)
-        .max_concurrent_reset_streams(RESET_STREAMS_MAX)
+        .max_concurrent_reset_streams(REMEMBERED_RESET_STREAMS_MAX)
         .handshake::<_, Bytes>(&socket);
     let mut connection = tokio::select! {
         handshake_result = timeout(idle_timeout, handshake) => match handshake_result {
@@ -115,18 +115,18 @@ pub(in crate::api) async fn serve(
         let was_idle = calls.is_empty();
         let was_closing = is_closing;
         let accept = poll_fn(|cx| {
-            windows.adapt(cx, &mut connection, &client.share);
+            windows.adjust_sizes(cx, &mut connection, &client.share);
             let accepted = connection.poll_accept(cx);
             // Adjust the window sizes again, since `poll_accept` may have received the client's
             // acknowledgement of the previous size.
-            windows.adapt(cx, &mut connection, &client.share);
+            windows.adjust_sizes(cx, &mut connection, &client.share);
             let is_flushed = socket.send(cx)?;
             // Let `h2` read more from the socket only after all new streams have been accepted,
             // since nothing consumes a stream's frames before it is accepted.
             if accepted.is_pending() {
-                socket.restart_burst(cx);
+                socket.start_next_read_burst(cx);
                 if is_flushed {
-                    send_budget.clear();
+                    send_budget.release_all();
                 }
             }
             accepted.map_err(io::Error::other)
@@ -137,7 +137,7 @@ pub(in crate::api) async fn serve(
             accepted = accept => match accepted {
                 Some(Ok((request, response))) => {
                     let response = ResponseStream::new(response, send_budget.clone(), client.activity.clone());
-                    calls.push(answer(&service, route, &client, refusal.as_ref(), request, response));
+                    calls.push(serve_stream(&service, route, &client, refusal.as_ref(), request, response));
                     is_closing |= service.monitor.is_excluded();
                 }
                 Some(Err(error)) => return tracing::debug!(%error, "a client's connection ended with an error"),
@@ -161,15 +161,15 @@ pub(in crate::api) async fn serve(
             activity.begin_answer(false);
         } else if !was_idle || is_closing != was_closing {
             activity.end_answer();
-            idle.as_mut().reset(Instant::now() + if is_closing { CLOSE_TIME } else { idle_timeout });
+            idle.as_mut().reset(Instant::now() + if is_closing { CLOSE_GRACE_PERIOD } else { idle_timeout });
         }
     }
 }
 
 /// Serves one HTTP/2 stream. Returns whether the client must reconnect.
-async fn answer(
+async fn serve_stream(
     service: &Arc<Service>,
-    route: &Route<'_>,
+    route: &PlainHttpHandler<'_>,
     client: &Client,
     refusal: Option<&Status>,
     request: Request<RecvStream>,
@@ -177,13 +177,15 @@ async fn answer(
 ) -> bool {
     let head_bytes = request.headers().values().map(|value| value.len() + 64).sum::<usize>();
     let target_bytes = request.uri().path_and_query().map_or(0, |target| target.as_str().len());
-    let reservation = client.share.reserve(STREAM_BYTES + head_bytes + target_bytes);
+    let reservation = client.share.reserve(STREAM_MEMORY_BYTES + head_bytes + target_bytes);
     let subtype =
         request.headers().get(CONTENT_TYPE).and_then(|value| value.as_bytes().strip_prefix(b"application/grpc"));
     let is_protobuf = |rest: &[u8]| rest.is_empty() || rest.starts_with(b";") || rest.starts_with(b"+proto");
     if request.method() != Method::POST || !subtype.is_some_and(is_protobuf) {
         let refusal = match (subtype, reservation) {
-            (None, Some(reservation)) => return Box::pin(answer_plain(route, reservation, request, response)).await,
+            (None, Some(reservation)) => {
+                return Box::pin(serve_plain_http(route, reservation, request, response)).await;
+            }
             (None, None) => StatusCode::SERVICE_UNAVAILABLE,
             (Some(_), _) => StatusCode::UNSUPPORTED_MEDIA_TYPE,
         };
@@ -192,9 +194,9 @@ async fn answer(
         });
         return false;
     }
-    let outbox = Outbox { sink: Sink::Grpc(response), service: service.clone(), share: client.share.clone() };
+    let outbox = Outbox { sink: ResponseSink::Grpc(response), service: service.clone(), share: client.share.clone() };
     let method = refusal.cloned().map_or_else(|| methods::find_by_grpc_path(request.uri().path()), Err);
-    let out_of_memory_error = |shape| if shape == Shape::Unary { TOO_MANY_REQUESTS } else { OVERLOADED };
+    let out_of_memory_error = |shape| if shape == ResponseShape::Unary { TOO_MANY_REQUESTS } else { STREAM_OVERLOADED };
     let (method, reservation) =
         match method.and_then(|method| Ok((method, reservation.ok_or(out_of_memory_error(method.shape))?))) {
             Ok(admitted) => admitted,
@@ -209,14 +211,14 @@ async fn answer(
     let call = Call::new(service.clone(), client, request.headers());
     let uses_gzip = request.headers().get("grpc-encoding").is_some_and(|encoding| encoding == "gzip");
     let body = RequestBody::new(request.into_body(), reservation, None);
-    let mut inbox = call.inbox(method, Source::Grpc { body: body.clone(), uses_gzip });
-    body.receive_during(pin!(call.run(method, &mut inbox, outbox))).await
+    let mut inbox = call.inbox(method, RequestSource::Grpc { body: body.clone(), uses_gzip });
+    body.run_while_receiving(pin!(call.run(method, &mut inbox, outbox))).await
 }
 
 /// Answers a request that is not a gRPC call, using the HTTP/1.1 routes. Always returns false,
-/// which means to [`answer`] that the client need not reconnect.
-async fn answer_plain(
-    route: &Route<'_>,
+/// which means to [`serve_stream`] that the client need not reconnect.
+async fn serve_plain_http(
+    route: &PlainHttpHandler<'_>,
     reservation: Reservation,
     request: Request<RecvStream>,
     mut stream: ResponseStream,
@@ -248,6 +250,6 @@ async fn answer_plain(
             () = stream.closed() => {}
         }
     };
-    body.receive_during(pin!(until_closed)).await;
+    body.run_while_receiving(pin!(until_closed)).await;
     false
 }

@@ -5,7 +5,7 @@ use super::encoding::{self, JsonScanner, Message};
 use super::request_body::RequestBody;
 use super::status::{Code, Status, TOO_MANY_REQUESTS};
 use crate::api::listener::ConnectionActivity;
-use crate::api::shares::{SMALL_REQUEST_BYTES, Upload};
+use crate::api::shares::{SMALL_REQUEST_BYTES_MAX, UploadReservation};
 use crate::service::Service;
 use bytes::{Buf, Bytes, BytesMut};
 use flate2::read::GzDecoder;
@@ -22,34 +22,35 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 /// As in etcd, a message may exceed the request size limit by this many bytes.
-const OVERHEAD_BYTES: usize = 512 << 10;
+const MESSAGE_OVERHEAD_BYTES: usize = 512 << 10;
 /// The length of the prefix of a gRPC message, in bytes: a compression flag and the message length.
 pub(super) const GRPC_PREFIX_BYTES: usize = 5;
 /// An authorized client's large request may wait this long for memory before the wait begins to
 /// count as a stall. The call of a stalled client is ended when memory is short.
-const UPLOAD_WAIT: Duration = Duration::from_secs(10);
+const AUTHORIZED_UPLOAD_GRACE_PERIOD: Duration = Duration::from_secs(10);
 /// A client of etcd's API may take this many times as long per byte to send a large request as a
 /// client of the native HTTP API.
 const UPLOAD_TIME_FACTOR: usize = 4;
 /// The longest time that a unary call may wait in a queue before it runs. Once it runs, it may wait
 /// as long again for the cluster's answer.
-pub(super) const CALL_TIME_MAX: Duration = Duration::from_secs(120);
+pub(super) const CALL_WAIT_TIME_MAX: Duration = Duration::from_secs(120);
 const RECEIVE_TIMED_OUT: Status =
     Code::Unavailable.with_text("the request did not arrive in time, and was not carried out");
-static RECEIVED_BYTES: LazyLock<Counter> = LazyLock::new(|| metrics::counter!("paxos_http_received_bytes_total"));
+static RECEIVED_BYTES_COUNTER: LazyLock<Counter> =
+    LazyLock::new(|| metrics::counter!("paxos_http_received_bytes_total"));
 
 /// A request body of either HTTP/1.1 or HTTP/2.
 pub(in crate::api) type AnyBody = http_body_util::combinators::BoxBody<Bytes, String>;
 
 /// The transport from which the bytes of the requests are read.
-pub(super) enum Source {
+pub(super) enum RequestSource {
     Grpc { body: RequestBody, uses_gzip: bool },
     Gateway(AnyBody, JsonScanner),
 }
 
 /// Receives and decodes the request messages of one call, over gRPC or the JSON gateway.
 pub(super) struct Inbox {
-    source: Source,
+    source: RequestSource,
     limits: RequestLimits,
     /// Received bytes that have not been decoded yet.
     buffer: BytesMut,
@@ -57,7 +58,7 @@ pub(super) struct Inbox {
     activity: Arc<ConnectionActivity>,
     /// The memory reserved for a large message in `buffer`. It is kept until the message is
     /// answered.
-    upload: Option<Upload>,
+    upload: Option<UploadReservation>,
     /// Whether the node expects more bytes from the client. This is false between two messages of a
     /// stream.
     expects_bytes: bool,
@@ -69,7 +70,7 @@ pub(super) struct Inbox {
     pub(super) waited: Duration,
 }
 
-fn unreadable(why: String) -> Status {
+fn unreadable_request_error(why: String) -> Status {
     Code::InvalidArgument.with_message(format!("the request cannot be read: {why}"))
 }
 
@@ -83,7 +84,7 @@ fn check_length(length: usize, max: usize) -> Result<usize, Status> {
 /// Returns the result of `work`, or `None` if the future that `interrupt` creates resolves first.
 /// `interrupt` is called only if `work` is not ready immediately, which usually avoids creating a
 /// timer.
-pub(super) async fn unless_interrupted<T, F: Future>(
+pub(super) async fn run_unless_interrupted<T, F: Future>(
     interrupt: impl FnOnce() -> F,
     work: impl Future<Output = T>,
 ) -> Option<T> {
@@ -99,36 +100,36 @@ pub(super) async fn unless_interrupted<T, F: Future>(
 }
 
 /// Returns the uncompressed length stated in the trailer of a gzip message.
-fn stated_length(compressed: &[u8]) -> usize {
+fn gzip_uncompressed_length(compressed: &[u8]) -> usize {
     compressed.last_chunk().map_or(0, |length| u32::from_le_bytes(*length) as usize)
 }
 
 fn decompress(compressed: &[u8]) -> Result<Bytes, Status> {
-    let length = stated_length(compressed);
+    let length = gzip_uncompressed_length(compressed);
     let mut message = Vec::new();
     // Read at most one byte more than the stated length. The decoder itself checks the length only
     // at the end of the data.
     match GzDecoder::new(compressed).take(length as u64 + 1).read_to_end(&mut message) {
         Ok(read) if read == length => Ok(message.into()),
-        Ok(_) => Err(unreadable("gzip: the decompressed length differs from the stated length".into())),
-        Err(error) => Err(unreadable(format!("gzip: {error}"))),
+        Ok(_) => Err(unreadable_request_error("gzip: the decompressed length differs from the stated length".into())),
+        Err(error) => Err(unreadable_request_error(format!("gzip: {error}"))),
     }
 }
 
-impl Source {
+impl RequestSource {
     async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         match self {
-            Source::Grpc { body, .. } => poll_fn(|_| body.poll_next()).await,
-            Source::Gateway(body, _) => {
+            RequestSource::Grpc { body, .. } => poll_fn(|_| body.poll_next()).await,
+            RequestSource::Gateway(body, _) => {
                 let frame = poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx)).await.transpose();
-                Ok(frame.map_err(unreadable)?.map(|frame| frame.into_data().unwrap_or_default()))
+                Ok(frame.map_err(unreadable_request_error)?.map(|frame| frame.into_data().unwrap_or_default()))
             }
         }
     }
 }
 
 impl Inbox {
-    pub(super) fn new(source: Source, service: Arc<Service>, activity: Arc<ConnectionActivity>) -> Inbox {
+    pub(super) fn new(source: RequestSource, service: Arc<Service>, activity: Arc<ConnectionActivity>) -> Inbox {
         let limits = service.request_limits().unwrap_or_default();
         Inbox {
             source,
@@ -148,24 +149,24 @@ impl Inbox {
     /// or, at the JSON gateway, has fixed the body's length in advance.
     pub(super) fn has_ended(&self) -> bool {
         match &self.source {
-            Source::Grpc { body, .. } => body.has_ended(),
-            Source::Gateway(body, _) => body.size_hint().exact().is_some(),
+            RequestSource::Grpc { body, .. } => body.has_ended(),
+            RequestSource::Gateway(body, _) => body.size_hint().exact().is_some(),
         }
     }
 
     /// Returns the size that the client has announced for the first message, or 0 if it is unknown.
     pub(super) fn announced_bytes(&self) -> usize {
         let bytes = match &self.source {
-            Source::Grpc { body, .. } => body.announced_bytes(),
-            Source::Gateway(body, _) => body.size_hint().exact().map(|bytes| bytes as usize),
+            RequestSource::Grpc { body, .. } => body.announced_bytes(),
+            RequestSource::Gateway(body, _) => body.size_hint().exact().map(|bytes| bytes as usize),
         };
-        bytes.unwrap_or(0).min(self.message_max())
+        bytes.unwrap_or(0).min(self.message_bytes_max())
     }
 
     /// Waits for `permit`. While the request waits, it is included in the node's statistics of
     /// queued writes, with the size that `bytes` returns. Fails if the deadline passes or the node
     /// loses its leader.
-    pub(super) async fn queue<T>(
+    pub(super) async fn wait_in_queue<T>(
         &mut self,
         bytes: impl FnOnce(&Inbox) -> usize,
         permit: impl Future<Output = T>,
@@ -177,41 +178,45 @@ impl Inbox {
             let queued = inbox.service.write_queues().enter(bytes(inbox));
             async move {
                 let _queued = queued;
-                let latest = now + CALL_TIME_MAX;
+                let latest = now + CALL_WAIT_TIME_MAX;
                 let deadline = inbox.deadline.map_or(latest, |own| own.min(latest));
                 let _ = timeout_at(deadline, inbox.service.leader.until_leader_lost()).await;
                 inbox.service.write_queues().note_refusal();
             }
         };
-        let permit = unless_interrupted(end, permit).await.ok_or(TOO_MANY_REQUESTS);
+        let permit = run_unless_interrupted(end, permit).await.ok_or(TOO_MANY_REQUESTS);
         self.waited += since.map_or(Duration::ZERO, |since| since.elapsed());
         permit
     }
 
-    async fn begin_upload(&mut self, bytes: usize) -> Result<Upload, Status> {
+    async fn reserve_upload_memory(&mut self, bytes: usize) -> Result<UploadReservation, Status> {
         let stalls = &self.activity.clone().stalls;
-        let since = Instant::now() + if stalls.is_authorized() { UPLOAD_WAIT } else { Duration::ZERO };
-        unless_interrupted(|| stalls.until_call_evicted(since), self.queue(|_| bytes, stalls.share.upload(bytes)))
-            .await
-            .ok_or(TOO_MANY_REQUESTS)?
+        let since =
+            Instant::now() + if stalls.is_authorized() { AUTHORIZED_UPLOAD_GRACE_PERIOD } else { Duration::ZERO };
+        run_unless_interrupted(
+            || stalls.until_call_evicted(since),
+            self.wait_in_queue(|_| bytes, stalls.share.reserve_upload(bytes)),
+        )
+        .await
+        .ok_or(TOO_MANY_REQUESTS)?
     }
 
     /// Returns the maximum size of a request message in protobuf, in bytes. A request in JSON may
     /// be twice as large.
-    fn message_max(&self) -> usize {
-        self.limits.bytes + OVERHEAD_BYTES
+    fn message_bytes_max(&self) -> usize {
+        self.limits.bytes + MESSAGE_OVERHEAD_BYTES
     }
 
     /// Returns the next message, or `None` at the end of the stream. This method is cancel safe.
     pub(super) async fn receive<M: Message>(&mut self) -> Result<Option<M>, Status> {
         loop {
             let needed = self.bytes_needed()?;
-            if needed <= SMALL_REQUEST_BYTES {
+            if needed <= SMALL_REQUEST_BYTES_MAX {
                 self.upload = None;
             } else if self.upload.as_ref().is_none_or(|upload| upload.bytes < needed) {
                 self.upload = None;
                 self.waiting_since = None;
-                self.upload = Some(Box::pin(self.begin_upload(needed)).await?);
+                self.upload = Some(Box::pin(self.reserve_upload_memory(needed)).await?);
                 self.buffer.reserve((GRPC_PREFIX_BYTES + needed).saturating_sub(self.buffer.len()));
             }
             if let Some(message) = self.decode_next()? {
@@ -229,10 +234,10 @@ impl Inbox {
                 return if self.is_empty() {
                     Ok(None)
                 } else {
-                    Err(unreadable("the stream ended in the middle of a message".into()))
+                    Err(unreadable_request_error("the stream ended in the middle of a message".into()))
                 };
             };
-            RECEIVED_BYTES.increment(data.len() as u64);
+            RECEIVED_BYTES_COUNTER.increment(data.len() as u64);
             if self.buffer.capacity() == 0 {
                 self.buffer = data.into();
             } else {
@@ -256,7 +261,7 @@ impl Inbox {
                 Some(()) = OptionFuture::from(too_slow) => {}
             }
         };
-        unless_interrupted(end, source.next()).await.ok_or(RECEIVE_TIMED_OUT)?
+        run_unless_interrupted(end, source.next()).await.ok_or(RECEIVE_TIMED_OUT)?
     }
 
     fn is_empty(&self) -> bool {
@@ -274,18 +279,18 @@ impl Inbox {
     /// arrived so far. Fails if a gRPC message is too large, or uses an unsupported compression.
     fn bytes_needed(&self) -> Result<usize, Status> {
         match (&self.source, self.parse_grpc_prefix()) {
-            (Source::Gateway(..), _) if self.buffer.len() <= SMALL_REQUEST_BYTES => Ok(0),
-            (Source::Gateway(body, _), _) => {
+            (RequestSource::Gateway(..), _) if self.buffer.len() <= SMALL_REQUEST_BYTES_MAX => Ok(0),
+            (RequestSource::Gateway(body, _), _) => {
                 let all = body.size_hint().exact().map(|rest| (rest as usize).saturating_add(self.buffer.len()));
-                Ok(all.unwrap_or(usize::MAX).min(2 * self.message_max()))
+                Ok(all.unwrap_or(usize::MAX).min(2 * self.message_bytes_max()))
             }
-            (Source::Grpc { .. }, None) => Ok(0),
-            (Source::Grpc { uses_gzip: false, .. }, Some((true, _))) => {
+            (RequestSource::Grpc { .. }, None) => Ok(0),
+            (RequestSource::Grpc { uses_gzip: false, .. }, Some((true, _))) => {
                 Err(Code::Unimplemented.with_text("grpc: messages may be compressed only with gzip"))
             }
-            (Source::Grpc { .. }, Some((is_compressed, length))) => {
+            (RequestSource::Grpc { .. }, Some((is_compressed, length))) => {
                 let whole = self.buffer[GRPC_PREFIX_BYTES..].get(..length).filter(|_| is_compressed);
-                check_length(length.max(whole.map_or(0, stated_length)), self.message_max())
+                check_length(length.max(whole.map_or(0, gzip_uncompressed_length)), self.message_bytes_max())
             }
         }
     }
@@ -293,10 +298,10 @@ impl Inbox {
     /// Decodes and removes the next message from the buffer. Returns `None` if it is incomplete.
     fn decode_next<M: Message>(&mut self) -> Result<Option<M>, Status> {
         let prefix = self.parse_grpc_prefix();
-        let max = self.message_max();
+        let max = self.message_bytes_max();
         let fields = encoding::fields_max(self.limits);
         match &mut self.source {
-            Source::Grpc { .. } => {
+            RequestSource::Grpc { .. } => {
                 let Some((is_compressed, length)) =
                     prefix.filter(|(_, length)| self.buffer.len() >= GRPC_PREFIX_BYTES + length)
                 else {
@@ -310,16 +315,17 @@ impl Inbox {
                     self.buffer = BytesMut::new();
                 }
                 let message = if is_compressed { decompress(&message)? } else { message };
-                encoding::from_protobuf(message, fields).map(Some).map_err(unreadable)
+                encoding::from_protobuf(message, fields).map(Some).map_err(unreadable_request_error)
             }
-            Source::Gateway(_, scanner) => {
+            RequestSource::Gateway(_, scanner) => {
                 // Skip leading white space. This keeps the scanner's offset valid, because the
                 // scanner has not started if the buffer begins with white space.
                 self.buffer.advance(self.buffer.len() - self.buffer.trim_ascii_start().len());
-                let length = scanner.scan_object_length(&self.buffer, fields).map_err(unreadable)?;
+                let length = scanner.scan_object_length(&self.buffer, fields).map_err(unreadable_request_error)?;
                 check_length(length.unwrap_or(self.buffer.len()), 2 * max)?;
                 let Some(length) = length else { return Ok(None) };
-                let message: M = encoding::from_json(&self.buffer.split_to(length)).map_err(unreadable)?;
+                let message: M =
+                    encoding::from_json(&self.buffer.split_to(length)).map_err(unreadable_request_error)?;
                 check_length(message.encoded_len(), max).map(|_| Some(message))
             }
         }
@@ -329,25 +335,25 @@ impl Inbox {
     /// omitted, and anything after it is ignored.
     pub(super) async fn receive_single<M: Message>(&mut self) -> Result<M, Status> {
         let message = self.receive().await?;
-        if let Source::Gateway(..) = self.source {
+        if let RequestSource::Gateway(..) = self.source {
             self.buffer = BytesMut::new();
             return Ok(message.unwrap_or_default());
         }
         self.expects_bytes = true;
         while let Some(more) = self.next_bytes().await? {
             if !more.is_empty() {
-                return Err(unreadable("this call requires exactly one request message".into()));
+                return Err(unreadable_request_error("this call requires exactly one request message".into()));
             }
         }
         message
             .filter(|_| self.is_empty())
-            .ok_or_else(|| unreadable("this call requires exactly one request message".into()))
+            .ok_or_else(|| unreadable_request_error("this call requires exactly one request message".into()))
     }
 
     /// Releases the memory that was reserved for receiving a large request. Call this once the
     /// request has been executed, so that the memory is not held while the client reads the
     /// response.
-    pub(super) fn release(&mut self) {
+    pub(super) fn release_upload_memory(&mut self) {
         self.upload = None;
     }
 

@@ -131,15 +131,15 @@ fn to_kv_response<T>(
     as_operation: impl FnOnce(T) -> OperationResponse,
 ) -> KvResponse {
     let header = call.header(done.revision).unwrap_or_default();
-    let (response, stored) = done.value;
-    KvResponse { header, response: as_operation(response), stored }
+    let (response, deferred_records) = done.value;
+    KvResponse { header, response: as_operation(response), deferred_records }
 }
 
 pub(super) async fn range(call: &Call, request: RangeRequest) -> Result<KvResponse, Status> {
     // `etcdctl endpoint health` reads the key "health". That is the only read that is served on a
     // connection beyond `connections_max`.
     if *request.key != *b"health" || !request.range_end.is_empty() {
-        call.check_connection()?;
+        call.check_connection_limit()?;
     }
     let found =
         call.service().store.range(&call.context(), to_range(&request)?, consistency(request.serializable)).await?;
@@ -147,7 +147,7 @@ pub(super) async fn range(call: &Call, request: RangeRequest) -> Result<KvRespon
 }
 
 /// Executes a single write as a transaction.
-async fn write(call: &Call, operation: Operation) -> Result<KvResponse, Status> {
+async fn execute_single_write(call: &Call, operation: Operation) -> Result<KvResponse, Status> {
     let txn = Txn::of(vec![operation]);
     let written = call.service().store.transact(&call.context(), txn, Consistency::Linearizable, None).await?;
     Ok(to_kv_response(call, written, |mut txn| txn.responses.pop().unwrap_or(OperationResponse::Txn(txn))))
@@ -155,7 +155,7 @@ async fn write(call: &Call, operation: Operation) -> Result<KvResponse, Status> 
 
 pub(super) async fn put(call: &Call, request: PutRequest) -> Result<KvResponse, Status> {
     let lease = request.lease;
-    match write(call, to_put(request)).await {
+    match execute_single_write(call, to_put(request)).await {
         // If both the key and the lease are missing, the store reports the missing key, as etcd
         // does in a transaction. In a plain put, however, etcd reports the missing lease.
         Err(error) if error == KEY_NOT_FOUND && lease != 0 => {
@@ -167,7 +167,7 @@ pub(super) async fn put(call: &Call, request: PutRequest) -> Result<KvResponse, 
 }
 
 pub(super) async fn delete_range(call: &Call, request: DeleteRangeRequest) -> Result<KvResponse, Status> {
-    write(call, to_delete(&request)).await
+    execute_single_write(call, to_delete(&request)).await
 }
 
 pub(super) async fn txn(call: &Call, request: TxnRequest) -> Result<KvResponse, Status> {

@@ -3,7 +3,7 @@
 use super::answers::LeaseWithKeys;
 use super::call::Call;
 use super::encoding::WireFormat;
-use super::inbox::{Inbox, unless_interrupted};
+use super::inbox::{Inbox, run_unless_interrupted};
 use super::messages::{
     Empty, HeaderResponse, LeaseGrantRequest, LeaseId, LeaseLeasesResponse, LeaseResponse, LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse,
@@ -51,7 +51,7 @@ pub(super) async fn keep_alive(call: &Call, inbox: &mut Inbox, outbox: &Outbox) 
         let mut delay = delay_of(id);
         while ids.len() < LEASE_BATCH_MAX && ended.is_none() {
             let next = match &mut delay {
-                Some(delay) => unless_interrupted(|| delay.wait(), inbox.receive()).await,
+                Some(delay) => run_unless_interrupted(|| delay.wait(), inbox.receive()).await,
                 None => inbox.receive().now_or_never(),
             };
             match next {
@@ -80,7 +80,7 @@ pub(super) async fn keep_alive(call: &Call, inbox: &mut Inbox, outbox: &Outbox) 
         if long_lived.is_none() {
             long_lived = Some(call.mark_long_lived()?);
         }
-        outbox.send_each(answers).await?;
+        outbox.send_encoded(answers).await?;
     }
     refusal.map(Err).or(ended).unwrap_or(Ok(()))
 }

@@ -3,13 +3,13 @@
 
 use super::call::{Call, member_id};
 use super::cluster::members;
-use super::inbox::{Inbox, unless_interrupted};
+use super::inbox::{Inbox, run_unless_interrupted};
 use super::messages::{
     AlarmMember, AlarmRequest, AlarmResponse, Empty, HashResponse, HealthRequest, HealthResponse, MoveLeaderRequest,
     RevisionRequest, SnapshotResponse, StatusResponse,
 };
 use super::outbox::Outbox;
-use super::slow_reader::{READ_TIMEOUT, until_outdated};
+use super::slow_reader::{READ_TIMEOUT, until_version_compacted};
 use super::status::{Code, STOPPED, Status};
 use super::{MINOR_VERSION, VERSION};
 use crate::service::{BackupFormat, Consistency, MemberState};
@@ -17,19 +17,19 @@ use paxos_model::mvcc::{Alarm, AlarmKind, Revision};
 use sha2::{Digest, Sha256};
 use tokio::time::sleep;
 
-const GET: i32 = 0;
-const ACTIVATE: i32 = 1;
+const ALARM_ACTION_GET: i32 = 0;
+const ALARM_ACTION_ACTIVATE: i32 = 1;
 /// All kinds of alarms, in the order of [`AlarmKind`].
-const ALARMS: [EtcdAlarm; 2] = [
+const ALARM_KINDS: [EtcdAlarm; 2] = [
     EtcdAlarm { kind: AlarmKind::NoSpace, number: 1, name: "NOSPACE" },
     EtcdAlarm { kind: AlarmKind::Corrupt, number: 2, name: "CORRUPT" },
 ];
-const SERVING: i32 = 1;
+const HEALTH_STATUS_SERVING: i32 = 1;
 /// etcdctl accepts a snapshot only if its length is a multiple of this many bytes, plus a trailing
 /// SHA-256 checksum.
-const BLOCK_BYTES: usize = 512;
+const SNAPSHOT_BLOCK_BYTES: usize = 512;
 /// Maximum number of snapshot bytes in one message.
-const BLOB_BYTES: usize = 32 << 10;
+const SNAPSHOT_MESSAGE_BYTES_MAX: usize = 32 << 10;
 
 /// A kind of alarm, with its enum value and its name in etcd's API.
 struct EtcdAlarm {
@@ -45,7 +45,7 @@ pub(super) async fn status(call: &Call, _: Empty) -> Result<StatusResponse, Stat
     let members = members(call, Consistency::Local).await?;
     let replica = summary.replica;
     let size = summary.size;
-    let describe = |alarm: Alarm| format!("memberID:{} alarm:{} ", alarm.member, ALARMS[alarm.kind as usize].name);
+    let describe = |alarm: Alarm| format!("memberID:{} alarm:{} ", alarm.member, ALARM_KINDS[alarm.kind as usize].name);
     let alarm = active_alarms(call).await?.1.into_iter().map(describe);
     let no_leader = replica.leader.is_none().then(|| "etcdserver: no leader".to_owned());
     Ok(StatusResponse {
@@ -69,7 +69,7 @@ pub(super) async fn status(call: &Call, _: Empty) -> Result<StatusResponse, Stat
 /// requests.
 pub(super) async fn health(_: &Call, request: HealthRequest) -> Result<HealthResponse, Status> {
     if request.service.is_empty() {
-        Ok(HealthResponse { status: SERVING })
+        Ok(HealthResponse { status: HEALTH_STATUS_SERVING })
     } else {
         Err(Code::NotFound.with_text("unknown service"))
     }
@@ -88,12 +88,12 @@ async fn active_alarms(call: &Call) -> Result<(Revision, Vec<Alarm>), Status> {
 pub(super) async fn alarm(call: &Call, request: AlarmRequest) -> Result<AlarmResponse, Status> {
     call.service().monitor.catch_up_on_alarms(&call.context()).await?;
     let (revision, mut alarms) = active_alarms(call).await?;
-    let kind = ALARMS.iter().find(|it| it.number == request.alarm).map(|it| it.kind);
-    if request.action == GET {
+    let kind = ALARM_KINDS.iter().find(|it| it.number == request.alarm).map(|it| it.kind);
+    if request.action == ALARM_ACTION_GET {
         alarms.retain(|alarm| kind.is_none_or(|kind| alarm.kind == kind));
     } else {
         let named = kind.map(|kind| Alarm { member: request.member_id, kind });
-        let is_raised = request.action == ACTIVATE;
+        let is_raised = request.action == ALARM_ACTION_ACTIVATE;
         // Below feature level 3, where `request_limits` is `None`, no alarm can have been raised.
         // So skip a request to clear one.
         if let Some(alarm) = named.filter(|_| is_raised || call.service().request_limits().is_some()) {
@@ -103,7 +103,8 @@ pub(super) async fn alarm(call: &Call, request: AlarmRequest) -> Result<AlarmRes
         let persists = |alarm: &Alarm| alarm.kind == AlarmKind::NoSpace && call.service().monitor.is_full();
         alarms = named.into_iter().filter(|alarm| is_raised || alarms.contains(alarm) && !persists(alarm)).collect();
     }
-    let to_message = |alarm: Alarm| AlarmMember { member_id: alarm.member, alarm: ALARMS[alarm.kind as usize].number };
+    let to_message =
+        |alarm: Alarm| AlarmMember { member_id: alarm.member, alarm: ALARM_KINDS[alarm.kind as usize].number };
     Ok(AlarmResponse { header: call.header(revision), alarms: alarms.into_iter().map(to_message).collect() })
 }
 
@@ -152,13 +153,16 @@ fn snapshot_part(blob: Vec<u8>, remaining_bytes: u64) -> SnapshotResponse {
 /// progress at a time. The snapshot is therefore aborted if the client reads nothing for
 /// [`READ_TIMEOUT`] and, in addition, either the store has been compacted meanwhile or the limit on
 /// concurrent backups is reached.
-async fn send_blob(call: &Call, outbox: &Outbox, blob: Vec<u8>, remaining_bytes: u64) -> Result<(), Status> {
+async fn send_snapshot_part(call: &Call, outbox: &Outbox, blob: Vec<u8>, remaining_bytes: u64) -> Result<(), Status> {
     call.note_authorized();
     let until_too_slow = || async {
         let _pending = call.share.count_pending_message(call.share.pools.reservable_bytes());
-        tokio::join!(sleep(READ_TIMEOUT), until_outdated(call.service(), || call.service().backups.are_at_limit()));
+        tokio::join!(
+            sleep(READ_TIMEOUT),
+            until_version_compacted(call.service(), || call.service().backups.are_at_limit())
+        );
     };
-    let sent = unless_interrupted(until_too_slow, outbox.send(snapshot_part(blob, remaining_bytes))).await;
+    let sent = run_unless_interrupted(until_too_slow, outbox.send(snapshot_part(blob, remaining_bytes))).await;
     sent.unwrap_or_else(|| Err(outbox.abort()))
 }
 
@@ -168,9 +172,9 @@ async fn send_etcd_snapshot(call: &Call, outbox: &Outbox) -> Result<(), Status> 
     while remaining_bytes > 0 {
         let part = parts.recv().await.ok_or(STOPPED)?;
         sum.update(&part);
-        for blob in part.chunks(BLOB_BYTES) {
+        for blob in part.chunks(SNAPSHOT_MESSAGE_BYTES_MAX) {
             remaining_bytes -= blob.len() as u64;
-            send_blob(call, outbox, blob.to_vec(), remaining_bytes).await?;
+            send_snapshot_part(call, outbox, blob.to_vec(), remaining_bytes).await?;
         }
     }
     outbox.send(snapshot_part(sum.finalize().to_vec(), remaining_bytes)).await
@@ -188,17 +192,17 @@ pub(super) async fn snapshot(call: &Call, inbox: &mut Inbox, outbox: &Outbox) ->
     let mut sum = Sha256::new();
     // The backup's size is not known in advance. Some clients stop reading when `remaining_bytes`
     // is 0, so send 1 in every message but the last.
-    let send = |blob: &[u8], remaining_bytes| send_blob(call, outbox, blob.to_vec(), remaining_bytes);
+    let send = |blob: &[u8], remaining_bytes| send_snapshot_part(call, outbox, blob.to_vec(), remaining_bytes);
     for part in call.service().backups.backup(&call.context(), BackupFormat::Full, Default::default()).await? {
         let part = part?;
         length += part.len();
         sum.update(&part);
-        for blob in part.chunks(BLOB_BYTES) {
+        for blob in part.chunks(SNAPSHOT_MESSAGE_BYTES_MAX) {
             send(blob, 1).await?;
         }
         tokio::task::yield_now().await;
     }
-    let mut last = vec![b'\n'; length.next_multiple_of(BLOCK_BYTES) - length];
+    let mut last = vec![b'\n'; length.next_multiple_of(SNAPSHOT_BLOCK_BYTES) - length];
     sum.update(&last);
     last.extend(sum.finalize());
     send(&last, 0).await

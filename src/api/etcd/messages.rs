@@ -97,7 +97,7 @@ messages! {
     AuthenticateRequest { 1 name: string, 2 password: string }
     AuthenticateResponse { 1 header: Header, 2 token: string }
     AuthStatusResponse { 1 header: Header, 2 enabled: bool, 3 auth_revision "authRevision": uint64 }
-    AuthRequest { 1 name: string }
+    AuthNameRequest { 1 name: string }
     AuthUserOptions { 1 no_password: bool }
     AuthUserAddRequest {
         1 name: string, 2 password: string, 3 options: AuthUserOptions, 4 hashed_password "hashedPassword": string,
@@ -106,7 +106,7 @@ messages! {
     AuthUserGrantRequest { 1 user: string, 2 role: string }
     AuthUserRevokeRequest { 1 name: string, 2 role: string }
     AuthUserListResponse { 1 header: Header, 2 users: list(string) }
-    AuthNames { 1 header: Header, 2 roles: list(string) }
+    AuthRoleListResponse { 1 header: Header, 2 roles: list(string) }
     AuthPermission { 1 kind "permType": one_of(READ WRITE READWRITE), 2 key: bytes, 3 range_end: bytes }
     AuthRoleRequest { 1 role: string }
     AuthRoleGrantRequest { 1 name: string, 2 perm: AuthPermission }

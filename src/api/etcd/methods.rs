@@ -14,14 +14,14 @@ pub(super) struct Method {
     pub(super) path: &'static str,
     /// The paths at the JSON gateway, without the prefix `/v3/`.
     pub(super) gateway_paths: &'static [&'static str],
-    pub(super) shape: Shape,
+    pub(super) shape: ResponseShape,
     pub(super) admission: Admission,
     pub(super) handler: Handler,
 }
 
 /// How many responses an RPC has, and how long it may last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Shape {
+pub(super) enum ResponseShape {
     /// One response, within the request timeout.
     Unary,
     /// One response, after a wait of any length, such as for a lock.
@@ -72,8 +72,8 @@ impl Method {
     /// Returns the value of the label `grpc_type` in this RPC's metrics.
     pub(super) fn grpc_type(&self) -> &'static str {
         match self.shape {
-            Shape::Unary | Shape::Waiting => "unary",
-            Shape::Stream(streaming) | Shape::Endless(streaming) => match streaming {
+            ResponseShape::Unary | ResponseShape::Waiting => "unary",
+            ResponseShape::Stream(streaming) | ResponseShape::Endless(streaming) => match streaming {
                 Streaming::Server => "server_stream",
                 Streaming::Bidirectional => "bidi_stream",
             },
@@ -89,7 +89,7 @@ macro_rules! methods {
         &[$(Method {
             path: $path,
             gateway_paths: &$gateway_paths,
-            shape: Shape::$shape $((Streaming::$streaming))?,
+            shape: ResponseShape::$shape $((Streaming::$streaming))?,
             admission: Admission::$admission,
             handler: handler!($shape $handler),
         }),*]
@@ -102,7 +102,7 @@ macro_rules! handler {
             let request = inbox.receive_single().await?;
             call.note_request(prost::Message::encoded_len(&request), inbox.waited);
             let answer = $handler(call, request).await?;
-            inbox.release();
+            inbox.release_upload_memory();
             outbox.send(answer).await
         })
     };

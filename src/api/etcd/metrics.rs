@@ -26,7 +26,7 @@ const fn alias(etcd_name: &'static str, kind: &'static str, native_name: &'stati
 
 /// The etcd metrics that are copies of native ones. In a copy, the label `peer` is renamed to `To`,
 /// and the label `node` is dropped.
-const ALIASES: [MetricAlias; 17] = [
+const METRIC_ALIASES: [MetricAlias; 17] = [
     alias("etcd_server_is_leader", "gauge", "paxos_leading"),
     alias("etcd_server_leader_changes_seen_total", "counter", "paxos_leader_changes_total"),
     alias("etcd_server_proposals_committed_total", "gauge", "paxos_slots_decided"),
@@ -47,7 +47,7 @@ const ALIASES: [MetricAlias; 17] = [
 ];
 
 /// The name and help text of each operation counter, in the order of [`EtcdMetrics::operations`].
-const OPERATIONS: [(&str, &str); 4] = [
+const OPERATION_COUNTERS: [(&str, &str); 4] = [
     ("etcd_mvcc_put_total", "the puts that this node has applied"),
     ("etcd_mvcc_delete_total", "the deletes that this node has applied"),
     ("etcd_mvcc_range_total", "range reads served by this node"),
@@ -77,9 +77,9 @@ fn aliased_line(line: &str, etcd_name: &str, native_name: &str, figures: &EtcdMe
 }
 
 /// Appends etcd's metrics to `text`, which contains the rendered native metrics.
-pub(in crate::api) fn append_to(text: &mut String, figures: &EtcdMetrics) {
+pub(in crate::api) fn append_etcd_metrics(text: &mut String, figures: &EtcdMetrics) {
     let mut added = String::new();
-    for MetricAlias { etcd_name, kind, native_name } in ALIASES {
+    for MetricAlias { etcd_name, kind, native_name } in METRIC_ALIASES {
         let _ = writeln!(added, "# HELP {etcd_name} the same as {native_name}\n# TYPE {etcd_name} {kind}");
         added.extend(text.lines().filter_map(|line| aliased_line(line, etcd_name, native_name, figures)));
     }
@@ -102,7 +102,7 @@ pub(in crate::api) fn append_to(text: &mut String, figures: &EtcdMetrics) {
     {
         let _ = writeln!(added, "# HELP {name} {help}\n# TYPE {name} gauge\n{name}{labels} {value}");
     }
-    for ((name, help), value) in OPERATIONS.into_iter().zip(figures.operations) {
+    for ((name, help), value) in OPERATION_COUNTERS.into_iter().zip(figures.operations) {
         let _ = writeln!(added, "# HELP {name} {help}\n# TYPE {name} counter\n{name} {value}");
     }
     text.push_str(&added);

@@ -48,4 +48,4 @@ pub const VERSION: &str = "3.7.1";
 /// written to snapshot files, or older releases of etcd would refuse those files.
 pub(super) const MINOR_VERSION: &str = "3.7.0";
 /// The value of the metrics label `kind` for requests of this API.
-pub(super) const KIND: &str = "etcd";
+pub(super) const METRICS_KIND_LABEL: &str = "etcd";

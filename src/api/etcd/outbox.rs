@@ -17,26 +17,26 @@ use std::sync::{Arc, LazyLock};
 use tokio::sync::mpsc;
 
 /// The largest message that gRPC clients accept, in bytes. etcd has the same limit.
-const MESSAGE_MAX: usize = i32::MAX as usize;
+const RESPONSE_MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
 /// The characters that are percent-encoded in the trailer `grpc-message`.
-const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
+const GRPC_MESSAGE_ESCAPE_SET: &AsciiSet = &CONTROLS.add(b'%');
 
-static SENT_BYTES: LazyLock<Counter> = LazyLock::new(|| metrics::counter!("paxos_http_sent_bytes_total"));
+static SENT_BYTES_COUNTER: LazyLock<Counter> = LazyLock::new(|| metrics::counter!("paxos_http_sent_bytes_total"));
 
 /// Sends the response messages of one call, over gRPC or the JSON gateway.
 pub(super) struct Outbox {
-    pub(super) sink: Sink,
+    pub(super) sink: ResponseSink,
     pub(super) service: Arc<Service>,
     pub(super) share: Arc<ConnectionShare>,
 }
 
 /// The transport to which the responses are written.
-pub(super) enum Sink {
+pub(super) enum ResponseSink {
     Grpc(ResponseStream),
     Gateway { lines: mpsc::Sender<Result<Body, Status>>, is_stream: bool },
 }
 
-fn head(mut headers: HeaderMap) -> Response<()> {
+fn grpc_response_head(mut headers: HeaderMap) -> Response<()> {
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     let mut response = Response::new(());
     *response.headers_mut() = headers;
@@ -48,7 +48,7 @@ fn trailers(result: &Result<(), Status>) -> HeaderMap {
     let code = result.as_ref().map_or_else(|error| (error.code as u16).into(), |()| HeaderValue::from_static("0"));
     trailers.insert(const { HeaderName::from_static("grpc-status") }, code);
     if let Err(error) = result
-        && let Ok(message) = utf8_percent_encode(&error.message, ESCAPED).to_string().try_into()
+        && let Ok(message) = utf8_percent_encode(&error.message, GRPC_MESSAGE_ESCAPE_SET).to_string().try_into()
     {
         trailers.insert("grpc-message", message);
     }
@@ -64,26 +64,30 @@ pub(super) fn append_framed(message: Body, to: &mut Body) {
 
 impl Outbox {
     pub(super) fn format(&self) -> WireFormat {
-        if let Sink::Grpc(_) = &self.sink { WireFormat::Protobuf } else { WireFormat::Json }
+        if let ResponseSink::Grpc(_) = &self.sink { WireFormat::Protobuf } else { WireFormat::Json }
     }
 
     /// Sends the response headers, which tell the client that its stream is accepted. Some clients
     /// send no request until they have received these headers.
     pub(super) fn open(&self) -> Result<(), Status> {
-        if let Sink::Grpc(stream) = &self.sink { stream.open(|| head(HeaderMap::new())) } else { Ok(()) }
+        if let ResponseSink::Grpc(stream) = &self.sink {
+            stream.open(|| grpc_response_head(HeaderMap::new()))
+        } else {
+            Ok(())
+        }
     }
 
     pub(super) async fn send(&self, message: impl EncodeResponse) -> Result<(), Status> {
-        self.send_each([message.encode(self.format()).await]).await
+        self.send_encoded([message.encode(self.format()).await]).await
     }
 
     /// Sends encoded `messages`. Over gRPC, small messages are combined into one frame to save
     /// system calls.
-    pub(super) async fn send_each(&self, messages: impl IntoIterator<Item = Body>) -> Result<(), Status> {
+    pub(super) async fn send_encoded(&self, messages: impl IntoIterator<Item = Body>) -> Result<(), Status> {
         let mut messages = messages.into_iter().peekable();
         let mut all = Body::default();
         while let Some(message) = messages.next() {
-            if let Sink::Gateway { lines, is_stream } = &self.sink {
+            if let ResponseSink::Gateway { lines, is_stream } = &self.sink {
                 let mut line = Body::default();
                 line.push_str(if *is_stream { "{\"result\":" } else { "" });
                 line.append(message);
@@ -98,8 +102,9 @@ impl Outbox {
                 continue;
             }
             let length = message.len();
-            if length > MESSAGE_MAX {
-                let why = format!("grpc: trying to send message larger than max ({length} vs. {MESSAGE_MAX})");
+            if length > RESPONSE_MESSAGE_BYTES_MAX {
+                let why =
+                    format!("grpc: trying to send message larger than max ({length} vs. {RESPONSE_MESSAGE_BYTES_MAX})");
                 return Err(Code::ResourceExhausted.with_message(why));
             }
             // Preallocate on the assumption that the remaining messages have about the same length.
@@ -116,11 +121,11 @@ impl Outbox {
 
     /// Sends gRPC messages that [`append_framed`] has already prefixed with their lengths.
     pub(super) async fn send_framed(&self, messages: Body) -> Result<(), Status> {
-        let Sink::Grpc(stream) = &self.sink else {
+        let ResponseSink::Grpc(stream) = &self.sink else {
             return Err(Code::Unimplemented.with_text("this call is available only over gRPC"));
         };
         let bytes = messages.len();
-        SENT_BYTES.increment(bytes as u64);
+        SENT_BYTES_COUNTER.increment(bytes as u64);
         self.open()?;
         stream.send(guard_against_slow_reader(messages, bytes, &self.service, &self.share)).await
     }
@@ -128,23 +133,23 @@ impl Outbox {
     /// Aborts the call, possibly in the middle of a message. Returns the error that the handler
     /// should return.
     pub(super) fn abort(&self) -> Status {
-        if let Sink::Grpc(stream) = &self.sink { stream.reset() } else { STALLED }
+        if let ResponseSink::Grpc(stream) = &self.sink { stream.reset() } else { STALLED }
     }
 
     /// Resolves when the client has canceled the call or disconnected.
     pub(super) async fn closed(&self) {
         match &self.sink {
-            Sink::Grpc(stream) => stream.closed().await,
-            Sink::Gateway { lines, .. } => lines.closed().await,
+            ResponseSink::Grpc(stream) => stream.closed().await,
+            ResponseSink::Gateway { lines, .. } => lines.closed().await,
         }
     }
 
     /// Ends the call, and reports `result` to the client.
     pub(super) async fn finish(self, result: Result<(), Status>) {
         match (self.sink, result) {
-            (Sink::Grpc(stream), result) => stream.finish(Some(trailers(&result)), head),
-            (Sink::Gateway { lines, .. }, Err(error)) => drop(lines.send(Err(error)).await),
-            (Sink::Gateway { .. }, Ok(())) => {}
+            (ResponseSink::Grpc(stream), result) => stream.finish(Some(trailers(&result)), grpc_response_head),
+            (ResponseSink::Gateway { lines, .. }, Err(error)) => drop(lines.send(Err(error)).await),
+            (ResponseSink::Gateway { .. }, Ok(())) => {}
         }
     }
 }

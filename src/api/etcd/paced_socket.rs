@@ -5,7 +5,7 @@
 //! trigger that: etcd's Go client sends one frame for each lease that it renews. These protections
 //! are therefore disabled, and this socket slows the client down instead:
 //!
-//! - `h2` may read only [`BURST_BYTES`] at a time. Between two bursts, the calls drain its queues.
+//! - `h2` may read only [`READ_BURST_BYTES`] at a time. Between two bursts, the calls drain its queues.
 //! - Some frames make `h2` queue a reply, so reading pauses if the client does not read the
 //!   replies.
 //!
@@ -21,13 +21,13 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Once `h2` has read this many bytes, further reads wait until the connection's calls have had a
 /// turn to consume them. The reads between two such pauses are called a burst.
-const BURST_BYTES: usize = 32 << 10;
+const READ_BURST_BYTES: usize = 32 << 10;
 /// Maximum number of bytes that are read while writes to the socket are blocked.
-const READ_AHEAD_BYTES: usize = 256 << 10;
+const READ_AHEAD_BYTES_MAX: usize = 256 << 10;
 /// Buffered writes are sent once they reach this many bytes.
 const WRITE_BUFFER_BYTES: usize = 64 << 10;
 /// A write buffer up to this size is kept for reuse. A larger one is freed once it is sent.
-const RETAINED_BUFFER_BYTES: usize = 2 << 10;
+const RETAINED_BUFFER_BYTES_MAX: usize = 2 << 10;
 
 /// A socket that paces reads and buffers writes. It needs a mutex because both `h2` and the
 /// connection's task hold a reference to it.
@@ -36,7 +36,7 @@ pub(super) struct PacedSocket<S>(Mutex<SocketState<S>>);
 struct SocketState<S> {
     socket: S,
     /// The number of bytes that `h2` has read since the connection's calls were last polled.
-    burst: usize,
+    burst_bytes: usize,
     write_buffer: Vec<u8>,
     /// Whether the last write to the socket had to wait.
     is_blocked: bool,
@@ -47,8 +47,8 @@ struct SocketState<S> {
 }
 
 impl<S> SocketState<S> {
-    fn is_too_far_ahead(&self) -> bool {
-        self.is_blocked && self.read_ahead >= READ_AHEAD_BYTES
+    fn has_reached_read_ahead_limit(&self) -> bool {
+        self.is_blocked && self.read_ahead >= READ_AHEAD_BYTES_MAX
     }
 }
 
@@ -56,7 +56,7 @@ impl<S: AsyncWrite + Unpin> SocketState<S> {
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while !self.write_buffer.is_empty() {
             let written = Pin::new(&mut self.socket).poll_write(cx, &self.write_buffer);
-            if written.is_ready() && self.is_too_far_ahead() {
+            if written.is_ready() && self.has_reached_read_ahead_limit() {
                 cx.waker().wake_by_ref();
             }
             self.is_blocked = written.is_pending();
@@ -74,8 +74,14 @@ impl<S: AsyncWrite + Unpin> SocketState<S> {
 impl<S> PacedSocket<S> {
     pub(super) fn new(socket: S) -> Self {
         let write_buffer = Vec::new();
-        let state =
-            SocketState { socket, burst: 0, write_buffer, is_blocked: false, h2_has_unsent_data: false, read_ahead: 0 };
+        let state = SocketState {
+            socket,
+            burst_bytes: 0,
+            write_buffer,
+            is_blocked: false,
+            h2_has_unsent_data: false,
+            read_ahead: 0,
+        };
         PacedSocket(Mutex::new(state))
     }
 
@@ -83,10 +89,10 @@ impl<S> PacedSocket<S> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Allows `h2` to read another [`BURST_BYTES`]. The connection's task must poll its calls
+    /// Allows `h2` to read another [`READ_BURST_BYTES`]. The connection's task must poll its calls
     /// before it polls `h2` again, so that the calls consume what was read.
-    pub(super) fn restart_burst(&self, cx: &Context<'_>) {
-        if std::mem::take(&mut self.lock().burst) >= BURST_BYTES {
+    pub(super) fn start_next_read_burst(&self, cx: &Context<'_>) {
+        if std::mem::take(&mut self.lock().burst_bytes) >= READ_BURST_BYTES {
             cx.waker().wake_by_ref();
         }
     }
@@ -100,7 +106,7 @@ impl<S: AsyncWrite + Unpin> PacedSocket<S> {
         if state.poll_send(cx)?.is_pending() {
             return Ok(false);
         }
-        if state.write_buffer.capacity() > RETAINED_BUFFER_BYTES {
+        if state.write_buffer.capacity() > RETAINED_BUFFER_BYTES_MAX {
             state.write_buffer = Vec::new();
         }
         Ok(Pin::new(&mut state.socket).poll_flush(cx)?.is_ready() && !state.h2_has_unsent_data)
@@ -110,15 +116,15 @@ impl<S: AsyncWrite + Unpin> PacedSocket<S> {
 impl<S: AsyncRead + Unpin> AsyncRead for &PacedSocket<S> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let mut state = self.lock();
-        // Pause reading. No waker is registered here, because `restart_burst` or the next
+        // Pause reading. No waker is registered here, because `start_next_read_burst` or the next
         // successful write wakes the task.
-        if state.burst >= BURST_BYTES || state.is_too_far_ahead() {
+        if state.burst_bytes >= READ_BURST_BYTES || state.has_reached_read_ahead_limit() {
             return Poll::Pending;
         }
         let before = buffer.filled().len();
         ready!(Pin::new(&mut state.socket).poll_read(cx, buffer))?;
         let count = buffer.filled().len() - before;
-        state.burst += count;
+        state.burst_bytes += count;
         if state.is_blocked {
             state.read_ahead += count;
         }
@@ -188,16 +194,16 @@ mod tests {
         let (replies, mut client) = duplex(1);
         let socket = PacedSocket::new(join(repeat(0), replies));
         let bursts = |count| -> usize {
-            let restart = || socket.restart_burst(&Context::from_waker(Waker::noop()));
+            let restart = || socket.start_next_read_burst(&Context::from_waker(Waker::noop()));
             (0..count).map(|_| (read_burst(&socket), restart()).0).sum()
         };
-        assert_eq!(bursts(100), 100 * BURST_BYTES);
+        assert_eq!(bursts(100), 100 * READ_BURST_BYTES);
         assert!(write(&socket, b"ab") && !send(&socket));
-        assert_eq!(bursts(100), READ_AHEAD_BYTES);
+        assert_eq!(bursts(100), READ_AHEAD_BYTES_MAX);
         assert!(!write(&socket, b"c"), "no further write is buffered while the socket is blocked");
         assert!(client.read_u8().now_or_never().is_some());
         assert!(!send(&socket), "the last write was refused, so the writer still has unsent data");
-        assert_eq!(bursts(100), 100 * BURST_BYTES);
+        assert_eq!(bursts(100), 100 * READ_BURST_BYTES);
     }
 
     #[test]

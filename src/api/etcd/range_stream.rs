@@ -4,7 +4,7 @@
 //! are therefore read from one version of the store as the client consumes them, and
 //! `slow_reader.rs` handles a client that stalls.
 
-use super::answers::{KvResponse, range_part, record_field_len};
+use super::answers::{KvResponse, encode_range_stream_message, record_field_len};
 use super::call::Call;
 use super::inbox::Inbox;
 use super::kv;
@@ -16,20 +16,20 @@ use crate::service::{Paged, PinnedResource, Records};
 use paxos_model::mvcc::{OperationResponse, Record};
 use std::collections::VecDeque;
 
-/// etcd's enum values for the sort order `ASCEND` and the sort target `KEY`. The sort order `NONE`
+/// etcd's enum values for the sort order `SORT_ORDER_ASCEND` and the sort target `KEY`. The sort order `NONE`
 /// is 0.
-const ASCEND: i32 = 1;
-const BY_KEY: i32 = 0;
+const SORT_ORDER_ASCEND: i32 = 1;
+const SORT_TARGET_KEY: i32 = 0;
 /// Maximum size of the records in one message of the stream, in bytes. A message with a single
 /// record may be larger.
-const PART_BYTES: usize = CHUNK_BYTES;
+const MESSAGE_RECORD_BYTES_MAX: usize = CHUNK_BYTES;
 /// Maximum number of records in the first message of the stream. As in etcd, the limit doubles with
 /// each message.
-const FIRST_PART_RECORDS: usize = 10;
+const FIRST_MESSAGE_RECORDS_MAX: usize = 10;
 
 /// The response fields that only the last message of a `RangeStream` contains.
 #[derive(Clone)]
-pub(super) struct LastPartFields {
+pub(super) struct LastMessageFields {
     pub(super) header: Header,
     pub(super) more: bool,
     pub(super) count: i64,
@@ -37,31 +37,31 @@ pub(super) struct LastPartFields {
 
 /// One message of a `RangeStream` response.
 #[derive(Clone)]
-struct Part {
+struct RangeMessage {
     records: Vec<Record>,
-    ending: Option<LastPartFields>,
+    last_message_fields: Option<LastMessageFields>,
 }
 
 /// Divides the records of a range into the messages of a `RangeStream`. Every message has at least
 /// one record, unless the range is empty. The response header is sent in the same message as the
 /// last records, because Kubernetes stops reading once it has `limit` keys.
 #[derive(Clone)]
-struct Parts {
+struct RangeSplitter {
     unread: Records,
     /// Records that have been read from the store, but not yet assigned to a message.
     pending: VecDeque<Record>,
     pending_bytes: usize,
     records_max: usize,
     /// The fields for the last message. `None` once that message has been produced.
-    ending: Option<LastPartFields>,
+    last_message_fields: Option<LastMessageFields>,
 }
 
-impl Parts {
-    fn take_part(&mut self) -> Part {
+impl RangeSplitter {
+    fn take_message(&mut self) -> RangeMessage {
         let mut records = Vec::new();
         let mut bytes = 0;
         while let Some(next) = self.pending.front().map(record_field_len) {
-            let is_full = records.len() == self.records_max || bytes + next > PART_BYTES;
+            let is_full = records.len() == self.records_max || bytes + next > MESSAGE_RECORD_BYTES_MAX;
             if is_full && !records.is_empty() {
                 break;
             }
@@ -71,20 +71,20 @@ impl Parts {
         self.pending_bytes -= bytes;
         self.records_max = self.records_max.saturating_mul(2);
         let is_last = self.pending.is_empty() && self.unread.is_empty();
-        Part { records, ending: self.ending.take_if(|_| is_last) }
+        RangeMessage { records, last_message_fields: self.last_message_fields.take_if(|_| is_last) }
     }
 }
 
-impl Paged for Parts {
-    type Item = Part;
+impl Paged for RangeSplitter {
+    type Item = RangeMessage;
 
-    fn next_page(&mut self) -> Option<Vec<Part>> {
-        self.ending.as_ref()?;
+    fn next_page(&mut self) -> Option<Vec<RangeMessage>> {
+        self.last_message_fields.as_ref()?;
         // Produce a message only when more records are pending than fit in it, so that at least one
         // record remains for the last message.
-        let has_enough = self.pending.len() > 1 && self.pending_bytes > PART_BYTES;
+        let has_enough = self.pending.len() > 1 && self.pending_bytes > MESSAGE_RECORD_BYTES_MAX;
         if has_enough || self.unread.is_empty() {
-            return Some(vec![self.take_part()]);
+            return Some(vec![self.take_message()]);
         }
         for record in self.unread.next_page().unwrap_or_default() {
             self.pending_bytes += record_field_len(&record);
@@ -100,8 +100,9 @@ impl Paged for Parts {
 
 /// Refuses the options that etcd's `RangeStream` does not support, so that a client which works
 /// with this node also works with etcd.
-fn refuse_unsupported(request: &RangeRequest) -> Result<(), Status> {
-    let is_in_key_order = request.sort_order == 0 || request.sort_order == ASCEND && request.sort_target == BY_KEY;
+fn refuse_unsupported_options(request: &RangeRequest) -> Result<(), Status> {
+    let is_in_key_order =
+        request.sort_order == 0 || request.sort_order == SORT_ORDER_ASCEND && request.sort_target == SORT_TARGET_KEY;
     if !is_in_key_order {
         return Err(Code::Unimplemented.with_text("RangeStream does not support custom sort orders"));
     }
@@ -118,28 +119,30 @@ pub(super) async fn range_stream(call: &Call, inbox: &mut Inbox, outbox: &Outbox
     // Report an empty key or an unknown sort option first, with the same error as `Range`.
     if !request.key.is_empty() {
         kv::to_range(&request)?;
-        refuse_unsupported(&request)?;
+        refuse_unsupported_options(&request)?;
     }
     // Count this call towards the connection's limit on concurrent reads, since it needs as much
     // memory as an ordinary `Range` call.
     let _permit = call.share.acquire_call_permit(false, call.service().writes_in_flight_max()).await;
-    let KvResponse { header, response, mut stored } = kv::range(call, request).await?;
-    inbox.release();
+    let KvResponse { header, response, mut deferred_records } = kv::range(call, request).await?;
+    inbox.release_upload_memory();
     let OperationResponse::Range(range) = response else {
         return Err(Code::Internal.with_text("a range request returned a response of the wrong type"));
     };
-    let records = stored.next_or(range.records);
+    let records = deferred_records.next_or(range.records);
     let bytes = body::total_bytes(&records, record_field_len).await;
-    let parts = Parts {
+    let parts = RangeSplitter {
         unread: records,
         pending: VecDeque::new(),
         pending_bytes: 0,
-        records_max: FIRST_PART_RECORDS,
-        ending: Some(LastPartFields { header, more: range.more, count: range.count }),
+        records_max: FIRST_MESSAGE_RECORDS_MAX,
+        last_message_fields: Some(LastMessageFields { header, more: range.more, count: range.count }),
     };
     let mut messages = Body::default();
     // `bytes` omits the few bytes of framing in each message. That is harmless, because the length
     // is used only for memory accounting.
-    messages.push_list(parts, bytes, "", |part, to| append_framed(range_part(&part.records, part.ending.as_ref()), to));
+    messages.push_list(parts, bytes, "", |part, to| {
+        append_framed(encode_range_stream_message(&part.records, part.last_message_fields.as_ref()), to)
+    });
     outbox.send_framed(messages).await
 }

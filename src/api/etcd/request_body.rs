@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
 /// Small frames are merged into chunks of up to this many bytes.
-const CHUNK_BYTES: usize = 16 << 10;
+const MERGED_FRAMES_BYTES_MAX: usize = 16 << 10;
 
 #[derive(Clone)]
 pub(super) struct RequestBody(Arc<Mutex<ReceiveState>>);
@@ -30,7 +30,7 @@ struct ReceiveState {
     /// The memory reserved for the stream and its `chunks`.
     reservation: Reservation,
     /// The number of bytes not yet consumed, if the client has announced a content length.
-    left: Option<u64>,
+    remaining_bytes: Option<u64>,
     /// Wakes the task that reads this stream as a [`Body`].
     reader: Option<Waker>,
 }
@@ -41,8 +41,9 @@ impl ReceiveState {
             return self.end.clone().map_or(Poll::Pending, |end| Poll::Ready(end.map(|()| None)));
         };
         self.reservation.shrink(chunk.len());
-        self.reservation.note_read(chunk.len());
-        self.left = self.left.map(|left| left.saturating_sub(chunk.len() as u64));
+        self.reservation.note_bytes_consumed(chunk.len());
+        self.remaining_bytes =
+            self.remaining_bytes.map(|remaining_bytes| remaining_bytes.saturating_sub(chunk.len() as u64));
         // Ignore an error. It means that the client is gone, and the reader learns of that at the
         // end of the stream.
         let _ = self.stream.flow_control().release_capacity(chunk.len());
@@ -52,16 +53,16 @@ impl ReceiveState {
     fn poll_data(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, h2::Error>>> {
         let polled = self.stream.poll_data(cx);
         if let Poll::Ready(Some(Ok(data))) = &polled {
-            self.reservation.note_unread(data.len());
+            self.reservation.note_bytes_received(data.len());
         }
         polled
     }
 
     /// Moves the received frames from `h2` to `chunks`. If `may_pause` is set, stops early once
-    /// more than half of [`CHUNK_BYTES`] is buffered. Returns whether it stopped early.
-    fn take_frames(&mut self, cx: &mut Context<'_>, may_pause: bool) -> bool {
+    /// more than half of [`MERGED_FRAMES_BYTES_MAX`] is buffered. Returns whether it stopped early.
+    fn buffer_received_frames(&mut self, cx: &mut Context<'_>, may_pause: bool) -> bool {
         while self.end.is_none() {
-            if may_pause && self.chunks.iter().map(BytesMut::len).sum::<usize>() > CHUNK_BYTES / 2 {
+            if may_pause && self.chunks.iter().map(BytesMut::len).sum::<usize>() > MERGED_FRAMES_BYTES_MAX / 2 {
                 return true;
             }
             match self.poll_data(cx) {
@@ -70,7 +71,7 @@ impl ReceiveState {
                     self.end = Some(Err(TOO_MANY_REQUESTS));
                 }
                 Poll::Ready(Some(Ok(data))) => match self.chunks.back_mut() {
-                    Some(last) if last.len() + data.len() <= CHUNK_BYTES => last.extend_from_slice(&data),
+                    Some(last) if last.len() + data.len() <= MERGED_FRAMES_BYTES_MAX => last.extend_from_slice(&data),
                     _ => self.chunks.push_back(data[..].into()),
                 },
                 Poll::Ready(Some(Err(_))) => self.end = Some(Err(CLIENT_GONE)),
@@ -93,7 +94,7 @@ impl RequestBody {
             chunks: VecDeque::new(),
             end: None,
             reservation,
-            left: length,
+            remaining_bytes: length,
             reader: None,
         })))
     }
@@ -104,13 +105,13 @@ impl RequestBody {
 
     /// Runs `call`, and keeps receiving the stream's frames even while the call waits for something
     /// else.
-    pub(super) async fn receive_during<T>(&self, mut call: Pin<&mut impl Future<Output = T>>) -> T {
+    pub(super) async fn run_while_receiving<T>(&self, mut call: Pin<&mut impl Future<Output = T>>) -> T {
         poll_fn(|cx| {
             // As long as the call consumes all buffered bytes on each poll, buffer only one chunk
             // at a time. Every connection can reserve that much memory, even in a shortage.
             let mut keeps_up = true;
             loop {
-                let has_paused = self.lock().take_frames(cx, keeps_up);
+                let has_paused = self.lock().buffer_received_frames(cx, keeps_up);
                 let polled = call.as_mut().poll(cx);
                 if polled.is_ready() || !has_paused {
                     return polled;
@@ -134,7 +135,7 @@ impl RequestBody {
     }
 
     /// Returns the next bytes, or `None` at the end. No waker is registered, so the caller must run
-    /// inside [`Self::receive_during`].
+    /// inside [`Self::run_while_receiving`].
     pub(super) fn poll_next(&self) -> Poll<Result<Option<Bytes>, Status>> {
         self.lock().poll_next()
     }
@@ -152,6 +153,6 @@ impl Body for RequestBody {
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.lock().left.map(SizeHint::with_exact).unwrap_or_default()
+        self.lock().remaining_bytes.map(SizeHint::with_exact).unwrap_or_default()
     }
 }

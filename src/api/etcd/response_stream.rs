@@ -1,7 +1,7 @@
 //! The sending half of an HTTP/2 stream. It generates the next chunk of a response only when the
 //! client's flow-control window allows sending it.
 
-use super::inbox::unless_interrupted;
+use super::inbox::run_unless_interrupted;
 use super::status::{CLIENT_GONE, Status};
 use crate::api::body::{Body, CHUNK_BYTES};
 use crate::api::listener::{ConnectionActivity, until_write_timeout};
@@ -18,58 +18,61 @@ use std::task::{Context, Poll, ready};
 use tokio::sync::Semaphore;
 
 /// The number of unsent bytes that a connection may always buffer, across all its streams.
-const OWN_BYTES: usize = 16 << 10;
-/// Maximum number of unsent bytes that a connection may buffer beyond [`OWN_BYTES`]. They are taken
+const GUARANTEED_SEND_BUFFER_BYTES: usize = 16 << 10;
+/// Maximum number of unsent bytes that a connection may buffer beyond [`GUARANTEED_SEND_BUFFER_BYTES`]. They are taken
 /// from a budget that all connections share.
-const BORROWED_BYTES_MAX: usize = 256 << 10;
+const BORROWED_SEND_BUFFER_BYTES_MAX: usize = 256 << 10;
 
 /// Limits the unsent bytes that `h2` buffers for a connection. Flow control is not enough, because
 /// a client can grant a huge window and then read nothing.
 pub(super) struct SendBudget {
     shared: &'static MemoryPools,
-    free: Semaphore,
-    taken: AtomicUsize,
-    borrowed: AtomicUsize,
+    guaranteed_bytes_free: Semaphore,
+    guaranteed_bytes_used: AtomicUsize,
+    borrowed_bytes: AtomicUsize,
 }
 
 impl SendBudget {
     pub(super) fn new(shared: &'static MemoryPools) -> SendBudget {
         SendBudget {
             shared,
-            free: Semaphore::new(OWN_BYTES),
-            taken: AtomicUsize::new(0),
-            borrowed: AtomicUsize::new(0),
+            guaranteed_bytes_free: Semaphore::new(GUARANTEED_SEND_BUFFER_BYTES),
+            guaranteed_bytes_used: AtomicUsize::new(0),
+            borrowed_bytes: AtomicUsize::new(0),
         }
     }
 
     /// Reserves buffer space for up to `bytes` bytes, and returns the amount reserved.
     async fn reserve(&self, bytes: usize) -> usize {
-        let permit = if let Ok(permit) = self.free.try_acquire_many(bytes as u32) {
+        let permit = if let Ok(permit) = self.guaranteed_bytes_free.try_acquire_many(bytes as u32) {
             permit
-        } else if self.borrowed.load(Relaxed) + bytes <= BORROWED_BYTES_MAX && self.shared.borrow_unsent(bytes) {
-            self.borrowed.fetch_add(bytes, Relaxed);
+        } else if self.borrowed_bytes.load(Relaxed) + bytes <= BORROWED_SEND_BUFFER_BYTES_MAX
+            && self.shared.try_reserve_send_buffer(bytes)
+        {
+            self.borrowed_bytes.fetch_add(bytes, Relaxed);
             return bytes;
         } else {
-            let permit = Box::pin(self.free.acquire_many(bytes.min(OWN_BYTES) as u32)).await;
+            let permit =
+                Box::pin(self.guaranteed_bytes_free.acquire_many(bytes.min(GUARANTEED_SEND_BUFFER_BYTES) as u32)).await;
             permit.expect("the semaphore is never closed")
         };
         let bytes = permit.num_permits();
         permit.forget();
-        self.taken.fetch_add(bytes, Relaxed);
+        self.guaranteed_bytes_used.fetch_add(bytes, Relaxed);
         bytes
     }
 
     /// Releases all send buffer space that this connection has reserved. Call this when `h2` has no
     /// unsent data left.
-    pub(super) fn clear(&self) {
-        self.free.add_permits(self.taken.swap(0, Relaxed));
-        self.shared.return_unsent(self.borrowed.swap(0, Relaxed));
+    pub(super) fn release_all(&self) {
+        self.guaranteed_bytes_free.add_permits(self.guaranteed_bytes_used.swap(0, Relaxed));
+        self.shared.release_send_buffer(self.borrowed_bytes.swap(0, Relaxed));
     }
 }
 
 impl Drop for SendBudget {
     fn drop(&mut self) {
-        self.clear();
+        self.release_all();
     }
 }
 
@@ -106,7 +109,7 @@ impl ResponseStream {
         self.handles.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn with_body<T>(&self, work: impl FnOnce(&mut SendStream<Bytes>) -> T) -> Result<T, Status> {
+    fn with_send_stream<T>(&self, work: impl FnOnce(&mut SendStream<Bytes>) -> T) -> Result<T, Status> {
         self.lock().body.as_mut().map(work).ok_or(CLIENT_GONE)
     }
 
@@ -122,7 +125,7 @@ impl ResponseStream {
     /// Returns how many of the `wanted` bytes the client's flow-control window allows sending.
     /// Returns `Pending` while the window is empty.
     fn poll_window(&self, cx: &mut Context<'_>, wanted: usize) -> Poll<Result<usize, Status>> {
-        self.with_body(|stream| {
+        self.with_send_stream(|stream| {
             stream.reserve_capacity(wanted);
             while stream.capacity() == 0 {
                 ready!(stream.poll_capacity(cx)).and_then(Result::ok).ok_or(CLIENT_GONE)?;
@@ -134,7 +137,7 @@ impl ResponseStream {
     /// Waits until some bytes may be sent, and returns their number, which is at most `wanted`.
     /// Resets the stream if the client stalls and must be dropped.
     async fn wait_for_capacity(&self, wanted: usize) -> Result<usize, Status> {
-        let capacity = unless_interrupted(
+        let capacity = run_unless_interrupted(
             || until_write_timeout(&self.activity, self.uses_etcd_api),
             poll_fn(|cx| self.poll_window(cx, wanted)),
         )
@@ -146,7 +149,7 @@ impl ResponseStream {
     pub(super) async fn send_bytes(&self, mut bytes: Bytes) -> Result<(), Status> {
         while !bytes.is_empty() {
             let part = bytes.split_to(self.wait_for_capacity(bytes.len().min(2 * CHUNK_BYTES)).await?);
-            self.with_body(|stream| stream.send_data(part, false))?.map_err(|_| CLIENT_GONE)?;
+            self.with_send_stream(|stream| stream.send_data(part, false))?.map_err(|_| CLIENT_GONE)?;
         }
         Ok(())
     }
@@ -159,8 +162,8 @@ impl ResponseStream {
             let capacity = self.wait_for_capacity(CHUNK_BYTES).await?;
             let mut chunk = body.next_chunk(capacity);
             match chunk.split_to(capacity.min(chunk.len())) {
-                part if part.is_empty() => self.with_body(|stream| stream.reserve_capacity(0))?,
-                part => self.with_body(|stream| stream.send_data(part, false))?.map_err(|_| CLIENT_GONE)?,
+                part if part.is_empty() => self.with_send_stream(|stream| stream.reserve_capacity(0))?,
+                part => self.with_send_stream(|stream| stream.send_data(part, false))?.map_err(|_| CLIENT_GONE)?,
             }
             self.send_bytes(chunk).await?;
             Box::pin(body.yield_or_abort()).await.map_err(|_| self.reset())?;
@@ -172,7 +175,7 @@ impl ResponseStream {
     /// way to end a stream in the middle of a message, where no gRPC status can be sent. It uses
     /// the code `INTERNAL_ERROR`, because clients resume a watch after that code.
     pub(super) fn reset(&self) -> Status {
-        let _ = self.with_body(|stream| stream.send_reset(Reason::INTERNAL_ERROR));
+        let _ = self.with_send_stream(|stream| stream.send_reset(Reason::INTERNAL_ERROR));
         CLIENT_GONE
     }
 

@@ -24,20 +24,20 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// for this long.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// While memory is plentiful, a response may keep this many bytes of compacted data in memory.
-const PINNED_BYTES_MAX: u64 = 16 << 20;
+const RETAINED_COMPACTED_BYTES_MAX: u64 = 16 << 20;
 
 /// The unsent remainder of a response. The connection takes chunks from it, while the task that
-/// runs [`unpin`] may copy or discard it.
+/// runs [`release_memory_when_needed`] may copy or discard it.
 struct SharedResponse(Mutex<UnreadResponse>);
 
 struct UnreadResponse {
-    copied: VecDeque<Bytes>,
-    /// The part of the response that follows `copied`. `None` if the response was aborted.
+    copied_chunks: VecDeque<Bytes>,
+    /// The part of the response that follows `copied_chunks`. `None` if the response was aborted.
     rest: Option<Body>,
-    /// The total length of `copied` and `rest`.
+    /// The total length of `copied_chunks` and `rest`.
     bytes: usize,
     reservation: Option<Reservation>,
-    read_at: Instant,
+    last_read_at: Instant,
 }
 
 impl SharedResponse {
@@ -45,25 +45,25 @@ impl SharedResponse {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Moves one chunk from `rest` to `copied`. Returns false if no chunk was left.
+    /// Moves one chunk from `rest` to `copied_chunks`. Returns false if no chunk was left.
     fn copy_chunk(&self) -> bool {
-        let UnreadResponse { copied, rest, .. } = &mut *self.lock();
+        let UnreadResponse { copied_chunks, rest, .. } = &mut *self.lock();
         let chunk = rest.as_mut().filter(|rest| !rest.is_empty()).map(|rest| rest.next_chunk(CHUNK_BYTES));
         // Copy into a buffer of the exact size, since the chunk's own may be twice as large as its
         // content.
-        chunk.map(|chunk| copied.push_back(Bytes::copy_from_slice(&chunk))).is_some()
+        chunk.map(|chunk| copied_chunks.push_back(Bytes::copy_from_slice(&chunk))).is_some()
     }
 }
 
 impl ChunkSource for SharedResponse {
     fn next_chunk(&self, wanted: usize) -> (Bytes, bool) {
-        let UnreadResponse { copied, rest: Some(rest), bytes, read_at, .. } = &mut *self.lock() else {
+        let UnreadResponse { copied_chunks, rest: Some(rest), bytes, last_read_at, .. } = &mut *self.lock() else {
             return (Bytes::new(), true);
         };
-        let chunk = copied.pop_front().unwrap_or_else(|| rest.next_chunk(wanted));
+        let chunk = copied_chunks.pop_front().unwrap_or_else(|| rest.next_chunk(wanted));
         *bytes = bytes.saturating_sub(chunk.len());
-        *read_at = Instant::now();
-        (chunk, !(copied.is_empty() && rest.is_empty()))
+        *last_read_at = Instant::now();
+        (chunk, !(copied_chunks.is_empty() && rest.is_empty()))
     }
 
     fn is_aborted(&self) -> bool {
@@ -74,7 +74,7 @@ impl ChunkSource for SharedResponse {
 /// Resolves once a compaction may have discarded a significant part of the store's data as of this
 /// call. A response that still references that data then keeps it in memory. Also resolves once
 /// `should_stop`, which is checked periodically, returns true.
-pub(super) async fn until_outdated(service: &Service, should_stop: impl Fn() -> bool) {
+pub(super) async fn until_version_compacted(service: &Service, should_stop: impl Fn() -> bool) {
     let mut before = service.store_extent().await;
     loop {
         sleep(CHECK_INTERVAL).await;
@@ -86,7 +86,8 @@ pub(super) async fn until_outdated(service: &Service, should_stop: impl Fn() -> 
                 then.history_bytes.saturating_sub(now.history_bytes)
             }
         });
-        let allowed_bytes = || if service.memory().pressure() == Pressure::Low { PINNED_BYTES_MAX } else { 0 };
+        let allowed_bytes =
+            || if service.memory().pressure() == Pressure::Low { RETAINED_COMPACTED_BYTES_MAX } else { 0 };
         if should_stop() || pinned > allowed_bytes() {
             return;
         }
@@ -106,15 +107,20 @@ pub(super) fn guard_against_slow_reader(
     }
     if let pinned_resource @ (PinnedResource::State | PinnedResource::SortingMemory) = body.pinned_resource {
         let unread = UnreadResponse {
-            copied: VecDeque::new(),
+            copied_chunks: VecDeque::new(),
             rest: Some(body),
             bytes,
             reservation: None,
-            read_at: Instant::now(),
+            last_read_at: Instant::now(),
         };
         let response = Arc::new(SharedResponse(Mutex::new(unread)));
-        tokio::spawn(unpin(Arc::downgrade(&response), pinned_resource, service.clone(), share.clone()));
-        body = Body::external(response);
+        tokio::spawn(release_memory_when_needed(
+            Arc::downgrade(&response),
+            pinned_resource,
+            service.clone(),
+            share.clone(),
+        ));
+        body = Body::from_chunk_source(response);
     }
     body.memory = Some(service.memory());
     body.pending = Some(share.count_pending_message(bytes).into());
@@ -124,19 +130,20 @@ pub(super) fn guard_against_slow_reader(
 /// Waits until `response` keeps too much compacted data in memory, or holds memory for sorting that
 /// another request needs. Then releases that memory, either by copying the rest of the response or
 /// by aborting the response.
-async fn unpin(
+async fn release_memory_when_needed(
     response: Weak<SharedResponse>,
     pinned_resource: PinnedResource,
     service: Arc<Service>,
     share: Arc<ConnectionShare>,
 ) -> Option<()> {
     let started_at = Instant::now();
-    until_outdated(&service, || response.strong_count() == 0 || pinned_resource.is_awaited(service.memory())).await;
+    until_version_compacted(&service, || response.strong_count() == 0 || pinned_resource.is_awaited(service.memory()))
+        .await;
     loop {
         {
             let response = response.upgrade()?;
             let mut unread = response.lock();
-            let idle_time = unread.read_at.elapsed();
+            let idle_time = unread.last_read_at.elapsed();
             if idle_time >= CHECK_INTERVAL || started_at.elapsed() >= READ_TIMEOUT {
                 unread.reservation = share.reserve(unread.bytes);
             }

@@ -38,7 +38,7 @@ pub(super) const STOPPED: Status = Code::Unavailable.with_text("etcdserver: serv
 pub(super) const TOO_MANY_REQUESTS: Status = Code::ResourceExhausted.with_text("etcdserver: too many requests");
 /// Replaces [`TOO_MANY_REQUESTS`] in a stream, because clients resume a watch only after the code
 /// `Unavailable`.
-pub(super) const OVERLOADED: Status = Code::Unavailable.with_text("etcdserver: too many requests");
+pub(super) const STREAM_OVERLOADED: Status = Code::Unavailable.with_text("etcdserver: too many requests");
 pub(super) const OUTCOME_UNKNOWN: Status = Code::Unavailable.with_text("etcdserver: request timed out");
 pub(super) const DEADLINE_EXCEEDED: Status = Code::DeadlineExceeded.with_text("context deadline exceeded");
 pub(super) const KEY_NOT_FOUND: Status = Code::InvalidArgument.with_text("etcdserver: key not found");

@@ -1,7 +1,7 @@
 //! Tests the decoding of random and corrupted messages, and the table of RPCs.
 
 use super::call::parse_timeout;
-use super::encoding::{FIELDS_MAX, Field, JsonScanner, Message, from_json, from_protobuf};
+use super::encoding::{Field, JsonScanner, Message, REQUEST_FIELDS_MAX, from_json, from_protobuf};
 use super::messages::{Compare, PutRequest, RangeRequest, RequestOp, TxnRequest, WatchRequest};
 use super::methods::METHODS;
 use super::status::{Code, Status};
@@ -36,13 +36,13 @@ fn random_txn(random: &mut StdRng, depth: usize) -> TxnRequest {
     }
 }
 
-fn json_of(message: &impl Field) -> Vec<u8> {
+fn to_json(message: &impl Field) -> Vec<u8> {
     let mut json = String::new();
     message.write_json(&[], &mut json);
     json.into()
 }
 
-fn corrupt(mut bytes: Vec<u8>, random: &mut StdRng) -> Vec<u8> {
+fn corrupt_randomly(mut bytes: Vec<u8>, random: &mut StdRng) -> Vec<u8> {
     const SYNTAX_BYTES: &[u8] = b"{}[]\",:\\ 0-e.\x00\x0b\x0c\x12\x22\x7f\x80\xff";
     for _ in 0..random.random_range(1..4) {
         let at = random.random_range(0..=bytes.len());
@@ -62,7 +62,7 @@ fn corrupt(mut bytes: Vec<u8>, random: &mut StdRng) -> Vec<u8> {
 fn read_json<M: Message>(json: &[u8], piece: usize) -> Result<Option<M>, String> {
     let mut scanner = JsonScanner::default();
     for end in (0..json.len()).step_by(piece).chain([json.len()]) {
-        if let Some(length) = scanner.scan_object_length(&json[..end], FIELDS_MAX)? {
+        if let Some(length) = scanner.scan_object_length(&json[..end], REQUEST_FIELDS_MAX)? {
             return from_json(&json[..length]).map(Some);
         }
     }
@@ -81,20 +81,20 @@ fn messages_round_trip_and_corrupted_ones_decode_as_with_prost_and_serde() {
         let random = &mut StdRng::seed_from_u64(seed);
         let txn = random_txn(random, 0);
         let protobuf = txn.encode_to_vec();
-        let json = json_of(&txn);
-        assert_eq!(from_protobuf(protobuf.clone().into(), FIELDS_MAX).as_ref(), Ok(&txn), "seed {seed}");
+        let json = to_json(&txn);
+        assert_eq!(from_protobuf(protobuf.clone().into(), REQUEST_FIELDS_MAX).as_ref(), Ok(&txn), "seed {seed}");
         assert_eq!(read_json(&json, 7), Ok(Some(txn)), "seed {seed}");
 
-        let protobuf = Bytes::from(corrupt(protobuf, random));
-        let read = from_protobuf::<TxnRequest>(protobuf.clone(), FIELDS_MAX).ok();
+        let protobuf = Bytes::from(corrupt_randomly(protobuf, random));
+        let read = from_protobuf::<TxnRequest>(protobuf.clone(), REQUEST_FIELDS_MAX).ok();
         assert_eq!(read, TxnRequest::decode(protobuf.clone()).ok(), "seed {seed}");
         assert_eq!(
-            from_protobuf::<WatchRequest>(protobuf.clone(), FIELDS_MAX).ok(),
+            from_protobuf::<WatchRequest>(protobuf.clone(), REQUEST_FIELDS_MAX).ok(),
             WatchRequest::decode(protobuf).ok()
         );
         protobuf_accepted += u64::from(read.is_some());
 
-        let json = corrupt(json, random);
+        let json = corrupt_randomly(json, random);
         let first = serde_json::Deserializer::from_slice(&json).into_iter::<Value>().next().and_then(Result::ok);
         let read = read_json::<TxnRequest>(&json, random.random_range(1..40)).ok().flatten();
         assert_eq!(read, first.and_then(|value| TxnRequest::from_json(value, &[]).ok()), "seed {seed}");

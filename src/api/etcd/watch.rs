@@ -12,7 +12,7 @@ use super::inbox::Inbox;
 use super::kv::key_range;
 use super::messages::{WatchCreateRequest, WatchResponse};
 use super::outbox::Outbox;
-use super::slow_reader::{READ_TIMEOUT, until_outdated};
+use super::slow_reader::{READ_TIMEOUT, until_version_compacted};
 use super::status::{COMPACTED, STALLED, Status};
 use super::watch_requests::{Request, RequestQueue};
 use crate::api::body;
@@ -29,23 +29,23 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
 
 /// The watch ID in a response that concerns no watch, or all watches.
-const NO_ID: i64 = -1;
+const NO_WATCH_ID: i64 = -1;
 /// Maximum size of the events in one message, in bytes, when a large watch response is split into
 /// fragments.
-const FRAGMENT_BYTES: usize = 1 << 20;
+const FRAGMENT_BYTES_MAX: usize = 1 << 20;
 /// Maximum number of events in one message when a large watch response is split into fragments.
-const FRAGMENT_EVENTS: usize = 4096;
+const FRAGMENT_EVENTS_MAX: usize = 4096;
 /// Maximum number of event batches that are fetched in a row for a lagging watch. If the watch
 /// still lags after that, a progress request gets no response.
 const CATCH_UP_BATCHES_MAX: usize = 16;
 /// The approximate size limit, in bytes, up to which the event batches of a lagging watch are
 /// merged into one response, if the client can accept large responses.
-const MERGED_BYTES_MAX: usize = 16 << 20;
+const LARGE_MERGED_RESPONSE_BYTES: usize = 16 << 20;
 /// The size limit, in bytes, for merging the event batches of a lagging watch if its client may
 /// reject large responses, or if the node is under memory pressure.
-const MERGED_BYTES_SAFE: usize = 256 << 10;
+const SMALL_MERGED_RESPONSE_BYTES: usize = 256 << 10;
 /// The approximate memory of an event, excluding its keys and values, in bytes.
-const EVENT_BYTES: usize = 2 * size_of::<Event>();
+const EVENT_MEMORY_BYTES: usize = 2 * size_of::<Event>();
 
 struct Watch {
     id: i64,
@@ -61,14 +61,14 @@ struct Watch {
     created: Revision,
     /// The revision last sent to the client, in an event or a progress notification. If the client
     /// reconnects, it resumes the watch after this revision or a later one.
-    reported: Revision,
+    reported_revision: Revision,
     _reservation: Reservation,
 }
 
 impl Watch {
     fn note_events(&mut self, last: Option<Revision>) {
         self.is_quiet = false;
-        self.reported = last.unwrap_or(self.reported);
+        self.reported_revision = last.unwrap_or(self.reported_revision);
     }
 }
 
@@ -114,8 +114,9 @@ impl FilteredEvents {
     /// Copies the remaining events, so that they no longer keep their version of the store in
     /// memory. Returns the memory reserved for the copy, or `None` if the connection cannot reserve
     /// that much.
-    async fn copy(&mut self, call: &Call) -> Option<Reservation> {
-        let reservation = call.share.reserve(body::total_bytes(self, |event| EVENT_BYTES + event_len(event)).await)?;
+    async fn copy_out_of_store(&mut self, call: &Call) -> Option<Reservation> {
+        let reservation =
+            call.share.reserve(body::total_bytes(self, |event| EVENT_MEMORY_BYTES + event_len(event)).await)?;
         let mut all = Vec::new();
         while let Some(page) = self.next_page() {
             all.extend(page);
@@ -184,19 +185,19 @@ pub(super) async fn watch(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> Re
                     Box::pin(stream.create(create, reservation, confirmed)).await?;
                 }
                 Some(Request::Cancel(id)) => stream.cancel(id).await?,
-                Some(Request::Progress) => stream.report_all().await?,
+                Some(Request::Progress) => stream.answer_progress_request().await?,
                 None => has_requests = false,
             },
             (numbers, batch) = stream.group.next() => stream.deliver_to_all(numbers, batch).await?,
-            _ = ticks.tick(), if needs_ticks => stream.report(|watch| replace(&mut watch.is_quiet, true)).await?,
-            Some(revision) = next_value(&mut expiring) => stream.report(|watch| watch.reported < revision).await?,
+            _ = ticks.tick(), if needs_ticks => stream.send_progress_notifications(|watch| replace(&mut watch.is_quiet, true)).await?,
+            Some(revision) = next_changed_revision(&mut expiring) => stream.send_progress_notifications(|watch| watch.reported_revision < revision).await?,
             Some(()) = OptionFuture::from(idle_eviction.as_mut()) => return Err(STALLED),
         }
     }
     Ok(())
 }
 
-async fn next_value(values: &mut Option<Receiver<Revision>>) -> Option<Revision> {
+async fn next_changed_revision(values: &mut Option<Receiver<Revision>>) -> Option<Revision> {
     let values = values.as_mut()?;
     values.changed().await.ok()?;
     Some(*values.borrow())
@@ -204,13 +205,13 @@ async fn next_value(values: &mut Option<Receiver<Revision>>) -> Option<Revision>
 
 /// Formats `error` as a `cancel_reason`, in the form that Go clients expect. Returns `Err` if the
 /// error must end the whole stream instead.
-fn reason(call: &Call, error: Error) -> Result<String, Status> {
-    let cancels = matches!(error, Error::Rejected(..) | Error::Store(_)) && !call.has_lost_certificate();
+fn to_cancel_reason(call: &Call, error: Error) -> Result<String, Status> {
+    let cancels = matches!(error, Error::Rejected(..) | Error::Store(_)) && !call.has_invalid_certificate();
     let status = call.adjust_error_for_caller(error.into());
     if !cancels {
         return Err(status);
     }
-    call.note_if_denied("/etcdserverpb.Watch/Watch", &status);
+    call.audit_if_denied("/etcdserverpb.Watch/Watch", &status);
     Ok(format!("rpc error: code = {:?} desc = {}", status.code, status.message))
 }
 
@@ -222,22 +223,30 @@ impl WatchStream<'_> {
     /// Whether the node runs as `paxos-etcd`, and the first of `events` happened before the watch
     /// `number` was created. Such events are sent as etcd sends them: merged into large responses,
     /// with the store's current revision in the header.
-    fn is_in_past(&self, number: u64, events: &service::Events) -> bool {
+    fn imitates_etcd_catch_up(&self, number: u64, events: &service::Events) -> bool {
         let first = events.batch.events.first().map(|event| event.record.mod_revision);
         self.call.service().is_like_etcd() && first.is_some_and(|first| first <= self.watches[&number].created)
     }
 
     /// Whether the response with `events` may exceed the 4 MiB that most clients accept.
     fn allows_large_response(&self, number: u64, events: &service::Events) -> bool {
-        self.watches[&number].accepts_fragments || self.is_in_past(number, events)
+        self.watches[&number].accepts_fragments || self.imitates_etcd_catch_up(number, events)
     }
 
-    fn response_for_events(&self, watch_id: i64, is_in_past: bool, events: &service::Events) -> WatchResponse {
-        self.empty_response(watch_id, if is_in_past { events.revision } else { events.batch.cursor.next - 1 })
+    fn response_for_events(
+        &self,
+        watch_id: i64,
+        imitates_etcd_catch_up: bool,
+        events: &service::Events,
+    ) -> WatchResponse {
+        self.empty_response(
+            watch_id,
+            if imitates_etcd_catch_up { events.revision } else { events.batch.cursor.next - 1 },
+        )
     }
 
-    async fn refuse(&self, revision: Revision, cancel_reason: String) -> Result<(), Status> {
-        let response = self.empty_response(NO_ID, revision);
+    async fn refuse_creation(&self, revision: Revision, cancel_reason: String) -> Result<(), Status> {
+        let response = self.empty_response(NO_WATCH_ID, revision);
         self.outbox.send(WatchResponse { created: true, canceled: true, cancel_reason, ..response }).await
     }
 
@@ -260,13 +269,13 @@ impl WatchStream<'_> {
         let added = match invalid_reason {
             None => self.group.add(&context, confirmed, keys, request.start_revision, request.prev_kv).await,
             Some(invalid_reason) => match self.call.service().monitor.revision(&context).await {
-                Ok(revision) => return self.refuse(revision, invalid_reason.into()).await,
+                Ok(revision) => return self.refuse_creation(revision, invalid_reason.into()).await,
                 Err(error) => Err(error),
             },
         };
         let added = match added {
             Ok(added) => added,
-            Err(error) => return self.refuse(0, reason(self.call, error)?).await,
+            Err(error) => return self.refuse_creation(0, to_cancel_reason(self.call, error)?).await,
         };
         let mut id = request.watch_id;
         if id == 0 {
@@ -284,7 +293,7 @@ impl WatchStream<'_> {
             accepts_fragments: request.fragment,
             is_quiet: true,
             created: added.revision,
-            reported: if request.start_revision > 0 { request.start_revision - 1 } else { added.revision },
+            reported_revision: if request.start_revision > 0 { request.start_revision - 1 } else { added.revision },
             _reservation: reservation,
         };
         if self.long_lived.is_none() {
@@ -319,7 +328,7 @@ impl WatchStream<'_> {
         let is_whole = |it: &service::Events| {
             (it.batch.progress.is_some() || numbers.len() > 1)
                 && it.batch.rest.is_none()
-                && it.batch.events.iter().map(event_len).sum::<usize>() <= FRAGMENT_BYTES
+                && it.batch.events.iter().map(event_len).sum::<usize>() <= FRAGMENT_BYTES_MAX
         };
         let whole = match events {
             Ok(events) if numbers.iter().all(wants_all) && is_whole(&events) => events,
@@ -338,11 +347,11 @@ impl WatchStream<'_> {
                 ids.push(watch.id);
             }
         }
-        let is_in_past = numbers.iter().all(|number| self.is_in_past(*number, &whole));
-        let head = self.response_for_events(NO_ID, is_in_past, &whole);
+        let imitates_etcd_catch_up = numbers.iter().all(|number| self.imitates_etcd_catch_up(*number, &whole));
+        let head = self.response_for_events(NO_WATCH_ID, imitates_etcd_catch_up, &whole);
         let events = Events::new(format, whole.batch.events);
         let message = move |watch_id| events.encode_response(format, &WatchResponse { watch_id, ..head.clone() });
-        self.outbox.send_each(ids.into_iter().map(message)).await
+        self.outbox.send_encoded(ids.into_iter().map(message)).await
     }
 
     /// Sends `events` to the watch `number`, merged with further batches if the watch lags. If
@@ -358,13 +367,13 @@ impl WatchStream<'_> {
         }
         let mut events = match events {
             Ok(events) => events,
-            Err(error) => return self.end(number, error).await,
+            Err(error) => return self.end_watch_with_error(number, error).await,
         };
         // Merged events are encoded all at once, and stay in memory until the client has read them.
         // So merge many only while memory is plentiful.
         let allows_large_response =
             self.allows_large_response(number, &events) && self.call.service().memory().pressure() == Pressure::Low;
-        let max_bytes = if allows_large_response { MERGED_BYTES_MAX } else { MERGED_BYTES_SAFE };
+        let max_bytes = if allows_large_response { LARGE_MERGED_RESPONSE_BYTES } else { SMALL_MERGED_RESPONSE_BYTES };
         for _ in 0..CATCH_UP_BATCHES_MAX {
             let batch = &mut events.batch;
             let has_capacity = batch.events.iter().map(event_len).sum::<usize>() < max_bytes;
@@ -377,7 +386,7 @@ impl WatchStream<'_> {
                 }
                 Some(Err(error)) => {
                     self.send_events(number, events).await?;
-                    return self.end(number, error).await;
+                    return self.end_watch_with_error(number, error).await;
                 }
                 None => break,
             }
@@ -386,24 +395,24 @@ impl WatchStream<'_> {
     }
 
     async fn send_events(&mut self, number: u64, mut events: service::Events) -> Result<(), Status> {
-        let is_large =
-            events.batch.rest.is_some() || events.batch.events.iter().map(event_len).sum::<usize>() > FRAGMENT_BYTES;
+        let is_large = events.batch.rest.is_some()
+            || events.batch.events.iter().map(event_len).sum::<usize>() > FRAGMENT_BYTES_MAX;
         // The batch may be too large for the client. Send all revisions but the last in a separate
         // message, since the last revision alone may still be small enough.
         if is_large
             && !self.allows_large_response(number, &events)
             && let Some(earlier) = events.split_off_earlier()
         {
-            self.send_as_one(number, earlier).await?;
+            self.send_as_one_response(number, earlier).await?;
         }
-        self.send_as_one(number, events).await
+        self.send_as_one_response(number, events).await
     }
 
-    async fn send_as_one(&mut self, number: u64, events: service::Events) -> Result<(), Status> {
+    async fn send_as_one_response(&mut self, number: u64, events: service::Events) -> Result<(), Status> {
         let Watch { id, filter, accepts_fragments, .. } = self.watches[&number];
         let last_revision = events.batch.events.iter().rfind(|it| filter.accepts(it)).map(|it| it.record.mod_revision);
         let format = self.outbox.format();
-        let head = self.response_for_events(id, self.is_in_past(number, &events), &events);
+        let head = self.response_for_events(id, self.imitates_etcd_catch_up(number, &events), &events);
         let mut wanted = FilteredEvents { events, filter };
         let last = if accepts_fragments {
             let events = Box::pin(self.send_fragments(wanted, &head)).await?;
@@ -419,7 +428,7 @@ impl WatchStream<'_> {
         if last.is_some() {
             self.watches.entry(number).and_modify(|watch| watch.note_events(last_revision));
         }
-        self.outbox.send_each(last).await
+        self.outbox.send_encoded(last).await
     }
 
     /// Splits the events `wanted` into fragments, and sends all but the last. Returns the events of
@@ -430,15 +439,15 @@ impl WatchStream<'_> {
         let mut events = Vec::new();
         let mut bytes = 0;
         let mut _copied = None;
-        let mut outdated =
-            (wanted.pins() != PinnedResource::Nothing).then(|| Box::pin(until_outdated(self.call.service(), || false)));
+        let mut outdated = (wanted.pins() != PinnedResource::Nothing)
+            .then(|| Box::pin(until_version_compacted(self.call.service(), || false)));
         while let Some(page) = wanted.next_page() {
             let _pending = self.call.share.count_pending_message(page.iter().map(event_len).sum());
             for event in page {
                 bytes += event_len(&event);
-                if !events.is_empty() && (bytes > FRAGMENT_BYTES || events.len() == FRAGMENT_EVENTS) {
+                if !events.is_empty() && (bytes > FRAGMENT_BYTES_MAX || events.len() == FRAGMENT_EVENTS_MAX) {
                     let fragment = Events::new(format, std::mem::take(&mut events)).encode_response(format, &head);
-                    let mut sent = pin!(self.outbox.send_each([fragment]));
+                    let mut sent = pin!(self.outbox.send_encoded([fragment]));
                     loop {
                         // The unsent events may keep an old version of the store in memory. After a
                         // compaction, copy them to release that version, as `slow_reader.rs` does.
@@ -448,7 +457,7 @@ impl WatchStream<'_> {
                         tokio::select! {
                             sent = &mut sent => break sent?,
                             Some(()) = OptionFuture::from(outdated.as_mut()) => {
-                                _copied = wanted.copy(self.call).await;
+                                _copied = wanted.copy_out_of_store(self.call).await;
                                 outdated = None;
                             }
                             () = sleep(READ_TIMEOUT), if keeps_old_version => return Err(self.outbox.abort()),
@@ -466,7 +475,7 @@ impl WatchStream<'_> {
     }
 
     /// Cancels a watch because of `error`, and notifies the client.
-    async fn end(&mut self, number: u64, error: Error) -> Result<(), Status> {
+    async fn end_watch_with_error(&mut self, number: u64, error: Error) -> Result<(), Status> {
         let Watch { id, has_client_id, .. } = self.watches[&number];
         // As in etcd, if a compaction ends a watch whose ID the client chose, that ID stays in use
         // until the client cancels the watch.
@@ -478,21 +487,21 @@ impl WatchStream<'_> {
         let mut response = WatchResponse { canceled: true, ..self.empty_response(id, 0) };
         match error {
             Error::Store(mvcc::Error::Compacted(oldest)) => response.compact_revision = oldest,
-            _ => response.cancel_reason = reason(self.call, error)?,
+            _ => response.cancel_reason = to_cancel_reason(self.call, error)?,
         }
         self.outbox.send(response).await
     }
 
     /// Sends a progress notification to each watch that was created with `progress_notify` and for
     /// which `needs_progress` returns true. A watch with undelivered events gets those instead.
-    async fn report(&mut self, needs_progress: impl Fn(&mut Watch) -> bool) -> Result<(), Status> {
+    async fn send_progress_notifications(&mut self, needs_progress: impl Fn(&mut Watch) -> bool) -> Result<(), Status> {
         let is_due = |watch: &mut Watch| needs_progress(watch) && watch.wants_progress;
         let due = self.watches.iter_mut().filter_map(|(number, watch)| is_due(watch).then_some((*number, watch.id)));
         for (number, id) in due.collect::<Vec<_>>() {
             let Some(batch) = self.group.poll(number) else { continue };
             match batch.as_ref().ok().filter(|it| it.batch.events.is_empty()).and_then(|it| it.batch.progress) {
                 Some(revision) => {
-                    self.watches.entry(number).and_modify(|watch| watch.reported = revision);
+                    self.watches.entry(number).and_modify(|watch| watch.reported_revision = revision);
                     self.outbox.send(self.empty_response(id, revision)).await?;
                 }
                 None => self.deliver((number, batch)).await?,
@@ -503,7 +512,7 @@ impl WatchStream<'_> {
 
     /// Answers a progress request with the revision that all watches have reached. As in etcd,
     /// there is no response if the stream has no watch, or if a watch lags or starts in the future.
-    async fn report_all(&mut self) -> Result<(), Status> {
+    async fn answer_progress_request(&mut self) -> Result<(), Status> {
         self.group.catch_up(&self.call.context()).await;
         for _ in 0..CATCH_UP_BATCHES_MAX {
             let (batches, progress) = self.group.poll_all();
@@ -512,7 +521,7 @@ impl WatchStream<'_> {
                 self.deliver(polled).await?;
             }
             match progress {
-                Some(revision) => return self.outbox.send(self.empty_response(NO_ID, revision)).await,
+                Some(revision) => return self.outbox.send(self.empty_response(NO_WATCH_ID, revision)).await,
                 None if has_moved => {}
                 None => break,
             }

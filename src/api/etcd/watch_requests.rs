@@ -7,7 +7,7 @@
 use super::call::Call;
 use super::inbox::Inbox;
 use super::messages::{WatchCreateRequest, WatchRequest};
-use super::status::{OVERLOADED, Status};
+use super::status::{STREAM_OVERLOADED, Status};
 use crate::api::shares::Reservation;
 use crate::service::BarrierPosition;
 use futures_util::FutureExt;
@@ -16,13 +16,13 @@ use std::collections::VecDeque;
 use tokio::task::JoinSet;
 
 /// The approximate memory of a watch, excluding its keys, in bytes.
-const WATCH_BYTES: usize = 1 << 10;
+const WATCH_MEMORY_BYTES: usize = 1 << 10;
 /// The approximate memory of any other queued request, in bytes.
-const REQUEST_BYTES: usize = 256;
+const QUEUED_REQUEST_MEMORY_BYTES: usize = 256;
 /// Maximum number of watch requests that are read as one batch, and so share one read barrier.
-const BATCH_MAX: usize = 1024;
+const REQUESTS_PER_BARRIER_MAX: usize = 1024;
 /// The node stops reading from a watch stream while this many of its requests are queued.
-const WAITING_MAX: usize = 64 << 10;
+const QUEUED_REQUESTS_MAX: usize = 64 << 10;
 
 pub(super) enum Request {
     Create(WatchCreateRequest, Reservation, BarrierPosition),
@@ -43,7 +43,7 @@ pub(super) struct RequestQueue<'a> {
     inbox: &'a mut Inbox,
     waiting: VecDeque<QueueEntry>,
     /// The result of the most recent barrier that was removed from `waiting`.
-    confirmed: Option<BarrierPosition>,
+    last_barrier: Option<BarrierPosition>,
     /// Set once the client has closed its side of the stream, or reading has failed. [`Self::next`]
     /// reports this after the queued requests.
     end: Option<Result<(), Status>>,
@@ -56,7 +56,7 @@ pub(super) async fn wait_for_read_barrier(call: &Call) -> Result<BarrierPosition
 
 impl<'a> RequestQueue<'a> {
     pub(super) fn new(call: &'a Call, inbox: &'a mut Inbox) -> RequestQueue<'a> {
-        RequestQueue { call, inbox, waiting: VecDeque::new(), confirmed: None, end: None }
+        RequestQueue { call, inbox, waiting: VecDeque::new(), last_barrier: None, end: None }
     }
 
     /// Returns the next request that is ready to be processed, or `None` at the end of the stream.
@@ -66,7 +66,7 @@ impl<'a> RequestQueue<'a> {
             if let Some(request) = self.pop_ready_request() {
                 return Ok(Some(request));
             }
-            let reads = self.end.is_none() && self.waiting.len() < WAITING_MAX;
+            let reads = self.end.is_none() && self.waiting.len() < QUEUED_REQUESTS_MAX;
             let barrier = if let Some(QueueEntry::Barrier(task)) = self.waiting.front_mut() {
                 Some(task.join_next())
             } else {
@@ -74,7 +74,7 @@ impl<'a> RequestQueue<'a> {
             };
             tokio::select! {
                 Some(Some(passed)) = OptionFuture::from(barrier) => {
-                    self.confirmed = Some(passed.unwrap_or(Err(super::status::STOPPED))?);
+                    self.last_barrier = Some(passed.unwrap_or(Err(super::status::STOPPED))?);
                     self.waiting.pop_front();
                 }
                 first = self.inbox.receive(), if reads => self.read_batch(first),
@@ -98,7 +98,7 @@ impl<'a> RequestQueue<'a> {
                     return Some(Request::Create(
                         create,
                         reservation,
-                        self.confirmed.expect("a read barrier is queued before each request to create a watch"),
+                        self.last_barrier.expect("a read barrier is queued before each request to create a watch"),
                     ));
                 }
                 WatchRequest { cancel_request: Some(cancel), .. } => return Some(Request::Cancel(cancel.watch_id)),
@@ -114,19 +114,21 @@ impl<'a> RequestQueue<'a> {
     fn read_batch(&mut self, first: Result<Option<WatchRequest>, Status>) {
         let before = self.waiting.len();
         let mut first_creation = None;
-        for received in
-            [first].into_iter().chain(std::iter::from_fn(|| self.inbox.receive().now_or_never())).take(BATCH_MAX)
+        for received in [first]
+            .into_iter()
+            .chain(std::iter::from_fn(|| self.inbox.receive().now_or_never()))
+            .take(REQUESTS_PER_BARRIER_MAX)
         {
             let Ok(Some(request)) = received else {
                 self.end = Some(received.map(drop));
                 break;
             };
             let create = request.create_request.as_ref();
-            let bytes = create.map_or(REQUEST_BYTES, |it| {
-                WATCH_BYTES + 2 * (it.key.len() + it.range_end.len()) + 4 * it.filters.len()
+            let bytes = create.map_or(QUEUED_REQUEST_MEMORY_BYTES, |it| {
+                WATCH_MEMORY_BYTES + 2 * (it.key.len() + it.range_end.len()) + 4 * it.filters.len()
             });
             let Some(reservation) = self.call.share.reserve(bytes) else {
-                self.end = Some(Err(OVERLOADED));
+                self.end = Some(Err(STREAM_OVERLOADED));
                 break;
             };
             first_creation = first_creation.or(create.map(|_| self.waiting.len()));

@@ -17,7 +17,7 @@ pub(super) async fn version(_: &Service, _: &HttpRequest, _: &str) -> HandlerRes
 pub(super) async fn metrics(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.allow_parameters(&[])?;
     let (mut text, figures) = service.monitor.metrics(&request.context()).await?;
-    etcd::metrics::append_to(&mut text, &figures);
+    etcd::metrics::append_etcd_metrics(&mut text, &figures);
     Ok(response::metrics_text(text))
 }
 

@@ -7,7 +7,7 @@ use super::encoding::Encoding;
 use super::errors::{ErrorCode, HttpError};
 use crate::api::etcd::gateway::Client;
 use crate::api::listener::ConnectionActivity;
-use crate::api::shares::{ConnectionShare, MemoryPools, SMALL_REQUEST_BYTES, Upload};
+use crate::api::shares::{ConnectionShare, MemoryPools, SMALL_REQUEST_BYTES_MAX, UploadReservation};
 use crate::service::{Caller, Consistency, Context, Credentials, Error, Key, Service, SessionPosition, queue_deadline};
 use crate::typed::{MILLISECONDS, duration};
 use bytes::Buf;
@@ -92,7 +92,7 @@ pub(super) struct HttpRequest {
 #[derive(Debug, Default)]
 struct Body {
     bytes: Vec<u8>,
-    upload: Option<Upload>,
+    upload: Option<UploadReservation>,
 }
 
 /// The body of a `PUT`.
@@ -267,8 +267,8 @@ async fn read_body<B: Buf, E: Display>(
             body = Body::default();
             continue;
         }
-        if length > SMALL_REQUEST_BYTES && body.upload.is_none() {
-            let upload = Box::pin(timeout_at(queue_deadline(deadline), share.upload(announced.unwrap_or(max))));
+        if length > SMALL_REQUEST_BYTES_MAX && body.upload.is_none() {
+            let upload = Box::pin(timeout_at(queue_deadline(deadline), share.reserve_upload(announced.unwrap_or(max))));
             let Ok(upload) = upload.await else {
                 // Drain the body, since most clients read the response only after they have sent
                 // everything.

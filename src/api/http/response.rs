@@ -86,7 +86,7 @@ pub(in crate::api) fn json_body(status: u16, mut body: Body) -> HttpResponse {
     }
     let mut whole = Body::from(first);
     whole.append(body);
-    let mut response = stream(body::chunks(iter([whole.clone()])));
+    let mut response = stream(body::to_chunk_stream(iter([whole.clone()])));
     response.extensions_mut().insert(whole);
     *response.status_mut() = StatusCode::from_u16(status).expect("a status");
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
@@ -99,7 +99,7 @@ pub(in crate::api) async fn add_length(response: &mut HttpResponse, memory: Gaug
     let Some(body) = response.extensions_mut().remove::<Body>().map(|body| body.with_memory_gauge(memory)) else {
         return;
     };
-    *response.body_mut() = stream(body::chunks(iter([body.clone()]))).into_body();
+    *response.body_mut() = stream(body::to_chunk_stream(iter([body.clone()]))).into_body();
     if let Some(length) = Box::pin(body.measure_length(MEASURED_BYTES_MAX)).await {
         response.headers_mut().insert(CONTENT_LENGTH, length.into());
     }

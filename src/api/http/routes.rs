@@ -254,7 +254,8 @@ pub(crate) struct RequestCounterLabels {
 
 /// Returns all pairs of the labels `kind` and `outcome`, to initialize the request counters to 0.
 pub(crate) fn request_counter_labels() -> impl Iterator<Item = RequestCounterLabels> {
-    let kinds: BTreeSet<&str> = ROUTES.iter().map(|route| route.kind).chain([OTHER, etcd::KIND]).collect();
+    let kinds: BTreeSet<&str> =
+        ROUTES.iter().map(|route| route.kind).chain([OTHER, etcd::METRICS_KIND_LABEL]).collect();
     kinds.into_iter().flat_map(|kind| {
         [200, 400, 401, 409, 500, 503, 504].map(|status| RequestCounterLabels { kind, outcome: outcome(status) })
     })

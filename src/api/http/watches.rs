@@ -89,7 +89,7 @@ pub(super) async fn watch(service: &Service, request: &HttpRequest, _: &str) -> 
     let lines = first.chain(stream::unfold(Some(started_watch.value), move |watcher| next_line(encoding, watcher)));
     let memory = service.memory();
     let lines = StreamExt::map(lines, move |line| line.with_memory_gauge(memory));
-    let mut response = response::with_revision(response::endless(body::chunks(lines)), started_watch.revision);
+    let mut response = response::with_revision(response::endless(body::to_chunk_stream(lines)), started_watch.revision);
     response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     Ok(response::with_cluster_id(response, service.monitor.cluster_id()))
 }

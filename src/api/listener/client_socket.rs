@@ -1,7 +1,7 @@
 //! The socket of a client's connection. It detects that the client is gone, and times out if the
 //! client stops reading its response.
 
-use super::dead_hosts::DeadHostCheck;
+use super::dead_hosts::UnresponsiveHostCheck;
 use super::eviction::ConnectionActivity;
 use paxos_runtime::addresses::ClientStream;
 use paxos_runtime::memory::Gauge;
@@ -22,7 +22,7 @@ const KEEPALIVE_IDLE_TIME: Duration = Duration::from_secs(30);
 /// The time between two keepalive probes.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// After this many unanswered keepalive probes, the system ends the connection.
-const KEEPALIVE_PROBES: u32 = 3;
+const KEEPALIVE_PROBES_MAX: u32 = 3;
 
 /// Sets the options of a client's socket. Errors are ignored, since some systems lack some of the
 /// options.
@@ -31,7 +31,7 @@ fn set_options(socket: &TcpStream, memory: Gauge) {
     let _ = sockopt::set_socket_keepalive(socket, true);
     let _ = sockopt::set_tcp_keepidle(socket, KEEPALIVE_IDLE_TIME);
     let _ = sockopt::set_tcp_keepintvl(socket, KEEPALIVE_INTERVAL);
-    let _ = sockopt::set_tcp_keepcnt(socket, KEEPALIVE_PROBES);
+    let _ = sockopt::set_tcp_keepcnt(socket, KEEPALIVE_PROBES_MAX);
     // Without a limit, the kernel buffers megabytes for each client that does not read, and they
     // count towards the cgroup's memory.
     let _ = paxos_runtime::platform::limit_unsent_bytes(
@@ -53,10 +53,10 @@ macro_rules! on_stream {
 /// A socket that reports its reads and writes to a [`ConnectionActivity`].
 pub(in crate::api) struct ClientSocket {
     socket: ClientStream,
-    dead_host: DeadHostCheck,
+    host_check: UnresponsiveHostCheck,
     activity: Arc<ConnectionActivity>,
     /// Whether a write is blocked until the client reads.
-    writing: bool,
+    is_write_blocked: bool,
 }
 
 impl ClientSocket {
@@ -64,12 +64,12 @@ impl ClientSocket {
         if let ClientStream::Tcp(socket) = &socket {
             set_options(socket, activity.stalls.share.pools.memory);
         }
-        ClientSocket { socket, dead_host: DeadHostCheck::default(), activity, writing: false }
+        ClientSocket { socket, host_check: UnresponsiveHostCheck::default(), activity, is_write_blocked: false }
     }
 
-    fn check_host(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+    fn check_host_responds(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         match &self.socket {
-            ClientStream::Tcp(socket) => self.dead_host.poll(cx, socket),
+            ClientStream::Tcp(socket) => self.host_check.poll(cx, socket),
             ClientStream::Unix(_) => Ok(()),
         }
     }
@@ -78,14 +78,14 @@ impl ClientSocket {
     /// result, `written`. Fails instead if the client's host has stopped responding.
     fn record_write(&mut self, cx: &mut Context<'_>, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         if let ClientStream::Tcp(_) = self.socket {
-            self.dead_host.note_write();
+            self.host_check.note_write();
         }
-        self.check_host(cx)?;
+        self.check_host_responds(cx)?;
         if let Poll::Ready(Ok(bytes)) = written {
             self.activity.load.count_sent(bytes);
         }
-        self.writing = written.is_pending();
-        self.activity.note_sent(self.writing);
+        self.is_write_blocked = written.is_pending();
+        self.activity.note_sent(self.is_write_blocked);
         written
     }
 
@@ -95,7 +95,7 @@ impl ClientSocket {
     /// notice the reset. This function polls the socket for readability, which makes the runtime
     /// wake the connection's task when data arrives or the client closes. If the client has closed
     /// only its sending side, that is recorded in `activity` and is not an error.
-    fn check_client(&self, cx: &mut Context<'_>) -> io::Result<()> {
+    fn check_for_disconnect(&self, cx: &mut Context<'_>) -> io::Result<()> {
         if !self.activity.is_answering() || on_stream!(&self.socket, it => it.poll_read_ready(cx)).is_pending() {
             return Ok(());
         }
@@ -108,7 +108,7 @@ impl ClientSocket {
             }
             // While an earlier response is still being sent, ignore that the client has closed its
             // sending side.
-            if ready.is_read_closed() && !self.writing && self.activity.note_half_closed() {
+            if ready.is_read_closed() && !self.is_write_blocked && self.activity.note_half_closed() {
                 return Err(io::ErrorKind::ConnectionReset.into());
             }
         }
@@ -118,13 +118,13 @@ impl ClientSocket {
 
 impl AsyncRead for ClientSocket {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        self.check_host(cx)?;
+        self.check_host_responds(cx)?;
         let before = buffer.filled().len();
         let read = on_stream!(&mut self.socket, it => Pin::new(it).poll_read(cx, buffer));
         if read.is_ready() {
             self.activity.load.count_received(buffer.filled().len() - before);
             self.activity.note_received();
-        } else if !self.writing {
+        } else if !self.is_write_blocked {
             self.activity.note_idle();
         }
         read
@@ -140,8 +140,8 @@ impl AsyncWrite for ClientSocket {
     /// Checks whether the client is gone. hyper calls this each time it polls the connection.
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         // A socket has nothing to flush.
-        self.check_host(cx)?;
-        Poll::Ready(self.check_client(cx))
+        self.check_host_responds(cx)?;
+        Poll::Ready(self.check_for_disconnect(cx))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -162,33 +162,33 @@ impl AsyncWrite for ClientSocket {
     }
 }
 
-type Timeout = Pin<Box<dyn Future<Output = ()> + Send + Sync>>;
+type TimeoutFuture = Pin<Box<dyn Future<Output = ()> + Send + Sync>>;
 
 /// A stream on which a write fails with a timeout if the other side reads nothing for too long.
 pub(in crate::api) struct WriteTimeout<S> {
     stream: S,
-    timeout: Box<dyn Fn() -> Timeout + Send + Sync>,
+    timeout: Box<dyn Fn() -> TimeoutFuture + Send + Sync>,
     /// The timer that runs while a write is blocked.
-    stalled: Option<Timeout>,
+    blocked_write_timer: Option<TimeoutFuture>,
 }
 
 impl<S> WriteTimeout<S> {
-    pub(super) fn new(stream: S, timeout: impl Fn() -> Timeout + Send + Sync + 'static) -> WriteTimeout<S> {
-        WriteTimeout { stream, timeout: Box::new(timeout), stalled: None }
+    pub(super) fn new(stream: S, timeout: impl Fn() -> TimeoutFuture + Send + Sync + 'static) -> WriteTimeout<S> {
+        WriteTimeout { stream, timeout: Box::new(timeout), blocked_write_timer: None }
     }
 
     /// Passes on `written`, the result of polling a write. Returns a timeout error instead if the
     /// write has been blocked for too long.
-    fn watch<T>(&mut self, cx: &mut Context<'_>, written: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+    fn apply_timeout<T>(&mut self, cx: &mut Context<'_>, written: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if written.is_ready() {
-            self.stalled = None;
+            self.blocked_write_timer = None;
             return written;
         }
-        let stalled = self.stalled.get_or_insert_with(&self.timeout);
-        std::task::ready!(stalled.as_mut().poll(cx));
+        let blocked_write_timer = self.blocked_write_timer.get_or_insert_with(&self.timeout);
+        std::task::ready!(blocked_write_timer.as_mut().poll(cx));
         // A completed future must not be polled again, so replace the timer with one that is ready
         // at once. Another write may follow, because TLS writes when it shuts down.
-        *stalled = Box::pin(std::future::ready(()));
+        *blocked_write_timer = Box::pin(std::future::ready(()));
         Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
     }
 }
@@ -202,7 +202,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for WriteTimeout<S> {
 impl<S: AsyncWrite + Unpin> AsyncWrite for WriteTimeout<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let polled = Pin::new(&mut self.stream).poll_write(cx, bytes);
-        self.watch(cx, polled)
+        self.apply_timeout(cx, polled)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -219,7 +219,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for WriteTimeout<S> {
         bytes: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let polled = Pin::new(&mut self.stream).poll_write_vectored(cx, bytes);
-        self.watch(cx, polled)
+        self.apply_timeout(cx, polled)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -239,10 +239,10 @@ mod tests {
             WriteTimeout::new(ours, || Box::pin(async { tokio::time::sleep(Duration::from_millis(20)).await }));
         stream.write_all(&[0; 8]).await.expect("the pipe has free space");
         let mut cx = Context::from_waker(Waker::noop());
-        assert!(Pin::new(&mut stream).poll_write(&mut cx, &[0]).is_pending() && stream.stalled.is_some());
+        assert!(Pin::new(&mut stream).poll_write(&mut cx, &[0]).is_pending() && stream.blocked_write_timer.is_some());
         theirs.read_u8().await.expect("the pipe contains data");
         stream.write_all(&[0]).await.expect("the pipe has free space");
-        assert!(stream.stalled.is_none());
+        assert!(stream.blocked_write_timer.is_none());
         for _ in 0..3 {
             let given_up =
                 stream.write_all(&[0]).await.expect_err("the write times out because the client does not read");

@@ -13,28 +13,28 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep};
 
 /// A connection ends when its client's host has acknowledged nothing for this long.
-const UNANSWERED_MAX: Duration = Duration::from_secs(60);
+const UNACKNOWLEDGED_TIME_MAX: Duration = Duration::from_secs(60);
 /// The interval between two checks. Checks run only while written data is unacknowledged.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
-pub(super) struct DeadHostCheck {
+pub(super) struct UnresponsiveHostCheck {
     next: Option<Pin<Box<Sleep>>>,
 }
 
-impl DeadHostCheck {
+impl UnresponsiveHostCheck {
     pub(super) fn note_write(&mut self) {
         self.next.get_or_insert_with(|| Box::pin(sleep(CHECK_INTERVAL)));
     }
 
-    /// Fails if the client's host has acknowledged nothing for [`UNANSWERED_MAX`]. Otherwise it
+    /// Fails if the client's host has acknowledged nothing for [`UNACKNOWLEDGED_TIME_MAX`]. Otherwise it
     /// arranges for the task to be woken when the next check is due.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>, socket: &TcpStream) -> io::Result<()> {
         while let Some(next) = &mut self.next
             && next.as_mut().poll(cx).is_ready()
         {
             match unanswered_time(socket) {
-                Some(time) if time >= UNANSWERED_MAX => {
+                Some(time) if time >= UNACKNOWLEDGED_TIME_MAX => {
                     // Set linger to zero, or the kernel would keep retransmitting after the socket
                     // is closed.
                     let _ = rustix::net::sockopt::set_socket_linger(socket, Some(Duration::ZERO));

@@ -1,7 +1,7 @@
 //! Chooses a connection to evict when all `connections_max` permits are taken, and the calls to end
 //! when memory is short.
 //!
-//! A connection may be evicted once it has spent [`UNUSED_MIN`] in one of these states:
+//! A connection may be evicted once it has spent [`UNUSED_TIME_BEFORE_EVICTION`] in one of these states:
 //!
 //! - It is idle: nothing arrives, and no request is being answered.
 //! - A read request is pending, and the client has half-closed the connection. Usually that client
@@ -10,7 +10,7 @@
 //! If there is no such connection, stalled clients of etcd's API are evicted, in the order of
 //! [`EvictionRank`].
 
-use super::load::{ClientName, ClosedConnections, LoadCounters, LoadTotals};
+use super::load::{ClientName, ClosedConnectionTotals, LoadCounters, LoadTotals};
 use super::stalls::{EvictionRank, StallTracker};
 use crate::api::shares::{ConnectionShare, MemoryPools};
 use paxos_runtime::telemetry::log_throttle;
@@ -23,24 +23,24 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 /// A connection must have been unused for at least this long before it may be evicted as idle.
-const UNUSED_MIN: Duration = Duration::from_secs(1);
+const UNUSED_TIME_BEFORE_EVICTION: Duration = Duration::from_secs(1);
 /// How long the list of eviction candidates is reused. Building it examines every connection.
-const SEARCH_INTERVAL: Duration = Duration::from_millis(100);
+const CANDIDATE_SEARCH_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum number of eviction candidates that one search collects.
-const CANDIDATES_MAX: usize = 256;
+const EVICTION_CANDIDATES_MAX: usize = 256;
 
 /// Tracks what a connection is doing, to decide whether it may be evicted. Only the connection's
 /// own task reports activity.
 #[derive(Debug)]
 pub(in crate::api) struct ConnectionActivity {
-    /// The moment from which `unused_since` is counted.
+    /// The moment from which `unused_since_ms` is counted.
     start: Instant,
     /// When the connection became unused, in milliseconds since `start`. 0 while it is in use.
-    unused_since: AtomicU64,
+    unused_since_ms: AtomicU64,
     /// Whether a request is being answered.
     answering: AtomicBool,
     /// Whether the request that is being answered is a read.
-    reading: AtomicBool,
+    is_read_request: AtomicBool,
     /// Whether the request that is being answered is canceled if the client closes its sending side
     /// of the connection.
     ends_at_half_close: AtomicBool,
@@ -78,8 +78,8 @@ impl ConnectionActivity {
 
     /// Records that a request has arrived. `is_read` means that the request changes nothing.
     pub(in crate::api) fn begin_answer(&self, is_read: bool) {
-        self.unused_since.store(0, Relaxed);
-        self.reading.store(is_read, Relaxed);
+        self.unused_since_ms.store(0, Relaxed);
+        self.is_read_request.store(is_read, Relaxed);
         self.ends_at_half_close.store(false, Relaxed);
         self.answering.store(true, Relaxed);
     }
@@ -92,7 +92,7 @@ impl ConnectionActivity {
 
     /// Records that the response is ready to be sent.
     pub(in crate::api) fn end_answer(&self) {
-        self.unused_since.store(0, Relaxed);
+        self.unused_since_ms.store(0, Relaxed);
         self.answering.store(false, Relaxed);
     }
 
@@ -105,50 +105,52 @@ impl ConnectionActivity {
     /// client to read.
     pub(super) fn note_sent(&self, is_blocked: bool) {
         if !self.is_answering() {
-            self.unused_since.store(if is_blocked { 0 } else { self.now_ms() }, Relaxed);
+            self.unused_since_ms.store(if is_blocked { 0 } else { self.now_ms() }, Relaxed);
         }
     }
 
     /// Records that bytes have arrived from the client, so the connection is no longer idle.
     pub(super) fn note_received(&self) {
         if !self.is_answering() {
-            self.unused_since.store(0, Relaxed);
+            self.unused_since_ms.store(0, Relaxed);
         }
     }
 
     /// Records that there is nothing to read and nothing to send.
     pub(super) fn note_idle(&self) {
         if !self.is_answering() {
-            self.begin_unused();
+            self.mark_unused();
         }
     }
 
     /// Records that the client has closed its sending side of the connection. Returns whether the
     /// current request must be canceled as a result.
     pub(super) fn note_half_closed(&self) -> bool {
-        if self.is_answering() && self.reading.load(Relaxed) {
-            self.begin_unused();
+        if self.is_answering() && self.is_read_request.load(Relaxed) {
+            self.mark_unused();
         }
         self.ends_at_half_close.load(Relaxed)
     }
 
-    fn begin_unused(&self) {
-        if self.unused_since.load(Relaxed) == 0 {
-            self.unused_since.store(self.now_ms(), Relaxed);
+    fn mark_unused(&self) {
+        if self.unused_since_ms.load(Relaxed) == 0 {
+            self.unused_since_ms.store(self.now_ms(), Relaxed);
         }
     }
 
     /// Returns how long the connection has been unused, in milliseconds, or `None` if it may not be
     /// evicted as unused.
-    fn unused(&self) -> Option<u64> {
-        let since = self.unused_since.load(Relaxed);
-        let unused = self.now_ms().saturating_sub(since);
-        (since > 0 && u128::from(unused) >= UNUSED_MIN.as_millis() && !self.stalls.has_long_lived_call())
-            .then_some(unused)
+    fn evictable_unused_ms(&self) -> Option<u64> {
+        let since = self.unused_since_ms.load(Relaxed);
+        let evictable_unused_ms = self.now_ms().saturating_sub(since);
+        (since > 0
+            && u128::from(evictable_unused_ms) >= UNUSED_TIME_BEFORE_EVICTION.as_millis()
+            && !self.stalls.has_long_lived_call())
+        .then_some(evictable_unused_ms)
     }
 
     fn rank(&self) -> Option<EvictionRank> {
-        self.unused()
+        self.evictable_unused_ms()
             .map(EvictionRank::Unused)
             .or_else(|| self.stalls.rank())
             .filter(|_| !self.is_close_requested.load(Relaxed))
@@ -165,7 +167,7 @@ impl ConnectionActivity {
         loop {
             self.close_if_unused.notified().await;
             // The connection may have been used again since it was chosen for eviction.
-            if self.unused().is_some() {
+            if self.evictable_unused_ms().is_some() {
                 return;
             }
             self.is_close_requested.store(false, Relaxed);
@@ -183,27 +185,30 @@ pub(super) struct OpenConnections {
 
 #[derive(Debug, Default)]
 struct ConnectionTable {
-    latest: u64,
+    last_connection_number: u64,
     open: BTreeMap<u64, Arc<ConnectionActivity>>,
     /// The eviction candidates from the last search, as keys of `open`, with the best candidate
     /// last. Some may have closed since.
     candidates: Vec<u64>,
     last_search: Option<Instant>,
-    closed: ClosedConnections,
+    closed: ClosedConnectionTotals,
 }
 
 impl ConnectionTable {
     /// Returns the connections that may be evicted, with the best candidate last.
-    fn ranked(&self) -> Vec<(EvictionRank, u64)> {
+    fn ranked_candidates(&self) -> Vec<(EvictionRank, u64)> {
         let mut all = Vec::from_iter(self.open.iter().filter_map(|(number, it)| Some((it.rank()?, *number))));
         all.sort_unstable();
         all
     }
 
-    fn search(&mut self) {
-        let mut all = self.ranked();
-        self.candidates =
-            all.split_off(all.len().saturating_sub(CANDIDATES_MAX)).into_iter().map(|(_, number)| number).collect();
+    fn refresh_candidates(&mut self) {
+        let mut all = self.ranked_candidates();
+        self.candidates = all
+            .split_off(all.len().saturating_sub(EVICTION_CANDIDATES_MAX))
+            .into_iter()
+            .map(|(_, number)| number)
+            .collect();
         self.last_search = Some(Instant::now());
     }
 
@@ -259,9 +264,9 @@ impl OpenConnections {
     pub(super) fn register(self: &Arc<Self>, host: IpAddr) -> Registration {
         let activity = Arc::new(ConnectionActivity {
             start: self.start,
-            unused_since: AtomicU64::new(0),
+            unused_since_ms: AtomicU64::new(0),
             answering: AtomicBool::new(false),
-            reading: AtomicBool::new(false),
+            is_read_request: AtomicBool::new(false),
             ends_at_half_close: AtomicBool::new(false),
             is_close_requested: AtomicBool::new(false),
             close_if_unused: Notify::new(),
@@ -271,8 +276,8 @@ impl OpenConnections {
             all: Arc::downgrade(self),
         });
         let mut table = self.table();
-        table.latest += 1;
-        let number = table.latest;
+        table.last_connection_number += 1;
+        let number = table.last_connection_number;
         table.open.insert(number, activity.clone());
         Registration { connections: self.clone(), number, activity }
     }
@@ -282,13 +287,13 @@ impl OpenConnections {
     /// while the shortage lasts.
     pub(super) fn free_memory(&self, evict_all: bool) {
         let table = self.table();
-        let mut ranked = table.ranked();
+        let mut ranked_candidates = table.ranked_candidates();
         // Normally evict a connection only if it exceeds its fair share of memory. Drop that
         // condition if the pool is nearly full, because many small connections can add up to too
         // much.
         let least = EvictionRank::Stalled(usize::from(!evict_all && !self.pools.are_nearly_full()));
-        ranked.retain(|(rank, number)| *rank >= least && table.open[number].stalls.uses_etcd_api());
-        let count_below = |rank| ranked.partition_point(|(other, _)| *other < rank);
+        ranked_candidates.retain(|(rank, number)| *rank >= least && table.open[number].stalls.uses_etcd_api());
+        let count_below = |rank| ranked_candidates.partition_point(|(other, _)| *other < rank);
         let authorized = count_below(EvictionRank::Unauthorized);
         let stalled = count_below(EvictionRank::Unused(0));
         let spared = match () {
@@ -301,10 +306,10 @@ impl OpenConnections {
             () if authorized < stalled => authorized,
             () => authorized - authorized.div_ceil(8),
         };
-        for (rank, number) in ranked[spared..].iter().rev() {
+        for (rank, number) in ranked_candidates[spared..].iter().rev() {
             match rank {
                 EvictionRank::Unused(_) => table.open[number].request_close(*rank),
-                _ => table.open[number].stalls.end_stalled(),
+                _ => table.open[number].stalls.end_stalled_calls(),
             }
         }
         log_throttle::warn(
@@ -316,10 +321,10 @@ impl OpenConnections {
 
     /// Asks the connection with the highest [`EvictionRank`] to close, to make way for a new
     /// client. Returns false if no connection may be evicted.
-    pub(super) fn evict(&self) -> bool {
+    pub(super) fn evict_one_connection(&self) -> bool {
         let mut table = self.table();
-        if table.last_search.is_none_or(|at| at.elapsed() >= SEARCH_INTERVAL) {
-            table.search();
+        if table.last_search.is_none_or(|at| at.elapsed() >= CANDIDATE_SEARCH_INTERVAL) {
+            table.refresh_candidates();
         }
         table.evict_next_candidate()
     }
@@ -333,9 +338,9 @@ mod tests {
     const MINUTE: Duration = Duration::from_secs(60);
 
     /// Makes an unused connection appear to have been unused for `seconds` longer.
-    fn age(registration: &Registration, seconds: u64) {
-        let since = registration.activity.unused_since.load(Relaxed);
-        registration.activity.unused_since.store(since.saturating_sub(1000 * seconds), Relaxed);
+    fn add_unused_time(registration: &Registration, seconds: u64) {
+        let since = registration.activity.unused_since_ms.load(Relaxed);
+        registration.activity.unused_since_ms.store(since.saturating_sub(1000 * seconds), Relaxed);
     }
 
     #[test]
@@ -355,20 +360,20 @@ mod tests {
         for registration in [&polls, &writes] {
             registration.activity.note_half_closed();
         }
-        assert!(!connections.evict(), "all connections were used too recently to be evicted");
+        assert!(!connections.evict_one_connection(), "all connections were used too recently to be evicted");
         for (registration, seconds) in [(&idle, 9), (&polls, 8), (&later, 7), (&writes, 6), (&busy, 5)] {
-            age(registration, seconds);
+            add_unused_time(registration, seconds);
         }
         connections.table().last_search = Some(Instant::now() + MINUTE);
-        assert!(!connections.evict(), "the previous search found no candidate, and is still recent");
+        assert!(!connections.evict_one_connection(), "the previous search found no candidate, and is still recent");
         search_again();
-        assert!(connections.evict() && idle.activity.until_evicted().now_or_never().is_some());
-        assert!(connections.evict() && polls.activity.until_evicted().now_or_never().is_some());
-        assert!(connections.evict());
+        assert!(connections.evict_one_connection() && idle.activity.until_evicted().now_or_never().is_some());
+        assert!(connections.evict_one_connection() && polls.activity.until_evicted().now_or_never().is_some());
+        assert!(connections.evict_one_connection());
         later.activity.begin_answer(true);
         assert!(later.activity.until_evicted().now_or_never().is_none(), "a new request cancels the eviction");
         search_again();
-        assert!(!connections.evict(), "two connections are already closing, and three are in use");
+        assert!(!connections.evict_one_connection(), "two connections are already closing, and three are in use");
         drop((idle, polls));
         assert_eq!(connections.table().open.len(), 3);
     }
@@ -382,21 +387,21 @@ mod tests {
         let [first, ended, sending] = [(); 3].map(|()| connections.register([127, 0, 0, 1].into()));
         for (registration, seconds) in [(&first, 9), (&ended, 8)] {
             registration.activity.note_idle();
-            age(registration, seconds);
+            add_unused_time(registration, seconds);
         }
-        assert!(connections.evict(), "two idle connections can be evicted");
+        assert!(connections.evict_one_connection(), "two idle connections can be evicted");
         drop(ended);
-        assert!(!connections.evict(), "the only remaining candidate has already closed");
+        assert!(!connections.evict_one_connection(), "the only remaining candidate has already closed");
         // A slow reader's connection counts as in use until the whole response is sent.
         sending.activity.begin_answer(true);
         sending.activity.end_answer();
         sending.activity.note_sent(true);
-        age(&sending, 7);
+        add_unused_time(&sending, 7);
         connections.table().last_search = None;
-        assert!(!connections.evict());
+        assert!(!connections.evict_one_connection());
         sending.activity.note_sent(false);
-        age(&sending, 7);
+        add_unused_time(&sending, 7);
         connections.table().last_search = None;
-        assert!(connections.evict());
+        assert!(connections.evict_one_connection());
     }
 }

@@ -99,19 +99,19 @@ impl LoadCounters {
 /// The request and byte counts of closed connections, by client. Without them, a client that opens
 /// a connection for each request would appear to cause no load.
 #[derive(Debug, Default)]
-pub(super) struct ClosedConnections {
+pub(super) struct ClosedConnectionTotals {
     count: u64,
     clients: BTreeMap<ClientName, ClosedClient>,
 }
 
 #[derive(Debug, Default)]
 struct ClosedClient {
-    /// The value of `ClosedConnections::count` when this client last closed a connection.
+    /// The value of `ClosedConnectionTotals::count` when this client last closed a connection.
     last_close: u64,
     totals: LoadTotals,
 }
 
-impl ClosedConnections {
+impl ClosedConnectionTotals {
     /// Adds the counters of a closed connection to its client's totals. If more than
     /// [`CLOSED_CLIENTS_MAX`] clients are then tracked, forgets the client that has least recently
     /// closed a connection.
@@ -137,7 +137,7 @@ mod tests {
 
     #[test]
     fn a_client_that_keeps_coming_back_is_remembered_among_any_number_of_others() {
-        let mut closed = ClosedConnections::default();
+        let mut closed = ClosedConnectionTotals::default();
         let busy = LoadCounters::new([10, 0, 0, 1].into());
         busy.count_request();
         for other in 0..1000_u32 {

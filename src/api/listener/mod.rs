@@ -58,7 +58,7 @@ const OVER_LIMIT_LIFETIME: Duration = Duration::from_secs(10);
 const EVICTION_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause after a connection could not be accepted. The usual reason is that the process has too
 /// many open files.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// A client's connection, after the TLS handshake if there is one.
 pub(super) struct Connection {
@@ -95,7 +95,7 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
     let over_limit_permits = Arc::new(Semaphore::new(OVER_LIMIT_CONNECTIONS_MAX));
     let open = OpenConnections::new(MemoryPools::for_gauge(memory), Instant::now());
     let mut background = JoinSet::new();
-    background.spawn(relieve_shortages(open.clone()));
+    background.spawn(evict_while_memory_is_short(open.clone()));
     let mut over_limit_tasks = VecDeque::<(Arc<ConnectionActivity>, JoinHandle<()>)>::new();
     loop {
         let stream = tokio::select! {
@@ -106,7 +106,7 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
             Ok(accepted) => accepted,
             Err(error) => {
                 log_throttle::warn("cannot accept a client's connection", "accept", error);
-                sleep(ACCEPT_PAUSE).await;
+                sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }
         };
@@ -140,7 +140,7 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
             let _ = task.await;
         }
         if let Ok(over_limit) = over_limit_permits.clone().try_acquire_owned() {
-            let is_evicting = open.evict();
+            let is_evicting = open.evict_one_connection();
             let activity = accepted.registration.activity.clone();
             let task = tokio::spawn(async move {
                 let permit =
@@ -163,7 +163,7 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
 }
 
 /// Ends the calls of stalled clients whenever memory is short. Never returns.
-async fn relieve_shortages(open: Arc<OpenConnections>) {
+async fn evict_while_memory_is_short(open: Arc<OpenConnections>) {
     loop {
         sleep(MEMORY_CHECK_INTERVAL).await;
         let pressure = open.pools.memory.pressure();

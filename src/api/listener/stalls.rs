@@ -14,10 +14,10 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 /// A client counts as stalled once the node has waited this long for it to send a request or to
 /// read a response.
-const STALL_TIME: Duration = Duration::from_secs(2);
+const STALL_THRESHOLD: Duration = Duration::from_secs(2);
 /// While the node's memory is nearly exhausted, a client counts as stalled after this shorter time
-/// instead of [`STALL_TIME`].
-const EXHAUSTED_STALL_TIME: Duration = Duration::from_millis(250);
+/// instead of [`STALL_THRESHOLD`].
+const STALL_THRESHOLD_WHEN_MEMORY_EXHAUSTED: Duration = Duration::from_millis(250);
 
 /// The priority of a connection for eviction. The connection with the greatest rank is evicted
 /// first.
@@ -40,10 +40,10 @@ pub(in crate::api) struct StallTracker {
     uses_etcd_api: AtomicBool,
     is_authorized: AtomicBool,
     /// Each stalled call holds a receiver. Sending a value ends all these calls.
-    stalled: watch::Sender<()>,
+    stalled_calls: watch::Sender<()>,
     /// Each [`LongLivedMarker`] holds a clone, so the reference count gives the number of
     /// long-lived calls.
-    long_lived: Arc<()>,
+    long_lived_calls: Arc<()>,
 }
 
 /// Marks a connection as carrying an authorized watch, lock or lease stream. Such a connection is
@@ -52,8 +52,9 @@ pub(in crate::api) struct LongLivedMarker(#[allow(dead_code, reason = "it is onl
 
 /// Resolves when a client counts as stalled, given that the node began to wait for it at `since`.
 pub(super) async fn until_stalled(memory: Gauge, since: Instant) {
-    sleep_until(since + EXHAUSTED_STALL_TIME).await;
-    let _ = timeout_at(since + STALL_TIME, memory.wait_for_pressure(|pressure| pressure == Pressure::Exhausted)).await;
+    sleep_until(since + STALL_THRESHOLD_WHEN_MEMORY_EXHAUSTED).await;
+    let _ =
+        timeout_at(since + STALL_THRESHOLD, memory.wait_for_pressure(|pressure| pressure == Pressure::Exhausted)).await;
 }
 
 impl StallTracker {
@@ -62,8 +63,8 @@ impl StallTracker {
             share: share.into(),
             uses_etcd_api: AtomicBool::new(false),
             is_authorized: AtomicBool::new(false),
-            stalled: watch::Sender::default(),
-            long_lived: Arc::new(()),
+            stalled_calls: watch::Sender::default(),
+            long_lived_calls: Arc::new(()),
         }
     }
 
@@ -86,33 +87,33 @@ impl StallTracker {
     }
 
     pub(in crate::api) fn mark_long_lived(&self) -> LongLivedMarker {
-        LongLivedMarker(self.long_lived.clone())
+        LongLivedMarker(self.long_lived_calls.clone())
     }
 
     pub(super) fn has_long_lived_call(&self) -> bool {
-        self.is_authorized() && Arc::strong_count(&self.long_lived) > 1
+        self.is_authorized() && Arc::strong_count(&self.long_lived_calls) > 1
     }
 
     /// Resolves when a call that has been waiting for its client since `since` must end, because
     /// the node is short of memory or connections.
     pub(in crate::api) async fn until_call_evicted(&self, since: Instant) {
         until_stalled(self.share.pools.memory, since).await;
-        let _ = self.stalled.subscribe().changed().await;
+        let _ = self.stalled_calls.subscribe().changed().await;
     }
 
     /// Returns the connection's eviction rank, or `None` if none of its calls may be ended.
     pub(super) fn rank(&self) -> Option<EvictionRank> {
-        match self.share.excess() {
-            _ if self.stalled.receiver_count() == 0 => None,
+        match self.share.bytes_over_fair_share() {
+            _ if self.stalled_calls.receiver_count() == 0 => None,
             _ if !self.is_authorized() => Some(EvictionRank::Unauthorized),
             0 if self.has_long_lived_call() => None,
-            excess => Some(EvictionRank::Stalled(excess)),
+            bytes_over_fair_share => Some(EvictionRank::Stalled(bytes_over_fair_share)),
         }
     }
 
     /// Ends this connection's calls that have waited too long for the client.
-    pub(super) fn end_stalled(&self) {
-        self.stalled.send_replace(());
+    pub(super) fn end_stalled_calls(&self) {
+        self.stalled_calls.send_replace(());
     }
 }
 
@@ -125,7 +126,7 @@ mod tests {
         let stalls =
             StallTracker::new(ConnectionShare::new(crate::api::shares::MemoryPools::for_gauge(Default::default())));
         assert_eq!(stalls.rank(), None);
-        let _stall = stalls.stalled.subscribe();
+        let _stall = stalls.stalled_calls.subscribe();
         assert_eq!(stalls.rank(), Some(EvictionRank::Unauthorized));
         stalls.note_authorized();
         assert_eq!(stalls.rank(), Some(EvictionRank::Stalled(0)));

@@ -9,10 +9,10 @@ use tokio::io::{AsyncReadExt, duplex, join};
 
 /// The first bytes that an HTTP/2 client sends: the connection preface, and an empty `SETTINGS`
 /// frame.
-const OPENING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
-const LIST: &[u8] = b"127.0.0.1:2379,127.0.0.2:2379,127.0.0.3:2379";
+const CLIENT_PREFACE_AND_SETTINGS: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+const ENDPOINT_LIST_AUTHORITY: &[u8] = b"127.0.0.1:2379,127.0.0.2:2379,127.0.0.3:2379";
 const DATA: u8 = 0;
-const READ_MAX: usize = 20_000;
+const READ_BYTES_MAX: usize = 20_000;
 
 fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> BytesMut {
     let mut frame = BytesMut::new();
@@ -25,8 +25,8 @@ fn request(stream: u32, authority: &[u8], more: &[u8]) -> BytesMut {
     let mut fields = vec![0x83, 0x86, 0x84];
     put_literal(&mut fields, b":authority", authority);
     fields.extend(more);
-    let first = FrameHead { length: 0, kind: HEADERS, flags: END_STREAM, stream };
-    Block { first, priority: vec![], fields: vec![], wire_bytes: 0 }.frames_with(&fields)
+    let first = FrameHeader { length: 0, kind: HEADERS, flags: END_STREAM, stream };
+    HeaderBlock { first, priority: vec![], fields: vec![], wire_bytes: 0 }.encode_frames(&fields)
 }
 
 fn literal(name: &str, value: &[u8]) -> Vec<u8> {
@@ -36,12 +36,12 @@ fn literal(name: &str, value: &[u8]) -> Vec<u8> {
 }
 
 /// Encodes a field that takes 4,033 bytes in the HPACK table, followed by `count` references to it.
-fn expanding(count: usize) -> Vec<u8> {
+fn field_with_references(count: usize) -> Vec<u8> {
     [&[0x40], &literal("a", &[b'a'; 4000])[1..], &vec![0xbe; count]].concat()
 }
 
 #[derive(Debug, Default, PartialEq)]
-struct Served {
+struct ServerOutcome {
     requests: Vec<String>,
     error: Option<h2::Reason>,
     replies: Vec<u8>,
@@ -49,10 +49,10 @@ struct Served {
 
 /// Feeds `input` to an `h2` server on a connection that stays open, and returns what the server saw
 /// and sent.
-fn serve(input: &[u8], is_transcoded: bool) -> Served {
-    let mut served = Served::default();
+fn serve(input: &[u8], is_transcoded: bool) -> ServerOutcome {
+    let mut served = ServerOutcome::default();
     let (silence, _client) = duplex(1);
-    let mut socket = AnyAuthority::new(join(AsyncReadExt::chain(input, silence), &mut served.replies));
+    let mut socket = AuthorityRewriter::new(join(AsyncReadExt::chain(input, silence), &mut served.replies));
     socket.transcoder.take_if(|_| !is_transcoded);
     let handshake = h2::server::Builder::new().max_header_list_size(HEAD_MAX as u32).handshake::<_, Bytes>(socket);
     let mut connection = handshake.now_or_never().unwrap().unwrap();
@@ -74,15 +74,15 @@ fn serve(input: &[u8], is_transcoded: bool) -> Served {
 }
 
 /// A reader that returns at most `piece_max` bytes per read, and often `Pending`.
-struct Pieces<'a> {
+struct FragmentingReader<'a> {
     bytes: &'a [u8],
     piece_max: usize,
     random: StdRng,
 }
 
-impl AsyncRead for Pieces<'_> {
+impl AsyncRead for FragmentingReader<'_> {
     fn poll_read(self: Pin<&mut Self>, _: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let Pieces { bytes, piece_max, random } = self.get_mut();
+        let FragmentingReader { bytes, piece_max, random } = self.get_mut();
         let count @ 1.. = random.random_range(0..=*piece_max) else { return Poll::Pending };
         buffer.put_slice(bytes.split_off(..count.min(bytes.len()).min(buffer.remaining())).unwrap());
         Poll::Ready(Ok(()))
@@ -91,16 +91,20 @@ impl AsyncRead for Pieces<'_> {
 
 /// Reads `bytes` through the socket in pieces of random size, and checks the size of its buffers
 /// after each read.
-fn read_split(bytes: &[u8], piece_max: usize, seed: u64) -> Vec<u8> {
-    let mut socket = AnyAuthority::new(Pieces { bytes, piece_max, random: StdRng::seed_from_u64(seed) });
+fn read_in_random_pieces(bytes: &[u8], piece_max: usize, seed: u64) -> Vec<u8> {
+    let mut socket =
+        AuthorityRewriter::new(FragmentingReader { bytes, piece_max, random: StdRng::seed_from_u64(seed) });
     let mut output = Vec::new();
-    let mut space = vec![0; READ_MAX + 1];
+    let mut space = vec![0; READ_BYTES_MAX + 1];
     loop {
         let mut buffer = ReadBuf::new(&mut space[..=socket.stream.random.random_range(1..=piece_max)]);
         buffer.put_slice(b"!");
         let poll = Pin::new(&mut socket).poll_read(&mut Context::from_waker(Waker::noop()), &mut buffer);
         let held = socket.output.len() + socket.transcoder.as_ref().map_or(0, |it| it.input.len());
-        assert!(held <= BLOCK_FRAMES_MAX * (FRAME_HEAD_BYTES + PAYLOAD_MAX) + READ_MAX, "seed {seed}");
+        assert!(
+            held <= BLOCK_FRAMES_MAX * (FRAME_HEADER_BYTES + FRAME_PAYLOAD_BYTES_MAX) + READ_BYTES_MAX,
+            "seed {seed}"
+        );
         match (poll.map(Result::unwrap), buffer.filled().strip_prefix(b"!").unwrap()) {
             (Poll::Pending, read) => assert!(read.is_empty()),
             (Poll::Ready(()), []) => return output,
@@ -112,11 +116,14 @@ fn read_split(bytes: &[u8], piece_max: usize, seed: u64) -> Vec<u8> {
 #[test]
 fn only_a_refused_authority_is_replaced() {
     let host = literal("host", b"a:1,b:2");
-    let calls = |name| [OPENING, &request(1, name, &[]), &request(3, b"kv:1", &[]), &request(5, name, &host)].concat();
-    let expected = serve(&calls(REPLACEMENT), false);
+    let calls = |name| {
+        [CLIENT_PREFACE_AND_SETTINGS, &request(1, name, &[]), &request(3, b"kv:1", &[]), &request(5, name, &host)]
+            .concat()
+    };
+    let expected = serve(&calls(REPLACEMENT_AUTHORITY), false);
     assert_eq!(expected.requests.len(), 3);
     for authority in [
-        LIST,
+        ENDPOINT_LIST_AUTHORITY,
         b"127.0.0.1:1%2C127.0.0.2:2",
         b"[::1]:1,[::1]:2",
         b"localhost:2379/",
@@ -131,14 +138,22 @@ fn only_a_refused_authority_is_replaced() {
         assert_eq!(serve(&calls(authority), true), expected);
     }
     for byte in 0..=255 {
-        assert_eq!(serve(&[OPENING, &request(1, &[b'a', byte], &[])].concat(), true).requests.len(), 1);
+        assert_eq!(
+            serve(&[CLIENT_PREFACE_AND_SETTINGS, &request(1, &[b'a', byte], &[])].concat(), true).requests.len(),
+            1
+        );
     }
 }
 
 #[test]
 fn an_ordinary_connection_passes_through_and_keeps_no_memory() {
-    let input = [OPENING, &request(1, b"kv:1", &expanding(1)), &request(3, LIST, &[])].concat();
-    let mut socket = AnyAuthority::new(&input[..]);
+    let input = [
+        CLIENT_PREFACE_AND_SETTINGS,
+        &request(1, b"kv:1", &field_with_references(1)),
+        &request(3, ENDPOINT_LIST_AUTHORITY, &[]),
+    ]
+    .concat();
+    let mut socket = AuthorityRewriter::new(&input[..]);
     let mut output = Vec::new();
     socket.read_to_end(&mut output).now_or_never().unwrap().unwrap();
     assert_eq!(output, input);
@@ -147,9 +162,16 @@ fn an_ordinary_connection_passes_through_and_keeps_no_memory() {
 
 #[test]
 fn settings_and_incomplete_data_frames_are_not_held_back() {
-    assert_eq!(serve(OPENING, true), serve(OPENING, false));
+    assert_eq!(serve(CLIENT_PREFACE_AND_SETTINGS, true), serve(CLIENT_PREFACE_AND_SETTINGS, false));
     let data = &frame(DATA, 0, 1, &[7; 1000])[..100];
-    assert!(read_split(&[OPENING, &request(1, LIST, &[]), data].concat(), 1, 0).ends_with(data));
+    assert!(
+        read_in_random_pieces(
+            &[CLIENT_PREFACE_AND_SETTINGS, &request(1, ENDPOINT_LIST_AUTHORITY, &[]), data].concat(),
+            1,
+            0
+        )
+        .ends_with(data)
+    );
 }
 
 #[test]
@@ -166,23 +188,24 @@ fn large_and_malformed_blocks_are_treated_as_without_the_transcoder() {
         ("largest head", sized(HEAD_MAX - 1), Some(3)),
         ("oversized head", sized(HEAD_MAX), Some(2)),
         ("huge head", sized(2 * HEAD_MAX), None),
-        ("expands to many frames", with(&expanding(30)), Some(3)),
-        ("expands to an oversized head", with(&expanding(128)), Some(2)),
-        ("expands to an abusive head", with(&expanding(129)), None),
+        ("expands to many frames", with(&field_with_references(30)), Some(3)),
+        ("expands to an oversized head", with(&field_with_references(128)), Some(2)),
+        ("expands to an abusive head", with(&field_with_references(129)), None),
         ("most frames", framed(BLOCK_FRAMES_MAX), Some(3)),
         ("too many frames", framed(BLOCK_FRAMES_MAX + 1), None),
         ("interrupted", begun(&frame(DATA, END_HEADERS, 3, &[])), None),
         ("another stream", begun(&frame(CONTINUATION, END_HEADERS, 5, &[])), None),
-        ("oversized frame", frame(HEADERS, END_HEADERS, 3, &[0x20; PAYLOAD_MAX + 1]).into(), None),
+        ("oversized frame", frame(HEADERS, END_HEADERS, 3, &[0x20; FRAME_PAYLOAD_BYTES_MAX + 1]).into(), None),
         ("too much padding", frame(HEADERS, END_HEADERS | PADDED, 3, &[2, 0]).into(), None),
         ("depends on itself", frame(HEADERS, END_HEADERS | PRIORITY, 3, &[0, 0, 0, 3, 0]).into(), Some(2)),
         ("oversized table", frame(HEADERS, END_HEADERS, 3, &[0x3f, 0xe2, 0x1f]).into(), None),
         ("late table size", with(&[0x20]), None),
         ("unknown index", with(&[0xbe]), None),
     ] {
-        let calls = |name| [OPENING, &request(1, name, &[]), &block, &request(5, name, &[])].concat();
-        let served = serve(&read_split(&calls(LIST), READ_MAX, 0), false);
-        assert!(served == serve(&calls(REPLACEMENT), false), "{case}");
+        let calls =
+            |name| [CLIENT_PREFACE_AND_SETTINGS, &request(1, name, &[]), &block, &request(5, name, &[])].concat();
+        let served = serve(&read_in_random_pieces(&calls(ENDPOINT_LIST_AUTHORITY), READ_BYTES_MAX, 0), false);
+        assert!(served == serve(&calls(REPLACEMENT_AUTHORITY), false), "{case}");
         assert_eq!(served.error.is_none().then_some(served.requests.len()), requests, "{case}");
     }
 }
@@ -193,11 +216,11 @@ fn random_calls(authority: &[u8], seed: u64) -> Vec<u8> {
     let mut random = StdRng::seed_from_u64(seed);
     let mut framing = StdRng::seed_from_u64(!seed);
     let mut encoder = Encoder::new();
-    let mut calls = OPENING.to_vec();
+    let mut calls = CLIENT_PREFACE_AND_SETTINGS.to_vec();
     for (stream, flags) in [(1, 0), (3, 0), (1, END_STREAM), (5, 0), (5, END_STREAM)] {
         let mut fields = Vec::new();
         if random.random_ratio(1, 4) {
-            let size = TABLE_BYTES >> random.random_range(0..14);
+            let size = HPACK_TABLE_BYTES >> random.random_range(0..14);
             encoder.set_max_table_size(size);
             encode_integer_into(size, 5, 0x20, &mut fields).unwrap();
         }
@@ -247,20 +270,28 @@ fn random_frames(mut fields: &[u8], flags: u8, stream: u32, random: &mut StdRng)
 fn fuzzed_input_is_bounded_and_keeps_its_meaning_at_any_split() {
     for seed in 0..std::env::var("AUTHORITY_FUZZ_SEEDS").map_or(200, |seeds| seeds.parse().unwrap()) {
         let mut random = StdRng::seed_from_u64(seed);
-        let piece_max = [1, 12, 200, READ_MAX][seed as usize % 4];
-        let ordinary = random_calls(REPLACEMENT, seed);
-        let mut input = random_calls(LIST, seed);
-        assert_eq!(read_split(&ordinary, piece_max, seed), ordinary, "seed {seed}");
-        let served = serve(&read_split(&input, piece_max, seed), false);
+        let piece_max = [1, 12, 200, READ_BYTES_MAX][seed as usize % 4];
+        let ordinary = random_calls(REPLACEMENT_AUTHORITY, seed);
+        let mut input = random_calls(ENDPOINT_LIST_AUTHORITY, seed);
+        assert_eq!(read_in_random_pieces(&ordinary, piece_max, seed), ordinary, "seed {seed}");
+        let served = serve(&read_in_random_pieces(&input, piece_max, seed), false);
         assert_eq!((served.requests.len(), &served), (3, &serve(&ordinary, false)), "seed {seed}");
         for _ in 0..4 {
             let index = random.random_range(PREFACE_BYTES..input.len());
             input[index] = random.random();
-            assert_eq!(read_split(&input, piece_max, seed), read_split(&input, READ_MAX, seed), "seed {seed}");
+            assert_eq!(
+                read_in_random_pieces(&input, piece_max, seed),
+                read_in_random_pieces(&input, READ_BYTES_MAX, seed),
+                "seed {seed}"
+            );
             let noise: Vec<u8> = (0..random.random_range(0..40)).map(|_| random.random()).collect();
             let huffman = [&[0x41, 0x80 | noise.len() as u8], &noise[..]].concat();
             for rest in [&noise[..], &frame(HEADERS, random.random(), 3, &noise), &request(3, &noise, &huffman)] {
-                read_split(&[OPENING, &request(1, LIST, &[]), rest].concat(), READ_MAX, seed);
+                read_in_random_pieces(
+                    &[CLIENT_PREFACE_AND_SETTINGS, &request(1, ENDPOINT_LIST_AUTHORITY, &[]), rest].concat(),
+                    READ_BYTES_MAX,
+                    seed,
+                );
             }
         }
     }
@@ -271,7 +302,7 @@ fn a_refused_authority_is_replaced_when_it_comes_from_the_table() {
     let calls = |authority| {
         let indexed = [&[0x83, 0x86, 0x84, 0x40], &literal(":authority", authority)[1..]].concat();
         let again = frame(HEADERS, END_HEADERS, 3, &[0x83, 0x86, 0x84, 0xbe]);
-        [OPENING, &frame(HEADERS, END_HEADERS, 1, &indexed), &again].concat()
+        [CLIENT_PREFACE_AND_SETTINGS, &frame(HEADERS, END_HEADERS, 1, &indexed), &again].concat()
     };
-    assert_eq!(serve(&calls(LIST), true), serve(&calls(REPLACEMENT), false));
+    assert_eq!(serve(&calls(ENDPOINT_LIST_AUTHORITY), true), serve(&calls(REPLACEMENT_AUTHORITY), false));
 }
