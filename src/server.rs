@@ -243,7 +243,7 @@ impl Server {
             running.spawn(service.clone().follow_lifecycle(sender));
             phase
         });
-        let http = tokio::spawn(http::serve_within(service, clients, config.connection_limit()));
+        let http = tokio::spawn(http::serve_with_connection_limit(service, clients, config.connection_limit()));
         Ok(Server { address, url, running: Box::new(running), stop, http, phase })
     }
 

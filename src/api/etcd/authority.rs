@@ -13,7 +13,7 @@
 //! HPACK table, so a reference to one of their fields is an error, and never resolves to a
 //! different field.
 
-use crate::api::http::HEAD_MAX;
+use crate::api::http::HEAD_BYTES_MAX;
 use bytes::{Buf, BytesMut};
 use httlib_huffman::DecoderSpeed;
 use hyper::http::uri::Authority;
@@ -33,10 +33,10 @@ const FRAME_PAYLOAD_BYTES_MAX: usize = 16 << 10;
 /// HTTP/2's default for `SETTINGS_HEADER_TABLE_SIZE`. The server must not announce more.
 const HPACK_TABLE_BYTES: usize = 4096;
 /// Maximum number of frames in one header block. `h2` closes the connection beyond this limit.
-const BLOCK_FRAMES_MAX: usize = HEAD_MAX / FRAME_PAYLOAD_BYTES_MAX * 5 / 4 + 2;
+const BLOCK_FRAMES_MAX: usize = HEAD_BYTES_MAX / FRAME_PAYLOAD_BYTES_MAX * 5 / 4 + 2;
 /// Maximum decoded size of one header block, in bytes. `h2` closes the connection beyond this
 /// limit.
-const DECODED_BLOCK_BYTES_MAX: usize = 4 * HEAD_MAX;
+const DECODED_BLOCK_BYTES_MAX: usize = 4 * HEAD_BYTES_MAX;
 /// The size that HTTP/2 counts for each header field in addition to its name and value, in bytes.
 const FIELD_OVERHEAD_BYTES: usize = 32;
 
@@ -191,7 +191,7 @@ impl Transcoder {
                 let is_refused = *name == *b":authority" && Authority::try_from(&*value).is_err();
                 self.has_replaced_authority |= is_refused;
                 decoded += name.len() + value.len() + FIELD_OVERHEAD_BYTES;
-                if decoded < HEAD_MAX {
+                if decoded < HEAD_BYTES_MAX {
                     put_literal(&mut literals, &name, if is_refused { REPLACEMENT_AUTHORITY } else { &value });
                 }
             });
@@ -203,12 +203,12 @@ impl Transcoder {
                 _ => return None,
             }
         }
-        if decoded >= HEAD_MAX {
+        if decoded >= HEAD_BYTES_MAX {
             // The headers are too large. Replace them with one oversized field, which makes `h2`
             // refuse only this request. The real fields might need so many frames that `h2` would
             // close the connection.
             literals.clear();
-            put_literal(&mut literals, b"oversized", &vec![b'x'; HEAD_MAX]);
+            put_literal(&mut literals, b"oversized", &vec![b'x'; HEAD_BYTES_MAX]);
         }
         Some(literals)
     }

@@ -12,7 +12,7 @@ use super::outbox::{Outbox, ResponseSink};
 use super::slow_reader::guard_against_slow_reader;
 use super::status::{Code, Status};
 use crate::api::body::{Body, CHUNK_BYTES, to_chunk_stream, with_guard};
-use crate::api::http::{HttpResponse, add_length, endless, json_body, refuse_foreign_page, stream};
+use crate::api::http::{HttpResponse, add_content_length, endless_response, json_body, refuse_foreign_page, stream};
 use crate::api::listener::ConnectionActivity;
 use crate::api::shares::ConnectionShare;
 use crate::service::Service;
@@ -170,12 +170,12 @@ pub(in crate::api) async fn answer(
         let mut response = json_body(200, body);
         if let Some(large) = large.filter(|_| response.extensions().get::<Body>().is_some()) {
             response.extensions_mut().insert(large.clone());
-            add_length(&mut response, service.memory()).await;
+            add_content_length(&mut response, service.memory()).await;
             let length = response.headers().get(CONTENT_LENGTH).and_then(|it| it.to_str().ok()?.parse().ok());
             let large = guard_against_slow_reader(large, length.unwrap_or(i32::MAX as usize), &service, &client.share);
             *response.body_mut() = stream(to_chunk_stream(iter([large]))).into_body();
         }
-        add_length(&mut response, service.memory()).await;
+        add_content_length(&mut response, service.memory()).await;
         let length = hyper::body::Body::size_hint(response.body()).exact();
         metrics::counter!("paxos_http_sent_bytes_total").increment(length.unwrap_or(0));
         return response;
@@ -186,5 +186,5 @@ pub(in crate::api) async fn answer(
     // Do not send `connection: close`. That header makes Python's HTTP client give up its handle on
     // the socket. Patroni (a PostgreSQL failover manager) could then not interrupt its watch on a
     // hung node, and would demote its primary database.
-    with_json_headers(if is_long_lived { endless(lines) } else { stream(lines) })
+    with_json_headers(if is_long_lived { endless_response(lines) } else { stream(lines) })
 }

@@ -15,7 +15,7 @@ use super::request_body::RequestBody;
 use super::response_stream::{ResponseStream, SendBudget};
 use super::status::{Code, STREAM_OVERLOADED, Status, TOO_MANY_REQUESTS};
 use super::windows::ReceiveWindows;
-use crate::api::http::{HEAD_MAX, HttpResponse};
+use crate::api::http::{HEAD_BYTES_MAX, HttpResponse};
 use crate::api::listener::{ConnectionActivity, stopped};
 use crate::api::shares::Reservation;
 use crate::service::Service;
@@ -84,7 +84,7 @@ pub(in crate::api) async fn serve(
     let send_budget = Arc::new(SendBudget::new(client.share.pools));
     let mut windows = ReceiveWindows::new(service.memory());
     let handshake = Builder::new()
-        .max_header_list_size(HEAD_MAX as u32)
+        .max_header_list_size(HEAD_BYTES_MAX as u32)
         .initial_window_size(windows.small_window_bytes)
         .initial_connection_window_size(windows.large_window_bytes)
         .max_send_buffer_size(SEND_BUFFER_BYTES_MAX)

@@ -3,7 +3,7 @@
 //! check: the service authorizes each operation again.
 
 use super::errors::{ErrorCode, HttpError};
-use super::request::{HttpRequest, SESSION};
+use super::request::{HttpRequest, SESSION_HEADER};
 use crate::service::{Consistency, Identity, Required, Service, required_to_restore};
 use paxos_model::mvcc::KeyRange;
 use serde::Deserialize;
@@ -62,10 +62,10 @@ pub(super) async fn admit(
     };
     let check = |identity: &Identity| -> Result<(), HttpError> {
         required_permissions(request, access, rest)?.iter().try_for_each(|required| identity.check(required))?;
-        let session = if access == Access::EndSession { Some(rest) } else { request.header(SESSION)? };
+        let session = if access == Access::EndSession { Some(rest) } else { request.header(SESSION_HEADER)? };
         Ok(session.map_or(Ok(()), |name| identity.check_session(name.parse().ok().as_ref()))?)
     };
-    match (service.admit(&request.context(), consistency, check).await, &request.bad_credentials) {
+    match (service.admit(&request.context(), consistency, check).await, &request.credentials_error) {
         (Err(error), Some(why)) if error.code == ErrorCode::Unauthorized => Err(why.clone()),
         (admitted, _) => admitted,
     }

@@ -7,7 +7,7 @@
 //! apply the write unconditionally, while the client believes that the condition held.
 
 use super::errors::{ErrorCode, HttpError};
-use super::request::{HttpRequest, UNSUPPORTED};
+use super::request::{HttpRequest, UNSUPPORTED_HEADERS};
 use crate::service::Condition;
 use paxos_model::mvcc::Versions;
 use warp::http::HeaderValue;
@@ -67,11 +67,11 @@ pub(super) fn raw_header_values(request: &HttpRequest) -> Vec<&[u8]> {
 
 /// Refuses a write with an unsupported header that would change its meaning. `supports_conditions` says
 /// whether the route supports `If-Match` and `If-None-Match`.
-pub(super) fn refuse_unsupported(request: &HttpRequest, supports_conditions: bool) -> Result<(), HttpError> {
+pub(super) fn refuse_unsupported_headers(request: &HttpRequest, supports_conditions: bool) -> Result<(), HttpError> {
     let is_refused = |name: &str| {
         let identity = || request.headers.get_all(name).iter().all(|value| value.as_bytes() == b"identity");
         name.starts_with("if-") && !(supports_conditions && [IF_MATCH, IF_NONE_MATCH].contains(&name))
-            || UNSUPPORTED.contains(&name) && !(name == "content-encoding" && identity())
+            || UNSUPPORTED_HEADERS.contains(&name) && !(name == "content-encoding" && identity())
     };
     match request.headers.keys().find(|name| is_refused(name.as_str())) {
         None => Ok(()),

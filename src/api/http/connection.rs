@@ -8,9 +8,9 @@
 
 use super::browsers::refuse_unlisted_host;
 use super::errors::{ErrorCode, HttpError};
-use super::malformed::{self, HEAD_MAX, HyperErrorFilter};
+use super::malformed::{self, HEAD_BYTES_MAX, HyperErrorFilter};
 use super::response::{HttpResponse, is_endless};
-use super::routes::{is_served_beyond_limit, is_served_to, outcome};
+use super::routes::{is_exempt_from_connection_limit, is_served_on_port, outcome};
 use crate::api::etcd::gateway::{self, Client};
 use crate::api::etcd::{AnyBody, grpc};
 use crate::api::listener::{Connection, PrefixedStream, SHUTDOWN_GRACE_PERIOD, stopped};
@@ -36,7 +36,7 @@ use warp::http::{Method, Request, StatusCode, Uri};
 use warp::{Filter, Rejection};
 
 /// The time allowed for sending a final error and for the client to close the connection.
-const LAST_ERROR_TIMEOUT: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why a connection has ended.
 enum CloseReason {
@@ -85,8 +85,8 @@ pub(super) async fn serve(
             *request.uri_mut() = Uri::from_static("*");
         }
         let path = request.uri().path();
-        if !is_served_to(audience, request.method(), path) {
-            return std::future::ready(not_served(audience).into_response()).boxed();
+        if !is_served_on_port(audience, request.method(), path) {
+            return std::future::ready(not_served_error(audience).into_response()).boxed();
         }
         if !client.is_encrypted
             && audience != PortAudience::Probes
@@ -100,7 +100,7 @@ pub(super) async fn serve(
         activity.load.count_request();
         let refused = lacks_tls
             .then(not_encrypted_error)
-            .or(over_limit.filter(|_| !is_served_beyond_limit(path)).map(too_many_connections_error));
+            .or(over_limit.filter(|_| !is_exempt_from_connection_limit(path)).map(too_many_connections_error));
         if let Some(error) = refused {
             return std::future::ready(error.into_response()).boxed();
         }
@@ -118,7 +118,7 @@ pub(super) async fn serve(
         client: client.clone(),
         activity,
         idle_timeout,
-        refusal: refusal.or((!audience.has_grpc()).then(|| not_served(audience))).map(|error| error.message),
+        refusal: refusal.or((!audience.has_grpc()).then(|| not_served_error(audience))).map(|error| error.message),
         route: &route,
     };
     if lacks_tls {
@@ -126,13 +126,13 @@ pub(super) async fn serve(
         // has. An HTTP/1.1 client sends enough bytes too, because every request is at least that
         // long.
         let mut read = vec![0; grpc::PREFACE.len()];
-        let _ = timeout(LAST_ERROR_TIMEOUT, stream.read_exact(&mut read)).await;
+        let _ = timeout(CLOSE_TIMEOUT, stream.read_exact(&mut read)).await;
         if read == grpc::PREFACE {
-            let setup = grpc_setup(LAST_ERROR_TIMEOUT, Some(not_encrypted_error()));
+            let setup = grpc_setup(CLOSE_TIMEOUT, Some(not_encrypted_error()));
             let served = Box::pin(grpc::serve(etcd.clone(), PrefixedStream { read: read.into(), stream }, setup));
-            let _ = timeout(2 * LAST_ERROR_TIMEOUT, served).await;
+            let _ = timeout(2 * CLOSE_TIMEOUT, served).await;
         } else {
-            let _ = timeout(LAST_ERROR_TIMEOUT, close_with(stream, &not_encrypted_error())).await;
+            let _ = timeout(CLOSE_TIMEOUT, send_error_and_close(stream, &not_encrypted_error())).await;
         }
         return;
     }
@@ -157,7 +157,7 @@ pub(super) async fn serve(
     let mut connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(idle_timeout)
-        .max_header_size(HEAD_MAX)
+        .max_header_size(HEAD_BYTES_MAX)
         .keep_alive(over_limit.is_none())
         // A client that has closed its sending half may still read, so its request is answered.
         .half_close(true)
@@ -178,7 +178,7 @@ pub(super) async fn serve(
         end = if is_watching.load(Relaxed) {
             // Limit the wait for the watch to end, because the client may have stopped reading. A
             // client that misses the watch's final line can still resume the watch.
-            timeout(LAST_ERROR_TIMEOUT, ended).await.map_or(CloseReason::Shutdown, CloseReason::Http)
+            timeout(CLOSE_TIMEOUT, ended).await.map_or(CloseReason::Shutdown, CloseReason::Http)
         } else {
             CloseReason::Http(ended.await)
         };
@@ -198,21 +198,21 @@ pub(super) async fn serve(
         }
         CloseReason::Evicted if is_watching.load(Relaxed) => None,
         CloseReason::Evicted if is_answering => Some(evicted_error()),
-        CloseReason::Evicted => (!read_buf.is_empty()).then(malformed::timed_out),
+        CloseReason::Evicted => (!read_buf.is_empty()).then(malformed::headers_timeout_error),
     };
     match error {
         Some(error) => {
             let outcome = outcome(error.code.status());
             metrics::counter!("paxos_http_requests_total", "kind" => "other", "outcome" => outcome).increment(1);
-            let _ = timeout(LAST_ERROR_TIMEOUT, close_with(stream, &error)).await;
+            let _ = timeout(CLOSE_TIMEOUT, send_error_and_close(stream, &error)).await;
         }
         None if over_limit.is_some() => {
-            let _ = timeout(LAST_ERROR_TIMEOUT, drain_and_close(stream)).await;
+            let _ = timeout(CLOSE_TIMEOUT, drain_and_close(stream)).await;
         }
         // Shutting down TLS writes to the socket, which blocks if the watching client has stopped
         // reading. So the shutdown needs a timeout.
         None if is_watching.load(Relaxed) => {
-            let _ = timeout(LAST_ERROR_TIMEOUT, stream.shutdown()).await;
+            let _ = timeout(CLOSE_TIMEOUT, stream.shutdown()).await;
         }
         None => {
             let _ = stream.shutdown().await;
@@ -221,7 +221,7 @@ pub(super) async fn serve(
 }
 
 /// Returns the 404 error for a port that does not serve the requested API.
-fn not_served(audience: PortAudience) -> HttpError {
+fn not_served_error(audience: PortAudience) -> HttpError {
     let message = match (audience.has_grpc(), audience.has_gateway()) {
         (true, _) => "this port is for gRPC: see --enable-grpc-gateway and --listen-client-http-urls",
         (false, true) => "this port does not serve gRPC: use one of --listen-client-urls",
@@ -250,7 +250,7 @@ fn evicted_error() -> HttpError {
 }
 
 /// Sends `error` as the last response of a connection, and closes it.
-async fn close_with(mut stream: impl AsyncRead + AsyncWrite + Unpin, error: &HttpError) -> io::Result<()> {
+async fn send_error_and_close(mut stream: impl AsyncRead + AsyncWrite + Unpin, error: &HttpError) -> io::Result<()> {
     let body = error.body();
     let status = StatusCode::from_u16(error.code.status()).expect("a status");
     let mut bytes = Vec::new();

@@ -13,15 +13,15 @@ use paxos_model::mvcc::{Bytes, Record, Revision, WithLease};
 use warp::http::HeaderValue;
 
 /// A record in the JSON format of `/kvstore/`.
-struct Entry<'a> {
+struct JsonEntry<'a> {
     record: &'a Record,
     encoding: Encoding,
     shows_lease: bool,
 }
 
-impl Entry<'_> {
+impl JsonEntry<'_> {
     fn body(&self) -> Body {
-        let Entry { record, encoding, shows_lease } = self;
+        let JsonEntry { record, encoding, shows_lease } = self;
         let mut body = Body::from(Vec::with_capacity(128));
         body.push_str("{");
         write_field(*encoding, "key", &record.key, &mut body);
@@ -34,7 +34,7 @@ impl Entry<'_> {
 
     fn response(&self, status: u16) -> HttpResponse {
         let response = response::json_body(status, self.body());
-        response::with_tag(response, (!self.record.value.is_empty()).then_some(self.record.ver))
+        response::with_entity_tag(response, (!self.record.value.is_empty()).then_some(self.record.ver))
     }
 }
 
@@ -77,7 +77,7 @@ pub(super) async fn get(service: &Service, request: &HttpRequest, rest: &str) ->
         Ok(with_optional_revision(revision, response::not_modified(record.ver)))
     } else {
         check_text(encoding, [&record.key, &record.value])?;
-        let response = Entry { record: &record, encoding, shows_lease: false }.response(200);
+        let response = JsonEntry { record: &record, encoding, shows_lease: false }.response(200);
         Ok(with_optional_revision(revision, response::with_cluster_id(response, service.monitor.cluster_id())))
     }
 }
@@ -86,7 +86,7 @@ pub(super) async fn get(service: &Service, request: &HttpRequest, rest: &str) ->
 pub(super) async fn put(service: &Service, request: &HttpRequest, rest: &str) -> HandlerResult {
     let key = request.key(rest)?;
     request.allow_parameters(&["encoding", "ttl", "lease"])?;
-    let (val, ver) = request.put_body(key.bytes())?;
+    let (val, ver) = request.parse_put_body(key.bytes())?;
     execute_write(service, request, key, val, parse_lease_parameters(request)?, ver).await
 }
 
@@ -136,7 +136,7 @@ async fn execute_write(
     let write = Write { key, val, ver, lease, idempotency_key, condition };
     let WriteResult { record, is_conflict, repeated, revision } =
         service.store.write(&request.context_in_session()?, write).await?;
-    let entry = Entry { record: &record, encoding, shows_lease: lease != WithLease::None && !is_conflict };
+    let entry = JsonEntry { record: &record, encoding, shows_lease: lease != WithLease::None && !is_conflict };
     let mut response = entry.response(if is_conflict { 409 } else { 200 });
     if repeated {
         response.headers_mut().insert("idempotent-replayed", HeaderValue::from_static("true"));

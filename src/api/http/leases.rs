@@ -3,7 +3,7 @@
 use super::encoding::Encoding;
 use super::errors::{ErrorCode, HttpError};
 use super::keys::idempotency_key;
-use super::records::{answer, response_at_revision, saturating_i64, write_keys};
+use super::records::{json_at_revision, response_at_revision, saturating_i64, write_keys};
 use super::request::HttpRequest;
 use super::response::HandlerResult;
 use crate::api::body::Body;
@@ -14,7 +14,7 @@ use paxos_runtime::util::strict_json::Object;
 use serde::Deserialize;
 use serde_json::json;
 
-fn parse_id(text: &str) -> Result<LeaseId, HttpError> {
+fn parse_lease_id(text: &str) -> Result<LeaseId, HttpError> {
     lease_id(text).map_err(|why| HttpError::new(ErrorCode::BadParameter, format!("the lease is {text:?}: {why}")))
 }
 
@@ -41,11 +41,11 @@ pub(super) async fn grant(service: &Service, request: &HttpRequest, _: &str) -> 
     let context = request.context_in_session()?;
     let granted = service.store.grant_lease(&context, id, saturating_i64(ttl), idempotency_key(request)?).await?;
     let (id, ttl) = granted.value;
-    Ok(answer(&granted, &json!({"lease": id, "ttl": ttl})))
+    Ok(json_at_revision(&granted, &json!({"lease": id, "ttl": ttl})))
 }
 
 /// Parses the lease ID in the path, and refuses a request with parameters or a body.
-fn parse_bare_request(request: &HttpRequest, rest: &str) -> Result<LeaseId, HttpError> {
+fn parse_request_with_only_lease_id(request: &HttpRequest, rest: &str) -> Result<LeaseId, HttpError> {
     request.allow_parameters(&[])?;
     if request.has_body()? {
         return Err(HttpError::new(
@@ -53,31 +53,31 @@ fn parse_bare_request(request: &HttpRequest, rest: &str) -> Result<LeaseId, Http
             "this request must not have a body: the TTL of a lease cannot be changed",
         ));
     }
-    parse_id(rest)
+    parse_lease_id(rest)
 }
 
 /// `PUT /leases/{id}`: renews a lease, which restarts its time to live.
 pub(super) async fn renew(service: &Service, request: &HttpRequest, rest: &str) -> HandlerResult {
-    let id = parse_bare_request(request, rest)?;
+    let id = parse_request_with_only_lease_id(request, rest)?;
     if let Some(mut delay) = service.store.delay_renewal(id, request.context().deadline) {
         delay.wait().await;
     }
     let renewed =
         service.store.renew_leases(&request.context_in_session()?, vec![id], idempotency_key(request)?).await?;
-    Ok(answer(&renewed, &json!({"lease": id, "ttl": renewed.value[0].ok_or_else(lease_not_found_error)?})))
+    Ok(json_at_revision(&renewed, &json!({"lease": id, "ttl": renewed.value[0].ok_or_else(lease_not_found_error)?})))
 }
 
 /// `DELETE /leases/{id}`: ends a lease, and deletes its keys.
 pub(super) async fn revoke(service: &Service, request: &HttpRequest, rest: &str) -> HandlerResult {
-    let id = parse_bare_request(request, rest)?;
+    let id = parse_request_with_only_lease_id(request, rest)?;
     let done = service.store.revoke_lease(&request.context_in_session()?, id, idempotency_key(request)?).await?;
-    Ok(answer(&done, &json!({"lease": id, "revision": done.revision})))
+    Ok(json_at_revision(&done, &json!({"lease": id, "revision": done.revision})))
 }
 
 /// `GET /leases/{id}`: returns the remaining time of a lease, and with `keys=true` also its keys.
 pub(super) async fn get(service: &Service, request: &HttpRequest, rest: &str) -> HandlerResult {
     request.allow_parameters(&["keys", "consistency", "encoding"])?;
-    let id = parse_id(rest)?;
+    let id = parse_lease_id(rest)?;
     let wants_keys = request.bool_parameter("keys")?;
     let encoding = Encoding::from_request(request)?;
     let mut found = service.store.lease(&request.context(), id, wants_keys, request.consistency()?).await?;
@@ -96,5 +96,5 @@ pub(super) async fn get(service: &Service, request: &HttpRequest, rest: &str) ->
 pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.allow_parameters(&["consistency"])?;
     let found = service.store.leases(&request.context(), request.consistency()?).await?;
-    Ok(answer(&found, &json!({"leases": found.value})))
+    Ok(json_at_revision(&found, &json!({"leases": found.value})))
 }

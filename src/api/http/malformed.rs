@@ -15,11 +15,11 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Maximum size of a request's head (its request line and headers), in bytes.
-pub(in crate::api) const HEAD_MAX: usize = 128 << 10;
+pub(in crate::api) const HEAD_BYTES_MAX: usize = 128 << 10;
 /// Maximum length of a request's path and query, in bytes. This is hyper's limit.
-const TARGET_MAX: usize = 65_534;
+const TARGET_BYTES_MAX: usize = 65_534;
 /// Maximum number of headers in a request. This is hyper's limit.
-const HEADERS_MAX: usize = 100;
+const HEADER_COUNT_MAX: usize = 100;
 
 /// A stream that suppresses hyper's built-in responses to malformed requests.
 pub(super) struct HyperErrorFilter<S> {
@@ -72,24 +72,25 @@ pub(super) fn error_response_for(
     let answer = |code, message: String| Some(HttpError::new(code, message));
     let unreadable = || answer(ErrorCode::Malformed, format!("the request is not valid HTTP/1.1: {error}"));
     match suppressed_status {
-        Some(414) => {
-            answer(ErrorCode::TargetTooLong, format!("the request's path and query are longer than {TARGET_MAX} bytes"))
-        }
+        Some(414) => answer(
+            ErrorCode::TargetTooLong,
+            format!("the request's path and query are longer than {TARGET_BYTES_MAX} bytes"),
+        ),
         // hyper answers 431 in two cases: the request head is too long, or its content-length is
         // too large for hyper's integers. In the second case hyper has consumed the head, so
         // `unread` does not hold one.
-        Some(431) if !is_head(unread) => {
+        Some(431) if !starts_with_request_head(unread) => {
             answer(ErrorCode::TooLarge, "the content-length exceeds the maximum size of a body".into())
         }
         Some(431) => answer(
             ErrorCode::HeadTooLarge,
             format!(
-                "the request's headers are longer than {HEAD_MAX} bytes, or it has more than {HEADERS_MAX} headers"
+                "the request's headers are longer than {HEAD_BYTES_MAX} bytes, or it has more than {HEADER_COUNT_MAX} headers"
             ),
         ),
         Some(_) => unreadable(),
         None if error.is_parse() => unreadable(),
-        None if error.is_timeout() && !unread.is_empty() => Some(timed_out()),
+        None if error.is_timeout() && !unread.is_empty() => Some(headers_timeout_error()),
         None if error.is_incomplete_message() && !unread.is_empty() => {
             answer(ErrorCode::Malformed, "the connection broke off in the middle of the request's headers".into())
         }
@@ -98,17 +99,17 @@ pub(super) fn error_response_for(
 }
 
 /// Returns the 408 error for a request whose headers did not arrive completely in time.
-pub(super) fn timed_out() -> HttpError {
+pub(super) fn headers_timeout_error() -> HttpError {
     let message = "the request's headers did not arrive in time; the request was not carried out";
     HttpError::new(ErrorCode::RequestTimeout, message)
 }
 
 /// Whether `bytes` begin with a request head, that is, a request line and headers. The head need
 /// not be complete, since hyper stops reading one that is too long.
-fn is_head(bytes: &[u8]) -> bool {
+fn starts_with_request_head(bytes: &[u8]) -> bool {
     let first = bytes.split(|byte| *byte == b'\n').find(|line| !line.trim_ascii().is_empty());
     let version = b" HTTP/1.";
-    bytes.len() >= HEAD_MAX || first.is_some_and(|line| line.windows(version.len()).any(|part| part == version))
+    bytes.len() >= HEAD_BYTES_MAX || first.is_some_and(|line| line.windows(version.len()).any(|part| part == version))
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for HyperErrorFilter<S> {
@@ -155,7 +156,8 @@ mod tests {
     use super::*;
     use tokio::io::AsyncWriteExt;
 
-    const OWN: &[u8] = b"HTTP/1.1 431 Request Header Fields Too Large\r\ncontent-length: 0\r\ndate: x\r\n\r\n";
+    const HYPER_ERROR_RESPONSE: &[u8] =
+        b"HTTP/1.1 431 Request Header Fields Too Large\r\ncontent-length: 0\r\ndate: x\r\n\r\n";
 
     #[tokio::test]
     async fn only_hypers_built_in_response_is_suppressed() {
@@ -165,7 +167,7 @@ mod tests {
             b"HTTP/1.1 400 Bad Request\r\ncontent-length: 12\r\n\r\n\r\ncontent-length: 0\r\n",
             b"HTTP/1.1 100 Continue\r\n\r\n",
             b"{\"val\":\"HTTP/1.1 400 Bad Request\\r\\ncontent-length: 0\\r\\n\\r\\n\"}",
-            &OWN[1..],
+            &HYPER_ERROR_RESPONSE[1..],
             b"",
         ] {
             let mut filter = HyperErrorFilter::new(Vec::new());
@@ -174,11 +176,11 @@ mod tests {
         }
         let mut filter = HyperErrorFilter::new(Vec::new());
         filter.write_all(b"before").await.unwrap();
-        filter.write_all(OWN).await.unwrap();
+        filter.write_all(HYPER_ERROR_RESPONSE).await.unwrap();
         assert_eq!(filter.into_parts(), (b"before".to_vec(), Some(431)));
         let mut filter = HyperErrorFilter::new(Vec::new());
-        let parts = [IoSlice::new(b""), IoSlice::new(OWN), IoSlice::new(b"after")];
-        assert_eq!(filter.write_vectored(&parts).await.unwrap(), OWN.len());
+        let parts = [IoSlice::new(b""), IoSlice::new(HYPER_ERROR_RESPONSE), IoSlice::new(b"after")];
+        assert_eq!(filter.write_vectored(&parts).await.unwrap(), HYPER_ERROR_RESPONSE.len());
         filter.write_all(b"after").await.unwrap();
         assert_eq!(filter.into_parts(), (b"after".to_vec(), Some(431)));
     }

@@ -52,9 +52,9 @@ mod watches;
 pub use crate::service::{About, Service};
 pub(super) use browsers::refuse_foreign_page;
 pub use errors::{ErrorCode, StoreCode};
-pub(super) use malformed::HEAD_MAX;
+pub(super) use malformed::HEAD_BYTES_MAX;
 pub use paxos_runtime::cluster::Member;
-pub(super) use response::{HttpResponse, add_length, endless, json_body, stream};
+pub(super) use response::{HttpResponse, add_content_length, endless_response, json_body, stream};
 pub use routes::{ROUTES, Route};
 pub(super) use routes::{RequestCounterLabels, request_counter_labels};
 
@@ -66,11 +66,11 @@ use std::sync::Arc;
 /// Serves clients until the node is asked to stop. It then accepts no more connections, and returns
 /// once the requests in progress are answered.
 pub async fn serve(service: Service, listeners: impl Into<Listeners>, connections_max: usize) {
-    serve_within(service, listeners.into(), ConnectionLimit::fixed(connections_max)).await;
+    serve_with_connection_limit(service, listeners.into(), ConnectionLimit::fixed(connections_max)).await;
 }
 
 /// Like [`serve`], but with a connection `limit` that may depend on the memory quota.
-pub(crate) async fn serve_within(mut service: Service, listeners: Listeners, limit: ConnectionLimit) {
+pub(crate) async fn serve_with_connection_limit(mut service: Service, listeners: Listeners, limit: ConnectionLimit) {
     service.watches.limit_connections(limit);
     let routes = routes::routes(service.clone());
     let etcd = Arc::new(service.clone());

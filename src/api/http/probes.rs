@@ -24,9 +24,9 @@ pub(super) async fn healthz(_: &Service, request: &HttpRequest, _: &str) -> Hand
 /// `verbose` or `exclude`, or the node was started with etcd's flags and the request has no
 /// `timeout_ms`. Otherwise the response is JSON.
 pub(super) async fn readyz(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
-    let has = |name| request.all_values(name).next().is_some();
+    let has = |name| request.raw_parameter_values(name).next().is_some();
     if has("verbose") || has("exclude") || service.is_like_etcd() && !has("timeout_ms") {
-        return run(service, request, READINESS_CHECKS).await;
+        return run_checks(service, request, READINESS_CHECKS).await;
     }
     request.allow_parameters(&[])?;
     service.monitor.ready(&request.context()).await?;
@@ -35,17 +35,17 @@ pub(super) async fn readyz(service: &Service, request: &HttpRequest, _: &str) ->
 
 /// `GET /readyz/{check}`: runs one readiness check.
 pub(super) async fn ready_check(service: &Service, request: &HttpRequest, check: &str) -> HandlerResult {
-    run(service, request, &[find_check(READINESS_CHECKS, check)?]).await
+    run_checks(service, request, &[find_check(READINESS_CHECKS, check)?]).await
 }
 
 /// `GET /livez`: etcd's name for `/healthz`.
 pub(super) async fn livez(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
-    run(service, request, LIVENESS_CHECKS).await
+    run_checks(service, request, LIVENESS_CHECKS).await
 }
 
 /// `GET /livez/{check}`: runs one liveness check.
 pub(super) async fn live_check(service: &Service, request: &HttpRequest, check: &str) -> HandlerResult {
-    run(service, request, &[find_check(LIVENESS_CHECKS, check)?]).await
+    run_checks(service, request, &[find_check(LIVENESS_CHECKS, check)?]).await
 }
 
 fn find_check(checks: &[&'static str], check: &str) -> Result<&'static str, HttpError> {
@@ -59,10 +59,10 @@ fn text_response(status: u16, text: String) -> HttpResponse {
 }
 
 /// Runs the `checks` that the request does not exclude. As in etcd, unknown parameters are ignored.
-async fn run(service: &Service, request: &HttpRequest, checks: &[&str]) -> HandlerResult {
+async fn run_checks(service: &Service, request: &HttpRequest, checks: &[&str]) -> HandlerResult {
     let mut lines = String::new();
     let mut has_failed = false;
-    for check in checks.iter().filter(|check| !request.all_values("exclude").any(|name| name == **check)) {
+    for check in checks.iter().filter(|check| !request.raw_parameter_values("exclude").any(|name| name == **check)) {
         let failure = match *check {
             "data_corruption" if service.monitor.has_alarm(AlarmKind::Corrupt) => {
                 Some("alarm activated: CORRUPT".into())
@@ -79,7 +79,7 @@ async fn run(service: &Service, request: &HttpRequest, checks: &[&str]) -> Handl
         has_failed |= failure.is_some();
         lines += &failure.map_or_else(|| format!("[+]{check} ok\n"), |why| format!("[-]{check} failed: {why}\n"));
     }
-    Ok(match (has_failed, request.all_values("verbose").next()) {
+    Ok(match (has_failed, request.raw_parameter_values("verbose").next()) {
         (true, _) => text_response(503, lines + "\n"),
         (false, Some(_)) => text_response(200, lines + "ok\n"),
         (false, None) => text_response(200, "ok\n".into()),
@@ -90,7 +90,8 @@ async fn run(service: &Service, request: &HttpRequest, checks: &[&str]) -> Handl
 /// healthy even without a quorum. With `exclude=NOSPACE`, the alarm for a full store is ignored.
 pub(super) async fn health(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     for (kind, name) in [(AlarmKind::NoSpace, "NOSPACE"), (AlarmKind::Corrupt, "CORRUPT")] {
-        if service.monitor.has_alarm(kind) && !request.all_values("exclude").any(|excluded| excluded == name) {
+        if service.monitor.has_alarm(kind) && !request.raw_parameter_values("exclude").any(|excluded| excluded == name)
+        {
             // If permissions are enforced, only an authenticated user is told which alarm is
             // active, as with `/readyz`. Other callers see "not ready".
             let admitted = service.admit(&request.context(), Consistency::Local, |_| Ok::<_, Error>(())).await;
@@ -98,7 +99,7 @@ pub(super) async fn health(service: &Service, request: &HttpRequest, _: &str) ->
             return Ok(json_response(503, &json!({"health": "false", "reason": reason})));
         }
     }
-    let is_local = request.all_values("serializable").any(|value| value == "true");
+    let is_local = request.raw_parameter_values("serializable").any(|value| value == "true");
     Ok(match if is_local { Ok(()) } else { service.monitor.ready(&request.context()).await } {
         Ok(()) => json_response(200, &json!({"health": "true", "reason": ""})),
         Err(error @ Error::Rejected(..)) => return Err(error.into()),

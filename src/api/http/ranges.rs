@@ -3,7 +3,9 @@
 use super::encoding::Encoding;
 use super::errors::{ErrorCode, HttpError};
 use super::keys::idempotency_key;
-use super::records::{answer, check_records, key_range, response_at_revision, saturating_i64, write_records};
+use super::records::{
+    check_records_are_text, json_at_revision, key_range, response_at_revision, saturating_i64, write_records,
+};
 use super::request::HttpRequest;
 use super::response::HandlerResult;
 use crate::api::body::Body;
@@ -14,7 +16,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 /// The parameters of `/range`.
-const PARAMETERS: &[&str] = &[
+const RANGE_PARAMETERS: &[&str] = &[
     "key",
     "prefix",
     "end",
@@ -119,7 +121,7 @@ pub(super) fn write_range_result(encoding: Encoding, range: &RangeResponse, reco
 
 /// `GET /range`: returns the records in a range of keys.
 pub(super) async fn range(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
-    request.allow_parameters(PARAMETERS)?;
+    request.allow_parameters(RANGE_PARAMETERS)?;
     let encoding = Encoding::from_request(request)?;
     let range = RangeQuery::from_parameters(request)?.parse(encoding);
     let range = range.map_err(|why| HttpError::new(ErrorCode::BadParameter, why))?;
@@ -127,7 +129,7 @@ pub(super) async fn range(service: &Service, request: &HttpRequest, _: &str) -> 
     let (range, stored) = &mut found.value;
     let mut body = Body::default();
     let records = stored.next_or(std::mem::take(&mut range.records));
-    check_records(encoding, &records).await?;
+    check_records_are_text(encoding, &records).await?;
     write_range_result(encoding, range, records, &mut body);
     Ok(response_at_revision(&found, body))
 }
@@ -146,5 +148,5 @@ pub(super) async fn compact(service: &Service, request: &HttpRequest, _: &str) -
         .store
         .compact(&request.context_in_session()?, saturating_i64(revision), idempotency_key(request)?)
         .await?;
-    Ok(answer(&done, &json!({"revision": done.revision})))
+    Ok(json_at_revision(&done, &json!({"revision": done.revision})))
 }

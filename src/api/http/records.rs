@@ -48,7 +48,7 @@ struct KeyAndValue<'a> {
 
 /// Fails if `encoding` is text and any of `items` has a key or a value that is not UTF-8. `parts`
 /// returns the key and the value of an item.
-async fn check_all<P: Paged>(
+async fn check_items_are_text<P: Paged>(
     encoding: Encoding,
     items: &P,
     parts: impl Fn(&P::Item) -> KeyAndValue<'_>,
@@ -67,8 +67,8 @@ async fn check_all<P: Paged>(
 }
 
 /// Fails if `encoding` is text and any of `records` has a key or a value that is not UTF-8.
-pub(super) async fn check_records(encoding: Encoding, records: &Records) -> Result<(), HttpError> {
-    check_all(encoding, records, |record| KeyAndValue { key: &record.key, value: Some(&record.value) }).await
+pub(super) async fn check_records_are_text(encoding: Encoding, records: &Records) -> Result<(), HttpError> {
+    check_items_are_text(encoding, records, |record| KeyAndValue { key: &record.key, value: Some(&record.value) }).await
 }
 
 /// Writes a key or a value as the field `name`. If the client asked for text but the bytes are not
@@ -82,7 +82,7 @@ pub(super) fn write_field(encoding: Encoding, name: &str, bytes: &Bytes, to: &mu
 }
 
 /// Writes the numeric fields of a record, each preceded by a comma.
-pub(super) fn write_numbers(record: &Record, to: &mut Body) {
+pub(super) fn write_numeric_fields(record: &Record, to: &mut Body) {
     let Record { create_revision, mod_revision, version, lease, ver, .. } = record;
     to.push_str(&format!(
         r#","ver":{ver},"create_revision":{create_revision},"mod_revision":{mod_revision},"version":{version},"lease":{lease}"#
@@ -94,7 +94,7 @@ pub(super) fn write_record(encoding: Encoding, record: &Record, to: &mut Body) {
     write_field(encoding, "key", &record.key, to);
     to.push_str(",");
     write_field(encoding, "val", &record.value, to);
-    write_numbers(record, to);
+    write_numeric_fields(record, to);
     to.push_str("}");
 }
 
@@ -112,7 +112,7 @@ pub(super) async fn write_keys(
     keys: impl Paged<Item = Bytes>,
     to: &mut Body,
 ) -> Result<(), HttpError> {
-    check_all(encoding, &keys, |key| KeyAndValue { key, value: None }).await?;
+    check_items_are_text(encoding, &keys, |key| KeyAndValue { key, value: None }).await?;
     to.push_str("[");
     to.push_list(keys, 0, ",", move |key, to| to.push_json_string(key, encoding == Encoding::Text));
     to.push_str("]");
@@ -120,11 +120,11 @@ pub(super) async fn write_keys(
 }
 
 /// Builds a 200 response with `body` and the revision of `result`.
-pub(super) fn answer<T>(result: &AtRevision<T>, body: &Value) -> HttpResponse {
+pub(super) fn json_at_revision<T>(result: &AtRevision<T>, body: &Value) -> HttpResponse {
     response_at_revision(result, body.to_string().into_bytes().into())
 }
 
-/// Builds a 200 response with the revision of `result`. Unlike in [`answer`], `body` is encoded
+/// Builds a 200 response with the revision of `result`. Unlike in [`json_at_revision`], `body` is encoded
 /// only as the client reads it, so it may have any size.
 pub(super) fn response_at_revision<T>(result: &AtRevision<T>, body: Body) -> HttpResponse {
     let mut response = response::with_revision(json_body(200, body), result.revision);

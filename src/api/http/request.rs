@@ -34,23 +34,23 @@ use warp::{Filter, Rejection};
 
 /// Maximum size of a body, in bytes: the longest value with every byte escaped, plus the
 /// surrounding JSON. A larger `max_request_bytes` raises the limit.
-const BODY_MAX: usize = 6 * VALUE_MAX + 4096;
+const BODY_BYTES_MAX: usize = 6 * VALUE_MAX + 4096;
 /// The paths of administrative changes. Such a change takes several steps, so it gets the timeout
 /// for administrative requests instead of the ordinary one.
 const ADMIN_PATHS: [&str; 5] = ["/config", "/leader", "/members", "/upgrade", "/users"];
 
 /// The header that names the client's session.
-pub(super) const SESSION: &str = "paxos-session";
+pub(super) const SESSION_HEADER: &str = "paxos-session";
 /// The header with the number of the operation in its session, counted from 1. By sending a number,
 /// the client also acknowledges the answers to all operations with lower numbers.
-const SEQUENCE: &str = "paxos-sequence";
+const SEQUENCE_HEADER: &str = "paxos-sequence";
 /// The query parameter that specifies a key, as an alternative to the path.
-const KEY: &str = "key";
+const KEY_PARAMETER: &str = "key";
 
 /// Unsupported headers that would change the meaning of a write. A write with one of them is
 /// refused, and so is a write with an `If-*` header that its route does not support.
 /// `Content-Encoding: identity` is accepted.
-pub(super) const UNSUPPORTED: &[&str] = &[
+pub(super) const UNSUPPORTED_HEADERS: &[&str] = &[
     "if",
     "range",
     "content-range",
@@ -81,7 +81,7 @@ pub(super) struct HttpRequest {
     pub(super) connection: Option<Arc<ConnectionActivity>>,
     /// The error in the header `authorization`, if any. It is reported only if the cluster has
     /// users.
-    pub(super) bad_credentials: Option<HttpError>,
+    pub(super) credentials_error: Option<HttpError>,
     query: Result<BTreeMap<String, String>, HttpError>,
     raw_query: String,
     pub(super) headers: HeaderMap,
@@ -119,14 +119,14 @@ pub(super) fn read_request(service: Arc<Service>) -> impl Filter<Extract = (Http
         .and(warp::ext::optional().map(move |client| (client, service.clone())))
         .then(move |method, path: FullPath, query: String, headers: HeaderMap, body, client_and_service| async move {
             let (client, service): (Option<Client>, Arc<Service>) = client_and_service;
-            let body_max = service.request_limits().map_or(0, |limits| 4 * limits.bytes + 4096).max(BODY_MAX);
+            let body_max = service.request_limits().map_or(0, |limits| 4 * limits.bytes + 4096).max(BODY_BYTES_MAX);
             let (certificate, from, share, connection) = client
                 .map(|it| (it.certificate, Some(it.address), Some(it.share), Some(it.activity)))
                 .unwrap_or_default();
             let share = share.unwrap_or_else(|| ConnectionShare::new(MemoryPools::for_gauge(service.memory())).into());
             let received = Instant::now();
             let path = path.as_str().to_owned();
-            let has_key = || query.split('&').any(|pair| pair.split('=').next() == Some(KEY));
+            let has_key = || query.split('&').any(|pair| pair.split('=').next() == Some(KEY_PARAMETER));
             let has_key_parameter = matches!(path.as_str(), "/kvstore" | "/kvstore/") && has_key();
             let raw_query = query.clone();
             let query = parse_query(&query);
@@ -141,18 +141,18 @@ pub(super) fn read_request(service: Arc<Service>) -> impl Filter<Extract = (Http
             let deadline = received + client_timeout.unwrap_or_else(|| default_timeout(0));
             let length = headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
             let body = if length.is_some_and(|length| length > body_max) && expects_continue(&headers) {
-                Err(too_long(body_max))
+                Err(body_too_long_error(body_max))
             } else {
                 timeout_at(deadline, read_body(body, length, body_max, &share, deadline))
                     .await
-                    .unwrap_or_else(|_| Err(timed_out()))
+                    .unwrap_or_else(|_| Err(body_timeout_error()))
             };
             let bytes = body.as_ref().map_or(0, |body| body.bytes.len());
             let deadline = received + client_timeout.unwrap_or_else(|| default_timeout(bytes));
             let query = timeout.and(query);
             metrics::counter!("paxos_http_received_bytes_total").increment(bytes as u64);
-            let has_special_headers = headers.keys().any(is_special);
-            let (credentials, bad_credentials) = match credentials(&headers, certificate) {
+            let has_special_headers = headers.keys().any(is_special_header);
+            let (credentials, credentials_error) = match credentials(&headers, certificate) {
                 Ok(credentials) => (credentials, None),
                 Err(error) => (Credentials::None, Some(error)),
             };
@@ -166,7 +166,7 @@ pub(super) fn read_request(service: Arc<Service>) -> impl Filter<Extract = (Http
                 has_special_headers,
                 caller: Caller::new(credentials).with_address(from),
                 connection,
-                bad_credentials,
+                credentials_error,
                 query,
                 raw_query,
                 headers,
@@ -197,11 +197,11 @@ fn credentials(headers: &HeaderMap, certificate: Option<ClientCertificate>) -> R
 }
 
 /// Whether a header changes the meaning of a request, or shows that a browser sent it.
-fn is_special(name: &HeaderName) -> bool {
+fn is_special_header(name: &HeaderName) -> bool {
     let name = name.as_str();
     name.starts_with("if-")
         || matches!(name, "idempotency-key" | "x-idempotency-key" | "origin" | "sec-fetch-site")
-        || UNSUPPORTED.contains(&name)
+        || UNSUPPORTED_HEADERS.contains(&name)
 }
 
 /// Parses the parameter `timeout_ms`.
@@ -224,14 +224,14 @@ fn expects_continue(headers: &HeaderMap) -> bool {
     headers.get(EXPECT).is_some_and(|expected| expected.as_bytes().eq_ignore_ascii_case(b"100-continue"))
 }
 
-fn too_long(max: usize) -> HttpError {
+fn body_too_long_error(max: usize) -> HttpError {
     HttpError::new(
         ErrorCode::TooLarge,
         format!("the body is longer than {max} bytes; raise max_request_bytes to allow more"),
     )
 }
 
-fn timed_out() -> HttpError {
+fn body_timeout_error() -> HttpError {
     HttpError::new(ErrorCode::RequestTimeout, "the body did not arrive in time; the request was not carried out")
 }
 
@@ -254,7 +254,7 @@ async fn read_body<B: Buf, E: Display>(
         let chunk = tokio::select! {
             biased;
             chunk = arriving.next() => chunk,
-            Some(()) = OptionFuture::from(too_slow) => return Err(timed_out()),
+            Some(()) = OptionFuture::from(too_slow) => return Err(body_timeout_error()),
         };
         let Some(chunk) = chunk else { break };
         let mut chunk =
@@ -279,7 +279,7 @@ async fn read_body<B: Buf, E: Display>(
         }
         bytes::BufMut::put(&mut body.bytes, &mut chunk);
     }
-    if length > max { Err(too_long(max)) } else { Ok(body) }
+    if length > max { Err(body_too_long_error(max)) } else { Ok(body) }
 }
 
 /// Decodes percent-encoded text. Each `%` must begin an escape, and the result must be UTF-8. On
@@ -302,7 +302,7 @@ fn parse_query(query: &str) -> Result<BTreeMap<String, String>, HttpError> {
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         let name = decode(name, ErrorCode::BadParameter, "a parameter's name")?;
-        if name == KEY && value.contains('+') {
+        if name == KEY_PARAMETER && value.contains('+') {
             // A `+` is ambiguous: it means a space in forms, but a plus in paths.
             let message = "the parameter key has a +: write %20 for a space, and %2B for a plus";
             return Err(HttpError::new(ErrorCode::BadParameter, message));
@@ -340,7 +340,7 @@ fn is_dot_segment(segment: &str) -> bool {
 
 impl HttpRequest {
     /// Returns each value of a repeatable parameter, without percent-decoding.
-    pub(super) fn all_values<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
+    pub(super) fn raw_parameter_values<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         let pairs = self.raw_query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
         pairs.filter(move |(other, _)| *other == name).map(|(_, value)| value)
     }
@@ -361,14 +361,16 @@ impl HttpRequest {
     /// Returns the requested key, from the parameter `key` or from `rest`, which is the path after
     /// `/kvstore/`.
     pub(super) fn key(&self, rest: &str) -> Result<Key, HttpError> {
-        if self.has_key_parameter { Ok(Key::new(self.bytes_parameter(KEY)?)?) } else { parse_key(rest) }
+        if self.has_key_parameter { Ok(Key::new(self.bytes_parameter(KEY_PARAMETER)?)?) } else { parse_key(rest) }
     }
 
     /// Refuses a request with any parameter other than `names` and `timeout_ms`, so that a mistyped
     /// parameter is not silently ignored.
     pub(super) fn allow_parameters(&self, names: &[&str]) -> Result<(), HttpError> {
         let query = self.query.as_ref().map_err(Clone::clone)?;
-        let known = |name: &str| name == "timeout_ms" || names.contains(&name) || self.has_key_parameter && name == KEY;
+        let known = |name: &str| {
+            name == "timeout_ms" || names.contains(&name) || self.has_key_parameter && name == KEY_PARAMETER
+        };
         match query.keys().find(|name| !known(name)) {
             None => Ok(()),
             Some(other) => {
@@ -449,16 +451,16 @@ impl HttpRequest {
     /// Like [`Self::context`], but includes the client's session if the request's headers name one.
     pub(super) fn context_in_session(&self) -> Result<Context<'_>, HttpError> {
         let bad = |message: String| HttpError::new(ErrorCode::BadHeader, message);
-        let session = match (self.header(SESSION)?, self.header(SEQUENCE)?) {
+        let session = match (self.header(SESSION_HEADER)?, self.header(SEQUENCE_HEADER)?) {
             (None, None) => None,
             (Some(name), Some(number)) => {
                 let sequence = number.parse().ok().filter(|number| *number > 0);
                 let sequence = sequence.ok_or_else(|| {
-                    bad(format!("{SEQUENCE} is {number:?}, and must be a whole number of at least 1"))
+                    bad(format!("{SEQUENCE_HEADER} is {number:?}, and must be a whole number of at least 1"))
                 })?;
                 Some(SessionPosition { name: name.parse().map_err(bad)?, sequence })
             }
-            _ => return Err(bad(format!("the headers {SESSION} and {SEQUENCE} must be sent together"))),
+            _ => return Err(bad(format!("the headers {SESSION_HEADER} and {SEQUENCE_HEADER} must be sent together"))),
         };
         Ok(Context { session, ..self.context() })
     }
@@ -496,7 +498,7 @@ impl HttpRequest {
     }
 
     /// Returns the value and the version from the body of a `PUT` to `key`.
-    pub(super) fn put_body(&self, key: &[u8]) -> Result<(Bytes, Option<u64>), HttpError> {
+    pub(super) fn parse_put_body(&self, key: &[u8]) -> Result<(Bytes, Option<u64>), HttpError> {
         let Object::<PutBody>(body) = self
             .parse_json(format_args!("{{\"val\": text, \"ver\": optional whole number of at most {VERSION_MAX}}}"))?;
         let encoding = Encoding::from_request(self)?;

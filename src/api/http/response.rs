@@ -19,7 +19,7 @@ const EAGER_CHUNKS_MAX: usize = 8;
 /// Maximum size of a response that gets a `content-length` header, in bytes. Larger responses are
 /// streamed without the header. Existing clients cannot depend on the header for those, because
 /// earlier releases could not send responses that large.
-const MEASURED_BYTES_MAX: usize = 256 << 20;
+const CONTENT_LENGTH_BYTES_MAX: usize = 256 << 20;
 
 pub(in crate::api) type HttpResponse = warp::reply::Response;
 /// The result of a route's handler.
@@ -38,7 +38,7 @@ pub(super) fn json_response<T: Serialize>(status: u16, value: &T) -> HttpRespons
 
 /// Builds a response with `entry` as its JSON body, and with the entry's entity tag.
 pub(super) fn entry_response(status: u16, entry: &Entry) -> HttpResponse {
-    with_tag(json_response(status, entry), (!entry.val.is_empty()).then_some(entry.ver))
+    with_entity_tag(json_response(status, entry), (!entry.val.is_empty()).then_some(entry.ver))
 }
 
 /// Builds a 304 response, without a body, for a client that already has version `ver`.
@@ -46,7 +46,7 @@ pub(super) fn not_modified(ver: u64) -> HttpResponse {
     let mut response = HttpResponse::default();
     *response.status_mut() = StatusCode::NOT_MODIFIED;
     response.headers_mut().insert(CACHE_CONTROL, no_store());
-    with_tag(response, Some(ver))
+    with_entity_tag(response, Some(ver))
 }
 
 /// Adds the header `paxos-revision`: the revision of the store that `response` reflects.
@@ -65,7 +65,7 @@ pub(super) fn with_cluster_id(mut response: HttpResponse, id: Option<u64>) -> Ht
 
 /// Adds the header `ETag` for version `ver`. Adds nothing if `ver` is `None`, which stands for a
 /// key without a value.
-pub(super) fn with_tag(mut response: HttpResponse, ver: Option<u64>) -> HttpResponse {
+pub(super) fn with_entity_tag(mut response: HttpResponse, ver: Option<u64>) -> HttpResponse {
     if let Some(tag) = ver.map(entity_tag) {
         response.headers_mut().insert(ETAG, HeaderValue::try_from(tag).expect("a number is valid in a header"));
     }
@@ -73,7 +73,7 @@ pub(super) fn with_tag(mut response: HttpResponse, ver: Option<u64>) -> HttpResp
 }
 
 /// Builds a response with a JSON `body`. A large body is encoded only as the client reads it, so
-/// the response has no `content-length` until the caller passes it to [`add_length`].
+/// the response has no `content-length` until the caller passes it to [`add_content_length`].
 pub(in crate::api) fn json_body(status: u16, mut body: Body) -> HttpResponse {
     let mut first = Vec::new();
     for _ in 0..EAGER_CHUNKS_MAX {
@@ -95,12 +95,12 @@ pub(in crate::api) fn json_body(status: u16, mut body: Body) -> HttpResponse {
 
 /// Adds `content-length` to a large [`json_body`] response, since clients written for earlier
 /// releases may rely on it.
-pub(in crate::api) async fn add_length(response: &mut HttpResponse, memory: Gauge) {
+pub(in crate::api) async fn add_content_length(response: &mut HttpResponse, memory: Gauge) {
     let Some(body) = response.extensions_mut().remove::<Body>().map(|body| body.with_memory_gauge(memory)) else {
         return;
     };
     *response.body_mut() = stream(body::to_chunk_stream(iter([body.clone()]))).into_body();
-    if let Some(length) = Box::pin(body.measure_length(MEASURED_BYTES_MAX)).await {
+    if let Some(length) = Box::pin(body.measure_length(CONTENT_LENGTH_BYTES_MAX)).await {
         response.headers_mut().insert(CONTENT_LENGTH, length.into());
     }
 }
@@ -123,22 +123,22 @@ pub(in crate::api) fn stream<B: Into<Bytes>>(
 
 /// Marks a response that lasts until its client or the node ends it.
 #[derive(Clone)]
-struct Endless;
+struct EndlessResponseMarker;
 
 /// Builds a [`stream`] response that lasts until the client or the node ends it.
-pub(in crate::api) fn endless(
+pub(in crate::api) fn endless_response(
     chunks: impl Stream<Item = Result<Bytes, String>> + Send + Sync + 'static,
 ) -> HttpResponse {
     let mut response = stream(chunks);
     // Without this header, nginx delays lines until its buffer is full.
     response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
-    response.extensions_mut().insert(Endless);
+    response.extensions_mut().insert(EndlessResponseMarker);
     response
 }
 
-/// Whether `response` was built by [`endless`], and so lasts until the client or the node ends it.
+/// Whether `response` was built by [`endless_response`], and so lasts until the client or the node ends it.
 pub(super) fn is_endless(response: &HttpResponse) -> bool {
-    response.extensions().get::<Endless>().is_some()
+    response.extensions().get::<EndlessResponseMarker>().is_some()
 }
 
 impl HttpError {

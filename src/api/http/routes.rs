@@ -7,7 +7,7 @@
 
 use super::access::{Access, admit};
 use super::browsers::refuse_foreign_page;
-use super::conditions::refuse_unsupported;
+use super::conditions::refuse_unsupported_headers;
 use super::errors::{ErrorCode, HttpError};
 use super::request::{self, HttpRequest};
 use super::response::{HandlerResult, HttpResponse};
@@ -95,7 +95,7 @@ pub const ROUTES: &[Route] = &[
     route("/readyz/{check}", &["GET"], "operator", Access::Public, boxed!(probes::ready_check)),
     route("/livez/{check}", &["GET"], "operator", Access::Public, boxed!(probes::live_check)),
     route("/whoami", &["GET"], "operator", Access::Identity, boxed!(users::whoami)),
-    route("/usage", &["GET"], "range", Access::ReadPrefix, boxed!(usage::space)),
+    route("/usage", &["GET"], "range", Access::ReadPrefix, boxed!(usage::space_usage)),
     route("/clients", &["GET"], "operator", Access::Admin, boxed!(usage::clients)),
 ];
 
@@ -113,7 +113,7 @@ const fn route(
 /// is true for the administrative routes, because an operator needs them most when the node is
 /// overloaded. It is also true for the session routes, because clients open a session to change the
 /// cluster.
-pub(super) fn is_served_beyond_limit(path: &str) -> bool {
+pub(super) fn is_exempt_from_connection_limit(path: &str) -> bool {
     ROUTES.iter().any(|route| matches!(route.kind, "operator" | "session") && route.matches(path).is_some())
 }
 
@@ -123,7 +123,7 @@ pub(super) fn is_served_beyond_limit(path: &str) -> bool {
 /// A port that is configured only for gRPC still serves the read-only administrative routes and the
 /// requests of `kv upgrade`. The reason is that peers and the `kv` tool know only a member's
 /// advertised address, which may be such a port.
-pub(super) fn is_served_to(audience: PortAudience, method: &Method, path: &str) -> bool {
+pub(super) fn is_served_on_port(audience: PortAudience, method: &Method, path: &str) -> bool {
     audience.has_gateway()
         || match path.split('/').nth(1) {
             Some("health" | "healthz" | "livez" | "readyz") => true,
@@ -131,7 +131,7 @@ pub(super) fn is_served_to(audience: PortAudience, method: &Method, path: &str) 
             Some("version") => audience != PortAudience::Probes,
             Some("users") => false,
             Some("session" | "upgrade") => audience.has_grpc(),
-            _ => audience.has_grpc() && method.is_safe() && is_served_beyond_limit(path),
+            _ => audience.has_grpc() && method.is_safe() && is_exempt_from_connection_limit(path),
         }
 }
 
@@ -144,7 +144,7 @@ const MEMBER_PATH: &str = "/members/{node}";
 /// The path of the routes that change one user.
 const USER_PATH: &str = "/users/{name}";
 /// The value of the metrics label `kind` for requests that match no route.
-const OTHER: &str = "other";
+const UNMATCHED_KIND: &str = "other";
 
 impl Route {
     /// If `path` matches this route, returns the part that matches the placeholder.
@@ -159,8 +159,8 @@ impl Route {
     /// Returns the metrics label `kind` for a request that has this route's path but an unsupported
     /// method. That is normally the route's own label. For paths under `/kvstore/` the label is
     /// `other`, because each method has its own label there (`get`, `put` or `delete`).
-    fn kind_without_method(&self) -> &'static str {
-        if self.path.starts_with("/kvstore/") { OTHER } else { self.kind }
+    fn kind_for_unsupported_method(&self) -> &'static str {
+        if self.path.starts_with("/kvstore/") { UNMATCHED_KIND } else { self.kind }
     }
 }
 
@@ -179,14 +179,14 @@ struct RoutingError {
 
 /// Finds the route for `method` and `path`. `has_key_parameter` means that the key is in a query
 /// parameter instead of the path.
-fn find<'a>(method: &Method, path: &'a str, has_key_parameter: bool) -> Result<MatchedRoute<'a>, RoutingError> {
+fn find_route<'a>(method: &Method, path: &'a str, has_key_parameter: bool) -> Result<MatchedRoute<'a>, RoutingError> {
     let by_path = |route: &'static Route| Some((route, route.matches(path)?));
     let by_key_parameter = |route: &'static Route| (route.path == KEY_PATH).then_some((route, ""));
     let found =
         ROUTES.iter().find_map(|route| if has_key_parameter { by_key_parameter(route) } else { by_path(route) });
     let Some((first, rest)) = found else {
         let error = HttpError::new(ErrorCode::NotFound, format!("there is nothing at {path}"));
-        return Err(RoutingError { error, kind: OTHER });
+        return Err(RoutingError { error, kind: UNMATCHED_KIND });
     };
     let same_path = || ROUTES.iter().filter(|route| route.path == first.path);
     let method = if *method == Method::HEAD { "GET" } else { method.as_str() };
@@ -197,7 +197,10 @@ fn find<'a>(method: &Method, path: &'a str, has_key_parameter: bool) -> Result<M
     if allow.contains(&"GET") {
         allow.push("HEAD");
     }
-    Err(RoutingError { error: HttpError::method_not_allowed(allow.join(", ")), kind: first.kind_without_method() })
+    Err(RoutingError {
+        error: HttpError::method_not_allowed(allow.join(", ")),
+        kind: first.kind_for_unsupported_method(),
+    })
 }
 
 /// Refuses a cross-site write, and a write with an unsupported header that would change its
@@ -207,7 +210,7 @@ fn check_headers(service: &Service, request: &HttpRequest, route: &Route) -> Res
         return Ok(());
     }
     refuse_foreign_page(&request.headers, || service.monitor.member_addresses())?;
-    refuse_unsupported(request, route.path == KEY_PATH)
+    refuse_unsupported_headers(request, route.path == KEY_PATH)
 }
 
 /// Checks the caller's permissions and the request's headers, and then calls the route's handler.
@@ -219,7 +222,7 @@ async fn handle_request(service: &Service, request: &HttpRequest, route: &Route,
 
 /// If `answer` is an error that denies access, returns the error's code, for the audit log. The
 /// audit log does not get the error's message, because the message may contain a key.
-fn denial(answer: &HandlerResult) -> Option<&'static str> {
+fn denial_code(answer: &HandlerResult) -> Option<&'static str> {
     let error = answer.as_ref().err()?;
     let codes = [ErrorCode::Unauthorized, ErrorCode::Forbidden, ErrorCode::ForeignPage];
     codes.into_iter().find(|code| error.code == *code).map(ErrorCode::name)
@@ -227,13 +230,13 @@ fn denial(answer: &HandlerResult) -> Option<&'static str> {
 
 /// Whether a request counts in the node's statistics of data requests. Administrative requests,
 /// backups and reads that wait for a key to change do not count.
-fn is_traffic(kind: &str, request: &HttpRequest) -> bool {
-    !matches!(kind, "operator" | "backup" | OTHER) && !matches!(request.parameter("wait_ver_gt"), Ok(Some(_)))
+fn is_data_request(kind: &str, request: &HttpRequest) -> bool {
+    !matches!(kind, "operator" | "backup" | UNMATCHED_KIND) && !matches!(request.parameter("wait_ver_gt"), Ok(Some(_)))
 }
 
 /// Returns the value of the metrics label `outcome` for an HTTP status. Status 403 yields
 /// `malformed`, because it has causes other than denied access. The caller detects denied access
-/// with [`denial`], and then uses the label `denied` instead.
+/// with [`denial_code`], and then uses the label `denied` instead.
 pub(super) fn outcome(status: u16) -> &'static str {
     match status {
         200 | 304 => "done",
@@ -255,7 +258,7 @@ pub(crate) struct RequestCounterLabels {
 /// Returns all pairs of the labels `kind` and `outcome`, to initialize the request counters to 0.
 pub(crate) fn request_counter_labels() -> impl Iterator<Item = RequestCounterLabels> {
     let kinds: BTreeSet<&str> =
-        ROUTES.iter().map(|route| route.kind).chain([OTHER, etcd::METRICS_KIND_LABEL]).collect();
+        ROUTES.iter().map(|route| route.kind).chain([UNMATCHED_KIND, etcd::METRICS_KIND_LABEL]).collect();
     kinds.into_iter().flat_map(|kind| {
         [200, 400, 401, 409, 500, 503, 504].map(|status| RequestCounterLabels { kind, outcome: outcome(status) })
     })
@@ -268,10 +271,10 @@ pub(super) fn routes(service: Service) -> impl Filter<Extract = (HttpResponse,),
     warp::any().and(read_request).then(move |request: HttpRequest| {
         let service = service.clone();
         async move {
-            let (kind, answer) = match find(&request.method, &request.path, request.has_key_parameter) {
+            let (kind, answer) = match find_route(&request.method, &request.path, request.has_key_parameter) {
                 Ok(MatchedRoute { route, rest }) => {
                     let answer = handle_request(&service, &request, route, rest).await;
-                    if let Some(why) = denial(&answer) {
+                    if let Some(why) = denial_code(&answer) {
                         service.audit.record_denial(
                             request.context().caller,
                             &format!("{} {}", request.method, route.path),
@@ -283,12 +286,12 @@ pub(super) fn routes(service: Service) -> impl Filter<Extract = (HttpResponse,),
                 Err(RoutingError { error, kind }) => (kind, Err(error)),
             };
             request.note_user();
-            let is_denied = denial(&answer).is_some();
+            let is_denied = denial_code(&answer).is_some();
             let mut response = answer.unwrap_or_else(HttpError::into_response);
-            super::response::add_length(&mut response, service.memory()).await;
+            super::response::add_content_length(&mut response, service.memory()).await;
             let outcome = if is_denied { "denied" } else { outcome(response.status().as_u16()) };
             let time = request.received.elapsed();
-            if is_traffic(kind, &request) {
+            if is_data_request(kind, &request) {
                 service.monitor.count_request(outcome, time);
             }
             metrics::counter!("paxos_http_requests_total", "kind" => kind, "outcome" => outcome).increment(1);
@@ -340,7 +343,7 @@ mod tests {
             ("GET", "/restore", Err((405, "restore"))),
         ] {
             let method = Method::from_bytes(method.as_bytes()).expect("a method");
-            let found = find(&method, path, false).map(|MatchedRoute { route, rest }| (route.kind, rest));
+            let found = find_route(&method, path, false).map(|MatchedRoute { route, rest }| (route.kind, rest));
             assert_eq!(
                 found.map_err(|RoutingError { error, kind }| (error.code.status(), kind)),
                 expected,

@@ -25,10 +25,10 @@ use warp::http::request::Builder;
 /// Sends a request to the HTTP API of a node whose event loop is the fake `node`. Returns the
 /// status and the body of the response.
 async fn send(node: &FakeLoop, method: &str, path: &str, body: &str) -> (u16, Value) {
-    exchange(node, warp::http::Request::builder().method(method).uri(path), body).await
+    send_with_headers(node, warp::http::Request::builder().method(method).uri(path), body).await
 }
 
-async fn exchange(node: &FakeLoop, head: Builder, body: &str) -> (u16, Value) {
+async fn send_with_headers(node: &FakeLoop, head: Builder, body: &str) -> (u16, Value) {
     let about = About {
         node: 0,
         cluster: "c".into(),
@@ -89,7 +89,7 @@ async fn session_expiry_is_reported_only_to_a_client_that_uses_its_own_session()
         if in_session {
             head = head.header("paxos-session", "1.0").header("paxos-sequence", "1");
         }
-        let (status, body) = exchange(&node, head, r#"{"val": "v"}"#).await;
+        let (status, body) = send_with_headers(&node, head, r#"{"val": "v"}"#).await;
         assert_eq!((status, body["code"].as_str()), (504, Some(code)), "{body}");
         loop_thread.join().expect("the loop was asked");
     }
@@ -140,7 +140,7 @@ async fn tombstone_collection_during_a_restore_does_not_stop_it() {
     });
     let head = warp::http::Request::builder().method("POST").uri("/restore");
     let head = head.header("paxos-session", "1.0").header("paxos-sequence", "1");
-    let restored = exchange(&node, head, r#"{"entries": [{"key": "k", "val": "", "ver": 5}]}"#).await;
+    let restored = send_with_headers(&node, head, r#"{"entries": [{"key": "k", "val": "", "ver": 5}]}"#).await;
     assert_eq!(restored, (200, json!({"restored": 0, "present": 1})));
     loop_thread.join().expect("the loop was asked");
 }

@@ -4,7 +4,7 @@ use super::encoding::Encoding;
 use super::errors::{ErrorCode, HttpError};
 use super::keys::idempotency_key;
 use super::ranges::{RangeQuery, write_range_result};
-use super::records::{check_records, key_range, response_at_revision, write_record, write_records};
+use super::records::{check_records_are_text, key_range, response_at_revision, write_record, write_records};
 use super::request::HttpRequest;
 use super::response::HandlerResult;
 use crate::api::body::Body;
@@ -143,7 +143,7 @@ impl OperationBody {
 /// Refuses JSON with more objects, or deeper nesting, than a valid transaction can have. This runs
 /// before parsing, because the parsed form takes many times the size of the text. The limits are
 /// doubled because each operation consists of two JSON objects, as in `{"put": {...}}`.
-fn check_shape(json: &str, limits: RequestLimits) -> Result<(), mvcc::Error> {
+fn check_object_count_and_depth(json: &str, limits: RequestLimits) -> Result<(), mvcc::Error> {
     let mut objects = 0;
     let mut depth = 0_usize;
     let mut is_in_string = false;
@@ -168,7 +168,7 @@ fn check_shape(json: &str, limits: RequestLimits) -> Result<(), mvcc::Error> {
 fn parse_transaction(request: &HttpRequest, encoding: Encoding, limits: RequestLimits) -> Result<Txn, HttpError> {
     let bad = |why| HttpError::new(ErrorCode::BadBody, why);
     let text = text_file::decode(request.body()?).map_err(|why| bad(format!("the body must be JSON: {why}")))?;
-    check_shape(&text, limits).map_err(Error::from)?;
+    check_object_count_and_depth(&text, limits).map_err(Error::from)?;
     let Object::<TxnBody>(body) = request.parse_json(r#"{"compare": […], "success": […], "failure": […]}"#)?;
     body.parse(encoding).map_err(bad)
 }
@@ -245,7 +245,7 @@ pub(super) async fn transact(service: &Service, request: &HttpRequest, _: &str) 
     let mut range_records = Vec::new();
     write_txn(encoding, txn, &mut deferred_records, &mut range_records, &mut body)?;
     for records in range_records.iter().filter(|_| is_read) {
-        check_records(encoding, records).await?;
+        check_records_are_text(encoding, records).await?;
     }
     Ok(response_at_revision(&done, body))
 }

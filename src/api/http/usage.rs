@@ -14,12 +14,12 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// The length of the interval over which the load is measured.
-const SAMPLE_TIME: Duration = Duration::from_secs(1);
+const LOAD_SAMPLE_DURATION: Duration = Duration::from_secs(1);
 /// Maximum number of clients in a response.
-const CLIENTS_MAX: usize = 100;
+const LISTED_CLIENTS_MAX: usize = 100;
 /// The weight of one request, in bytes, when clients are sorted by load. A client's load is the
 /// bytes that it transferred plus this weight for each of its requests.
-const REQUEST_BYTES: u64 = 4096;
+const REQUEST_WEIGHT_BYTES: u64 = 4096;
 
 /// The load that one client caused during the measurement.
 struct MeasuredLoad {
@@ -30,7 +30,7 @@ struct MeasuredLoad {
 
 /// `GET /usage`: returns the number of keys and bytes under a prefix, and its largest sub-prefixes
 /// and keys.
-pub(super) async fn space(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
+pub(super) async fn space_usage(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.allow_parameters(&["prefix", "encoding", "consistency"])?;
     let encoding = Encoding::from_request(request)?;
     let prefix = request.bytes_parameter("prefix")?;
@@ -56,7 +56,7 @@ pub(super) async fn clients(service: &Service, request: &HttpRequest, _: &str) -
     let sample = || request.connection.as_ref().map(|own| own.load_of_all_clients()).unwrap_or_default();
     let before = sample();
     let started_at = Instant::now();
-    sleep(SAMPLE_TIME.min(context.deadline.saturating_duration_since(started_at) / 2)).await;
+    sleep(LOAD_SAMPLE_DURATION.min(context.deadline.saturating_duration_since(started_at) / 2)).await;
     let after = sample();
     let seconds = started_at.elapsed().as_secs_f64().max(1e-3);
     service.users.local_users(&context, &Required::Admin).await?;
@@ -71,10 +71,10 @@ pub(super) async fn clients(service: &Service, request: &HttpRequest, _: &str) -
         (client, now, load)
     }));
     clients.sort_by_key(|(_, now, load)| {
-        Reverse((load.requests * REQUEST_BYTES + load.received_bytes + load.sent_bytes, now.requests))
+        Reverse((load.requests * REQUEST_WEIGHT_BYTES + load.received_bytes + load.sent_bytes, now.requests))
     });
     let rate = |count: u64| (count as f64 / seconds).round() as u64;
-    let listed = clients.iter().take(CLIENTS_MAX).map(|(ClientName { host, user }, now, load)| {
+    let listed = clients.iter().take(LISTED_CLIENTS_MAX).map(|(ClientName { host, user }, now, load)| {
         json!({
             "host": host, "user": user, "other_users": now.has_other_users, "connections": now.connections,
             "requests": now.requests, "requests_per_second": rate(load.requests),

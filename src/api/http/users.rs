@@ -37,11 +37,11 @@ struct SetUserBody {
 /// The body of a `PUT /users`.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Enforcement {
+struct EnforcementBody {
     enforce: bool,
 }
 
-fn to_json(Account { name, permissions, tokens }: &Account) -> Value {
+fn account_to_json(Account { name, permissions, tokens }: &Account) -> Value {
     json!({"user": name, "rights": permissions, "has_token": !tokens.is_empty()})
 }
 
@@ -50,7 +50,7 @@ pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> H
     request.allow_parameters(&[])?;
     let users = service.users.users(&request.context()).await?;
     let listed = |account: &Account| {
-        let mut listed = to_json(account);
+        let mut listed = account_to_json(account);
         if account.tokens.len() > 1 {
             listed["tokens"] = account.tokens.len().into();
         }
@@ -90,7 +90,7 @@ pub(super) async fn whoami(service: &Service, request: &HttpRequest, _: &str) ->
 /// `PUT /users`: turns the enforcement of permissions on or off.
 pub(super) async fn enforce(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.allow_parameters(&[])?;
-    let Object(Enforcement { enforce }) = request.parse_json(r#"{"enforce": true} or {"enforce": false}"#)?;
+    let Object(EnforcementBody { enforce }) = request.parse_json(r#"{"enforce": true} or {"enforce": false}"#)?;
     service.users.enforce_permissions(&request.context(), enforce).await?;
     Ok(json_response(200, &json!({"needs_rights": enforce})))
 }
@@ -116,7 +116,7 @@ pub(super) async fn set(service: &Service, request: &HttpRequest, name: &str) ->
     };
     let UpdatedUser { account, token, progress } =
         service.users.set_user(&request.context(), &name, permissions, token).await?;
-    let mut answer = account.as_ref().map_or_else(|| json!({"user": name}), to_json);
+    let mut answer = account.as_ref().map_or_else(|| json!({"user": name}), account_to_json);
     let Some(token) = token else { return Ok(json_response(200, &answer)) };
     match progress {
         UserChangeOutcome::Done => {}

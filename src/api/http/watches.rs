@@ -6,7 +6,7 @@
 
 use super::encoding::Encoding;
 use super::errors::{ErrorCode, HttpError};
-use super::records::{key_range, saturating_i64, write_field, write_numbers};
+use super::records::{key_range, saturating_i64, write_field, write_numeric_fields};
 use super::request::HttpRequest;
 use super::response::{self, HandlerResult};
 use crate::api::body::{self, Body, EventEncodingCache};
@@ -22,34 +22,34 @@ use warp::http::header::{CONNECTION, HeaderValue};
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Writes the fields of a record, without braces.
-fn write_fields(encoding: Encoding, record: &Record, to: &mut Body) {
+fn write_record_fields(encoding: Encoding, record: &Record, to: &mut Body) {
     write_field(encoding, "key", &record.key, to);
-    write_numbers(record, to);
+    write_numeric_fields(record, to);
     to.push_str(",");
     write_field(encoding, "val", &record.value, to);
 }
 
 fn write_event(encoding: Encoding, Event { record, previous, .. }: &Event, to: &mut Body) {
     to.push_str(if record.exists() { r#"{"type":"put","# } else { r#"{"type":"delete","# });
-    write_fields(encoding, record, to);
+    write_record_fields(encoding, record, to);
     if let Some(previous) = previous {
         to.push_str(r#","previous":{"#);
-        write_fields(encoding, previous, to);
+        write_record_fields(encoding, previous, to);
         to.push_str("}");
     }
     to.push_str("}");
 }
 
-fn progress(next: Revision) -> Body {
+fn progress_line(next: Revision) -> Body {
     format!("{{\"next\":{next}}}\n").into_bytes().into()
 }
 
-fn line(encoding: Encoding, events: Events) -> Body {
+fn events_line(encoding: Encoding, events: Events) -> Body {
     static CACHES: [EventEncodingCache; 2] = [EventEncodingCache::new(), EventEncodingCache::new()];
     let batch = &events.batch;
     let next = events.batch.cursor.next;
     if batch.events.is_empty() {
-        return progress(next);
+        return progress_line(next);
     }
     let mut body = Body::from(br#"{"events":["#.to_vec());
     let write = move |event: &_, to: &mut _| write_event(encoding, event, to);
@@ -66,7 +66,7 @@ fn line(encoding: Encoding, events: Events) -> Body {
 async fn next_line(encoding: Encoding, watcher: Option<Watcher>) -> Option<(Body, Option<Watcher>)> {
     let mut watcher = watcher?;
     Some(match watcher.next(Instant::now() + PROGRESS_INTERVAL).await {
-        Ok(events) => (line(encoding, events), Some(watcher)),
+        Ok(events) => (events_line(encoding, events), Some(watcher)),
         Err(error) => ([HttpError::from(error).body(), b"\n".into()].concat().into(), None),
     })
 }
@@ -85,11 +85,12 @@ pub(super) async fn watch(service: &Service, request: &HttpRequest, _: &str) -> 
         .watch(&request.context(), keys, request.number_parameter("revision")?.map_or(0, saturating_i64))
         .await?;
     started_watch.value.set_wants_previous(wants_previous);
-    let first = stream::iter([progress(started_watch.value.next_revision())]);
+    let first = stream::iter([progress_line(started_watch.value.next_revision())]);
     let lines = first.chain(stream::unfold(Some(started_watch.value), move |watcher| next_line(encoding, watcher)));
     let memory = service.memory();
     let lines = StreamExt::map(lines, move |line| line.with_memory_gauge(memory));
-    let mut response = response::with_revision(response::endless(body::to_chunk_stream(lines)), started_watch.revision);
+    let mut response =
+        response::with_revision(response::endless_response(body::to_chunk_stream(lines)), started_watch.revision);
     response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     Ok(response::with_cluster_id(response, service.monitor.cluster_id()))
 }

@@ -54,7 +54,8 @@ fn serve(input: &[u8], is_transcoded: bool) -> ServerOutcome {
     let (silence, _client) = duplex(1);
     let mut socket = AuthorityRewriter::new(join(AsyncReadExt::chain(input, silence), &mut served.replies));
     socket.transcoder.take_if(|_| !is_transcoded);
-    let handshake = h2::server::Builder::new().max_header_list_size(HEAD_MAX as u32).handshake::<_, Bytes>(socket);
+    let handshake =
+        h2::server::Builder::new().max_header_list_size(HEAD_BYTES_MAX as u32).handshake::<_, Bytes>(socket);
     let mut connection = handshake.now_or_never().unwrap().unwrap();
     let mut streams = Vec::new();
     while let (None, Some(Some(accepted))) = (served.error, connection.accept().now_or_never()) {
@@ -185,9 +186,9 @@ fn large_and_malformed_blocks_are_treated_as_without_the_transcoder() {
     // The last element of each case is the number of requests that the server accepts, or `None` if
     // it closes the connection.
     for (case, block, requests) in [
-        ("largest head", sized(HEAD_MAX - 1), Some(3)),
-        ("oversized head", sized(HEAD_MAX), Some(2)),
-        ("huge head", sized(2 * HEAD_MAX), None),
+        ("largest head", sized(HEAD_BYTES_MAX - 1), Some(3)),
+        ("oversized head", sized(HEAD_BYTES_MAX), Some(2)),
+        ("huge head", sized(2 * HEAD_BYTES_MAX), None),
         ("expands to many frames", with(&field_with_references(30)), Some(3)),
         ("expands to an oversized head", with(&field_with_references(128)), Some(2)),
         ("expands to an abusive head", with(&field_with_references(129)), None),

@@ -10,7 +10,7 @@ use warp::http::HeaderValue;
 /// The security headers that are sent with each of the console's files. The content security policy
 /// requires Trusted Types, but allows no Trusted Types policy. As a result, the browser refuses to
 /// turn any string into HTML, which prevents script injection.
-const HEADERS: [(&str, &str); 3] = [
+const SECURITY_HEADERS: [(&str, &str); 3] = [
     (
         "content-security-policy",
         "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; \
@@ -46,7 +46,7 @@ const FILES: &[StaticFile] = files! {
 
 fn file_response(content_type: &'static str, text: &str) -> HttpResponse {
     let mut response = build_response(200, content_type, text.into());
-    for (name, value) in HEADERS {
+    for (name, value) in SECURITY_HEADERS {
         response.headers_mut().insert(name, HeaderValue::from_static(value));
     }
     response
