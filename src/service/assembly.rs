@@ -99,7 +99,7 @@ impl Service {
         if config.serving.root_password.is_some() {
             running.spawn(service.client_gate.clone().open_when_enabled(service.users.clone()));
         } else if is_exposed && !service.node.deployment.demands_certificates {
-            running.spawn(service.users.clone().warn_if_open());
+            running.spawn(service.users.clone().warn_if_access_control_is_off());
         }
         service
     }

@@ -222,7 +222,7 @@ impl LevelGate {
         // reached the log first. Submit `command` again. Its first copy may still be applied, so if
         // the retry is refused, report the outcome as unknown.
         while reply == Reply::Outdated {
-            reply = self.node.apply(context, command.clone()).await.map_err(Error::or_unknown)?;
+            reply = self.node.apply(context, command.clone()).await.map_err(Error::into_unknown_outcome)?;
         }
         let cached = match reply {
             Reply::Returned(returned) if !returned.is_from_other_attempt(attempt) => return Ok((returned, false)),
@@ -266,7 +266,7 @@ impl LevelGate {
             return Ok(answer);
         }
         let state = self.node.confirmed_state(context, consistency).await?;
-        let returned = state.machine.read(&self.auth.caller_in(context, &state), &read);
+        let returned = state.machine.read(&self.auth.store_caller_in_state(context, &state), &read);
         Ok((result_of_read(Arc::new(returned))?, state.applied))
     }
 

@@ -49,7 +49,7 @@ mod tests;
 mod watch;
 
 #[doc(hidden)]
-pub use admin::root_password::hash_of_file as hash_of_password_file;
+pub use admin::root_password::hash_password_in_file as hash_of_password_file;
 pub(crate) use admin::{
     ChangeOptions, ClusterSettings, ListedMember, LoginOutcome, MemberChangeReport, MemberLabels, MemberState,
     NewMember, PreparedChange, TokenAction, UpdatedUser,

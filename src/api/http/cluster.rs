@@ -7,10 +7,12 @@ use paxos_runtime::node::cluster_settings;
 use paxos_runtime::util::strict_json::Once;
 use serde_json::json;
 
-fn settings_response(ClusterSettings { node, level, in_force, of_store, file }: &ClusterSettings) -> HttpResponse {
+fn settings_response(
+    ClusterSettings { node, level, in_force, store_settings, file }: &ClusterSettings,
+) -> HttpResponse {
     let members: Vec<usize> = in_force.latest().members.keys().map(|member| usize::from(*member)).collect();
     let mut settings = cluster_settings::fields(in_force);
-    settings.extend(of_store.iter().map(|(name, value)| ((*name).into(), (*value).into())));
+    settings.extend(store_settings.iter().map(|(name, value)| ((*name).into(), (*value).into())));
     let body = json!({
         "node": node,
         "level": level,

@@ -65,7 +65,7 @@ pub(super) async fn serve(
         idle_timeout,
         mut stop,
     } = connection;
-    if audience != PortAudience::Probes && !etcd.client_gate.admits().await {
+    if audience != PortAudience::Probes && !etcd.client_gate.wait_until_open().await {
         return;
     }
     let client = Client {

@@ -28,7 +28,7 @@ pub(crate) struct ClusterSettings {
     /// from the configuration file.
     pub(crate) in_force: Arc<Settings>,
     /// The settings that the key-value store keeps in its own state.
-    pub(crate) of_store: BTreeMap<&'static str, u64>,
+    pub(crate) store_settings: BTreeMap<&'static str, u64>,
     /// The settings in the node's configuration file.
     pub(crate) file: Arc<Settings>,
 }
@@ -69,7 +69,7 @@ impl Cluster {
             node: self.node.about.node,
             level: in_force.level,
             in_force,
-            of_store: settings_of(store),
+            store_settings: settings_of(store),
             file,
         }
     }
@@ -90,7 +90,7 @@ impl Cluster {
         if let Some(request) = Store::request_to_set(&state.machine, wanted)? {
             begin_audit().end(self.store.set(context, request).await)?;
             let mut settings = self.collect_settings(state.settings.clone(), &state.machine);
-            settings.of_store.iter_mut().for_each(|(name, value)| *value = *wanted.get(*name).unwrap_or(value));
+            settings.store_settings.iter_mut().for_each(|(name, value)| *value = *wanted.get(*name).unwrap_or(value));
             return Ok(settings);
         }
         let current = require_settings(state.settings.clone(), "settings can be changed")?;

@@ -34,7 +34,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The contents of the token file.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct NewToken {
+struct TokenFileContents {
     user: String,
     hash: String,
     /// A random ID that distinguishes this token from earlier ones, so that each token is committed
@@ -67,7 +67,7 @@ fn write_token_file(data: &Path, user: &str, prepare: bool) -> Result<String, St
     }
     let token = new_token();
     let number = format!("{:032x}", rand::random::<u128>());
-    let content = NewToken { user: user.to_owned(), hash: hash(&token), number, prepare };
+    let content = TokenFileContents { user: user.to_owned(), hash: hash(&token), number, prepare };
     let write = || -> io::Result<()> {
         let mut file = NewFile::in_data_directory(&data.join(FILE))?;
         file.write_all(&serde_json::to_vec(&content)?)?;
@@ -77,7 +77,7 @@ fn write_token_file(data: &Path, user: &str, prepare: bool) -> Result<String, St
     Ok(token)
 }
 
-fn read_token_file(file: &Path) -> io::Result<NewToken> {
+fn read_token_file(file: &Path) -> io::Result<TokenFileContents> {
     let Object(content) = serde_json::from_slice(&fs::read(file)?)?;
     Ok(content)
 }
@@ -102,7 +102,7 @@ pub(crate) async fn run(users: Arc<UserAdmin>) {
 
 /// Tries to commit the `new` token to the log. Returns `false` if the feature level had to be
 /// raised first, in which case the caller tries again.
-async fn commit_token(users: &UserAdmin, new: &NewToken) -> Result<bool, String> {
+async fn commit_token(users: &UserAdmin, new: &TokenFileContents) -> Result<bool, String> {
     if !users.gate.prepare_for_users().await.map_err(|error| error.to_string())? {
         return Ok(false);
     }
@@ -116,7 +116,7 @@ async fn commit_token(users: &UserAdmin, new: &NewToken) -> Result<bool, String>
 }
 
 /// Deletes the token `file` after the `new` token was committed.
-async fn delete_token_file(file: PathBuf, new: NewToken) {
+async fn delete_token_file(file: PathBuf, new: TokenFileContents) {
     // Keep the file if `node token` has overwritten it with another token meanwhile.
     let remove = move || if read_token_file(&file)?.number == new.number { fs::remove_file(file) } else { Ok(()) };
     match spawn_blocking(remove).await {
@@ -127,7 +127,7 @@ async fn delete_token_file(file: PathBuf, new: NewToken) {
     }
 }
 
-impl NewToken {
+impl TokenFileContents {
     fn to_first_token(&self, node: u64) -> FirstToken {
         let [number, name, hash] = [&self.number, &self.user, &self.hash].map(|text| text.as_str().into());
         FirstToken { node, number, name, hash, secret: random_hex().into(), enforce: !self.prepare }
@@ -135,7 +135,7 @@ impl NewToken {
 }
 
 /// Reads the token file. Returns `None` if it is missing or unreadable, and logs the latter case.
-fn read_if_present(file: &Path) -> Option<NewToken> {
+fn read_if_present(file: &Path) -> Option<TokenFileContents> {
     match read_token_file(file) {
         Ok(new) => Some(new),
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,

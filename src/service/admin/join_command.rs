@@ -11,17 +11,17 @@ use std::sync::LazyLock;
 
 /// The prefix that the binaries' names have (`paxos-node`, `paxos-kv`) if they come from the Debian
 /// package, or were built with the Cargo feature `long-names`.
-const LONG_PREFIX: &str = "paxos-";
+const LONG_NAME_PREFIX: &str = "paxos-";
 
-/// The prefix with which `node` and `kv` are installed: [`LONG_PREFIX`], or the empty string.
-static PREFIX: LazyLock<&str> = LazyLock::new(|| {
+/// The prefix with which `node` and `kv` are installed: [`LONG_NAME_PREFIX`], or the empty string.
+static INSTALLED_NAME_PREFIX: LazyLock<&str> = LazyLock::new(|| {
     let binary = std::env::args_os().next().map(std::path::PathBuf::from).unwrap_or_default();
-    let unprefixed = binary.file_name().and_then(|name| name.to_str()?.strip_prefix(LONG_PREFIX));
+    let unprefixed = binary.file_name().and_then(|name| name.to_str()?.strip_prefix(LONG_NAME_PREFIX));
     // The name of the running binary does not help if it is `paxos-etcd`, which has the prefix in
     // every installation. So also check under which name `kv` is installed in the same directory.
     let has_sibling = |name| std::env::current_exe().is_ok_and(|path| path.with_file_name(name).exists());
     if matches!(unprefixed, Some("node" | "kv")) || has_sibling("paxos-kv") && !has_sibling("kv") {
-        LONG_PREFIX
+        LONG_NAME_PREFIX
     } else {
         ""
     }
@@ -31,7 +31,7 @@ static PREFIX: LazyLock<&str> = LazyLock::new(|| {
 /// binaries.
 #[doc(hidden)]
 pub fn with_installed_names(text: &str) -> Cow<'_, str> {
-    match *PREFIX {
+    match *INSTALLED_NAME_PREFIX {
         "" => text.into(),
         prefix => text.replace("`node ", &format!("`{prefix}node ")).replace("`kv ", &format!("`{prefix}kv ")).into(),
     }
@@ -52,7 +52,7 @@ pub fn join_command(cluster: (&str, u64), node: u64, rpc: &str, http: &str, data
     let (name, id) = cluster;
     let [name, rpc, http, data] =
         [("cluster", name), ("rpc", rpc), ("http", http), ("data", data)].map(|(name, value)| option(name, value));
-    format!("{}node join{name} --cluster-id {id:x} --node {node}{rpc}{http}{data}", *PREFIX)
+    format!("{}node join{name} --cluster-id {id:x} --node {node}{rpc}{http}{data}", *INSTALLED_NAME_PREFIX)
 }
 
 /// Returns the command that creates the certificate of node `node`, which is reachable at
@@ -63,7 +63,7 @@ pub fn certs_command(file: Option<&Path>, node: u64, addresses: &[&str]) -> Stri
     let mut hosts: Vec<String> = addresses.iter().map(|it| format!(" --node {node}={}", host(it))).collect();
     hosts.dedup();
     let file = file.map_or("CONFIG".into(), |file| word(&file.to_string_lossy()));
-    format!("{}node certs {file}{}", *PREFIX, hosts.concat())
+    format!("{}node certs {file}{}", *INSTALLED_NAME_PREFIX, hosts.concat())
 }
 
 /// Returns whether `address`, with or without a port, is reachable only from its own host.

@@ -5,7 +5,7 @@
 
 use super::cluster::Cluster;
 use super::join_command::{ExampleAddresses, guess_client_address, is_loopback, join_command, word};
-use super::members::{ListedMember, MemberState, id, member_state};
+use super::members::{ListedMember, MemberState, member_state, to_node_id};
 use super::unfinished::PendingChange;
 use crate::service::auth::AuditRecord;
 use crate::service::level::require_settings;
@@ -57,7 +57,7 @@ pub(crate) struct ChangeOptions {
 }
 
 /// A count, such as the number of voters, before and after a membership change.
-pub(crate) struct BeforeAfter {
+pub(crate) struct CountBeforeAndAfter {
     pub(crate) before: usize,
     pub(crate) after: usize,
 }
@@ -65,9 +65,9 @@ pub(crate) struct BeforeAfter {
 /// The effect of a membership change on the cluster.
 pub(crate) struct MemberChangeReport {
     /// The number of voters.
-    pub(crate) voters: BeforeAfter,
+    pub(crate) voters: CountBeforeAndAfter,
     /// The number of voter failures that the cluster tolerates.
-    pub(crate) may_fail: BeforeAfter,
+    pub(crate) may_fail: CountBeforeAndAfter,
     /// The other learners that still await their promotion. `voters.after` already counts them.
     pub(crate) not_voting_yet: Vec<u64>,
     /// The node that was added, changed or removed. `None` if a dry run stopped before making the
@@ -91,7 +91,7 @@ pub(crate) struct PreparedChange {
     options: ChangeOptions,
     /// The slot up to which this node had applied the log when the caller was authorized by a
     /// linearizable read. Later steps use states that are at least this new.
-    confirmed: Slot,
+    authorized_at_slot: Slot,
     /// The cluster-wide settings at the time of the authorization.
     common: Common,
     quorum_check: Option<QuorumCheck>,
@@ -106,7 +106,7 @@ struct QuorumCheck {
 }
 
 /// Validates `address` and returns its port. The error message begins with the name of the `field`.
-fn port_of(field: &str, address: &str) -> Result<u16, Error> {
+fn validate_address(field: &str, address: &str) -> Result<u16, Error> {
     check_advertised(address).map_err(|why| Error::invalid(format!("{field}: {why}")))
 }
 
@@ -154,10 +154,10 @@ impl Cluster {
                  --listen-peer-urls and --initial-advertise-peer-urls",
             ));
         }
-        port_of("rpc", &new.rpc)?;
+        validate_address("rpc", &new.rpc)?;
         let has_explicit_http = new.http.is_some();
         let http = new.http.clone().unwrap_or_else(|| self.guess_client_address(&new));
-        port_of("http", &http)?;
+        validate_address("http", &http)?;
         if http == new.rpc {
             return Err(Error::invalid("http: the client address must differ from the peer address"));
         }
@@ -165,7 +165,7 @@ impl Cluster {
             (Some(_), Some(Role::Learner)) => {
                 return Err(Error::invalid("a node that replaces another one must be a voter"));
             }
-            (Some(old), _) => Promotion::Replaces(id(old)),
+            (Some(old), _) => Promotion::Replaces(to_node_id(old)),
             (None, Some(Role::Learner)) => Promotion::Never,
             (None, _) => Promotion::Votes,
         };
@@ -204,8 +204,8 @@ impl Cluster {
         options: ChangeOptions,
     ) -> Result<MemberChangeReport, Error> {
         let desired = match role {
-            Role::Voter => Desired::Votes(id(node)),
-            Role::Learner => Desired::Learns(id(node)),
+            Role::Voter => Desired::Votes(to_node_id(node)),
+            Role::Learner => Desired::Learns(to_node_id(node)),
         };
         self.change_members(context, desired, options).await
     }
@@ -220,7 +220,7 @@ impl Cluster {
         http: Option<String>,
         options: ChangeOptions,
     ) -> Result<MemberChangeReport, Error> {
-        self.change_members(context, Desired::At { node: id(node), rpc, http }, options).await
+        self.change_members(context, Desired::At { node: to_node_id(node), rpc, http }, options).await
     }
 
     pub(crate) async fn remove_member(
@@ -229,7 +229,7 @@ impl Cluster {
         node: u64,
         options: ChangeOptions,
     ) -> Result<MemberChangeReport, Error> {
-        self.change_members(context, Desired::Gone(id(node)), options).await
+        self.change_members(context, Desired::Gone(to_node_id(node)), options).await
     }
 
     async fn change_members(
@@ -253,7 +253,7 @@ impl Cluster {
         self.gate.authorize(context, &Required::Admin, Consistency::Linearizable).await?;
         if let Desired::At { rpc, http, .. } = &desired {
             for (field, address) in [("rpc", rpc), ("http", http)] {
-                address.as_deref().map(|address| port_of(field, address)).transpose()?;
+                address.as_deref().map(|address| validate_address(field, address)).transpose()?;
             }
         }
         let local_settings = self.node.common().borrow().settings.clone();
@@ -268,8 +268,8 @@ impl Cluster {
         }));
         let authorizing =
             async { Ok::<_, Error>(self.node.confirmed_state(context, Consistency::Linearizable).await?.applied) };
-        let (confirmed, quorum_check) = tokio::try_join!(authorizing, async { Ok(checking.await) })?;
-        let state = self.state_for_administrator(context, confirmed).await?;
+        let (authorized_at_slot, quorum_check) = tokio::try_join!(authorizing, async { Ok(checking.await) })?;
+        let state = self.state_for_administrator(context, authorized_at_slot).await?;
         if let Desired::Votes(node) = desired
             && let MemberState::Learner(_) = member_state(&self.gate.membership(state.settings.clone()), node)
             && Mvcc::data_has_outgrown_node(&state, usize::from(node) as u64)
@@ -284,7 +284,7 @@ impl Cluster {
             peer_urls: None,
             desired,
             options,
-            confirmed,
+            authorized_at_slot,
             common,
             quorum_check,
         })
@@ -304,7 +304,8 @@ impl Cluster {
         context: &Context<'_>,
         prepared: PreparedChange,
     ) -> Result<MemberChangeReport, Error> {
-        let PreparedChange { peer_urls, desired, options, confirmed, mut common, mut quorum_check, .. } = prepared;
+        let PreparedChange { peer_urls, desired, options, authorized_at_slot, mut common, mut quorum_check, .. } =
+            prepared;
         // `advice` begins the error message for a cluster at feature level 0, whose members cannot
         // be changed. The message goes on to recommend an upgrade. But an upgrade needs every node,
         // so it is impossible after a disk was lost, and `advice` gives the remedy for that case.
@@ -318,14 +319,14 @@ impl Cluster {
         loop {
             let settings = common.settings.as_ref().unwrap_or(&before);
             let done = match desired.next_step(settings, common.is_complete) {
-                Step::Refused(why) => return Err(unfinished.fail_with(Error::invalid(why))),
+                Step::Refused(why) => return Err(unfinished.error_for_caller(Error::invalid(why))),
                 Step::Done(node) => Some(node),
                 Step::Wait if options.dry_run => return Ok(self.change_report(&desired, &before, None)),
                 Step::Wait => {
                     has_waited = true;
                     tokio::select! {
-                        done = self.until_complete(context, &desired) => done?,
-                        Some(node) = self.removed_early(context, &desired, &before, settings) => Some(node),
+                        done = self.until_change_is_complete(context, &desired) => done?,
+                        Some(node) = self.until_removal_is_safe_to_report(context, &desired, &before, settings) => Some(node),
                     }
                 }
                 Step::Act(act) => {
@@ -338,14 +339,14 @@ impl Cluster {
                         }
                         Ok(())
                     };
-                    checked.await.map_err(|error| unfinished.fail_with(error))?;
+                    checked.await.map_err(|error| unfinished.error_for_caller(error))?;
                     if options.dry_run {
                         return Ok(self.change_report(&desired, &before, None));
                     }
                     audited.get_or_insert_with(|| {
                         self.audit.begin(context.caller, "change members", describe_for_audit(&desired))
                     });
-                    unfinished.perform(context, settings, act).await?;
+                    unfinished.propose_step(context, settings, act).await?;
                     None
                 }
             };
@@ -354,14 +355,14 @@ impl Cluster {
                 unfinished.finish(node).await;
                 return Ok(self.change_report(&desired, &before, Some((node, settings))));
             }
-            let state = self.state_for_administrator(context, confirmed).await;
-            common = Common::from_state(&*state.map_err(|error| unfinished.fail_with(error))?);
+            let state = self.state_for_administrator(context, authorized_at_slot).await;
+            common = Common::from_state(&*state.map_err(|error| unfinished.error_for_caller(error))?);
         }
     }
 
     /// Waits until the latest membership change is complete. Returns this node's ID if the
     /// `desired` change has removed this node.
-    async fn until_complete(&self, context: &Context<'_>, desired: &Desired) -> Result<Option<Id>, Error> {
+    async fn until_change_is_complete(&self, context: &Context<'_>, desired: &Desired) -> Result<Option<Id>, Error> {
         let mut changes = self.node.common().clone();
         let mut status = self.node.status().clone();
         let complete = async {
@@ -375,7 +376,7 @@ impl Cluster {
         }
         // A removed node receives no more log entries, so the log cannot tell it that its removal
         // is complete. Its peers notify it instead.
-        match Some(id(self.node.about.node)).filter(|_| self.node.is_removed()) {
+        match Some(to_node_id(self.node.about.node)).filter(|_| self.node.is_removed()) {
             Some(own) if *desired != Desired::Gone(own) => {
                 Err(Error::write_unknown("this node was removed during the change; repeat the request at another node"))
             }
@@ -390,7 +391,7 @@ impl Cluster {
     ///
     /// This exists because removing the leader takes an election, which can outlast the short
     /// timeouts of etcd's tools. The removal completes even after the caller has got its response.
-    async fn removed_early(
+    async fn until_removal_is_safe_to_report(
         &self,
         context: &Context<'_>,
         desired: &Desired,
@@ -401,7 +402,8 @@ impl Cluster {
         (before.latest().members.contains_key(&node) && !current.latest().members.contains_key(&node)).then_some(())?;
         sleep_until(context.latest_deadline().checked_sub(PROBE_TIMEOUT + self.node.timeouts().round)?).await;
         let peers = self.node.vitals().read().peers.into_iter().filter(|peer| peer.link.is_some());
-        let others = peers.map(|peer| peer.node).chain([self.node.about.node]).map(id).filter(|other| *other != node);
+        let others =
+            peers.map(|peer| peer.node).chain([self.node.about.node]).map(to_node_id).filter(|other| *other != node);
         before.latest().is_quorum(&others.collect()).then_some(node)
     }
 
@@ -420,7 +422,7 @@ impl Cluster {
         quorum_check: Option<QuorumCheck>,
     ) -> Result<bool, Error> {
         // A dry run does not connect to the new address.
-        let has_probed = !force && !dry_run && self.probe(desired, act).await?;
+        let has_probed = !force && !dry_run && self.probe_peer_address(desired, act).await?;
         let Some(voters) = new_voters(settings, act).filter(|_| !force) else { return Ok(has_probed) };
         let is_valid =
             |check: &QuorumCheck| check.members == voters && check.checked_at.elapsed() < QUORUM_CHECK_AGE_MAX;
@@ -438,7 +440,9 @@ impl Cluster {
     pub(super) async fn has_quorum(&self, members: &[(Id, Role)]) -> bool {
         match &self.node.deployment.transport {
             Some((address_book, peer_disk_ids)) => transport::has_quorum(members, address_book, peer_disk_ids).await,
-            None => members.iter().all(|(node, role)| *role == Role::Learner || *node == id(self.node.about.node)),
+            None => {
+                members.iter().all(|(node, role)| *role == Role::Learner || *node == to_node_id(self.node.about.node))
+            }
         }
     }
 
@@ -446,7 +450,7 @@ impl Cluster {
     /// being changed, the member must answer at the new address. If a node is being added, nothing
     /// may listen at its address: the node has not been started yet, so a listener is some other
     /// process, perhaps a node of another cluster. Returns whether there was an address to check.
-    async fn probe(&self, desired: &Desired, act: &Act<Command>) -> Result<bool, Error> {
+    async fn probe_peer_address(&self, desired: &Desired, act: &Act<Command>) -> Result<bool, Error> {
         let refuse = |why: String| {
             Err(Unavailable::WrongAddress
                 .because(format!("{why}; nothing was changed, and `force` (--force) skips this check")))
@@ -481,8 +485,8 @@ impl Cluster {
         let may_fail = |voters| Configuration::of_voters(voters).may_fail();
         let added = done.filter(|_| matches!(desired, Desired::Add { .. }));
         MemberChangeReport {
-            voters: BeforeAfter { before: voters_before, after: voters_after },
-            may_fail: BeforeAfter { before: may_fail(voters_before), after: may_fail(voters_after) },
+            voters: CountBeforeAndAfter { before: voters_before, after: voters_after },
+            may_fail: CountBeforeAndAfter { before: may_fail(voters_before), after: may_fail(voters_after) },
             not_voting_yet: desired.not_voting_yet(done.map_or(before, |(_, settings)| settings)),
             node: done.map(|(node, _)| usize::from(node) as u64),
             command: added.and_then(|(node, settings)| self.command_to_start(node, settings)),

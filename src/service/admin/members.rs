@@ -53,7 +53,7 @@ pub(crate) enum MemberState {
 }
 
 /// Converts a node number from a request to the protocol's ID type.
-pub(super) fn id(number: u64) -> Id {
+pub(super) fn to_node_id(number: u64) -> Id {
     Id::from(usize::try_from(number).unwrap_or(usize::MAX))
 }
 
@@ -118,12 +118,12 @@ impl Cluster {
         let settings = self.gate.membership(common.settings.clone());
         let listed = |(node, addresses)| {
             let store = settings
-                .registration(id(node))
+                .registration(to_node_id(node))
                 .map(|registration| registration.store.to_string())
                 .filter(|store| !store.is_empty());
             ListedMember {
                 node,
-                member_state: member_state(&settings, id(node)),
+                member_state: member_state(&settings, to_node_id(node)),
                 addresses,
                 store,
                 labels: Default::default(),

@@ -1,6 +1,6 @@
 //! Enables authentication with a password for `root`, for `--initial-root-password-file`.
 //!
-//! The member makes the same changes as `etcdctl user add`, `user grant-role` and `auth enable`, as
+//! The member makes the same changes as `etcdctl user add`, `user grant-role` and `auth enable_authentication`, as
 //! a caller without credentials. The state machine refuses such a caller once authentication is
 //! enabled. Several members can therefore do this concurrently, and none of them can reset a
 //! password that is in use.
@@ -30,7 +30,7 @@ const CLIENT_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Hashes the password in `file`, which must consist of one line. `cost` overrides the default
 /// bcrypt cost.
-pub fn hash_of_file(file: &Path, cost: Option<u32>) -> Result<PasswordHash, String> {
+pub fn hash_password_in_file(file: &Path, cost: Option<u32>) -> Result<PasswordHash, String> {
     let text = text_file::read(file)?;
     let password = text.trim_end_matches(['\r', '\n']);
     if password.is_empty() || password.contains('\n') {
@@ -53,7 +53,7 @@ impl ClientGate {
 
     /// Waits up to [`CLIENT_WAIT_MAX`] for the gate to open. Returns whether a new connection may be
     /// served.
-    pub(crate) async fn admits(&self) -> bool {
+    pub(crate) async fn wait_until_open(&self) -> bool {
         let mut is_open = self.is_open.subscribe();
         timeout(CLIENT_WAIT_MAX, is_open.wait_for(|it| *it)).await.is_ok()
     }
@@ -74,12 +74,12 @@ impl ClientGate {
     }
 }
 
-/// Calls [`enable`] repeatedly. Never returns: the caller cancels it once authentication is
+/// Calls [`enable_authentication`] repeatedly. Never returns: the caller cancels it once authentication is
 /// enabled.
 async fn enable_with_retries(users: &UserAdmin, password: &PasswordHash) {
     let started = Instant::now();
     loop {
-        if let Err(why) = enable(users, password).await
+        if let Err(why) = enable_authentication(users, password).await
             && started.elapsed() > LOG_FAILURES_AFTER
         {
             log_throttle::warn("clients are refused until authentication is enabled", "root password", why);
@@ -89,7 +89,7 @@ async fn enable_with_retries(users: &UserAdmin, password: &PasswordHash) {
 }
 
 /// Sets root's password and role, and enables authentication. Safe to call again after an error.
-async fn enable(users: &UserAdmin, password: &PasswordHash) -> Result<(), Error> {
+async fn enable_authentication(users: &UserAdmin, password: &PasswordHash) -> Result<(), Error> {
     let node = &users.node;
     let caller = Caller::new(Credentials::None);
     let context = || Context {

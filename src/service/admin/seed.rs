@@ -25,20 +25,20 @@ use tokio::time::{Instant, sleep, timeout};
 /// The timeout for writing one part of the snapshot.
 const PART_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum size of the records in one part.
-const PART_BYTES: usize = 512 << 10;
+const PART_BYTES_MAX: usize = 512 << 10;
 /// How often [`until_accepting_clients`] checks whether the node is stopping or fenced. It must
 /// poll, because neither event wakes it.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The pause before a failed restore is retried. It is also the timeout for reading the applied
 /// state.
-const RETRY_TIME: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long, from the start of the restore, the node makes clients wait for the restore to finish.
 /// After that time it accepts connections, and refuses requests until the restore has finished.
 const CLIENT_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Returns the node's applied state, or `None` if it is not available in time.
 async fn try_applied_state(node: &Node) -> Option<State> {
-    node.applied_state(node.deadline_after(RETRY_TIME), 0).await.ok()
+    node.applied_state(node.deadline_after(RETRY_INTERVAL), 0).await.ok()
 }
 
 /// Waits until the node should accept clients: the restore of the initial snapshot has finished, or
@@ -82,7 +82,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>, backups: Arc<Backups>) {
                     file.display()
                 ),
             );
-            sleep(RETRY_TIME).await;
+            sleep(RETRY_INTERVAL).await;
         }
     }
     if try_applied_state(node)
@@ -105,7 +105,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>, backups: Arc<Backups>) {
 /// Deleted keys are sent last. When the store collects their tombstones, it raises the version that
 /// absent keys report. That version could then exceed the `ver` of a record that is not restored
 /// yet, and writing that record would conflict.
-fn send_records(
+fn send_missing_records(
     snapshot: &Snapshot,
     store: &Mvcc,
     bytes_max: usize,
@@ -163,13 +163,13 @@ async fn restore_snapshot(cluster: &Cluster, backups: &Backups, file: std::io::R
         result => result.as_ref().map(drop).map_err(ToString::to_string),
     };
     backups.begin_restore(&context(), preamble.revision).await.map_err(|error| error.to_string())?;
-    let bytes_max = node.request_limits().map_or(PART_BYTES, |limits| limits.bytes.min(PART_BYTES));
+    let bytes_max = node.request_limits().map_or(PART_BYTES_MAX, |limits| limits.bytes.min(PART_BYTES_MAX));
     for leases in leases.chunks(LEASE_BATCH_MAX) {
         write(Restore::Leases(leases.to_vec())).await?;
     }
     let (sender, mut parts) = mpsc::channel(1);
     let store = try_applied_state(node).await.map(|state| state.machine.clone()).unwrap_or_default();
-    let reading = spawn_blocking(move || send_records(&snapshot, &store, bytes_max, &sender));
+    let reading = spawn_blocking(move || send_missing_records(&snapshot, &store, bytes_max, &sender));
     while let Some(part) = parts.recv().await {
         write(part).await?;
     }

@@ -38,9 +38,9 @@ struct ChangeProgress {
     peer_urls: Option<String>,
     is_forced: bool,
     /// The settings after the latest step that is known to be applied.
-    reached: Option<Arc<Settings>>,
+    settings_after_last_step: Option<Arc<Settings>>,
     /// A step whose outcome is unknown, and the settings on which it is based.
-    proposed: Option<(Arc<Settings>, Act<Command>)>,
+    unconfirmed_step: Option<(Arc<Settings>, Act<Command>)>,
 }
 
 /// Returns whether `act` alone explains the difference in members and addresses between `before`
@@ -63,36 +63,43 @@ fn is_sole_change(before: &Settings, act: &Act<Command>, after: &Settings) -> bo
 
 impl PendingChange {
     pub(super) fn new(cluster: Cluster, desired: Desired, peer_urls: Option<String>, is_forced: bool) -> PendingChange {
-        PendingChange(ChangeProgress { cluster, desired, peer_urls, is_forced, reached: None, proposed: None })
+        PendingChange(ChangeProgress {
+            cluster,
+            desired,
+            peer_urls,
+            is_forced,
+            settings_after_last_step: None,
+            unconfirmed_step: None,
+        })
     }
 
     /// Proposes `act`, one step of the membership change, which was computed from `settings`. The
     /// step has no effect if the cluster's settings have changed since.
-    pub(super) async fn perform(
+    pub(super) async fn propose_step(
         &mut self,
         context: &Context<'_>,
         settings: &Arc<Settings>,
         act: Act<Command>,
     ) -> Result<(), Error> {
-        self.0.proposed = Some((settings.clone(), act.clone()));
+        self.0.unconfirmed_step = Some((settings.clone(), act.clone()));
         // Use the node's shared session (`None`). An operation that the leader delays would block
         // that session for other requests. But the leader delays only promotions of learners, and
         // this step is never one.
         let done = self.0.cluster.node.act_with_waiter(context.waiter, context.deadline, None, act).await;
-        self.0.proposed.take_if(|_| !matches!(done, Err(Error::Unknown(..))));
-        if let Done::Set { allowed: true, settings } = done.map_err(|error| self.fail_with(error))? {
-            self.0.reached = settings;
+        self.0.unconfirmed_step.take_if(|_| !matches!(done, Err(Error::Unknown(..))));
+        if let Done::Set { allowed: true, settings } = done.map_err(|error| self.error_for_caller(error))? {
+            self.0.settings_after_last_step = settings;
         }
         Ok(())
     }
 
     /// Returns the error to report to the caller after a step failed with `error`. If `error` means
     /// that the change was rejected, also ensures that no background task continues the change.
-    pub(super) fn fail_with(&mut self, error: Error) -> Error {
+    pub(super) fn error_for_caller(&mut self, error: Error) -> Error {
         use Unavailable::{TooFewVoters, WrongAddress};
-        let has_begun = self.0.reached.is_some();
+        let has_begun = self.0.settings_after_last_step.is_some();
         self.0
-            .reached
+            .settings_after_last_step
             .take_if(|_| matches!(error, Error::Rejected(..) | Error::Unavailable(TooFewVoters | WrongAddress, _)));
         match error {
             Error::Unknown(..) | Error::Unavailable(TooFewVoters | WrongAddress, _) => error,
@@ -106,15 +113,15 @@ impl PendingChange {
     /// Completes a change that has reached the desired membership, by storing the peer URLs of
     /// `node`.
     pub(super) async fn finish(mut self, node: Id) {
-        self.0.reached = None;
-        self.0.proposed = None;
+        self.0.settings_after_last_step = None;
+        self.0.unconfirmed_step = None;
         self.0.store_peer_urls(node).await;
     }
 }
 
 impl Drop for PendingChange {
     fn drop(&mut self) {
-        if (self.0.reached.is_some() || self.0.proposed.is_some())
+        if (self.0.settings_after_last_step.is_some() || self.0.unconfirmed_step.is_some())
             && let Ok(runtime) = Handle::try_current()
         {
             let deadline = self.0.cluster.node.deadline_after(COMPLETION_TIMEOUT);
@@ -149,12 +156,15 @@ impl ChangeProgress {
         loop {
             let Common { settings, is_complete } = changes.borrow_and_update().clone();
             let settings = settings?;
-            if let Some((before, act)) = self.proposed.take_if(|(before, _)| before.since < settings.since) {
-                self.reached = Some(is_sole_change(&before, &act, &settings).then(|| settings.clone())?);
+            if let Some((before, act)) = self.unconfirmed_step.take_if(|(before, _)| before.since < settings.since) {
+                self.settings_after_last_step =
+                    Some(is_sole_change(&before, &act, &settings).then(|| settings.clone())?);
             }
-            let step = match &self.reached {
-                Some(reached) if reached.since < settings.since => return None,
-                Some(reached) if reached.since == settings.since => self.desired.next_step(&settings, is_complete),
+            let step = match &self.settings_after_last_step {
+                Some(settings_after_last_step) if settings_after_last_step.since < settings.since => return None,
+                Some(settings_after_last_step) if settings_after_last_step.since == settings.since => {
+                    self.desired.next_step(&settings, is_complete)
+                }
                 _ => Step::Wait,
             };
             match step {
@@ -170,7 +180,7 @@ impl ChangeProgress {
                     if let Some(voters) = new_voters(&settings, &act).filter(|_| !self.is_forced) {
                         self.cluster.has_quorum(&voters).await.then_some(())?;
                     }
-                    self.proposed = Some((settings, act.clone()));
+                    self.unconfirmed_step = Some((settings, act.clone()));
                     if !matches!(self.cluster.node.act(deadline, None, act).await, Ok(Done::Set { allowed: true, .. }))
                     {
                         sleep(RETRY_PAUSE).await;

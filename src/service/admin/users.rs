@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// How long [`UserAdmin::warn_if_open`] waits before it retries a failed read.
+/// How long [`UserAdmin::warn_if_access_control_is_off`] waits before it retries a failed read.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The result of adding or changing a user.
@@ -123,22 +123,22 @@ impl UserAdmin {
         if account.as_ref().map_or(may_be_valid, |account| account.tokens.contains(&new_hash)) {
             return Ok(UpdatedUser { account, token: Some(generated_token), progress });
         }
-        progress.without_token().map(|()| UpdatedUser { account, token: None, progress: UserChangeOutcome::Done })
+        progress.into_result().map(|()| UpdatedUser { account, token: None, progress: UserChangeOutcome::Done })
     }
 
     /// Removes a user, which invalidates its tokens.
     pub(crate) async fn remove_user(&self, context: &Context<'_>, name: &str) -> Result<(), Error> {
-        self.change_users(context, UserChange::Remove(name.into())).await?.progress.without_token()
+        self.change_users(context, UserChange::Remove(name.into())).await?.progress.into_result()
     }
 
     /// Removes all users, which turns access control off.
     pub(crate) async fn remove_all_users(&self, context: &Context<'_>) -> Result<(), Error> {
-        self.change_users(context, UserChange::RemoveAll).await?.progress.without_token()
+        self.change_users(context, UserChange::RemoveAll).await?.progress.into_result()
     }
 
     /// Turns the enforcement of permissions on or off, and keeps the users.
     pub(crate) async fn enforce_permissions(&self, context: &Context<'_>, enforced: bool) -> Result<(), Error> {
-        self.change_users(context, UserChange::Enforce(enforced)).await?.progress.without_token()
+        self.change_users(context, UserChange::Enforce(enforced)).await?.progress.into_result()
     }
 
     /// Applies a change of the users, and records it in the audit trail.
@@ -164,7 +164,7 @@ impl UserAdmin {
 
     /// Logs a warning if permissions are not enforced. Call this if other hosts can reach the node,
     /// since anyone there could then read and write.
-    pub(crate) async fn warn_if_open(self: Arc<Self>) {
+    pub(crate) async fn warn_if_access_control_is_off(self: Arc<Self>) {
         let state = loop {
             let deadline = self.node.deadline_after(INTERNAL_TIMEOUT);
             if let Ok(state) = self.node.state_after_shared_barrier(deadline, Consistency::Linearizable).await {

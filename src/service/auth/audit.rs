@@ -14,23 +14,23 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tracing::field::display;
 
-const TARGET: &str = "paxos::audit";
+const AUDIT_LOG_TARGET: &str = "paxos::audit";
 /// The length of the time window in which logged denials are rate limited. Within one window, at
 /// most one denial is logged for each combination of user, host and route.
-const WINDOW: Duration = Duration::from_secs(10);
+const RATE_LIMIT_WINDOW: Duration = Duration::from_secs(10);
 /// The maximum number of denials logged per window for one user at one host.
-const DENIALS_PER_CALLER_MAX: usize = 3;
+const LOGGED_DENIALS_PER_CALLER_MAX: usize = 3;
 /// The maximum number of denied requests that are logged per time window for all authenticated
 /// users together. Unauthenticated callers have a separate limit of the same size, so that they
 /// cannot use up the limit of the users.
-const DENIALS_MAX: usize = 20;
+const LOGGED_DENIALS_MAX: usize = 20;
 
-/// The denied requests in the current time window of the rate limit, which lasts for [`WINDOW`].
+/// The denied requests in the current time window of the rate limit, which lasts for [`RATE_LIMIT_WINDOW`].
 #[derive(Default)]
-struct Denials(Mutex<Window>);
+struct Denials(Mutex<RateLimitWindow>);
 
 #[derive(Default)]
-struct Window {
+struct RateLimitWindow {
     logged: BTreeSet<DenialKey>,
     /// The number of denials that were not logged.
     left_out: u64,
@@ -47,17 +47,17 @@ struct DenialKey {
 
 /// Ends the rate limit's time window when it is dropped: forgets which denials were logged, and
 /// logs how many were suppressed. A guard is used so that this also happens at shutdown.
-struct WindowGuard {
+struct RateLimitWindowGuard {
     denials: Arc<Denials>,
     this_node: u64,
 }
 
-impl Drop for WindowGuard {
+impl Drop for RateLimitWindowGuard {
     fn drop(&mut self) {
-        let Window { left_out, .. } =
+        let RateLimitWindow { left_out, .. } =
             std::mem::take(&mut *self.denials.0.lock().unwrap_or_else(PoisonError::into_inner));
         if left_out > 0 {
-            tracing::warn!(target: TARGET, this_node = self.this_node, outcome = "denied", left_out, "audit");
+            tracing::warn!(target: AUDIT_LOG_TARGET, this_node = self.this_node, outcome = "denied", left_out, "audit");
         }
     }
 }
@@ -100,7 +100,7 @@ impl Drop for AuditRecord {
         let user = user.as_deref();
         let from = from.map(display);
         let detail = detail.as_str();
-        tracing::info!(target: TARGET, this_node, user, from, action, detail, outcome, "audit");
+        tracing::info!(target: AUDIT_LOG_TARGET, this_node, user, from, action, detail, outcome, "audit");
     }
 }
 
@@ -116,7 +116,7 @@ impl Audit {
         Audit { node, auth, denials: Arc::default() }
     }
 
-    fn name_of(&self, caller: &Caller) -> Option<String> {
+    fn user_name_of(&self, caller: &Caller) -> Option<String> {
         self.auth.local_users().and_then(|users| caller.user_name(&users))
     }
 
@@ -128,7 +128,7 @@ impl Audit {
         action: &'static str,
         detail: impl Display,
     ) -> AuditRecord {
-        let (user, from) = caller.into().map(|caller| (self.name_of(caller), caller.address)).unwrap_or_default();
+        let (user, from) = caller.into().map(|caller| (self.user_name_of(caller), caller.address)).unwrap_or_default();
         AuditRecord {
             this_node: self.node.about.node,
             user,
@@ -144,7 +144,7 @@ impl Audit {
     pub(crate) fn record_denial(&self, caller: &Caller, request: &str, why: &str) {
         metrics::counter!("paxos_http_denied_total").increment(1);
         let this_node = self.node.about.node;
-        let user = self.name_of(caller);
+        let user = self.user_name_of(caller);
         let mut window = self.denials.0.lock().unwrap_or_else(PoisonError::into_inner);
         let is_first = window.logged.is_empty();
         let host = caller.address.map(|from| from.ip());
@@ -152,21 +152,24 @@ impl Audit {
         // Users and unknown callers are limited separately.
         let in_same_class = || window.logged.iter().filter(|other| other.user.is_some() == user.is_some());
         let from_caller = in_same_class().filter(|other| other.user == user && other.host == host).count();
-        if from_caller < DENIALS_PER_CALLER_MAX && in_same_class().count() < DENIALS_MAX && window.logged.insert(key) {
+        if from_caller < LOGGED_DENIALS_PER_CALLER_MAX
+            && in_same_class().count() < LOGGED_DENIALS_MAX
+            && window.logged.insert(key)
+        {
             let user = user.as_deref();
             let from = caller.address.map(display);
-            tracing::warn!(target: TARGET, this_node, user, from, action = request, detail = why, outcome = "denied", "audit");
+            tracing::warn!(target: AUDIT_LOG_TARGET, this_node, user, from, action = request, detail = why, outcome = "denied", "audit");
         } else {
             window.left_out += 1;
         }
         // Unlock before spawning: a runtime that is shutting down drops the task immediately, and
-        // `WindowGuard` then takes this lock.
+        // `RateLimitWindowGuard` then takes this lock.
         drop(window);
         if is_first {
-            let window_guard = WindowGuard { denials: self.denials.clone(), this_node };
+            let window_guard = RateLimitWindowGuard { denials: self.denials.clone(), this_node };
             let mut stop = self.node.stop.clone();
             tokio::spawn(async move {
-                let _ = tokio::time::timeout(WINDOW, stop.wait_for(|stop| *stop)).await;
+                let _ = tokio::time::timeout(RATE_LIMIT_WINDOW, stop.wait_for(|stop| *stop)).await;
                 drop(window_guard);
             });
         }

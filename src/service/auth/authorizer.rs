@@ -25,7 +25,7 @@ use tokio::time::timeout_at;
 /// How long a local (non-linearizable) request waits for this node to catch up with the log before
 /// its caller is refused. The caller's user may have been created by an entry that this node has
 /// not applied yet.
-const CATCH_UP_TIME: Duration = Duration::from_millis(250);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Checks a caller's permissions against the users in an applied state.
 pub(crate) struct Authorizer {
@@ -47,7 +47,7 @@ impl Authorizer {
         let mut permissions = self.node.permissions().clone();
         loop {
             if self.local_users().is_some_and(|users| !users.roles().holders.is_empty()) {
-                self.logins.time_barrier(&self.node).await;
+                self.logins.run_timed_barrier(&self.node).await;
             } else if permissions.changed().await.is_err() {
                 return;
             }
@@ -56,15 +56,15 @@ impl Authorizer {
 
     /// Identifies the caller among `users`. Returns `None` if permissions are not enforced.
     fn identify(&self, context: &Context<'_>, users: &Arc<Users>) -> Result<Option<Arc<Identity>>, Error> {
-        self.logins.recognise(&self.node, context.caller, users);
+        self.logins.authenticate_login(&self.node, context.caller, users);
         context.caller.identify(users)
     }
 
     /// Returns the caller in the form that the state machine authorizes. First verifies the
     /// caller's login token against the users in `state`, because the token's user may have been
     /// unknown to this node when the request arrived.
-    pub(crate) fn caller_in(&self, context: &Context<'_>, state: &State) -> Caller {
-        self.logins.recognise(&self.node, context.caller, state.machine.users());
+    pub(crate) fn store_caller_in_state(&self, context: &Context<'_>, state: &State) -> Caller {
+        self.logins.authenticate_login(&self.node, context.caller, state.machine.users());
         context.caller.to_store_caller()
     }
 
@@ -111,13 +111,13 @@ impl Authorizer {
             // The check has passed, but the caller's login token could not be verified. This node
             // may not have applied the entries that create the user and enable authentication.
             // Catch up first, or the store would refuse the token.
-            Ok(()) if context.caller.unrecognised_token().is_some_and(is_login_token) => {}
+            Ok(()) if context.caller.unverified_token().is_some_and(is_login_token) => {}
             checked => return checked,
         }
         self.refuse_anonymous_if_removed(context, record)?;
         // Boxed, so that the futures of plain reads and writes stay small.
         if is_local {
-            let deadline = context.deadline.min(self.node.deadline_after(CATCH_UP_TIME));
+            let deadline = context.deadline.min(self.node.deadline_after(CATCH_UP_TIMEOUT));
             let _ = Box::pin(self.node.barrier(deadline, Consistency::Linearizable)).await;
         } else {
             Box::pin(self.node.confirmed_state(context, consistency)).await?;
@@ -223,7 +223,7 @@ impl Authorizer {
     /// request gets the reply that its session cached from an earlier attempt.
     pub(crate) async fn authorize_cached_reply(&self, context: &Context<'_>, reply: &Returned) -> Result<(), Error> {
         let state = self.node.confirmed_state(context, Consistency::Linearizable).await;
-        Ok(state.map_err(Error::or_unknown)?.machine.may_show(&context.caller.to_store_caller(), reply)?)
+        Ok(state.map_err(Error::into_unknown_outcome)?.machine.may_show(&context.caller.to_store_caller(), reply)?)
     }
 
     /// Runs a read barrier, and returns the applied state if the caller has the `required`

@@ -27,21 +27,21 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::time::{Instant, sleep};
 
-const PREFIX: &str = "pxl_";
+const LOGIN_TOKEN_PREFIX: &str = "pxl_";
 /// The maximum number of tokens whose last use is tracked. Using an untracked token does not extend
 /// its lifetime, so it expires a fixed time after it was issued.
 const TRACKED_TOKENS_MAX: usize = 1 << 17;
 /// The number of random low bits in a token's number. The higher bits encode a log slot, and the
 /// random bits distinguish tokens that were issued at the same slot.
-const RANDOM_BITS: u32 = 16;
+const TOKEN_NUMBER_RANDOM_BITS: u32 = 16;
 /// How many slots the slot in a token may be ahead of this node's applied slot. A slot that is
 /// further ahead is ignored: the token's number is then random, or comes from another cluster.
 const SLOTS_AHEAD_MAX: Slot = 1 << 16;
 /// How many read barriers a node runs per token lifetime. The barriers record when each log slot
 /// was applied, from which [`LoginAges`] computes a token's age.
-const BARRIERS_PER_LIFETIME: u64 = 64;
+const BARRIERS_PER_TOKEN_LIFETIME: u64 = 64;
 /// The minimum time between two of the read barriers that measure the ages of tokens.
-const PAUSE_MIN: Duration = Duration::from_millis(100);
+const BARRIER_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 /// Checks login tokens, and tracks their ages and last uses.
 pub(super) struct Logins {
@@ -69,7 +69,8 @@ fn now_ms() -> u64 {
 /// password.
 fn sign_token(users: &Users, holder: &RoleHolder, time: u64, number: u64) -> Option<String> {
     let key = format!("{} {}", users.secret(), holder.password.as_ref()?.reveal().escape_ascii());
-    let text = format!("{PREFIX}{}.{}.{time}.{number}", URL_SAFE_NO_PAD.encode(&*holder.name), holder.serial);
+    let text =
+        format!("{LOGIN_TOKEN_PREFIX}{}.{}.{time}.{number}", URL_SAFE_NO_PAD.encode(&*holder.name), holder.serial);
     Some(format!("{text}.{}", owner_tag(&key, "login", &text)))
 }
 
@@ -81,17 +82,20 @@ fn cluster_id(node: &Node) -> u64 {
 }
 
 /// Returns the slot that a token's `number` encodes, or `None` if that slot is implausible.
-fn slot_in(node: &Node, number: u64) -> Option<Slot> {
-    let slot = (number ^ cluster_id(node)) >> RANDOM_BITS;
+fn slot_in_token_number(node: &Node, number: u64) -> Option<Slot> {
+    let slot = (number ^ cluster_id(node)) >> TOKEN_NUMBER_RANDOM_BITS;
     (slot <= node.status().borrow().applied + SLOTS_AHEAD_MAX).then_some(slot)
 }
 
 /// Returns the number for a new token, which encodes the current log slot. First commits an entry
 /// that changes no key, so that the slot is a recent one even in an idle cluster.
-async fn new_number(node: &Node, deadline: Instant) -> Option<u64> {
+async fn new_token_number(node: &Node, deadline: Instant) -> Option<u64> {
     node.act(deadline, None, Act::Apply(Maintenance::Sweep.into())).await.ok()?;
     let slot = node.applied_state(deadline, 0).await.ok()?.applied;
-    Some((slot << RANDOM_BITS | rand::random::<u64>() >> (u64::BITS - RANDOM_BITS)) ^ cluster_id(node))
+    Some(
+        (slot << TOKEN_NUMBER_RANDOM_BITS | rand::random::<u64>() >> (u64::BITS - TOKEN_NUMBER_RANDOM_BITS))
+            ^ cluster_id(node),
+    )
 }
 
 /// Issues a login token for the user `holder`. Returns `None` if that user has no password.
@@ -101,16 +105,16 @@ pub(crate) async fn issue_login_token(
     users: &Users,
     holder: &RoleHolder,
 ) -> Option<String> {
-    // If `new_number` fails within half of the remaining time, use a random number instead.
-    // `new_number` commits a log entry, and an administrator must be able to log in even if the
+    // If `new_token_number` fails within half of the remaining time, use a random number instead.
+    // `new_token_number` commits a log entry, and an administrator must be able to log in even if the
     // disks are too full for that.
-    let number = new_number(node, deadline - (deadline - Instant::now()) / 2).await;
+    let number = new_token_number(node, deadline - (deadline - Instant::now()) / 2).await;
     sign_token(users, holder, now_ms(), number.unwrap_or_else(rand::random))
 }
 
 /// Returns whether `token` has the prefix of a login token.
 pub(super) fn is_login_token(token: &str) -> bool {
-    token.starts_with(PREFIX)
+    token.starts_with(LOGIN_TOKEN_PREFIX)
 }
 
 /// The contents of a login token whose signature is valid.
@@ -123,7 +127,7 @@ struct VerifiedToken<'a> {
 
 /// Parses `token`. Returns `None` unless it was signed for the user's current password.
 fn verify_token<'a>(token: &str, users: &'a Users) -> Option<VerifiedToken<'a>> {
-    let mut parts = token.strip_prefix(PREFIX)?.split('.');
+    let mut parts = token.strip_prefix(LOGIN_TOKEN_PREFIX)?.split('.');
     let name = String::from_utf8(URL_SAFE_NO_PAD.decode(parts.next()?).ok()?).ok()?;
     let holder = users.roles().holder(&name)?;
     let time = parts.nth(1)?.parse().ok()?;
@@ -149,15 +153,15 @@ impl Logins {
     /// Runs one read barrier, and records its start time, end time and applied slot in
     /// [`LoginAges`], which computes the ages of tokens from them. Then sleeps until the next
     /// barrier is due.
-    pub(super) async fn time_barrier(&self, node: &Node) {
+    pub(super) async fn run_timed_barrier(&self, node: &Node) {
         let began = self.uptime_ms();
         let Ok(applied) = node.barrier(node.deadline_after(INTERNAL_TIMEOUT), Consistency::Linearizable).await else {
-            return sleep(PAUSE_MIN).await;
+            return sleep(BARRIER_INTERVAL_MIN).await;
         };
         let barrier = TimedBarrier { began, passed: self.uptime_ms(), applied };
         self.usage.lock().unwrap_or_else(PoisonError::into_inner).ages.record_barrier(barrier, self.lifetime);
         let (LoginLifetime::Unused(ms) | LoginLifetime::Fixed(ms)) = self.lifetime;
-        sleep(PAUSE_MIN.max(Duration::from_millis(ms / BARRIERS_PER_LIFETIME))).await;
+        sleep(BARRIER_INTERVAL_MIN.max(Duration::from_millis(ms / BARRIERS_PER_TOKEN_LIFETIME))).await;
     }
 
     fn uptime_ms(&self) -> u64 {
@@ -166,21 +170,21 @@ impl Logins {
 
     /// Sets the identity of `caller`, if it is not identified yet and has a valid, unexpired login
     /// token.
-    pub(super) fn recognise(&self, node: &Node, caller: &Caller, users: &Users) {
-        if caller.unrecognised_token().is_some() {
+    pub(super) fn authenticate_login(&self, node: &Node, caller: &Caller, users: &Users) {
+        if caller.unverified_token().is_some() {
             self.record_use(node, caller, users);
         }
     }
 
     /// If `caller` has a valid, unexpired login token, sets the caller's identity and records that
-    /// the token was used now. Unlike [`Logins::recognise`], this also checks a token that was
+    /// the token was used now. Unlike [`Logins::authenticate_login`], this also checks a token that was
     /// verified before. Using an expired token does not make it valid again.
     pub(super) fn record_use(&self, node: &Node, caller: &Caller, users: &Users) {
         let token = caller.token().filter(|_| self.accepts_tokens);
         let Some(VerifiedToken { holder, time, number }) = token.and_then(|token| verify_token(token, users)) else {
             return;
         };
-        let slot = slot_in(node, number);
+        let slot = slot_in_token_number(node, number);
         let key = (time, number);
         let mut usage = self.usage.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
@@ -190,7 +194,7 @@ impl Logins {
         if !self.lifetime.is_token_valid(age, usage.last_use.get(&key).and_then(idle_ms)) {
             return;
         }
-        caller.recognise(mvcc::Caller::Login(holder.name.clone(), holder.serial));
+        caller.authenticate_login(mvcc::Caller::Login(holder.name.clone(), holder.serial));
         if (now - usage.swept_at).as_secs() >= 10 {
             usage.last_use.retain(|_, last| self.lifetime.is_token_valid(u64::MAX, idle_ms(last)));
             usage.swept_at = now;

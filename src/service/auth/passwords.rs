@@ -15,16 +15,16 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 /// The default bcrypt cost, which is the same as etcd's.
-const COST: u32 = 10;
+const DEFAULT_BCRYPT_COST: u32 = 10;
 /// The maximum length of a new password, in bytes. bcrypt would ignore any further bytes.
 const PASSWORD_BYTES_MAX: usize = 72;
 /// A host may try this many wrong passwords for one user without delay, and then one per
-/// [`GUESS_TIME`].
-const FREE_GUESSES: u32 = 5;
-/// The delay that each further wrong password adds, once a host has used up its [`FREE_GUESSES`].
-const GUESS_TIME: Duration = Duration::from_secs(1);
+/// [`PENALTY_PER_WRONG_GUESS`].
+const UNDELAYED_GUESSES_MAX: u32 = 5;
+/// The delay that each further wrong password adds, once a host has used up its [`UNDELAYED_GUESSES_MAX`].
+const PENALTY_PER_WRONG_GUESS: Duration = Duration::from_secs(1);
 
-type Host = Option<IpAddr>;
+type ClientHost = Option<IpAddr>;
 /// The two semaphore permits that computing a hash requires. One counts against the limit for the
 /// client's host, and the other against the limit for the whole node.
 struct HashPermits {
@@ -37,17 +37,17 @@ pub(crate) struct Passwords {
     cost: u32,
     processors: usize,
     permits: Arc<Semaphore>,
-    permits_by_host: Mutex<BTreeMap<Host, Weak<Semaphore>>>,
+    permits_by_host: Mutex<BTreeMap<ClientHost, Weak<Semaphore>>>,
     /// For each pair of a client host and a (hashed) user name, the time at which the penalty for
-    /// wrong passwords ends. Each wrong password extends the penalty by [`GUESS_TIME`].
-    penalty_ends: Arc<Mutex<BTreeMap<(Host, String), Instant>>>,
+    /// wrong passwords ends. Each wrong password extends the penalty by [`PENALTY_PER_WRONG_GUESS`].
+    penalty_ends: Arc<Mutex<BTreeMap<(ClientHost, String), Instant>>>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn busy() -> Error {
+fn too_many_attempts_error() -> Error {
     Unavailable::Busy.because("too many password attempts are in progress; the request was not carried out")
 }
 
@@ -66,7 +66,7 @@ pub(crate) fn hash_new_password(password: &str, cost: Option<u32>) -> Result<Pas
     if password.len() > PASSWORD_BYTES_MAX {
         return Err(Error::invalid(format!("bcrypt: password length exceeds {PASSWORD_BYTES_MAX} bytes")));
     }
-    let hashed = bcrypt::hash_with_result(password, cost.unwrap_or(COST));
+    let hashed = bcrypt::hash_with_result(password, cost.unwrap_or(DEFAULT_BCRYPT_COST));
     let hashed = hashed.map_err(|_| Error::Internal("bcrypt could not hash the password".into()))?;
     let text = hashed.format_for_version(bcrypt::Version::TwoA);
     PasswordHash::new(text.as_bytes()).ok_or_else(|| Error::Internal("the bcrypt hash is too long".into()))
@@ -77,7 +77,7 @@ impl Passwords {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         let (permits_by_host, penalty_ends) = Default::default();
         Passwords {
-            cost: cost.unwrap_or(COST),
+            cost: cost.unwrap_or(DEFAULT_BCRYPT_COST),
             processors,
             permits: Semaphore::new(processors).into(),
             permits_by_host,
@@ -98,7 +98,8 @@ impl Passwords {
         };
         let both =
             async { host_permits.acquire_owned().await.ok().zip(self.permits.clone().acquire_owned().await.ok()) };
-        let (for_host, for_node) = timeout_at(context.latest_deadline(), both).await.ok().flatten().ok_or_else(busy)?;
+        let (for_host, for_node) =
+            timeout_at(context.latest_deadline(), both).await.ok().flatten().ok_or_else(too_many_attempts_error)?;
         Ok(HashPermits { _for_host: for_host, _for_node: for_node })
     }
 
@@ -120,9 +121,11 @@ impl Passwords {
         let guesser = (context.caller.address.map(|address| address.ip()), hash(name));
         let permits = loop {
             let permits = self.acquire_permits(context).await?;
-            let due = lock(&self.penalty_ends).get(&guesser).and_then(|at| at.checked_sub(FREE_GUESSES * GUESS_TIME));
+            let due = lock(&self.penalty_ends)
+                .get(&guesser)
+                .and_then(|at| at.checked_sub(UNDELAYED_GUESSES_MAX * PENALTY_PER_WRONG_GUESS));
             match due.filter(|due| *due > Instant::now()) {
-                Some(due) if due >= context.deadline => return Err(busy()),
+                Some(due) if due >= context.deadline => return Err(too_many_attempts_error()),
                 Some(due) => {
                     drop(permits);
                     sleep_until(due).await;
@@ -145,7 +148,7 @@ impl Passwords {
                 let mut all = lock(&penalty_ends);
                 let now = Instant::now();
                 all.retain(|_, at| *at > now);
-                *all.entry(guesser).or_insert(now) += GUESS_TIME;
+                *all.entry(guesser).or_insert(now) += PENALTY_PER_WRONG_GUESS;
             }
             is_correct
         })

@@ -58,7 +58,7 @@ impl Node {
             reply = proposed => reply,
             reply = delegated => Ok(reply),
         };
-        reply.map_err(|error| if has_delegated { error.or_unknown() } else { error })
+        reply.map_err(|error| if has_delegated { error.into_unknown_outcome() } else { error })
     }
 
     /// Sends `command` to the current leader, and again to each new one, until a leader replies.

@@ -59,7 +59,7 @@ impl Caller {
     }
 
     /// Returns the caller's token, unless it has already been verified as a login token.
-    pub(crate) fn unrecognised_token(&self) -> Option<&str> {
+    pub(crate) fn unverified_token(&self) -> Option<&str> {
         self.token().filter(|_| self.login.get().is_none())
     }
 
@@ -68,7 +68,7 @@ impl Caller {
     }
 
     /// Records that the caller's token is a valid login token for `login`.
-    pub(crate) fn recognise(&self, login: mvcc::Caller) {
+    pub(crate) fn authenticate_login(&self, login: mvcc::Caller) {
         let _ = self.login.set(login);
     }
 

@@ -152,7 +152,7 @@ impl Error {
 
     /// Converts an `Unavailable` error into an unknown outcome. Use this if an earlier attempt of
     /// the operation may have been executed.
-    pub(crate) fn or_unknown(self) -> Error {
+    pub(crate) fn into_unknown_outcome(self) -> Error {
         match self {
             Error::Unavailable(..) => {
                 Error::write_unknown("the node could not determine in time whether the request was executed")

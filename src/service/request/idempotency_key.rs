@@ -9,7 +9,7 @@ use paxos_model::mvcc::{self, Request, WithLease};
 use sha2::{Digest, Sha256};
 
 /// The longest idempotency key, in bytes.
-const LENGTH_MAX: usize = 255;
+const IDEMPOTENCY_KEY_BYTES_MAX: usize = 255;
 
 /// The idempotency key of a write, as the caller gave it.
 pub(crate) struct IdempotencyKey<'a> {
@@ -28,8 +28,8 @@ impl IdempotencyKey<'_> {
     /// Rejects an idempotency key that has an invalid length, or is combined with a session.
     pub(crate) fn check(&self, context: &Context<'_>) -> Result<(), Error> {
         let refused = |why: &str| Err(Rejection::InvalidIdempotencyKey.because(why));
-        if !(1..=LENGTH_MAX).contains(&self.text.len()) {
-            return refused(&format!("an idempotency key must have 1 to {LENGTH_MAX} bytes"));
+        if !(1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&self.text.len()) {
+            return refused(&format!("an idempotency key must have 1 to {IDEMPOTENCY_KEY_BYTES_MAX} bytes"));
         }
         if context.session.is_some() {
             return refused("a request cannot have both an idempotency key and a session");

@@ -20,24 +20,24 @@ pub(crate) struct SessionName {
     signature: Option<String>,
 }
 
-fn mark_of(id: SessionId, secret: &str, owner: &str) -> String {
+fn sign_session_id(id: SessionId, secret: &str, owner: &str) -> String {
     owner_tag(secret, owner, &format!("{}.{}", id.slot, id.position))
 }
 
-fn mark_of_cluster(id: SessionId, cluster_id: Option<u64>) -> Option<String> {
-    Some(mark_of(id, &cluster_id?.to_string(), ""))
+fn sign_with_cluster_id(id: SessionId, cluster_id: Option<u64>) -> Option<String> {
+    Some(sign_session_id(id, &cluster_id?.to_string(), ""))
 }
 
 impl SessionName {
     /// Creates the name of a session that `caller` has opened.
     pub(crate) fn new(id: SessionId, cluster_id: Option<u64>, users: &Users, caller: &Caller) -> SessionName {
-        let user_signature = users.user_of(caller).map(|user| mark_of(id, users.secret(), &user.owner));
-        SessionName { id, signature: user_signature.or_else(|| mark_of_cluster(id, cluster_id)) }
+        let user_signature = users.user_of(caller).map(|user| sign_session_id(id, users.secret(), &user.owner));
+        SessionName { id, signature: user_signature.or_else(|| sign_with_cluster_id(id, cluster_id)) }
     }
 
     /// Whether `user` has opened the session.
     pub(super) fn was_opened_by(&self, users: &Users, user: &User) -> bool {
-        self.signature == Some(mark_of(self.id, users.secret(), &user.owner))
+        self.signature == Some(sign_session_id(self.id, users.secret(), &user.owner))
     }
 
     /// Whether the cluster with this ID and these `users` may have issued this name.
@@ -45,7 +45,7 @@ impl SessionName {
         let is_owner = |user| self.was_opened_by(users, user);
         self.signature.is_none()
             || users.user_of(caller).or(users.former_user_of(caller)).is_some_and(is_owner)
-            || self.signature == mark_of_cluster(self.id, cluster_id)
+            || self.signature == sign_with_cluster_id(self.id, cluster_id)
             // Until permissions are enforced, a caller may use any user's session without
             // credentials.
             || users.all().iter().any(is_owner)

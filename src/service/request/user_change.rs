@@ -18,7 +18,7 @@ pub(crate) enum UserChangeOutcome {
 impl UserChangeOutcome {
     /// Converts the outcome to a result, in which anything but `Done` is an error. Use this for
     /// changes that have no new token to return to the caller.
-    pub(crate) fn without_token(self) -> Result<(), Error> {
+    pub(crate) fn into_result(self) -> Result<(), Error> {
         match self {
             UserChangeOutcome::Done => Ok(()),
             UserChangeOutcome::Pending => Err(Error::write_unknown(
