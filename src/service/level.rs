@@ -151,7 +151,7 @@ impl LevelGate {
         }
         // This may be the retry of a write that was executed before the upgrade to level 2.
         if let (Request::Write(write), Some(key)) = (&request, key)
-            && let Some(earlier) = Box::pin(self.legacy.reply_before_raise(context, key, write)).await?
+            && let Some(earlier) = Box::pin(self.legacy.reply_before_level_2(context, key, write)).await?
         {
             return Ok(earlier);
         }
@@ -273,7 +273,7 @@ impl LevelGate {
     /// Refuses an operation that needs revisions if the cluster is below feature level 2, which
     /// introduced them.
     pub(crate) async fn require_revisions(&self, context: &Context<'_>) -> Result<(), Error> {
-        self.try_legacy(|legacy| legacy.unsupported::<()>(context).boxed()).await.map(drop)
+        self.try_legacy(|legacy| legacy.fail_as_unsupported::<()>(context).boxed()).await.map(drop)
     }
 
     /// Refuses a restore request with `count` entries if the cluster is at feature level 0 or 1,
@@ -324,14 +324,14 @@ impl LevelGate {
     /// Returns the settings in effect. `in_log` holds the replicated settings. It is `None` at
     /// feature level 0, where the settings come from the configuration file instead.
     pub(crate) fn settings(&self, in_log: Option<Arc<Settings>>) -> Arc<Settings> {
-        in_log.unwrap_or_else(|| self.legacy.settings_of_file())
+        in_log.unwrap_or_else(|| self.legacy.settings_from_config_file())
     }
 
     /// Returns settings whose configuration lists the cluster's members. `in_log` holds the
     /// replicated settings. It is `None` at feature level 0, where the members are the voters that
     /// the node was started with.
     pub(crate) fn membership(&self, in_log: Option<Arc<Settings>>) -> Arc<Settings> {
-        in_log.unwrap_or_else(|| self.legacy.members_of_file())
+        in_log.unwrap_or_else(|| self.legacy.settings_with_initial_members())
     }
 
     /// Returns the cluster ID, which lets a watching client notice that the cluster was replaced by

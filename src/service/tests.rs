@@ -267,7 +267,12 @@ async fn a_node_without_a_leader_allows_a_local_backup_only_after_waiting_for_on
         let (service, _stop) = service_among(voters, Link::from(start_among(3)));
         let ask = async |uptime| {
             let deadline = Instant::now() + Duration::from_millis(100);
-            service.backups.local.until_allowed_by(&|| uptime, deadline).await.map_err(|error| error.to_string())
+            service
+                .backups
+                .local
+                .until_allowed_with_clock(&|| uptime, deadline)
+                .await
+                .map_err(|error| error.to_string())
         };
         let early = ask(wait - Duration::from_millis(1)).await;
         assert_eq!(early, Err("this node has not caught up since its start: try again".into()));
@@ -279,5 +284,5 @@ async fn a_node_without_a_leader_allows_a_local_backup_only_after_waiting_for_on
 async fn a_node_that_has_caught_up_allows_a_local_backup_at_once() {
     let (service, _stop) = service_of(Link::from(start()));
     let deadline = Instant::now() + Duration::from_secs(60);
-    service.backups.local.until_allowed_by(&|| Duration::ZERO, deadline).await.unwrap();
+    service.backups.local.until_allowed_with_clock(&|| Duration::ZERO, deadline).await.unwrap();
 }

@@ -159,7 +159,7 @@ async fn send_snapshot_part(call: &Call, outbox: &Outbox, blob: Vec<u8>, remaini
         let _pending = call.share.count_pending_message(call.share.pools.reservable_bytes());
         tokio::join!(
             sleep(READ_TIMEOUT),
-            until_version_compacted(call.service(), || call.service().backups.are_at_limit())
+            until_version_compacted(call.service(), || call.service().backups.is_at_concurrency_limit())
         );
     };
     let sent = run_unless_interrupted(until_too_slow, outbox.send(snapshot_part(blob, remaining_bytes))).await;

@@ -107,7 +107,7 @@ pub(super) async fn serve(
         request.extensions_mut().insert(client.clone());
         let monitor = &etcd.monitor;
         let with_extra_timeout_header = move |mut response: HttpResponse| {
-            if let Some(ms) = monitor.notable_allowance_ms() {
+            if let Some(ms) = monitor.extra_timeout_for_clients_ms() {
                 response.headers_mut().insert("paxos-allowance-ms", ms.into());
             }
             response

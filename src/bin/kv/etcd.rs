@@ -4,7 +4,7 @@
 
 use super::import_options::{EtcdEndpoint, EtcdLogin, ImportTask};
 use super::output::Exit;
-use paxos::backup::format2::role_of;
+use paxos::backup::format2::role_from_etcd;
 use paxos::model::mvcc::{KeyRange, LeaseId, Record, Revision, RoleHolder, Roles};
 use paxos_client::answer::Failure;
 use paxos_client::nodes::{Client, Credentials, from_base64, to_base64};
@@ -147,7 +147,7 @@ impl EtcdClient {
         for name in parse_list(&role_list["roles"], text).ok_or_else(|| self.malformed())? {
             let answer = self.call("/v3/auth/role/get", |_| json!({"role": name}))?;
             let permissions = parse_list(&answer["perm"], parse_permission).ok_or_else(|| self.malformed())?;
-            all.roles.push(role_of(&name, permissions.into_iter()));
+            all.roles.push(role_from_etcd(&name, permissions.into_iter()));
         }
         let user_list = self.call("/v3/auth/user/list", |_| json!({}))?;
         for name in parse_list(&user_list["users"], text).ok_or_else(|| self.malformed())? {

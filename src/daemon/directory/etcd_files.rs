@@ -83,7 +83,7 @@ fn files_of_wal(folder: &Path) -> io::Result<Vec<PathBuf>> {
 
 fn restored_cluster(wal: &Path) -> Option<RestoredCluster> {
     let [segment] = <[PathBuf; 1]>::try_from(wal_files(wal)).ok()?;
-    RestoredCluster::of_wal(BufReader::new(File::open(segment).ok()?))
+    RestoredCluster::from_restored_wal(BufReader::new(File::open(segment).ok()?))
 }
 
 /// Locks etcd's `db`. Fails if etcd is running, since etcd holds the same lock.
@@ -173,7 +173,7 @@ impl EtcdDirectory {
         let _lock = lock(&db, wal).map_err(refuse)?;
         let (cluster, origin) = match restored_cluster(wal) {
             Some(cluster) => (cluster, DbOrigin::Restore),
-            None => (RestoredCluster::of_only_member(&db, wal).map_err(refuse)?, DbOrigin::OnlyMember),
+            None => (RestoredCluster::from_only_member(&db, wal).map_err(refuse)?, DbOrigin::OnlyMember),
         };
         Ok((EtcdFiles::Data, Some(EtcdData { cluster, db, origin, _lock })))
     }

@@ -2,7 +2,7 @@
 //! snapshots.
 
 use super::etcd_snapshot::Export;
-use super::format::{PART_BYTES, Parts, check_format_1};
+use super::format::{CHUNK_BYTES, Parts, check_format_1};
 use super::local::LocalBackups;
 use crate::service::auth::{Audit, Authorizer};
 use crate::service::level::{LevelGate, fits_format_1, require_revisions_in};
@@ -28,7 +28,7 @@ use tokio::time::timeout_at;
 /// The maximum number of backups that one node streams at a time. Each backup holds a copy of the
 /// state that shares memory with the live state. So entries that are overwritten meanwhile cannot
 /// be freed until the client has read the backup.
-const BACKUPS_MAX: usize = 2;
+const CONCURRENT_BACKUPS_MAX: usize = 2;
 
 /// The format of a backup, which determines what it contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,7 +87,7 @@ pub(crate) struct Backups {
     pub(super) gate: Arc<LevelGate>,
     pub(super) audit: Arc<Audit>,
     pub(super) store: Arc<Store>,
-    /// Limits the number of concurrent backups to [`BACKUPS_MAX`]. Each backup holds one permit.
+    /// Limits the number of concurrent backups to [`CONCURRENT_BACKUPS_MAX`]. Each backup holds one permit.
     permits: Arc<Semaphore>,
     pub(in crate::service) local: LocalBackups,
 }
@@ -100,20 +100,20 @@ impl Backups {
         audit: Arc<Audit>,
         store: Arc<Store>,
     ) -> Backups {
-        let permits = Arc::new(Semaphore::new(BACKUPS_MAX));
+        let permits = Arc::new(Semaphore::new(CONCURRENT_BACKUPS_MAX));
         let local = LocalBackups::new(node.clone(), gate.clone());
         Backups { node, auth, gate, audit, store, permits, local }
     }
 
     /// Returns whether the maximum number of backups is in progress.
-    pub(crate) fn are_at_limit(&self) -> bool {
+    pub(crate) fn is_at_concurrency_limit(&self) -> bool {
         self.permits.available_permits() == 0
     }
 
     fn acquire_permit(&self) -> Result<OwnedSemaphorePermit, Error> {
         let busy = |_| {
             Unavailable::Busy
-                .because(format!("this node is already sending {BACKUPS_MAX} backups, which is the maximum"))
+                .because(format!("this node is already sending {CONCURRENT_BACKUPS_MAX} backups, which is the maximum"))
         };
         self.permits.clone().try_acquire_owned().map_err(busy)
     }
@@ -158,7 +158,7 @@ impl Backups {
             let export = Export::new(store, settings)?;
             let _ = length_sender.send(export.file_bytes());
             // Writing fails only if the receiver was dropped.
-            let mut output = BufWriter::with_capacity(PART_BYTES, ChannelWriter(sender));
+            let mut output = BufWriter::with_capacity(CHUNK_BYTES, ChannelWriter(sender));
             export.write(&mut output).and_then(|_| output.flush())
         });
         let length = length.await.map_err(|_| Error::Internal("the snapshot could not be created".into()));
@@ -252,11 +252,11 @@ fn backup_parts(
             if !fits_format_1(&store) {
                 check_format_1(&store).map_err(Error::invalid)?;
             }
-            Ok(Parts::of_format_1(cluster, state.applied, store))
+            Ok(Parts::in_format_1(cluster, state.applied, store))
         }
         BackupFormat::Full => {
             require_revisions_in(&store)?;
-            Ok(Parts::of_format_2(cluster, state.applied, store, changeable_settings(state), caller))
+            Ok(Parts::in_format_2(cluster, state.applied, store, changeable_settings(state), caller))
         }
     }
 }

@@ -29,9 +29,9 @@ pub mod format2;
 pub const FORMAT: u64 = 1;
 /// The maximum length of a line, in bytes. Escapes or base64 at most triple the size of the largest
 /// record.
-const LINE_MAX: usize = 4 * RequestLimits::CEILING.bytes;
+const LINE_BYTES_MAX: usize = 4 * RequestLimits::CEILING.bytes;
 /// A backup is produced in chunks of about this many bytes.
-pub(super) const PART_BYTES: usize = 64 << 10;
+pub(super) const CHUNK_BYTES: usize = 64 << 10;
 
 /// The first line of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,7 +50,7 @@ pub struct Head {
 /// The last line of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct End {
+struct LastLine {
     entries: u64,
     checksum: String,
 }
@@ -61,7 +61,7 @@ fn format_checksum(hasher: Hasher) -> String {
 
 /// Converts `record` to an entry of backup format 1. If that format cannot represent the record,
 /// the error is the rest of a sentence that begins with "the key K".
-fn entry_of(record: &Record) -> Result<Entry, &'static str> {
+fn to_format_1_entry(record: &Record) -> Result<Entry, &'static str> {
     let (key, val) = record.key.as_text().zip(record.value.as_text()).ok_or("or its value is not text")?;
     if key.len() > KEY_MAX || val.len() > VALUE_MAX {
         return Err("or its value is too long");
@@ -75,12 +75,12 @@ fn entry_of(record: &Record) -> Result<Entry, &'static str> {
 /// Fails if format 1 cannot represent a key of `store`, and names that key. Scans every key.
 pub(super) fn check_format_1(store: &Mvcc) -> Result<(), String> {
     for record in store.records(&KeyRange::all()) {
-        entry_of(&record).map_err(|why| format!("the key {:.80} {why}", format!("{:?}", record.key)))?;
+        to_format_1_entry(&record).map_err(|why| format!("the key {:.80} {why}", format!("{:?}", record.key)))?;
     }
     Ok(())
 }
 
-/// Yields the lines of a backup in chunks of about `PART_BYTES`. Only the state machine and one
+/// Yields the lines of a backup in chunks of about `CHUNK_BYTES`. Only the state machine and one
 /// chunk are in memory at a time.
 pub struct Parts {
     store: Mvcc,
@@ -100,7 +100,7 @@ impl Parts {
     }
 
     /// Like [`Parts::new`], for an [`Mvcc`] that has passed [`check_format_1`].
-    pub(super) fn of_format_1(cluster: &str, slot: Slot, store: Mvcc) -> Parts {
+    pub(super) fn in_format_1(cluster: &str, slot: Slot, store: Mvcc) -> Parts {
         Parts::begin(FORMAT, cluster, slot, store)
     }
 
@@ -124,15 +124,15 @@ impl Iterator for Parts {
     fn next(&mut self) -> Option<Vec<u8>> {
         let keys = self.rest.take()?;
         let mut part = std::mem::take(&mut self.preamble);
-        part.reserve(PART_BYTES);
+        part.reserve(CHUNK_BYTES);
         for record in self.store.records_with_deleted(&keys) {
-            if part.len() >= PART_BYTES {
+            if part.len() >= CHUNK_BYTES {
                 self.rest = Some(KeyRange { key: record.key, end: keys.end.clone() });
                 break;
             }
             if self.format >= format2::FORMAT {
                 push_line(&mut part, &format2::Key(record));
-            } else if let Ok(entry) = entry_of(&record) {
+            } else if let Ok(entry) = to_format_1_entry(&record) {
                 push_line(&mut part, &entry);
             } else {
                 // Skip a deleted key that format 1 cannot represent. `check_format_1` has already
@@ -144,7 +144,7 @@ impl Iterator for Parts {
         self.hasher.update(&part);
         if self.rest.is_none() {
             let checksum = format_checksum(self.hasher.clone());
-            push_line(&mut part, &End { entries: self.entries, checksum });
+            push_line(&mut part, &LastLine { entries: self.entries, checksum });
         }
         Some(part)
     }
@@ -169,13 +169,13 @@ struct Lines<R> {
 }
 
 /// Reads the next non-blank line, and trims it. Also returns whether the line ended with a line
-/// break. The break is missing if the line exceeds `LINE_MAX`, and may be missing at the end of the
+/// break. The break is missing if the line exceeds `LINE_BYTES_MAX`, and may be missing at the end of the
 /// file.
 fn read_line(input: &mut impl BufRead) -> Result<Option<(Vec<u8>, bool)>, String> {
     let mut line = Vec::new();
     while line.trim_ascii().is_empty() {
         line.clear();
-        let read = input.take(LINE_MAX as u64).read_until(b'\n', &mut line);
+        let read = input.take(LINE_BYTES_MAX as u64).read_until(b'\n', &mut line);
         if read.map_err(|error| format!("cannot be read: {error}"))? == 0 {
             return Ok(None);
         }
@@ -207,12 +207,12 @@ impl<R: BufRead> Lines<R> {
 
     /// Parses the next line. Returns `None` at the end of the backup, and after an error.
     fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>, String> {
-        self.next_by(|bytes| serde_json::from_slice(bytes))
+        self.next_parsed_with(|bytes| serde_json::from_slice(bytes))
     }
 
     /// Reads the next line, and parses it with `parse`. Returns `None` at the end of the backup,
     /// and after an error.
-    fn next_by<T>(&mut self, parse: impl Fn(&[u8]) -> serde_json::Result<T>) -> Result<Option<T>, String> {
+    fn next_parsed_with<T>(&mut self, parse: impl Fn(&[u8]) -> serde_json::Result<T>) -> Result<Option<T>, String> {
         if std::mem::replace(&mut self.ended, true) {
             return Ok(None);
         }
@@ -220,7 +220,7 @@ impl<R: BufRead> Lines<R> {
         let entries = if after == 1 { "entry" } else { "entries" };
         let truncated = || format!("is truncated after {after} {entries}");
         let (bytes, has_line_break) = read_line(&mut self.input)?.ok_or_else(truncated)?;
-        match parse(&bytes).map_err(|error| (error, serde_json::from_slice::<End>(&bytes))) {
+        match parse(&bytes).map_err(|error| (error, serde_json::from_slice::<LastLine>(&bytes))) {
             Err((_, Ok(end))) => self.verify_last_line(&end).map(|()| None),
             _ if !has_line_break => Err(truncated()),
             Ok(line) => {
@@ -235,8 +235,8 @@ impl<R: BufRead> Lines<R> {
 
     /// Verifies that the count and the checksum in the last line, `end`, match the lines that were
     /// read, and that no data follows.
-    fn verify_last_line(&mut self, end: &End) -> Result<(), String> {
-        let counted = End { entries: self.entries, checksum: format_checksum(self.hasher.clone()) };
+    fn verify_last_line(&mut self, end: &LastLine) -> Result<(), String> {
+        let counted = LastLine { entries: self.entries, checksum: format_checksum(self.hasher.clone()) };
         if *end != counted {
             return Err(format!(
                 "is damaged: it should have {} entries with the checksum {}, but has {} entries with the checksum {}",
@@ -308,7 +308,7 @@ mod tests {
     fn a_backup_is_read_as_it_was_written() {
         let machine = sample_machine();
         let parts: Vec<Vec<u8>> = Parts::new("c", 9, machine.clone()).collect();
-        assert!(parts.len() > 2 && parts.iter().all(|part| part.len() <= PART_BYTES + LINE_MAX));
+        assert!(parts.len() > 2 && parts.iter().all(|part| part.len() <= CHUNK_BYTES + LINE_BYTES_MAX));
         let (head, entries) = read(&parts.concat()).unwrap();
         assert_eq!(head, Head { format: FORMAT, cluster: "c".into(), slot: 9, floor: 5 });
         let mut again = Kv::default();

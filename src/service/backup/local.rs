@@ -31,12 +31,12 @@ impl LocalBackups {
     /// Waits until this node may serve a local backup. Fails if `deadline` passes first. An early
     /// deadline never makes the node serve the backup sooner.
     pub(super) async fn until_allowed(&self, deadline: Instant) -> Result<(), Error> {
-        self.until_allowed_by(&|| self.started.elapsed(), deadline).await
+        self.until_allowed_with_clock(&|| self.started.elapsed(), deadline).await
     }
 
     /// Like [`LocalBackups::until_allowed`], but calls `uptime` for the time since the node
     /// started, so that tests can control the clock.
-    pub(crate) async fn until_allowed_by(
+    pub(crate) async fn until_allowed_with_clock(
         &self,
         uptime: &(dyn Fn() -> Duration + Sync),
         deadline: Instant,

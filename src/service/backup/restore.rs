@@ -18,11 +18,11 @@ use std::sync::Arc;
 
 /// The maximum total size, in bytes, of the entries in one batch of a restore. This is enough for
 /// one entry with the longest key and the longest value.
-const RESTORE_BYTES_MAX: usize = VALUE_MAX + KEY_MAX + 512;
+const RESTORE_BATCH_BYTES_MAX: usize = VALUE_MAX + KEY_MAX + 512;
 /// The overhead of an entry in a batch, in addition to its key and its value, in bytes.
-const ENTRY_BYTES: usize = 24;
+const ENTRY_OVERHEAD_BYTES: usize = 24;
 /// The name of a restore request in the audit trail.
-const ACTION: &str = "restore";
+const AUDIT_ACTION: &str = "restore";
 
 /// The result of restoring one batch of keys.
 pub(crate) enum RestoredBatch {
@@ -34,7 +34,7 @@ pub(crate) enum RestoredBatch {
 
 /// Records the `result` of restoring a batch in the audit log, and returns it. A conflict is logged
 /// as a refused request.
-fn end_batch(audited: AuditRecord, result: Result<RestoredBatch, Error>) -> Result<RestoredBatch, Error> {
+fn audit_batch_result(audited: AuditRecord, result: Result<RestoredBatch, Error>) -> Result<RestoredBatch, Error> {
     if let Ok(RestoredBatch::Conflict(_)) = result {
         audited.discard_as_refused();
         return result;
@@ -56,7 +56,7 @@ impl Backups {
     pub(crate) async fn begin_restore(&self, context: &Context<'_>, revision: Revision) -> Result<Revision, Error> {
         let jump = self.node.deployment.serving.revision_jump;
         let (revision, clock) = jump.begin_fields(revision, revision_jump::clock_us());
-        let raised = self.restore_part(context, "begin", Restore::Begin { revision, clock }).await?;
+        let raised = self.submit_restore_request(context, "begin", Restore::Begin { revision, clock }).await?;
         revision_jump::log(jump, raised);
         Ok(raised)
     }
@@ -64,7 +64,9 @@ impl Backups {
     /// Restores those `leases` that the cluster does not have yet. Each is a lease ID with its TTL
     /// in seconds.
     pub(crate) async fn restore_leases(&self, context: &Context<'_>, leases: Vec<(LeaseId, i64)>) -> Result<(), Error> {
-        self.restore_part(context, &format!("{} leases", leases.len()), Restore::Leases(leases)).await.map(drop)
+        self.submit_restore_request(context, &format!("{} leases", leases.len()), Restore::Leases(leases))
+            .await
+            .map(drop)
     }
 
     /// Atomically writes the `records` that the cluster lacks, with their revisions. On a conflict,
@@ -85,9 +87,9 @@ impl Backups {
         self.auth.authorize_against(context, &Required::Read(KeyRange::all()), &state.machine.permissions())?;
         require_revisions_in(&state.machine)?;
         let count = records.len();
-        if let Some(present) = first_overwritten(&state.machine, &records) {
-            let audited = self.audit.begin(context.caller, ACTION, format!("{count} keys"));
-            return end_batch(audited, Ok(RestoredBatch::Conflict(present)));
+        if let Some(present) = first_overwritten_record(&state.machine, &records) {
+            let audited = self.audit.begin(context.caller, AUDIT_ACTION, format!("{count} keys"));
+            return audit_batch_result(audited, Ok(RestoredBatch::Conflict(present)));
         }
         drop(state);
         self.restore_keys(context, Restore::Records(records), count).await
@@ -107,10 +109,12 @@ impl Backups {
             return Err(Error::too_many_entries(RESTORE_BATCH_MAX));
         }
         entries.iter().try_for_each(check_entry)?;
-        if entries.iter().map(|entry| entry.key.len() + entry.val.len() + ENTRY_BYTES).sum::<usize>()
-            > RESTORE_BYTES_MAX
+        if entries.iter().map(|entry| entry.key.len() + entry.val.len() + ENTRY_OVERHEAD_BYTES).sum::<usize>()
+            > RESTORE_BATCH_BYTES_MAX
         {
-            return Err(Rejection::TooLarge.because(format!("the entries are more than {RESTORE_BYTES_MAX} bytes")));
+            return Err(
+                Rejection::TooLarge.because(format!("the entries are more than {RESTORE_BATCH_BYTES_MAX} bytes"))
+            );
         }
         self.restore_keys(context, Restore::Entries(entries.to_vec()), entries.len()).await
     }
@@ -122,7 +126,7 @@ impl Backups {
         if floor > FLOOR_MAX {
             return Err(Error::invalid(format!("the version floor is {floor}, but the maximum is {FLOOR_MAX}")));
         }
-        let audited = self.audit.begin(context.caller, ACTION, format!("the version floor {floor}"));
+        let audited = self.audit.begin(context.caller, AUDIT_ACTION, format!("the version floor {floor}"));
         match &audited.end(self.store.call(context, Request::Restore(Restore::Floor(floor)), None).await)?.result {
             Ok(Response::Floor(floor)) => Ok(*floor),
             other => Err(Error::unexpected(other)),
@@ -153,13 +157,18 @@ impl Backups {
         };
         let names: Vec<String> = accounts.iter().map(describe).collect();
         let what = format!("end, with the users [{}], enforced: {enforced}", names.join(", "));
-        self.restore_part(context, &what, Preamble::final_request(accounts, roles, enforced)).await?;
+        self.submit_restore_request(context, &what, Preamble::final_request(accounts, roles, enforced)).await?;
         Ok(kept)
     }
 
     /// Submits a restore request that returns no data. Returns the store's revision after it.
-    async fn restore_part(&self, context: &Context<'_>, what: &str, part: Restore) -> Result<Revision, Error> {
-        let audited = self.audit.begin(context.caller, ACTION, what);
+    async fn submit_restore_request(
+        &self,
+        context: &Context<'_>,
+        what: &str,
+        part: Restore,
+    ) -> Result<Revision, Error> {
+        let audited = self.audit.begin(context.caller, AUDIT_ACTION, what);
         let returned = audited.end(self.store.call(context, Request::Restore(part), None).await)?;
         match &returned.result {
             Ok(Response::Done) => Ok(returned.revision),
@@ -169,8 +178,8 @@ impl Backups {
 
     /// Submits and audits a restore request with `count` keys.
     async fn restore_keys(&self, context: &Context<'_>, part: Restore, count: usize) -> Result<RestoredBatch, Error> {
-        let audited = self.audit.begin(context.caller, ACTION, format!("{count} keys"));
-        end_batch(audited, self.write_batch(context, part, count).await)
+        let audited = self.audit.begin(context.caller, AUDIT_ACTION, format!("{count} keys"));
+        audit_batch_result(audited, self.write_batch(context, part, count).await)
     }
 
     async fn write_batch(&self, context: &Context<'_>, part: Restore, count: usize) -> Result<RestoredBatch, Error> {
@@ -187,7 +196,7 @@ impl Backups {
 }
 
 /// Returns the first key or tombstone in `store` that one of `records` would overwrite.
-fn first_overwritten(store: &Mvcc, records: &[Record]) -> Option<Record> {
+fn first_overwritten_record(store: &Mvcc, records: &[Record]) -> Option<Record> {
     records.iter().map(|record| (store.get(&record.key), record.ver)).find_map(|(present, ver)| {
         (present.ver < ver && (present.exists() || present.ver > store.floor())).then_some(present)
     })

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 pub(super) const CONFIRMATION_LIFETIME: Duration = Duration::from_secs(1);
 /// How long it takes after a change of the users until no node uses the previous users any more. It
 /// exceeds [`CONFIRMATION_LIFETIME`], because clocks run at slightly different speeds.
-pub(super) const ALL_EXPIRED_AFTER: Duration = Duration::from_millis(1050);
+pub(super) const USER_CHANGE_PROPAGATION_TIME: Duration = Duration::from_millis(1050);
 
 /// A point in time on two clocks. Neither is enough alone: the monotonic clock stops while the
 /// machine is suspended, and the wall clock can be set back.

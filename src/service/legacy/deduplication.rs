@@ -45,20 +45,20 @@ use std::sync::Arc;
 use tokio::sync::Mutex;
 
 /// The number of deduplication tables. Idempotency keys are distributed over them by hash.
-pub(super) const TABLES: usize = 16;
+pub(super) const TABLE_COUNT: usize = 16;
 /// An idempotency key is remembered until this many further rows (writes) have been added to its
 /// deduplication table.
 const REMEMBERED_ROWS: u64 = 4096;
 /// The approximate maximum number of rows (writes) whose results a table's session caches. It stays
 /// below the hard limit of 1023 results per session.
-const ROWS_MAX: u64 = 900;
+const CACHED_ROWS_MAX: u64 = 900;
 /// Limits the total size of the values in the results that a table's session caches, in bytes.
-/// Above this size, the oldest results are dropped even if there are fewer than [`ROWS_MAX`].
-const VALUES_BYTES_MAX: usize = 4 << 20;
+/// Above this size, the oldest results are dropped even if there are fewer than [`CACHED_ROWS_MAX`].
+const CACHED_VALUE_BYTES_MAX: usize = 4 << 20;
 /// Limits the bytes of idempotency records that a row (one write in a table) copies from older
 /// rows. Copying stops once this size is reached, so that the copies and the longest value fit
 /// into one log entry.
-const COPIED_BYTES_MAX: usize = 64 << 10;
+const COPIED_RECORD_BYTES_MAX: usize = 64 << 10;
 /// The text at the start of each row's first marker. A marker is a put that is always rejected, and
 /// whose key carries metadata: see the module's documentation.
 const MARKER_PREFIX: &str = "paxos idempotency 1";
@@ -94,7 +94,7 @@ struct RowHeader {
 
 /// One write in a deduplication table, parsed from the result that the table's session has cached.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Row {
+pub(super) struct DeduplicationRow {
     header: RowHeader,
     /// The records that this row has copied from older rows.
     copied: Vec<WriteRecord>,
@@ -113,7 +113,7 @@ pub(super) struct RowOperation {
 /// This node's view of one deduplication table, built from the rows (writes) that it has read so
 /// far.
 #[derive(Debug)]
-pub(super) struct Table {
+pub(super) struct DeduplicationTable {
     number: usize,
     session: SessionId,
     ticket: SessionId,
@@ -136,7 +136,7 @@ struct RowSummary {
 
 /// This node's cached view of each table, up to the last row that it has read. A write request
 /// holds the lock of its table until it has written its row.
-pub(super) type Tables = [Mutex<Option<Table>>; TABLES];
+pub(super) type DeduplicationTables = [Mutex<Option<DeduplicationTable>>; TABLE_COUNT];
 
 /// Parses the next word as a hexadecimal number.
 fn next_hex(words: &mut dyn Iterator<Item = &str>) -> Option<u128> {
@@ -189,15 +189,15 @@ impl RowHeader {
     }
 }
 
-impl Row {
+impl DeduplicationRow {
     /// Parses a row from the result of its command.
-    pub(super) fn parse(reply: &Reply) -> Option<Row> {
+    pub(super) fn parse(reply: &Reply) -> Option<DeduplicationRow> {
         let Reply::Written(results) = reply else { return None };
         let (written, markers) = results.split_last()?;
         let mut texts = markers.iter().map(|(Written::Applied(entry) | Written::Conflict(entry))| &*entry.key);
         let header = RowHeader::parse(texts.next()?)?;
         let copied = texts.flat_map(|text| text.split(' ')).map(WriteRecord::parse).collect::<Option<_>>()?;
-        Some(Row { header, copied, written: written.clone() })
+        Some(DeduplicationRow { header, copied, written: written.clone() })
     }
 
     /// Returns whether the row holds the request with this hashed idempotency key and checksum.
@@ -218,7 +218,7 @@ fn table_label(table: usize) -> String {
 
 /// Returns the first command of a new table's session. It changes no data, and only leaves the
 /// table's label in the session's cached results.
-pub(super) fn first_marker(table: usize) -> Command {
+pub(super) fn label_command(table: usize) -> Command {
     Command::Write { puts: vec![marker(table_label(table))], atomic: false }
 }
 
@@ -235,16 +235,16 @@ fn ticket_of_session(session: &Session<Mvcc>, number: usize) -> Option<SessionId
     match session.done.get_max()? {
         (2, Done::Opened(ticket)) => session.done.get(&1).is_some_and(is_label).then_some(*ticket),
         (_, Done::Applied(reply)) => {
-            Row::parse(reply).filter(|row| row.header.table == number).map(|row| row.header.ticket)
+            DeduplicationRow::parse(reply).filter(|row| row.header.table == number).map(|row| row.header.ticket)
         }
         _ => None,
     }
 }
 
-impl Table {
+impl DeduplicationTable {
     /// Finds and reads deduplication table `number` in the applied state. If several valid sessions
     /// were opened for this table, all nodes choose the one with the lowest ticket (log position).
-    pub(super) fn find(executor: &Executor<Mvcc>, number: usize) -> Option<Table> {
+    pub(super) fn find(executor: &Executor<Mvcc>, number: usize) -> Option<DeduplicationTable> {
         let clients = executor.sessions.iter().filter(|(_, session)| session.owner.is_none());
         let mut open: Vec<_> =
             clients.filter_map(|(id, session)| Some((ticket_of_session(session, number)?, *id))).collect();
@@ -254,7 +254,8 @@ impl Table {
             let oldest_needed_row = FIRST_ROW;
             let rows = BTreeMap::new();
             let records = BTreeMap::new();
-            let mut table = Table { number, session, ticket, next_row_number, oldest_needed_row, rows, records };
+            let mut table =
+                DeduplicationTable { number, session, ticket, next_row_number, oldest_needed_row, rows, records };
             table.catch_up(executor).then_some(table)
         })
     }
@@ -266,7 +267,7 @@ impl Table {
         let Some(session) = executor.sessions.get(&self.session) else { return false };
         for (number, done) in session.done.range(self.next_row_number..) {
             let row = match done {
-                Done::Applied(reply) => Row::parse(reply),
+                Done::Applied(reply) => DeduplicationRow::parse(reply),
                 Done::Opened(_) | Done::Expired | Done::Set { .. } => None,
             };
             let (Some(row), Some(next)) = (row, number.checked_add(1)) else { return false };
@@ -278,7 +279,7 @@ impl Table {
 
     /// Adds row `number` to the cached view, and drops the rows and records that are no longer
     /// needed.
-    fn add_row(&mut self, number: u64, Row { header, copied, written }: Row) {
+    fn add_row(&mut self, number: u64, DeduplicationRow { header, copied, written }: DeduplicationRow) {
         let mut key_hashes: Vec<u128> = copied.iter().map(|record| record.key_hash).collect();
         self.records.extend(copied.into_iter().map(|record| (record.key_hash, record)));
         let (Written::Applied(entry) | Written::Conflict(entry)) = &written;
@@ -325,8 +326,8 @@ impl Table {
         // While the session caches too many results or too many bytes, give up the oldest row, and
         // copy its records of idempotency keys into the new row.
         while oldest_needed_row < number
-            && (number - oldest_needed_row >= ROWS_MAX || bytes > VALUES_BYTES_MAX)
-            && (copied_bytes == 0 || copied_bytes < COPIED_BYTES_MAX)
+            && (number - oldest_needed_row >= CACHED_ROWS_MAX || bytes > CACHED_VALUE_BYTES_MAX)
+            && (copied_bytes == 0 || copied_bytes < COPIED_RECORD_BYTES_MAX)
         {
             let (key_hashes, size) =
                 self.rows.get(&oldest_needed_row).map_or((&[][..], 0), |row| (&row.key_hashes[..], row.value_bytes));
@@ -334,7 +335,7 @@ impl Table {
             for record in records.filter(|record| record.is_remembered(number)) {
                 let text = record.to_text();
                 copied_bytes += text.len();
-                match markers.last_mut().filter(|last| markers_fit(last, &text)) {
+                match markers.last_mut().filter(|last| fits_in_marker(last, &text)) {
                     Some(last) => {
                         last.push(' ');
                         last.push_str(&text);
@@ -363,6 +364,6 @@ impl Table {
 /// Returns whether `text` can be appended to the marker `last` without exceeding the maximum key
 /// length. An empty `last` is the placeholder for the row's header, so nothing may be appended to
 /// it.
-fn markers_fit(last: &str, text: &str) -> bool {
+fn fits_in_marker(last: &str, text: &str) -> bool {
     !last.is_empty() && last.len() + 1 + text.len() <= KEY_MAX
 }

@@ -17,9 +17,9 @@
 //! change of the users, a node writes an empty row. That row takes the row number that any earlier
 //! attempt would need.
 
-use super::deduplication::{self, Row, RowOperation, TABLES, Table, WriteRecord};
-use super::reads::answer_of;
-use super::state::{Failure, FrozenHashes, Legacy, LegacyResult, unless_raised};
+use super::deduplication::{self, DeduplicationRow, DeduplicationTable, RowOperation, TABLE_COUNT, WriteRecord};
+use super::reads::to_write_result;
+use super::state::{Failure, HashesAtUserChange, Legacy, LegacyResult, fail_if_level_raised};
 use crate::service::request::{
     Context, Error, IdempotencyKey, Rejection, Unavailable, WriteResult, hash_idempotency_key,
 };
@@ -99,19 +99,19 @@ impl Legacy {
     /// Looks up the idempotency `key` in the deduplication tables, which were used before the
     /// cluster reached feature level 2. Returns the answer to the caller's earlier attempt at
     /// `write`, if there was one. Call this only after this node has applied the change to level 2.
-    pub(super) async fn answer_before_raise(
+    pub(super) async fn answer_before_level_2(
         &self,
         context: &Context<'_>,
         key: &IdempotencyKey<'_>,
         write: &mvcc::Write,
     ) -> Result<Option<WriteResult>, Error> {
-        if self.tables_gone.iter().all(|is_gone| is_gone.load(Ordering::Relaxed)) {
+        if self.is_table_gone.iter().all(|is_gone| is_gone.load(Ordering::Relaxed)) {
             return Ok(None);
         }
         let hashed_key = self.hash_key(context, key, write).await?;
         for key_hash in [hashed_key.key_hash].into_iter().chain(hashed_key.former_key_hash) {
-            let number = table_of(key_hash);
-            if self.tables_gone[number].load(Ordering::Relaxed) {
+            let number = table_number_for_hash(key_hash);
+            if self.is_table_gone[number].load(Ordering::Relaxed) {
                 continue;
             }
             let state = self.node.applied_state(context.deadline, 0).await?;
@@ -121,9 +121,9 @@ impl Legacy {
             let record = {
                 let mut cached_table = self.lock_table(context.deadline, number).await?;
                 if !cached_table.as_mut().is_some_and(|table| table.catch_up(&state)) {
-                    *cached_table = Table::find(&state, number);
+                    *cached_table = DeduplicationTable::find(&state, number);
                 }
-                self.tables_gone[number].store(cached_table.is_none(), Ordering::Relaxed);
+                self.is_table_gone[number].store(cached_table.is_none(), Ordering::Relaxed);
                 cached_table.as_ref().and_then(|table| table.find_record(key_hash))
             };
             // A record under the key's former hash (from before the users changed) may belong to
@@ -141,14 +141,14 @@ impl Legacy {
 }
 
 /// Returns the number of the table that stores the key with this hash.
-fn table_of(key_hash: u128) -> usize {
-    (key_hash % TABLES as u128) as usize
+fn table_number_for_hash(key_hash: u128) -> usize {
+    (key_hash % TABLE_COUNT as u128) as usize
 }
 
 impl HashedKey {
     /// Returns the number of the table that stores this key.
     fn table_number(&self) -> usize {
-        table_of(self.key_hash)
+        table_number_for_hash(self.key_hash)
     }
 
     /// Rebuilds the answer to a repeated `write` from its `record`. Fails if the record belongs to
@@ -173,7 +173,7 @@ fn busy_error() -> Error {
 /// Converts the error of an operation that only prepares a deduplication table, such as opening its
 /// session. An unknown outcome becomes a definite failure, because the client's write has not been
 /// submitted yet.
-fn nothing_written(error: Error) -> Error {
+fn as_definite_failure(error: Error) -> Error {
     match error {
         Error::Unknown(..) => Error::read_failed("no answer in time"),
         _ => error,
@@ -184,7 +184,7 @@ impl Legacy {
     /// Returns the answer to an earlier attempt at the same request that was made before the users
     /// changed, if there was one. The idempotency key then had a different owner, and so a
     /// different hash.
-    pub(super) async fn former_answer(
+    pub(super) async fn answer_before_user_change(
         &self,
         context: &Context<'_>,
         hashed_key: &HashedKey,
@@ -192,9 +192,10 @@ impl Legacy {
     ) -> LegacyResult<Option<WriteResult>> {
         let Some(key_hash) = hashed_key.former_key_hash else { return Ok(None) };
         let former = HashedKey { key_hash, ..hashed_key.clone() };
-        let frozen_hashes = || self.frozen_hashes[former.table_number()].lock().unwrap_or_else(PoisonError::into_inner);
+        let hashes_at_user_change =
+            || self.hashes_at_user_change[former.table_number()].lock().unwrap_or_else(PoisonError::into_inner);
         let is_among_frozen = || {
-            let guard = frozen_hashes();
+            let guard = hashes_at_user_change();
             let frozen = guard.as_ref().filter(|frozen| frozen.users_version >= hashed_key.users_version)?;
             Some(frozen.key_hashes.binary_search(&key_hash).is_ok())
         };
@@ -205,14 +206,14 @@ impl Legacy {
         self.read_table(context, &former, &mut cached_table, 0).await?;
         if is_among_frozen().is_none() {
             if let Some(RowOperation { id, acknowledged_below, command }) =
-                cached_table.as_ref().map(Table::next_empty_row)
+                cached_table.as_ref().map(DeduplicationTable::next_empty_row)
             {
                 let done = self.node.act(context.deadline, Some((id, acknowledged_below)), Act::Apply(command)).await;
-                unless_raised(done.map_err(nothing_written)?)?;
+                fail_if_level_raised(done.map_err(as_definite_failure)?)?;
                 self.read_table(context, &former, &mut cached_table, 0).await?;
             }
-            let key_hashes = cached_table.as_ref().map(Table::key_hashes).unwrap_or_default();
-            *frozen_hashes() = Some(FrozenHashes { users_version: hashed_key.users_version, key_hashes });
+            let key_hashes = cached_table.as_ref().map(DeduplicationTable::key_hashes).unwrap_or_default();
+            *hashes_at_user_change() = Some(HashesAtUserChange { users_version: hashed_key.users_version, key_hashes });
         }
         // Ignore a different request with the same key, since it may come from another client.
         let record = cached_table.as_ref().and_then(|table| table.find_record(key_hash));
@@ -221,7 +222,7 @@ impl Legacy {
 
     /// Applies `put`, the legacy form of `write`, and records its idempotency key in a
     /// deduplication table. If the table already has that key, returns the earlier answer instead.
-    pub(super) async fn put_once(
+    pub(super) async fn put_deduplicated(
         &self,
         context: &Context<'_>,
         hashed_key: &HashedKey,
@@ -255,11 +256,11 @@ impl Legacy {
             // The session returns the result of the first write that was submitted with this row
             // number. If that was another request, perhaps from another node, try again with the
             // next number.
-            if let Done::Applied(reply) = &unless_raised(done)?
-                && let Some(row) = Row::parse(reply)
+            if let Done::Applied(reply) = &fail_if_level_raised(done)?
+                && let Some(row) = DeduplicationRow::parse(reply)
                 && row.holds_request(hashed_key.key_hash, hashed_key.request_checksum)
             {
-                return Ok(answer_of(row.written));
+                return Ok(to_write_result(row.written));
             }
         }
     }
@@ -278,7 +279,11 @@ impl Legacy {
         Ok(record.map(|record| hashed_key.replay_answer(&record, write)).transpose()?)
     }
 
-    async fn lock_table(&self, deadline: Instant, number: usize) -> Result<MutexGuard<'_, Option<Table>>, Error> {
+    async fn lock_table(
+        &self,
+        deadline: Instant,
+        number: usize,
+    ) -> Result<MutexGuard<'_, Option<DeduplicationTable>>, Error> {
         timeout_at(deadline, self.tables[number].lock()).await.map_err(|_| busy_error())
     }
 
@@ -288,7 +293,7 @@ impl Legacy {
         &self,
         context: &Context<'_>,
         hashed_key: &HashedKey,
-        cached_table: &mut Option<Table>,
+        cached_table: &mut Option<DeduplicationTable>,
         slot: Slot,
     ) -> LegacyResult<()> {
         let executor = self.node.applied_state(context.deadline, slot).await?;
@@ -303,7 +308,7 @@ impl Legacy {
                 .into());
         }
         if !cached_table.as_mut().is_some_and(|table| table.catch_up(&executor)) {
-            *cached_table = Table::find(&executor, hashed_key.table_number());
+            *cached_table = DeduplicationTable::find(&executor, hashed_key.table_number());
         }
         Ok(())
     }
@@ -311,14 +316,14 @@ impl Legacy {
     /// Opens a session to serve as the deduplication table for `hashed_key`. Other nodes may do so
     /// concurrently. All nodes then use the session whose second operation comes first in the log.
     async fn open_table(&self, deadline: Instant, hashed_key: &HashedKey) -> LegacyResult<()> {
-        let session = match self.node.act(deadline, None, Act::OpenSession).await.map_err(nothing_written)? {
+        let session = match self.node.act(deadline, None, Act::OpenSession).await.map_err(as_definite_failure)? {
             Done::Opened(session) => session,
             other => return Err(Error::unexpected(&other).into()),
         };
-        let marker = Act::Apply(deduplication::first_marker(hashed_key.table_number()));
+        let marker = Act::Apply(deduplication::label_command(hashed_key.table_number()));
         for (sequence, act) in [(1, marker), (2, Act::OpenSession)] {
             let id = OperationId { session, sequence };
-            unless_raised(self.node.act(deadline, Some((id, 1)), act).await.map_err(nothing_written)?)?;
+            fail_if_level_raised(self.node.act(deadline, Some((id, 1)), act).await.map_err(as_definite_failure)?)?;
         }
         Ok(())
     }
@@ -358,7 +363,7 @@ mod tests {
             let id = OperationId { session: node, sequence };
             let open = Operation::InSession { id, by_node: true, acknowledged_below: 1, act: Act::OpenSession };
             let Some(Done::Opened(session)) = self.apply(open) else { panic!("a session is opened") };
-            self.act(OperationId { session, sequence: 1 }, 1, Act::Apply(deduplication::first_marker(0)));
+            self.act(OperationId { session, sequence: 1 }, 1, Act::Apply(deduplication::label_command(0)));
             self.act(OperationId { session, sequence: 2 }, 1, Act::OpenSession);
         }
 
@@ -386,12 +391,12 @@ mod tests {
     fn two_nodes_that_open_a_table_at_once_agree_and_write_each_key_once() {
         let mut log = Log::default();
         let node = log.open_node_session();
-        assert!(Table::find(&log.0, 0).is_none());
+        assert!(DeduplicationTable::find(&log.0, 0).is_none());
         log.open_table(node, 1);
-        let a = Table::find(&log.0, 0).expect("there is one");
+        let a = DeduplicationTable::find(&log.0, 0).expect("there is one");
         log.open_table(node, 2);
-        let mut b = Table::find(&log.0, 0).expect("there are two");
-        assert!(Table::find(&log.0, 1).is_none());
+        let mut b = DeduplicationTable::find(&log.0, 0).expect("there are two");
+        assert!(DeduplicationTable::find(&log.0, 1).is_none());
         // Both nodes submit the same row number with different keys. The second node receives the
         // result of the first node's write.
         let RowOperation { id, acknowledged_below, command } = a.next_row(7, 1, put("a"));
@@ -399,7 +404,7 @@ mod tests {
         let RowOperation { id, acknowledged_below, command } = b.next_row(8, 1, put("b"));
         assert_eq!(log.act(id, acknowledged_below, Act::Apply(command)), Some(first.clone()));
         let Done::Applied(reply) = first else { panic!("{first:?}") };
-        let row = Row::parse(&reply).expect("it is a row");
+        let row = DeduplicationRow::parse(&reply).expect("it is a row");
         assert!(row.holds_request(7, 1) && !row.holds_request(8, 1) && !row.holds_request(7, 2));
         assert!(b.catch_up(&log.0));
         assert_eq!(
@@ -414,7 +419,7 @@ mod tests {
             assert!(!b.catch_up(&log.0));
         }
         let RowOperation { id: next, .. } =
-            Table::find(&log.0, 0).expect("there is the other").next_row(9, 1, put("c"));
+            DeduplicationTable::find(&log.0, 0).expect("there is the other").next_row(9, 1, put("c"));
         assert_ne!(next.session, id.session);
     }
 
@@ -426,7 +431,7 @@ mod tests {
         let mut log = Log::default();
         let node = log.open_node_session();
         log.open_table(node, 1);
-        let mut known = Table::find(&log.0, 0).expect("there is one");
+        let mut known = DeduplicationTable::find(&log.0, 0).expect("there is one");
         let large = "v".repeat(1 << 20);
         for key_hash in 0..6000u128 {
             let put = put(if key_hash % 500 < 10 { &large } else { "small" });
@@ -438,7 +443,7 @@ mod tests {
             );
             assert!(known.catch_up(&log.0));
             if key_hash % 1000 == 999 {
-                let fresh = Table::find(&log.0, 0).expect("there is one");
+                let fresh = DeduplicationTable::find(&log.0, 0).expect("there is one");
                 for earlier in key_hash.saturating_sub(4000)..=key_hash {
                     assert_eq!(fresh.find_record(earlier), known.find_record(earlier));
                     assert_eq!(fresh.find_record(earlier).map(|record| u128::from(record.ver)), Some(earlier + 1));

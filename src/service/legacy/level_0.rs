@@ -13,12 +13,12 @@ use std::sync::Arc;
 
 impl Legacy {
     /// Returns the settings in this node's configuration file.
-    pub(crate) fn settings_of_file(&self) -> Arc<Settings> {
+    pub(crate) fn settings_from_config_file(&self) -> Arc<Settings> {
         Arc::new(Settings { level: 0, ..Settings::clone(&self.node.deployment.file) })
     }
 
     /// Returns settings whose voters are the members that this node was started with.
-    pub(crate) fn members_of_file(&self) -> Arc<Settings> {
+    pub(crate) fn settings_with_initial_members(&self) -> Arc<Settings> {
         let voters = Configuration::of_voters(self.node.about.members.len());
         Arc::new(Settings { level: 0, ..Settings::of_file(&voters, &Options::default()) })
     }

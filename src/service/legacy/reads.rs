@@ -1,7 +1,7 @@
 //! Reads one key below feature level 2. The query does not identify its caller, so the node checks
 //! the permission.
 
-use super::state::{Failure, Legacy, LegacyResult, reply_with};
+use super::state::{Failure, Legacy, LegacyResult, reply_without_revision};
 use crate::service::request::{Context, Error, WriteResult};
 use paxos_model::kv::{Entry, Written};
 use paxos_model::mvcc::{Answer, KeyRange, Query, Read, Record, Required, Response, Returned};
@@ -12,15 +12,15 @@ use tokio::time::Instant;
 
 /// Converts `entry` to a record without revisions. The missing fields do not matter, because the
 /// HTTP API `/kvstore/` returns only the key, the value and the version.
-pub(super) fn record_from(Entry { key, val, ver }: Entry) -> Record {
+pub(super) fn record_from_entry(Entry { key, val, ver }: Entry) -> Record {
     Record { key: key.into(), value: val.into(), ver, ..Record::default() }
 }
 
 /// Converts the state machine's result of a write to the service's answer.
-pub(super) fn answer_of(written: Written) -> WriteResult {
+pub(super) fn to_write_result(written: Written) -> WriteResult {
     let is_conflict = matches!(written, Written::Conflict(_));
     let (Written::Applied(entry) | Written::Conflict(entry)) = written;
-    WriteResult { record: record_from(entry), is_conflict, repeated: false, revision: None }
+    WriteResult { record: record_from_entry(entry), is_conflict, repeated: false, revision: None }
 }
 
 impl Legacy {
@@ -37,9 +37,9 @@ impl Legacy {
         {
             let required = Required::Read(KeyRange::one(key.clone()));
             let (record, applied) = self.authorized_record(context, &required, &text.into(), consistency).await?;
-            return Ok((Arc::new(reply_with(Response::Record(record))), applied));
+            return Ok((Arc::new(reply_without_revision(Response::Record(record))), applied));
         }
-        Box::pin(self.unsupported(context)).await
+        Box::pin(self.fail_as_unsupported(context)).await
     }
 
     /// Reads a key from a state in which the caller has the `required` permission.
@@ -55,14 +55,14 @@ impl Legacy {
         let (entry, applied) = self.read(context.deadline, key, consistency).await?;
         let unchanged = Some(permissions.borrow()).filter(|record| !record.has_changed()).and_then(|it| it.clone());
         let (found, permissions) = match unchanged {
-            Some(permissions) => ((record_from(entry), applied), permissions),
+            Some(permissions) => ((record_from_entry(entry), applied), permissions),
             // The users changed during the read, so it is unknown whether the old or the new
             // permissions apply to the answer. Read the record and the users again from a single
             // state.
             None => {
                 let state = self.node.applied_state(context.deadline, applied).await?;
                 let entry = state.machine.released().ok_or(Failure::Raised)?.get(key);
-                ((record_from(entry), state.applied), state.machine.permissions())
+                ((record_from_entry(entry), state.applied), state.machine.permissions())
             }
         };
         self.auth.authorize_against(context, required, &permissions)?;

@@ -1,8 +1,8 @@
 //! Executes requests in the format of feature level 2 on a cluster at a lower level, where that is
 //! possible, and converts the replies to the format of level 2.
 
-use super::reads::answer_of;
-use super::state::{Legacy, LegacyResult, reply_with};
+use super::reads::to_write_result;
+use super::state::{Legacy, LegacyResult, reply_without_revision};
 use crate::service::request::{Context, Error, IdempotencyKey, WriteResult};
 use paxos_model::mvcc::{KeyRange, Reply, Request, Required, Response, Restore, Returned, Revision, Write};
 use std::sync::Arc;
@@ -20,33 +20,36 @@ impl Legacy {
         Ok(Arc::new(match request {
             Request::Write(write) => reply_to_write(self.write(context, write, key).await?),
             Request::Restore(Restore::Entries(entries)) => {
-                reply_with(Box::pin(self.restore_entries(context, &request.required(), entries)).await?)
+                reply_without_revision(Box::pin(self.restore_entries(context, &request.required(), entries)).await?)
             }
-            Request::Restore(Restore::Floor(floor)) => reply_with(Box::pin(self.restore_floor(context, *floor)).await?),
-            _ => Box::pin(self.unsupported(context)).await?,
+            Request::Restore(Restore::Floor(floor)) => {
+                reply_without_revision(Box::pin(self.restore_floor(context, *floor)).await?)
+            }
+            _ => Box::pin(self.fail_as_unsupported(context)).await?,
         }))
     }
 
     /// Looks up the idempotency `key` in the deduplication tables, which were used before the
     /// cluster reached feature level 2. Returns the reply to the caller's earlier attempt at
     /// `write`, if there was one. Call this only after this node has applied the change to level 2.
-    pub(crate) async fn reply_before_raise(
+    pub(crate) async fn reply_before_level_2(
         &self,
         context: &Context<'_>,
         key: &IdempotencyKey<'_>,
         write: &Write,
     ) -> Result<Option<Arc<Returned>>, Error> {
-        let earlier = self.answer_before_raise(context, key, write).await?;
-        Ok(earlier.map(|answered| Arc::new(Returned { revision: REVISION_AT_RAISE, ..reply_to_write(answered) })))
+        let earlier = self.answer_before_level_2(context, key, write).await?;
+        Ok(earlier
+            .map(|answered| Arc::new(Returned { revision: REVISION_OF_LEGACY_WRITES, ..reply_to_write(answered) })))
     }
 }
 
 /// The revision of all keys that were written before the cluster reached feature level 2.
-const REVISION_AT_RAISE: Revision = 1;
+const REVISION_OF_LEGACY_WRITES: Revision = 1;
 
 fn reply_to_write(WriteResult { record, is_conflict, repeated, .. }: WriteResult) -> Returned {
     let response = if is_conflict { Response::Conflict(record) } else { Response::Written(record) };
-    Returned { repeated, ..reply_with(response) }
+    Returned { repeated, ..reply_without_revision(response) }
 }
 
 /// Converts a reply that a session cached before the cluster reached feature level 2 to the format
@@ -54,9 +57,9 @@ fn reply_to_write(WriteResult { record, is_conflict, repeated, .. }: WriteResult
 pub(crate) fn convert_legacy_reply(reply: Reply) -> Result<Arc<Returned>, Error> {
     match reply {
         Reply::Written(mut written) if written.len() == 1 => {
-            let answered = answer_of(written.remove(0));
+            let answered = to_write_result(written.remove(0));
             let required = vec![Required::Read(KeyRange::one(answered.record.key.clone()))];
-            Ok(Arc::new(Returned { revision: REVISION_AT_RAISE, required, ..reply_to_write(answered) }))
+            Ok(Arc::new(Returned { revision: REVISION_OF_LEGACY_WRITES, required, ..reply_to_write(answered) }))
         }
         _ => Err(Error::write_unknown("the operation was answered before the feature level was raised")),
     }

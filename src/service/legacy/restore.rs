@@ -1,8 +1,8 @@
 //! Restores entries and the version floor (the version reported for keys that do not exist) below
 //! feature level 2, where the state machine has no restore command.
 
-use super::reads::record_from;
-use super::state::{Failure, Legacy, LegacyResult, unless_raised};
+use super::reads::record_from_entry;
+use super::state::{Failure, Legacy, LegacyResult, fail_if_level_raised};
 use crate::service::request::{Context, Error, Rejection};
 use paxos_model::kv::{Command, Entry, Kv, Put, Reply, Written};
 use paxos_model::machine::StateMachine;
@@ -18,7 +18,7 @@ impl Legacy {
         if count <= RESTORE_MAX {
             return Ok(());
         }
-        match self.unsupported(context).await {
+        match self.fail_as_unsupported(context).await {
             Err(Failure::Error(Error::Rejected(Rejection::LevelTooLow, _))) => {
                 Err(Error::too_many_entries(RESTORE_MAX).into())
             }
@@ -64,12 +64,12 @@ impl Legacy {
                 // An earlier attempt of this operation succeeded, and another client has written
                 // one of the keys since.
                 Err(_) if session.is_some_and(|(id, _)| executor.answer(&id, false).is_some()) => Vec::new(),
-                Err(present) => return Ok(Response::Conflict(record_from(present))),
+                Err(present) => return Ok(Response::Conflict(record_from_entry(present))),
             };
             // Send the command even if no entry is missing. The request may be a retry in a
             // client's session, and the session then answers with the result of the first attempt.
             let act = Act::Apply(mvcc::Command::Write { puts: missing, atomic: true });
-            let written = match unless_raised(self.node.act(context.deadline, session, act).await?)? {
+            let written = match fail_if_level_raised(self.node.act(context.deadline, session, act).await?)? {
                 Done::Applied(mvcc::Reply::Written(written)) => written,
                 other => return Err(Error::unexpected(&other).into()),
             };

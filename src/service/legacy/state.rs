@@ -2,7 +2,7 @@
 //! called legacy operations.
 
 use super::auth_cache::AuthCache;
-use super::deduplication::{TABLES, Tables};
+use super::deduplication::{DeduplicationTables, TABLE_COUNT};
 use crate::service::auth::Authorizer;
 use crate::service::node::Node;
 use crate::service::request::{Context, Error};
@@ -46,34 +46,34 @@ pub(crate) struct Legacy {
     pub(super) auth_cache: AuthCache,
     /// This node's cached view of the deduplication tables, which record the writes that had an
     /// idempotency key.
-    pub(super) tables: Tables,
+    pub(super) tables: DeduplicationTables,
     /// For each deduplication table, the hashed idempotency keys that it held after the last change
     /// of the users. Such a change can alter a key's hash, so a write must also look up the old
     /// hash, usually in another table. With this cache, few writes need to lock that other table.
-    pub(super) frozen_hashes: [Mutex<Option<FrozenHashes>>; TABLES],
+    pub(super) hashes_at_user_change: [Mutex<Option<HashesAtUserChange>>; TABLE_COUNT],
     /// For each deduplication table, whether it was found not to exist at feature level 2. No table
     /// is created at that level, so later requests skip the lookup.
-    pub(super) tables_gone: [AtomicBool; TABLES],
+    pub(super) is_table_gone: [AtomicBool; TABLE_COUNT],
 }
 
 /// The hashed idempotency keys of one deduplication table, sorted. They are copied after the users
 /// have reached `users_version`, and after all writes that were prepared under earlier users have
 /// been applied or can no longer be applied.
-pub(super) struct FrozenHashes {
+pub(super) struct HashesAtUserChange {
     pub(super) users_version: u64,
     pub(super) key_hashes: Vec<u128>,
 }
 
 impl Legacy {
     pub(crate) fn new(node: Arc<Node>, auth: Arc<Authorizer>) -> Legacy {
-        let (auth_cache, tables, frozen_hashes, tables_gone) = Default::default();
-        Legacy { node, auth, auth_cache, tables, frozen_hashes, tables_gone }
+        let (auth_cache, tables, hashes_at_user_change, is_table_gone) = Default::default();
+        Legacy { node, auth, auth_cache, tables, hashes_at_user_change, is_table_gone }
     }
 
     /// Returns the error for an operation that needs feature level 2. Reads the cluster's level
     /// with a linearizable read: the error is [`Failure::Raised`] if the cluster has reached level
     /// 2 by now, and "level too low" otherwise.
-    pub(crate) async fn unsupported<T>(&self, context: &Context<'_>) -> LegacyResult<T> {
+    pub(crate) async fn fail_as_unsupported<T>(&self, context: &Context<'_>) -> LegacyResult<T> {
         let state = self.node.confirmed_state(context, Consistency::Linearizable).await?;
         Err(state.machine.released().map_or(Failure::Raised, |_| mvcc::Error::LevelTooLow.into()))
     }
@@ -81,11 +81,11 @@ impl Legacy {
 
 /// Returns the result of a legacy command, or [`Failure::Raised`] if the command was applied after
 /// the raise to level 2.
-pub(super) fn unless_raised(done: Done<Reply>) -> LegacyResult<Done<Reply>> {
+pub(super) fn fail_if_level_raised(done: Done<Reply>) -> LegacyResult<Done<Reply>> {
     if matches!(done, Done::Applied(Reply::Outdated)) { Err(Failure::Raised) } else { Ok(done) }
 }
 
 /// Wraps `response` in a reply without a revision.
-pub(super) fn reply_with(response: Response) -> Returned {
+pub(super) fn reply_without_revision(response: Response) -> Returned {
     Returned { revision: NO_REVISION, result: Ok(response), repeated: false, attempt: 0, required: Vec::new() }
 }

@@ -4,8 +4,8 @@
 //! authorized it. The answer waits until the other nodes' auth caches have expired, but not beyond
 //! the deadline. A change that revokes access is refused if there is not enough time for that wait.
 
-use super::auth_cache::ALL_EXPIRED_AFTER;
-use super::state::{Legacy, LegacyResult, unless_raised};
+use super::auth_cache::USER_CHANGE_PROPAGATION_TIME;
+use super::state::{Legacy, LegacyResult, fail_if_level_raised};
 use crate::service::request::{Context, Error, Rejection, UserChangeOutcome, UserChangeResult};
 use paxos_model::kv::{Entry, Put, Written};
 use paxos_model::mvcc::{self, Account, Command, FirstToken, Permission, Reply, Required, TokenChange, UserChange};
@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 /// The time that is reserved for sending the answer. A change of the users stops waiting for other
 /// nodes' caches to expire this long before the request's deadline.
-const ANSWER_TIME: Duration = Duration::from_millis(50);
+const TIME_RESERVED_FOR_ANSWER: Duration = Duration::from_millis(50);
 
 fn parse_users(entry: &Entry) -> Result<Users, Error> {
     Users::parse(&entry.val).map_err(|why| Error::Internal(format!("this node cannot read the users: {why}")))
@@ -57,7 +57,7 @@ impl Legacy {
     /// Returns how long other nodes may still trust the old users after a change.
     fn propagation_time(&self) -> Duration {
         let is_complete = self.node.common().borrow().is_complete;
-        if is_complete && self.node.members.all().len() <= 1 { Duration::ZERO } else { ALL_EXPIRED_AFTER }
+        if is_complete && self.node.members.all().len() <= 1 { Duration::ZERO } else { USER_CHANGE_PROPAGATION_TIME }
     }
 
     /// Changes the users, and returns once no node trusts the old ones, or at the deadline.
@@ -66,7 +66,7 @@ impl Legacy {
         context: &Context<'_>,
         change: &UserChange,
     ) -> LegacyResult<UserChangeResult> {
-        let answer_by = context.deadline - ANSWER_TIME;
+        let answer_by = context.deadline - TIME_RESERVED_FOR_ANSWER;
         loop {
             let (entry, _) = self.read(context.deadline, &USERS_KEY.into(), Consistency::Linearizable).await?;
             self.auth.authorize_against(context, &Required::Admin, &permissions_record(entry.clone()))?;
@@ -107,7 +107,7 @@ impl Legacy {
                 Ok(Done::Applied(Reply::Written(_))) => {
                     return Err(Error::read_failed("too many concurrent changes of the users").into());
                 }
-                Ok(other) => return Err(Error::unexpected(&unless_raised(other)?).into()),
+                Ok(other) => return Err(Error::unexpected(&fail_if_level_raised(other)?).into()),
                 Err(error @ Error::Unknown(..)) => {
                     return Ok(UserChangeResult { account, progress: UserChangeOutcome::Unknown(error) });
                 }
@@ -135,12 +135,12 @@ impl Legacy {
             permissions.push(Permission::Admin);
         }
         users.set(&token.name, User { permissions, token: Some(token.hash.to_string()) }).map_err(Error::invalid)?;
-        if !is_written(&unless_raised(
+        if !is_written(&fail_if_level_raised(
             self.node.act_in_temporary_session(deadline, write_users(&users, &entry)).await?,
         )?) {
             return Err(Error::read_failed("the users were changed concurrently").into());
         }
-        sleep(ALL_EXPIRED_AFTER).await;
+        sleep(USER_CHANGE_PROPAGATION_TIME).await;
         Ok(())
     }
 }

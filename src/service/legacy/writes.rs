@@ -9,7 +9,7 @@
 //! condition again.
 
 use super::idempotency::HashedKey;
-use super::reads::answer_of;
+use super::reads::to_write_result;
 use super::state::{Failure, Legacy, LegacyResult};
 use crate::service::request::{
     Context, Error, IdempotencyKey, Identity, WriteResult, condition_holds, has_condition, refuse_version_gap,
@@ -35,13 +35,13 @@ impl Legacy {
         write: &Write,
         idempotency_key: Option<&IdempotencyKey<'_>>,
     ) -> LegacyResult<WriteResult> {
-        let Some(put) = as_put(write) else { return Box::pin(self.unsupported(context)).await };
+        let Some(put) = as_put(write) else { return Box::pin(self.fail_as_unsupported(context)).await };
         let (users_before, _) = self.auth.published_permissions(context).await?;
         let answered = if idempotency_key.is_none() && !has_condition(write) {
             self.put(context, None, write, put).await
         } else {
             // Box this rare case, so that it does not enlarge the future of a plain write.
-            Box::pin(self.put_with(context, idempotency_key, write, put)).await
+            Box::pin(self.put_with_key_or_condition(context, idempotency_key, write, put)).await
         }?;
         // If the sequence number was used before, the session returns the cached reply of that
         // earlier write.
@@ -78,7 +78,7 @@ impl Legacy {
 
     /// Executes a `write` that has an idempotency key, a condition, or both. `put` is the same
     /// write in the legacy format, without the condition.
-    async fn put_with(
+    async fn put_with_key_or_condition(
         &self,
         context: &Context<'_>,
         key: Option<&IdempotencyKey<'_>>,
@@ -88,12 +88,12 @@ impl Legacy {
         let mut hashed_key = None;
         if let Some(key) = key {
             let hashed_key = hashed_key.insert(self.hash_key(context, key, write).await?);
-            if let Some(former) = self.former_answer(context, hashed_key, write).await? {
+            if let Some(former) = self.answer_before_user_change(context, hashed_key, write).await? {
                 return Ok(former);
             }
         }
         if has_condition(write) {
-            self.put_if(context, hashed_key.as_ref(), write, &put).await
+            self.put_if_condition_holds(context, hashed_key.as_ref(), write, &put).await
         } else {
             self.put(context, hashed_key.as_ref(), write, put).await
         }
@@ -107,10 +107,10 @@ impl Legacy {
         put: Put,
     ) -> LegacyResult<WriteResult> {
         if let Some(hashed_key) = hashed_key {
-            return Box::pin(self.put_once(context, hashed_key, write, put)).await;
+            return Box::pin(self.put_deduplicated(context, hashed_key, write, put)).await;
         }
         match self.node.apply(context, Command::Write { puts: vec![put], atomic: false }).await? {
-            Reply::Written(mut written) if written.len() == 1 => Ok(answer_of(written.remove(0))),
+            Reply::Written(mut written) if written.len() == 1 => Ok(to_write_result(written.remove(0))),
             // `Returned` is a reply of feature level 2. The session has cached it from an earlier
             // attempt, which went through a node that already knew that the cluster is at level 2.
             Reply::Outdated | Reply::Returned(_) => Err(Failure::Raised),
@@ -119,7 +119,7 @@ impl Legacy {
     }
 
     /// Writes `put` if the condition of `write` holds for the record that it replaces.
-    async fn put_if(
+    async fn put_if_condition_holds(
         &self,
         context: &Context<'_>,
         hashed_key: Option<&HashedKey>,

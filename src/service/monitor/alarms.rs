@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// How long a request for the alarms waits for a quorum. Extended on slow links and disks.
-const CATCH_UP_TIME: Duration = Duration::from_millis(500);
+const ALARM_CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Monitor {
     /// Returns whether an alarm of this `kind` is in effect at this node. `NoSpace` is also in
@@ -38,8 +38,10 @@ impl Monitor {
         // Authorize first, so that an unauthorized caller cannot make the node contact a quorum.
         self.alarms(context).await?;
         let halfway = context.deadline - context.deadline.saturating_duration_since(Instant::now()) / 2;
-        let _ =
-            self.node.barrier(halfway.min(self.node.deadline_after(CATCH_UP_TIME)), Consistency::Linearizable).await;
+        let _ = self
+            .node
+            .barrier(halfway.min(self.node.deadline_after(ALARM_CATCH_UP_TIMEOUT)), Consistency::Linearizable)
+            .await;
         Ok(())
     }
 

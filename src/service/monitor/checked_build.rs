@@ -14,15 +14,15 @@ use paxos_model::OVERFLOW_CHECKS;
 macro_rules! with_check_status {
     ($($before:expr),*) => {
         match PANICS_AT_OVERFLOW {
-            Some(false) if RECORDED => concat!(
+            Some(false) if DIGEST_MATCHES_RECORD => concat!(
                 $($before,)* env!("PAXOS_PROTOCOL_NAME"),
                 ": NOT checked as it was built: `overflow-checks` is off in the profile of this binary"
             ),
-            None if RECORDED => concat!(
+            None if DIGEST_MATCHES_RECORD => concat!(
                 $($before,)* env!("PAXOS_PROTOCOL_NAME"),
                 ": NOT checked as far as this binary can tell: it doesn't know whether `overflow-checks` is on"
             ),
-            Some(true) if RECORDED => concat!(
+            Some(true) if DIGEST_MATCHES_RECORD => concat!(
                 $($before,)* env!("PAXOS_PROTOCOL_TOLD"), compiler_flags::dependency_note!(paxos_model)
             ),
             _ => concat!($($before,)* env!("PAXOS_PROTOCOL_TOLD")),
@@ -35,7 +35,7 @@ pub const DIGEST: &str = env!("PAXOS_PROTOCOL_DIGEST");
 /// Whether this build has the same protocol code as the last successful model check. That requires
 /// two conditions: [`DIGEST`] equals the digest in `spec/record.json`, and integer overflow panics.
 /// This guards against a forgotten check, not against an attacker, who could change that file, too.
-pub const CHECKED: bool = RECORDED && matches!(PANICS_AT_OVERFLOW, Some(true));
+pub const CHECKED: bool = DIGEST_MATCHES_RECORD && matches!(PANICS_AT_OVERFLOW, Some(true));
 /// The number of model checker scopes that the protocol has passed: the default scopes, and the
 /// larger ones that have run since the protocol last changed. `None` unless [`CHECKED`].
 pub const SCOPES_CHECKED: Option<usize> = parse_scope_count(env!("PAXOS_SCOPES_CHECKED"));
@@ -48,7 +48,7 @@ pub const TOLD: &str = with_check_status!();
 pub const VERSION: &str = with_check_status!(env!("CARGO_PKG_VERSION"), "\n");
 
 /// Whether [`DIGEST`] equals the digest in `spec/record.json`.
-const RECORDED: bool = matches!(env!("PAXOS_PROTOCOL_CHECKED").as_bytes(), b"true");
+const DIGEST_MATCHES_RECORD: bool = matches!(env!("PAXOS_PROTOCOL_CHECKED").as_bytes(), b"true");
 
 /// Whether integer overflow panics in the model, the runtime and this crate; `None` if unknown. All
 /// three crates matter, because generic code of the standard library, such as `sum`, uses the

@@ -1,6 +1,6 @@
 //! Collects the health samples of this node: disk, peers, certificate and traffic.
 
-use super::diagnosis::status::{Expiry, Replacement, Traffic, Vitals};
+use super::diagnosis::status::{CertificateExpiry, Replacement, Traffic, Vitals};
 use crate::service::auth::Authorizer;
 use crate::service::node::Node;
 use paxos_model::replica::registration::Promotion;
@@ -24,13 +24,13 @@ pub(super) struct Sampler {
     failed: AtomicU64,
     microseconds: AtomicU64,
     /// All nodes that have ever been members, so that the gauges of a removed peer can be reset.
-    ever_members: Mutex<BTreeSet<u64>>,
+    past_and_current_members: Mutex<BTreeSet<u64>>,
 }
 
 impl Sampler {
     pub(super) fn new(node: Arc<Node>, auth: Arc<Authorizer>) -> Sampler {
         let [requests, failed, microseconds] = Default::default();
-        Sampler { node, auth, requests, failed, microseconds, ever_members: Mutex::default() }
+        Sampler { node, auth, requests, failed, microseconds, past_and_current_members: Mutex::default() }
     }
 
     pub(super) fn count_request(&self, outcome: &str, time: Duration) {
@@ -56,7 +56,7 @@ impl Sampler {
     pub(super) fn set_link_gauges(&self, members: impl Iterator<Item = u64>) {
         let own = self.node.about.node;
         let contacts = self.node.vitals().read().peers;
-        let mut peers = self.ever_members.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = self.past_and_current_members.lock().unwrap_or_else(PoisonError::into_inner);
         peers.extend(members);
         for peer in peers.iter().filter(|peer| **peer != own) {
             let link = contacts.iter().find(|contact| contact.node == *peer).and_then(|contact| contact.link);
@@ -90,7 +90,7 @@ impl Sampler {
         Vitals {
             reading: self.node.vitals().read(),
             connected: self.node.deployment.versions.levels().into_keys().collect(),
-            certificate: expiries.min().map(|(days, file)| Expiry { days, file: file.into() }),
+            certificate: expiries.min().map(|(days, file)| CertificateExpiry { days, file: file.into() }),
             certificate_error: deployment.tls.iter().chain(&deployment.peer_tls).find_map(|tls| tls.file_error()),
             replacements: self.replacements(),
             exposed: self.node.deployment.is_exposed,

@@ -31,7 +31,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 const DISK_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a request waits for the applied state. The node adds a grace period to each deadline,
 /// so the total wait is at most one second, like [`DISK_TIMEOUT`].
-const LOOP_TIMEOUT: Duration = Duration::from_millis(750);
+const APPLIED_STATE_TIMEOUT: Duration = Duration::from_millis(750);
 
 /// Statistics of a store that has revisions, which requires feature level 2.
 #[derive(Clone, Copy, Default)]
@@ -89,8 +89,8 @@ pub(crate) struct NodeStatus {
     /// The store's statistics. `None` below feature level 2, or if the node's event loop did not
     /// respond in time.
     pub(crate) revisions: Option<StoreStats>,
-    /// Whether the node's event loop failed to provide the applied state within [`LOOP_TIMEOUT`].
-    is_loop_late: bool,
+    /// Whether the node's event loop failed to provide the applied state within [`APPLIED_STATE_TIMEOUT`].
+    has_state_timed_out: bool,
 }
 
 /// The additional values that are needed to export etcd-compatible metrics.
@@ -135,7 +135,7 @@ impl Monitor {
     /// Returns the extra time that requests get on slow links and disks, in milliseconds, so that
     /// clients can extend their own timeouts. Returns `None` if the extra time is under two
     /// seconds.
-    pub(crate) fn notable_allowance_ms(&self) -> Option<u32> {
+    pub(crate) fn extra_timeout_for_clients_ms(&self) -> Option<u32> {
         Some(self.node.timeouts().extend_ms(0)).filter(|ms| *ms >= 2000)
     }
 
@@ -227,7 +227,7 @@ impl Monitor {
         let data = &self.node.about.data;
         let (store_bytes, file_system, revisions, probed) =
             tokio::join!(bytes_on_disk(data), file_system(data), self.store_stats(), probe);
-        let is_loop_late = revisions.is_err();
+        let has_state_timed_out = revisions.is_err();
         let revisions = revisions.ok().flatten();
         move || {
             // End this borrow of the status before the next one. Otherwise the second borrow could
@@ -268,14 +268,14 @@ impl Monitor {
                 },
                 takes_certificates: self.node.deployment.takes_certificates,
                 revisions,
-                is_loop_late,
+                has_state_timed_out,
             }
         }
     }
 
     /// Returns the store's statistics, or `None` if it has no revisions.
     pub(super) async fn store_stats(&self) -> Result<Option<StoreStats>, Error> {
-        let state = self.gate.state_with_revisions(Instant::now() + LOOP_TIMEOUT).await?;
+        let state = self.gate.state_with_revisions(Instant::now() + APPLIED_STATE_TIMEOUT).await?;
         let record_bytes = match &state {
             Some(state) => self.record_size_cache.measure(&self.node, &state.machine).await,
             None => None,
@@ -339,13 +339,22 @@ impl Monitor {
             true => (self.own_status(false).await)(),
             false => self.status(context, false).await?,
         };
-        let keys = if status.is_loop_late { None } else { self.count_keys().await };
+        let keys = if status.has_state_timed_out { None } else { self.count_keys().await };
         let etcd_metrics = self.etcd_metrics(&status, keys);
         let NodeStatus {
-            about, replica, members, voters, refuses, fenced, store_bytes, revisions, is_loop_late, ..
+            about,
+            replica,
+            members,
+            voters,
+            refuses,
+            fenced,
+            store_bytes,
+            revisions,
+            has_state_timed_out,
+            ..
         } = status;
         gauges::set_node_gauges(about.node, &replica, self.node.queued(), store_bytes);
-        self.set_store_gauges((!is_loop_late).then(|| revisions.unwrap_or_default()));
+        self.set_store_gauges((!has_state_timed_out).then(|| revisions.unwrap_or_default()));
         self.set_quorum_gauges(&replica, &voters);
         self.sampler.set_link_gauges(members.keys().copied());
         metrics::tell_fenced(about.node, fenced.is_some());
@@ -361,7 +370,7 @@ impl Monitor {
     }
 
     async fn count_keys(&self) -> Option<u64> {
-        let state = self.gate.state_with_revisions(Instant::now() + LOOP_TIMEOUT).await.ok()??;
+        let state = self.gate.state_with_revisions(Instant::now() + APPLIED_STATE_TIMEOUT).await.ok()??;
         let count = move || state.machine.count(&mvcc::KeyRange::all()) as u64;
         spawn_blocking(count).await.ok()
     }
@@ -435,7 +444,7 @@ impl Monitor {
 pub(super) async fn bytes_on_disk(directory: &Path) -> Option<u64> {
     static PERMIT: Semaphore = Semaphore::const_new(1);
     let directory = directory.to_owned();
-    ask_disk(&PERMIT, DISK_TIMEOUT, move || {
+    query_disk_with_timeout(&PERMIT, DISK_TIMEOUT, move || {
         let files = std::fs::read_dir(directory).ok()?;
         Some(files.filter_map(|file| file.ok()?.metadata().ok()).map(|file| file.blocks() * 512).sum())
     })
@@ -454,7 +463,7 @@ pub(crate) struct FileSystem {
 async fn file_system(directory: &Path) -> Option<FileSystem> {
     static PERMIT: Semaphore = Semaphore::const_new(1);
     let directory = directory.to_owned();
-    ask_disk(&PERMIT, DISK_TIMEOUT, move || {
+    query_disk_with_timeout(&PERMIT, DISK_TIMEOUT, move || {
         let host = paxos_runtime::platform::boot_id()?;
         let device = directory.metadata().ok()?.dev();
         let status = rustix::fs::statvfs(&directory).ok()?;
@@ -467,7 +476,7 @@ async fn file_system(directory: &Path) -> Option<FileSystem> {
 /// Runs `query` on a blocking thread, since the disk may hang. Returns `None` if it does not
 /// finish within `time`. The semaphore `permit` lets one call run at a time, so a hung disk blocks
 /// at most one thread.
-async fn ask_disk<T: Send + 'static>(
+async fn query_disk_with_timeout<T: Send + 'static>(
     permit: &'static Semaphore,
     time: Duration,
     query: impl FnOnce() -> Option<T> + Send + 'static,
@@ -494,9 +503,13 @@ mod tests {
         let soon = Duration::from_millis(20);
         let late = Duration::from_secs(20);
         let (resume, resumed) = channel::<()>();
-        assert_eq!(ask_disk(&PERMIT, soon, move || resumed.recv().ok()).await, None);
-        assert_eq!(ask_disk(&PERMIT, soon, || Some(1)).await, None, "the first query still holds the permit");
+        assert_eq!(query_disk_with_timeout(&PERMIT, soon, move || resumed.recv().ok()).await, None);
+        assert_eq!(
+            query_disk_with_timeout(&PERMIT, soon, || Some(1)).await,
+            None,
+            "the first query still holds the permit"
+        );
         resume.send(()).expect("the first query is still waiting");
-        assert_eq!(ask_disk(&PERMIT, late, || Some(2)).await, Some(2));
+        assert_eq!(query_disk_with_timeout(&PERMIT, late, || Some(2)).await, Some(2));
     }
 }

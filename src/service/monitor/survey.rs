@@ -20,12 +20,12 @@ use tokio::time::{Instant, timeout_at};
 const DIAGNOSIS_CACHE_TIME: Duration = Duration::from_millis(500);
 
 impl Monitor {
-    /// Queries all members and diagnoses the cluster. Needs no quorum. `as_answer` encodes this
+    /// Queries all members and diagnoses the cluster. Needs no quorum. `encode_status` encodes this
     /// node's own status as JSON.
     pub(crate) async fn diagnose(
         self: &Arc<Self>,
         context: &Context<'_>,
-        as_answer: fn(NodeStatus) -> Value,
+        encode_status: fn(NodeStatus) -> Value,
     ) -> Result<Arc<Diagnosis>, Error> {
         self.gate.authorize(context, &Required::Health, Consistency::Local).await?;
         let late = |_| Error::read_failed("timed out querying the other nodes");
@@ -40,7 +40,8 @@ impl Monitor {
             if let Some(cached) = latest.as_ref().filter(|cached| cached.made_at.elapsed() < DIAGNOSIS_CACHE_TIME) {
                 return cached.diagnosis.clone();
             }
-            let diagnosis = Arc::new(Diagnosis::from_answers(monitor.ask_members(as_answer, allowance).await));
+            let diagnosis =
+                Arc::new(Diagnosis::from_answers(monitor.query_member_statuses(encode_status, allowance).await));
             latest.insert(CachedDiagnosis { made_at: Instant::now(), diagnosis }).diagnosis.clone()
         });
         let diagnosis = timeout_at(context.deadline, round).await.map_err(late)?;
@@ -48,7 +49,7 @@ impl Monitor {
         diagnosis.map_err(|_| Error::read_failed("the diagnosis was interrupted"))
     }
 
-    async fn ask_members(&self, as_answer: fn(NodeStatus) -> Value, allowance: Duration) -> Vec<Answer> {
+    async fn query_member_statuses(&self, encode_status: fn(NodeStatus) -> Value, allowance: Duration) -> Vec<Answer> {
         // A node that has not applied the users yet accepts callers that its peers would deny. Such
         // a node sends the invalid token "none" to its peers. Without any token, they would
         // authenticate the node by its certificate, and reveal their statuses to those callers.
@@ -66,7 +67,7 @@ impl Monitor {
             asked.push((node, member.store, status));
         }
         let read_status = self.own_status(true).await;
-        let status = Ok(as_answer(read_status()));
+        let status = Ok(encode_status(read_status()));
         let mut answers = vec![Answer { node: Some(self.node.about.node), address, status }];
         for (node, address, status) in asked {
             let status = status.await.unwrap_or_else(|_| Err("the status request was interrupted".into()));

@@ -23,15 +23,15 @@ pub(super) use writer::{Layout, Writer};
 
 /// The magic number of a bbolt file, at offset 16.
 pub const MAGIC: [u8; 4] = 0xED0C_DAED_u32.to_le_bytes();
-const VERSION: u64 = 2;
+const FILE_FORMAT_VERSION: u64 = 2;
 /// The size of a page header, of an element, and of a bucket header, in bytes.
 const HEADER_BYTES: usize = 16;
 /// The size of a meta page up to its checksum, in bytes.
 const META_BYTES: usize = HEADER_BYTES + 56;
-const BRANCH: u16 = 1;
-const LEAF: u16 = 2;
-const META: u16 = 4;
-const FREE_LIST: u16 = 16;
+const BRANCH_PAGE: u16 = 1;
+const LEAF_PAGE: u16 = 2;
+const META_PAGE: u16 = 4;
+const FREE_LIST_PAGE: u16 = 16;
 
 /// Returns the FNV-1a hash of the fields of the meta `page`.
 fn checksum(page: &[u8]) -> u64 {

@@ -5,7 +5,7 @@
 
 #![allow(clippy::disallowed_types, reason = "this module reads files")]
 
-use super::{BRANCH, HEADER_BYTES, LEAF, MAGIC, META_BYTES, VERSION, checksum};
+use super::{BRANCH_PAGE, FILE_FORMAT_VERSION, HEADER_BYTES, LEAF_PAGE, MAGIC, META_BYTES, checksum};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
@@ -14,22 +14,22 @@ use std::os::unix::fs::FileExt;
 /// The maximum size of a tree node (a page with its overflow pages), in bytes. It is this large
 /// because a leaf can hold up to four values that each exceed a page.
 const NODE_BYTES_MAX: u64 = 128 << 20;
-const DEPTH_MAX: usize = 32;
+const TREE_DEPTH_MAX: usize = 32;
 const BUCKETS_MAX: usize = 1024;
 
 /// A source of bytes with random access.
-pub(crate) trait Source {
+pub(crate) trait ReadAt {
     fn read_at(&self, bytes: &mut [u8], at: u64) -> io::Result<()>;
 }
 
-impl Source for File {
+impl ReadAt for File {
     fn read_at(&self, bytes: &mut [u8], at: u64) -> io::Result<()> {
         self.read_exact_at(bytes, at)
     }
 }
 
 /// A callback that receives a key, its value, and the offset of the value in the file.
-pub(crate) type Visit<'a> = dyn FnMut(&[u8], &[u8], u64) -> Result<(), String> + 'a;
+pub(crate) type EntryVisitor<'a> = dyn FnMut(&[u8], &[u8], u64) -> Result<(), String> + 'a;
 
 /// The location of a tree's root page.
 #[derive(Clone, Copy)]
@@ -50,12 +50,12 @@ pub(crate) struct Reader<S> {
 }
 
 /// The state of one traversal of a tree.
-struct Walk<'a, 'b> {
+struct TreeWalk<'a, 'b> {
     /// The number of pages that may still be read. No tree has more pages than the file, so this
     /// limit ends the traversal if a damaged file has a cycle of pages.
     pages_left: u64,
     last_key: Option<Vec<u8>>,
-    visit: &'a mut Visit<'b>,
+    visit: &'a mut EntryVisitor<'b>,
 }
 
 fn damage_error(why: &str) -> String {
@@ -75,7 +75,7 @@ fn read_number(bytes: &[u8], at: usize, length: usize) -> Result<u64, String> {
     Ok(slice_at(bytes, at, length)?.iter().rev().fold(0, |number, byte| number << 8 | u64::from(*byte)))
 }
 
-impl<S: Source> Reader<S> {
+impl<S: ReadAt> Reader<S> {
     /// Opens the bbolt file that occupies the first `length` bytes of `source`.
     pub(crate) fn open(source: S, length: u64) -> Result<Self, String> {
         let mut reader = Reader { source, page_bytes: 0, pages: 0, buckets: BTreeMap::new() };
@@ -109,7 +109,7 @@ impl<S: Source> Reader<S> {
     fn read_meta_page(&self, at: u64) -> Result<Vec<u8>, String> {
         let page = self.read_bytes(at, META_BYTES + 8)?;
         let is_intact = page[16..20] == MAGIC && read_number(&page, META_BYTES, 8)? == checksum(&page);
-        if is_intact && read_number(&page, 20, 4)? == VERSION {
+        if is_intact && read_number(&page, 20, 4)? == FILE_FORMAT_VERSION {
             Ok(page)
         } else {
             Err(damage_error("a meta page is invalid"))
@@ -117,7 +117,7 @@ impl<S: Source> Reader<S> {
     }
 
     /// Reads `length` bytes at the file offset `at`, for example to read a value again at the
-    /// offset that a [`Visit`] callback was given.
+    /// offset that a [`EntryVisitor`] callback was given.
     pub(crate) fn read_bytes(&self, at: u64, length: usize) -> Result<Vec<u8>, String> {
         let mut bytes = vec![0; length];
         self.source.read_at(&mut bytes, at).map_err(|error| match error.kind() {
@@ -132,16 +132,16 @@ impl<S: Source> Reader<S> {
     }
 
     /// Visits the entries of `bucket` in key order. Does nothing if the bucket does not exist.
-    pub(crate) fn for_each_entry(&self, bucket: &str, visit: &mut Visit<'_>) -> Result<(), String> {
+    pub(crate) fn for_each_entry(&self, bucket: &str, visit: &mut EntryVisitor<'_>) -> Result<(), String> {
         self.buckets.get(bucket.as_bytes()).map_or(Ok(()), |root| self.walk(*root, visit))
     }
 
-    fn walk(&self, root: Root, visit: &mut Visit<'_>) -> Result<(), String> {
-        self.walk_subtree(root, 0, &mut Walk { pages_left: self.pages, last_key: None, visit })
+    fn walk(&self, root: Root, visit: &mut EntryVisitor<'_>) -> Result<(), String> {
+        self.walk_subtree(root, 0, &mut TreeWalk { pages_left: self.pages, last_key: None, visit })
     }
 
     /// Reads a page with its overflow pages. Returns its offset in the file and its bytes.
-    fn read_page(&self, page: u64, walk: &mut Walk<'_, '_>) -> Result<(u64, Vec<u8>), String> {
+    fn read_page(&self, page: u64, walk: &mut TreeWalk<'_, '_>) -> Result<(u64, Vec<u8>), String> {
         if !(2..self.pages).contains(&page) {
             return Err(damage_error("a tree refers to a page that does not exist"));
         }
@@ -155,7 +155,7 @@ impl<S: Source> Reader<S> {
         Ok((page * self.page_bytes, self.read_bytes(page * self.page_bytes, (count * self.page_bytes) as usize)?))
     }
 
-    fn walk_subtree(&self, root: Root, depth: usize, walk: &mut Walk<'_, '_>) -> Result<(), String> {
+    fn walk_subtree(&self, root: Root, depth: usize, walk: &mut TreeWalk<'_, '_>) -> Result<(), String> {
         let (start, page) = match root {
             Root::Page(page) => self.read_page(page, walk)?,
             Root::Inline { offset: at, length } => (at, self.read_bytes(at, length)?),
@@ -163,12 +163,12 @@ impl<S: Source> Reader<S> {
         let kind = read_number(&page, 8, 2)? as u16;
         let count = read_number(&page, 10, 2)? as usize;
         let elements = (1..=count).map(|index| index * HEADER_BYTES);
-        if kind == BRANCH && count > 0 && depth < DEPTH_MAX {
+        if kind == BRANCH_PAGE && count > 0 && depth < TREE_DEPTH_MAX {
             let children = elements.map(|at| read_number(&page, at + 8, 8)).collect::<Result<Vec<_>, _>>()?;
             drop(page);
             return children.into_iter().try_for_each(|child| self.walk_subtree(Root::Page(child), depth + 1, walk));
         }
-        if kind != LEAF {
+        if kind != LEAF_PAGE {
             return Err(damage_error("a tree has a page that is neither a branch nor a leaf"));
         }
         let mut end = 0;

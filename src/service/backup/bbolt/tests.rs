@@ -1,12 +1,12 @@
 //! Tests the bbolt writer and reader against each other, and the reader against damaged files.
 
-use super::reader::Source;
+use super::reader::ReadAt;
 use super::{Layout, Reader, Writer};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::io::{self, Write};
 
-impl Source for &[u8] {
+impl ReadAt for &[u8] {
     fn read_at(&self, bytes: &mut [u8], at: u64) -> io::Result<()> {
         io::Read::read_exact(&mut self.get(at as usize..).unwrap_or_default(), bytes)
     }

@@ -3,7 +3,7 @@
 //! The meta pages come first in the file, but refer to its last page. A file is therefore written
 //! twice: the first pass discards its output, and only computes the [`Layout`].
 
-use super::{BRANCH, FREE_LIST, HEADER_BYTES, LEAF, MAGIC, META, VERSION, checksum};
+use super::{BRANCH_PAGE, FILE_FORMAT_VERSION, FREE_LIST_PAGE, HEADER_BYTES, LEAF_PAGE, MAGIC, META_PAGE, checksum};
 use std::io::{self, Write};
 
 const PAGE_BYTES: usize = 4096;
@@ -12,7 +12,7 @@ const PAGE_BYTES: usize = 4096;
 const LEAF_BYTES: usize = 4 * PAGE_BYTES;
 /// The number of children per branch page. The last branch on each level of the tree may have one
 /// more child.
-const CHILDREN: usize = 100;
+const CHILDREN_PER_BRANCH: usize = 100;
 
 /// The root page and the page count of a file, which its meta pages record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -53,12 +53,12 @@ impl<W: Write> Writer<W> {
         let mut writer = Writer { output, pages: 0, leaf, leaf_bytes: 0, leaves, buckets };
         for commit in [0, 1] {
             let mut page = [&[0; HEADER_BYTES][..], &MAGIC].concat();
-            page.extend(encode_u32s(&[VERSION as usize, PAGE_BYTES, 0]));
+            page.extend(encode_u32s(&[FILE_FORMAT_VERSION as usize, PAGE_BYTES, 0]));
             page.extend([layout.root, 0, 2, layout.pages, commit].into_iter().flat_map(u64::to_le_bytes));
             page.extend(checksum(&page).to_le_bytes());
-            writer.write_page(META, 0, page)?;
+            writer.write_page(META_PAGE, 0, page)?;
         }
-        writer.write_page(FREE_LIST, 0, vec![0; HEADER_BYTES])?;
+        writer.write_page(FREE_LIST_PAGE, 0, vec![0; HEADER_BYTES])?;
         Ok(writer)
     }
 
@@ -83,7 +83,7 @@ impl<W: Write> Writer<W> {
         }
         page.reserve(next_offset.next_multiple_of(PAGE_BYTES));
         entries.iter().flat_map(|(key, value)| [key, value]).for_each(|bytes| page.extend_from_slice(bytes));
-        self.write_page(LEAF, entries.len(), page)
+        self.write_page(LEAF_PAGE, entries.len(), page)
     }
 
     fn write_branch(&mut self, children: &[Entry<u64>]) -> io::Result<u64> {
@@ -94,7 +94,7 @@ impl<W: Write> Writer<W> {
             next_offset += key.len();
         }
         children.iter().for_each(|(key, _)| page.extend_from_slice(key));
-        self.write_page(BRANCH, children.len(), page)
+        self.write_page(BRANCH_PAGE, children.len(), page)
     }
 
     fn end_leaf(&mut self) -> io::Result<()> {
@@ -130,7 +130,8 @@ impl<W: Write> Writer<W> {
             while !rest.is_empty() {
                 // Avoid a branch with one child: bbolt panics when it deletes a key below such a
                 // branch.
-                let (children, later) = rest.split_at(if rest.len() > CHILDREN + 1 { CHILDREN } else { rest.len() });
+                let (children, later) =
+                    rest.split_at(if rest.len() > CHILDREN_PER_BRANCH + 1 { CHILDREN_PER_BRANCH } else { rest.len() });
                 above.push((children[0].0.clone(), self.write_branch(children)?));
                 rest = later;
             }

@@ -4,7 +4,7 @@
 #![allow(clippy::disallowed_types, reason = "this module reads files")]
 
 use super::messages::{WalEntry, WalPair, decode};
-use super::wal::{ENTRY, METADATA, RestoredCluster, SNAPSHOT, each_record, wal_files};
+use super::wal::{ENTRY_RECORD, METADATA_RECORD, RestoredCluster, SNAPSHOT_RECORD, for_each_wal_record, wal_files};
 use crate::service::backup::bbolt::Reader;
 use paxos_model::mvcc::EtcdDirectory;
 use prost::Message;
@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 
 /// The advice for the operator if etcd's `db` file lacks entries that its WAL has. The advice
 /// includes writing a key, because etcd 3.4 saves its applied index only when a key is written.
-const STOP_CLEANLY: &str =
+const STOP_CLEANLY_ADVICE: &str =
     "Start etcd on this directory, put any key, stop it cleanly with SIGTERM, and start this member again";
 
 /// The protobuf tags of those fields of etcd's `InternalRaftRequest` that change no key, lease,
@@ -84,17 +84,17 @@ fn read_wal(segments: &[PathBuf], cluster: &mut RestoredCluster, found: &mut Etc
     names[first..].windows(2).all(|pair| pair[0].0.checked_add(1) == Some(pair[1].0)).then_some(())?;
     found.last = names[first].1.saturating_sub(1);
     for segment in &segments[first..] {
-        each_record(BufReader::new(File::open(segment).ok()?), |kind, data| {
+        for_each_wal_record(BufReader::new(File::open(segment).ok()?), |kind, data| {
             match kind {
-                METADATA => WalPair { first: cluster.own, second: cluster.id } = decode(data, "").ok()?,
-                ENTRY => {
+                METADATA_RECORD => WalPair { first: cluster.own, second: cluster.id } = decode(data, "").ok()?,
+                ENTRY_RECORD => {
                     let WalEntry { first: kind, third: index, data, .. } = decode(data, "").ok()?;
                     let writes = kind != 0 || !is_read_only(&data);
                     // An entry overwrites all earlier entries with the same or a higher index.
                     found.last_write = if writes { index } else { found.last_write.min(index.saturating_sub(1)) };
                     found.last = index;
                 }
-                SNAPSHOT => {
+                SNAPSHOT_RECORD => {
                     // A snapshot beyond the last entry was received from a leader, and may contain
                     // writes.
                     let index = decode::<WalPair>(data, "").ok()?.first;
@@ -115,7 +115,7 @@ fn read_wal(segments: &[PathBuf], cluster: &mut RestoredCluster, found: &mut Etc
 impl RestoredCluster {
     /// Reads the cluster of a stopped etcd member from its `db` file and its `wal` directory. Fails
     /// unless it was the only member, and `db` contains all its writes.
-    pub fn of_only_member(db: &Path, wal: &Path) -> Result<RestoredCluster, String> {
+    pub fn from_only_member(db: &Path, wal: &Path) -> Result<RestoredCluster, String> {
         let mut cluster = RestoredCluster::default();
         let mut found = EtcdDirectory::default();
         let segments = wal_files(wal);
@@ -124,12 +124,14 @@ impl RestoredCluster {
             return Err(format!("{} has no WAL. If etcd has it elsewhere, set --wal-dir", wal.display()));
         }
         read_wal(&segments, &mut cluster, &mut found)
-            .ok_or_else(|| format!("its WAL is unreadable, incomplete or damaged. {STOP_CLEANLY}"))?;
+            .ok_or_else(|| format!("its WAL is unreadable, incomplete or damaged. {STOP_CLEANLY_ADVICE}"))?;
         if found.has_all_writes() {
             Ok(cluster)
         } else if found.is_sole_member() || found.members.is_empty() {
             let EtcdDirectory { applied, last, .. } = found;
-            Err(format!("its db has applied entry {applied}, and its WAL ends with entry {last}. {STOP_CLEANLY}"))
+            Err(format!(
+                "its db has applied entry {applied}, and its WAL ends with entry {last}. {STOP_CLEANLY_ADVICE}"
+            ))
         } else {
             Err("it is not the only member of its cluster, and may lag behind the others".into())
         }

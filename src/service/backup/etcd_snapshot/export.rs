@@ -18,7 +18,7 @@ pub(crate) struct Export {
 
 /// Encodes a key of etcd's `key` bucket: a revision, and the `index` of a change within that
 /// revision.
-fn revision_bytes(revision: Revision, index: u64) -> Vec<u8> {
+fn encode_revision_key(revision: Revision, index: u64) -> Vec<u8> {
     [&revision.to_be_bytes()[..], b"_", &index.to_be_bytes()].concat()
 }
 
@@ -28,7 +28,7 @@ fn etcd_permission(keys: &KeyRange, access: Access) -> Permission {
 
 /// Converts an item of the store to an etcd key-value record. Returns `None` if the item is not the
 /// record of a key. A key that was written before the store had revisions gets revision 1.
-fn record_of(item: (ItemKey, Item)) -> Option<KeyValue> {
+fn to_etcd_record(item: (ItemKey, Item)) -> Option<KeyValue> {
     match item {
         (ItemKey::Key(key), Item::Released(entry)) if !entry.val.is_empty() => {
             let key = key.as_bytes().into();
@@ -62,7 +62,7 @@ impl Export {
         let store = &self.store;
         let last_write = self.write_keys(&mut file)?;
         for compaction_key in COMPACTION_KEYS.into_iter().filter(|_| store.compacted() > 0) {
-            file.put(compaction_key, revision_bytes(store.compacted(), 0))?;
+            file.put(compaction_key, encode_revision_key(store.compacted(), 0))?;
         }
         file.end_bucket("meta")?;
         for (key, lease) in
@@ -107,9 +107,9 @@ impl Export {
     fn write_keys(&self, file: &mut Writer<impl Write>) -> io::Result<Revision> {
         let mut last = 0;
         let mut index = 0;
-        for record in self.store.items(None).filter_map(record_of) {
+        for record in self.store.items(None).filter_map(to_etcd_record) {
             index = if std::mem::replace(&mut last, record.mod_revision) == last { index + 1 } else { 0 };
-            let mut key = revision_bytes(last, index);
+            let mut key = encode_revision_key(last, index);
             if record.version == 0 {
                 key.push(b't');
                 file.put(key, KeyValue { key: record.key, ..KeyValue::default() }.encode_to_vec())?;
@@ -121,7 +121,7 @@ impl Export {
         // revision is higher than that, append an empty record with this revision, as etcdutl
         // itself does to raise the revision.
         if self.store.revision() > last.max(1) {
-            file.put(revision_bytes(self.store.revision(), 0), [])?;
+            file.put(encode_revision_key(self.store.revision(), 0), [])?;
         }
         file.end_bucket("key").map(|()| last)
     }

@@ -6,7 +6,7 @@
 #![allow(clippy::disallowed_types, reason = "this module reads files")]
 
 use super::messages::{self, KeyOnly, KeyValue, decode};
-use super::users::{check_users, users_of};
+use super::users::{check_users, read_users_and_roles};
 use super::{COMPACTION_KEYS, ChangeCounters, EXTRA_BUCKET, ExtraState};
 use crate::service::backup::bbolt::Reader;
 use crate::service::backup::format::format2::{Preamble, Writer};
@@ -19,9 +19,9 @@ use std::io::{self, BufWriter, Write};
 
 /// The maximum memory for sorting keys, in bytes. If the keys need more, the file is read in
 /// several passes. The file orders its records by revision, but a backup needs them in key order.
-const SORTED_BYTES_MAX: usize = 96 << 20;
+const SORT_MEMORY_BYTES_MAX: usize = 96 << 20;
 /// The memory overhead of each key during sorting, in bytes.
-const SORTED_KEY_BYTES: usize = 96;
+const SORT_OVERHEAD_BYTES_PER_KEY: usize = 96;
 
 /// An etcd snapshot, or the `db` file that `etcdutl snapshot restore` has created from one.
 pub struct Snapshot {
@@ -34,7 +34,7 @@ pub struct Snapshot {
     /// Whether the snapshot has a valid [`ExtraState`]: this store exported the snapshot, and etcd
     /// has not modified the data since.
     has_extra_state: bool,
-    sorted_bytes_max: usize,
+    sort_memory_bytes_max: usize,
 }
 
 /// The digest of a snapshot, and the disk space and memory that restoring it takes.
@@ -78,13 +78,13 @@ impl SortPass {
         if key < self.start || self.end.as_ref().is_some_and(|end| key >= *end) {
             return;
         }
-        let bytes = (key.len() + SORTED_KEY_BYTES) as isize;
+        let bytes = (key.len() + SORT_OVERHEAD_BYTES_PER_KEY) as isize;
         let count = self.keys.len();
         change(self.keys.entry(key).or_default());
         self.bytes_left -= bytes * (self.keys.len() - count) as isize;
         while self.bytes_left < 0 && self.keys.len() > 1 {
             self.end = self.keys.pop_last().map(|(key, _)| key);
-            self.bytes_left += self.end.as_ref().map_or(0, |key| (key.len() + SORTED_KEY_BYTES) as isize);
+            self.bytes_left += self.end.as_ref().map_or(0, |key| (key.len() + SORT_OVERHEAD_BYTES_PER_KEY) as isize);
         }
     }
 }
@@ -166,10 +166,10 @@ impl Snapshot {
             let roles = roles.try_into()?;
             preamble = Preamble { floor, settings, accounts, roles, ..preamble };
         } else {
-            (preamble.accounts, preamble.roles) = users_of(&file)?;
+            (preamble.accounts, preamble.roles) = read_users_and_roles(&file)?;
         }
         check_users(&preamble.accounts, &preamble.roles, preamble.enforced)?;
-        Ok(Snapshot { file, preamble, leases, applied, has_extra_state, sorted_bytes_max: SORTED_BYTES_MAX })
+        Ok(Snapshot { file, preamble, leases, applied, has_extra_state, sort_memory_bytes_max: SORT_MEMORY_BYTES_MAX })
     }
 
     /// Calls `visit` for each existing key, in key order. A deleted key is visited only if the
@@ -178,7 +178,7 @@ impl Snapshot {
         let mut next = Some(Vec::new());
         while let Some(start) = next {
             let mut sorted =
-                SortPass { keys: BTreeMap::new(), bytes_left: self.sorted_bytes_max as isize, start, end: None };
+                SortPass { keys: BTreeMap::new(), bytes_left: self.sort_memory_bytes_max as isize, start, end: None };
             self.file.for_each_entry("key", &mut |revision, value, at| {
                 let location = revision.get(17..).is_none_or(|mark| mark != b"t").then_some((at, value.len()));
                 let KeyOnly { key } = decode(value, "a record")?;
@@ -215,7 +215,7 @@ impl Snapshot {
     pub fn measure(&self, limits: RequestLimits) -> Result<SnapshotSize, String> {
         let mut sum = HashingWriter(Sha256::new());
         let mut measure = SnapshotSize::default();
-        self.write_within(BufWriter::new(&mut sum), limits, |record| {
+        self.write_backup_within_limits(BufWriter::new(&mut sum), limits, |record| {
             measure.stored_bytes += record.size() as u64;
             measure.disk_bytes += paxos_runtime::storage::bytes_on_disk(record.key.len() + record.value.len()).end();
             if record.exists() {
@@ -227,12 +227,12 @@ impl Snapshot {
 
     /// Converts the snapshot to this store's backup format, and writes it to `output`.
     pub fn write_backup(&self, output: impl Write) -> Result<(), String> {
-        self.write_within(output, RequestLimits::CEILING, |_| ())
+        self.write_backup_within_limits(output, RequestLimits::CEILING, |_| ())
     }
 
     /// Writes the snapshot as a backup, and calls `on_record` for each record. Fails if anything
     /// exceeds the `limits`.
-    fn write_within(
+    fn write_backup_within_limits(
         &self,
         output: impl Write,
         limits: RequestLimits,
@@ -315,9 +315,9 @@ mod tests {
         export.write(&file).unwrap();
         let mut snapshot = Snapshot::open(file, export.file_bytes()).unwrap();
         assert_eq!(snapshot.preamble.revision, store.revision());
-        for bytes in [0, 1000, SORTED_BYTES_MAX] {
+        for bytes in [0, 1000, SORT_MEMORY_BYTES_MAX] {
             let mut found = Vec::new();
-            snapshot.sorted_bytes_max = bytes;
+            snapshot.sort_memory_bytes_max = bytes;
             let visit = |record| {
                 found.push(record);
                 Ok(())

@@ -8,7 +8,7 @@
 
 use super::messages::{self, decode};
 use crate::service::backup::bbolt::Reader;
-use crate::service::backup::format::format2::{Preamble, role_of};
+use crate::service::backup::format::format2::{Preamble, role_from_etcd};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::limits::{KEY_BYTES_MAX, USERS_BYTES_MAX};
 use paxos_model::mvcc::{
@@ -18,16 +18,16 @@ use std::fs::File;
 use std::sync::Arc;
 
 /// The maximum number of users and roles that one error message lists.
-const LISTED_MAX: usize = 20;
+const LISTED_NAMES_MAX: usize = 20;
 
 /// Formats a user or a role for an error message, as in `the user $'bob'`. The name is quoted for
 /// the shell, so that it can be pasted into a command.
-fn quoted(kind: &str, name: &[u8]) -> String {
+fn quote_name(kind: &str, name: &[u8]) -> String {
     format!("the {kind} $'{:.600}'", name.escape_ascii().to_string())
 }
 
 fn invalid_names_error(named: &[String]) -> String {
-    let (shown, more) = named.split_at(named.len().min(LISTED_MAX));
+    let (shown, more) = named.split_at(named.len().min(LISTED_NAMES_MAX));
     let more = if more.is_empty() { String::new() } else { format!(" and {} more", more.len()) };
     format!(
         "has {}{more}, which this store cannot accept. A name is limited to 512 bytes of UTF-8 without control \
@@ -37,7 +37,7 @@ fn invalid_names_error(named: &[String]) -> String {
     )
 }
 
-fn too_many() -> String {
+fn too_many_users_error() -> String {
     format!("has more than {USERS_BYTES_MAX} bytes of users and roles. Remove some in etcd, and repeat the migration")
 }
 
@@ -45,19 +45,20 @@ fn account_without_permissions(name: &Arc<str>) -> Account {
     Account { name: name.clone(), permissions: Vec::new(), tokens: Vec::new() }
 }
 
-pub(super) fn users_of(file: &Reader<File>) -> Result<(Vec<Account>, Roles), String> {
+pub(super) fn read_users_and_roles(file: &Reader<File>) -> Result<(Vec<Account>, Roles), String> {
     let mut roles = Roles::default();
     let mut not_text = Vec::new();
     let mut bytes = 0;
     let mut count = |value: &[u8]| {
         bytes += value.len();
-        if bytes > USERS_BYTES_MAX { Err(too_many()) } else { Ok(()) }
+        if bytes > USERS_BYTES_MAX { Err(too_many_users_error()) } else { Ok(()) }
     };
-    let mut text = |kind, name| String::from_utf8(name).map_err(|it| not_text.push(quoted(kind, it.as_bytes()))).ok();
+    let mut text =
+        |kind, name| String::from_utf8(name).map_err(|it| not_text.push(quote_name(kind, it.as_bytes()))).ok();
     file.for_each_entry("authRoles", &mut |_, value, _| {
         let messages::Role { name, permissions } = count(value).and_then(|()| decode(value, "a role"))?;
         let grants = permissions.into_iter().map(|it| (KeyRange { key: it.key.into(), end: it.end.into() }, it.kind));
-        roles.roles.extend(text("role", name).map(|name| role_of(&name, grants)));
+        roles.roles.extend(text("role", name).map(|name| role_from_etcd(&name, grants)));
         Ok(())
     })?;
     file.for_each_entry("authUsers", &mut |_, value, _| {
@@ -103,8 +104,8 @@ fn individually_refused(all: &Roles) -> Vec<String> {
         .iter()
         .filter(|it| is_refused(vec![account_without_permissions(&it.name)], Vec::new(), vec![without_roles(it)]));
     let roles = all.roles.iter().filter(|it| is_refused(Vec::new(), vec![(*it).clone()], Vec::new()));
-    let users = users.map(|it| quoted("user", it.name.as_bytes()));
-    users.chain(roles.map(|it| quoted("role", it.name.as_bytes()))).collect()
+    let users = users.map(|it| quote_name("user", it.name.as_bytes()));
+    users.chain(roles.map(|it| quote_name("role", it.name.as_bytes()))).collect()
 }
 
 /// Fails unless an empty store accepts these users. Users are restored last, so without this early
@@ -112,7 +113,7 @@ fn individually_refused(all: &Roles) -> Vec<String> {
 pub fn check_users(accounts: &[Account], roles: &Roles, enforced: bool) -> Result<(), String> {
     try_restore(accounts.to_vec(), roles.clone(), enforced).map_err(|error| {
         match (&individually_refused(roles)[..], error) {
-            ([], Error::InvalidUser | Error::RequestTooLarge) => too_many(),
+            ([], Error::InvalidUser | Error::RequestTooLarge) => too_many_users_error(),
             ([], error) => format!("has users that this store refuses: {error}"),
             (named, _) => invalid_names_error(named),
         }

@@ -7,11 +7,11 @@ use serde::{Deserialize, Serialize};
 use std::io::{BufRead, Read};
 use std::path::{Path, PathBuf};
 
-pub(super) const METADATA: i64 = 1;
-pub(super) const ENTRY: i64 = 2;
-const HARD_STATE: i64 = 3;
-const CHECKSUM: i64 = 4;
-pub(super) const SNAPSHOT: i64 = 5;
+pub(super) const METADATA_RECORD: i64 = 1;
+pub(super) const ENTRY_RECORD: i64 = 2;
+const HARD_STATE_RECORD: i64 = 3;
+const CHECKSUM_RECORD: i64 = 4;
+pub(super) const SNAPSHOT_RECORD: i64 = 5;
 /// The maximum size of a WAL record that is read, in bytes. It is larger than any request that this
 /// store accepts.
 const RECORD_BYTES_MAX: u64 = 128 << 20;
@@ -46,7 +46,10 @@ impl Checksum {
 
 /// Calls `visit` with the kind and the data of each record. Returns `None` if the segment is
 /// damaged, or `visit` returns `None`.
-pub(super) fn each_record(mut segment: impl BufRead, mut visit: impl FnMut(i64, &[u8]) -> Option<()>) -> Option<()> {
+pub(super) fn for_each_wal_record(
+    mut segment: impl BufRead,
+    mut visit: impl FnMut(i64, &[u8]) -> Option<()>,
+) -> Option<()> {
     let mut running = Checksum::new();
     while !segment.fill_buf().ok()?.is_empty() {
         let mut length = [0; 8];
@@ -58,8 +61,8 @@ pub(super) fn each_record(mut segment: impl BufRead, mut visit: impl FnMut(i64, 
         (&mut segment).take(length.min(RECORD_BYTES_MAX) + padding).read_to_end(&mut bytes).ok()?;
         let WalRecord { kind, checksum, data } = decode(bytes.get(..length as usize)?, "").ok()?;
         match kind {
-            CHECKSUM => running.sum = checksum,
-            METADATA..=SNAPSHOT if running.add(&data) == checksum => visit(kind, &data)?,
+            CHECKSUM_RECORD => running.sum = checksum,
+            METADATA_RECORD..=SNAPSHOT_RECORD if running.add(&data) == checksum => visit(kind, &data)?,
             _ => return None,
         }
     }
@@ -99,13 +102,13 @@ pub struct RestoredCluster {
 impl RestoredCluster {
     /// Reads the cluster from `wal`. Returns `None` unless the WAL is exactly as `etcdutl snapshot
     /// restore` wrote it.
-    pub fn of_wal(wal: impl BufRead) -> Option<RestoredCluster> {
+    pub fn from_restored_wal(wal: impl BufRead) -> Option<RestoredCluster> {
         let mut cluster = RestoredCluster::default();
         let mut found = EtcdWal::default();
-        each_record(wal, |kind, data| {
+        for_each_wal_record(wal, |kind, data| {
             match kind {
-                METADATA => WalPair { first: cluster.own, second: cluster.id } = decode(data, "").ok()?,
-                ENTRY => {
+                METADATA_RECORD => WalPair { first: cluster.own, second: cluster.id } = decode(data, "").ok()?,
+                ENTRY_RECORD => {
                     let entry: WalEntry = decode(data, "").ok()?;
                     let change: WalEntry = decode(&entry.data, "").ok()?;
                     let WalEntry { first: entry_kind, second: term, third: index, .. } = entry;
@@ -114,7 +117,9 @@ impl RestoredCluster {
                     found.entries.push((term, index, adds_member));
                     cluster.members.push(serde_json::from_slice(&change.data).ok()?);
                 }
-                HARD_STATE => found.committed = decode::<WalEntry>(data, "").map(|it| (it.first, it.third)).ok()?,
+                HARD_STATE_RECORD => {
+                    found.committed = decode::<WalEntry>(data, "").map(|it| (it.first, it.third)).ok()?
+                }
                 _ => found.snapshot = decode::<WalPair>(data, "").ok()?.first,
             }
             (cluster.members.len() <= MEMBERS_MAX).then_some(())

@@ -23,7 +23,7 @@
 //! {"roles":[{"name":"r","grants":[{"keys":{"key":"a","end":"b"},"access":"Read"}]}],"holders":[…]}
 //! ```
 
-use super::{End, Head, Lines, Parts, format_checksum, push_line};
+use super::{Head, LastLine, Lines, Parts, format_checksum, push_line};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use crc32fast::Hasher;
@@ -42,7 +42,7 @@ use std::sync::Arc;
 /// The number of this format.
 pub const FORMAT: u64 = 2;
 /// The format number of a backup that also has a [`RolesLine`].
-const WITH_ROLES: u64 = 3;
+const FORMAT_WITH_ROLES: u64 = 3;
 
 /// The second line of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -149,7 +149,7 @@ impl TryFrom<RolesLine> for Roles {
 /// etcd allows several permissions for the same range; these are merged. Old versions of etcd also
 /// allowed permissions that cover no key; these are dropped.
 #[doc(hidden)]
-pub fn role_of(name: &str, permissions: impl Iterator<Item = (KeyRange, i32)>) -> Role {
+pub fn role_from_etcd(name: &str, permissions: impl Iterator<Item = (KeyRange, i32)>) -> Role {
     let mut all = BTreeMap::new();
     for (KeyRange { key, end }, kind) in permissions {
         let keys = KeyRange { key: if key.is_empty() && !end.is_empty() { "\0".into() } else { key }, end };
@@ -311,7 +311,7 @@ pub enum Line {
 impl Parts {
     /// Starts a backup in format 2 for `caller`, who must be allowed to read all keys. It contains
     /// the users only if the caller is an administrator, even while permissions are not enforced.
-    pub(crate) fn of_format_2(
+    pub(crate) fn in_format_2(
         cluster: &str,
         slot: Slot,
         store: Mvcc,
@@ -328,7 +328,7 @@ impl Parts {
             (true, true) => Users::Enforced,
         };
         let roles = (includes_users && **table.roles() != Roles::default()).then(|| RolesLine::from(&**table.roles()));
-        let mut parts = Parts::begin(if roles.is_some() { WITH_ROLES } else { FORMAT }, cluster, slot, store);
+        let mut parts = Parts::begin(if roles.is_some() { FORMAT_WITH_ROLES } else { FORMAT }, cluster, slot, store);
         push_line(&mut parts.preamble, &State { revision: parts.store.revision(), settings, users });
         for user in table.all().iter().filter(|_| includes_users) {
             push_line(&mut parts.preamble, &User::from(user.account.clone()));
@@ -365,7 +365,7 @@ impl<W: Write> Writer<W> {
             false => Users::Prepared,
         };
         let mut writer = Writer { output, entries: 0, hasher: Hasher::new() };
-        let format = if roles.is_some() { WITH_ROLES } else { FORMAT };
+        let format = if roles.is_some() { FORMAT_WITH_ROLES } else { FORMAT };
         writer.write_line(&Head { format, cluster: cluster.into(), slot: 0, floor })?;
         writer.write_line(&State { revision, settings, users })?;
         accounts.into_iter().try_for_each(|account| writer.write_line(&User::from(account)))?;
@@ -385,7 +385,7 @@ impl<W: Write> Writer<W> {
 
     /// Writes the last line, and flushes the output.
     pub fn finish(mut self) -> io::Result<()> {
-        self.write_line(&End { entries: self.entries, checksum: format_checksum(self.hasher.clone()) })?;
+        self.write_line(&LastLine { entries: self.entries, checksum: format_checksum(self.hasher.clone()) })?;
         self.output.flush()
     }
 
@@ -415,7 +415,7 @@ fn is_valid_restore_request(part: Restore) -> bool {
 impl<R: BufRead> Reader<R> {
     /// Reads the first line of a backup, and the second one if its format has a [`State`].
     pub fn new(input: R) -> Result<Self, String> {
-        let (head, mut lines) = Lines::new(input, WITH_ROLES)?;
+        let (head, mut lines) = Lines::new(input, FORMAT_WITH_ROLES)?;
         let state = match head.format {
             FORMAT.. => Some(lines.next()?.ok_or("is damaged: it lacks its second line")?),
             _ => None,
@@ -428,7 +428,7 @@ impl<R: BufRead> Reader<R> {
         // Try to parse the line as a `Key` first. Most lines are keys, and parsing them through the
         // untagged enum `Line` would copy each field.
         let parse = |bytes: &[u8]| from_slice(bytes).map(Line::Key).or_else(|_| from_slice(bytes));
-        let line = self.lines.next_by(parse)?;
+        let line = self.lines.next_parsed_with(parse)?;
         match &line {
             Some(Line::Key(Key(record))) => {
                 // Reject a key whose lease is not in the backup: a restore would treat that lease

@@ -6,7 +6,7 @@
 //! clients may have been started on empty disks. So for each cluster, the advice explains how to
 //! keep that cluster and abandon the others.
 
-use super::Overview;
+use super::ClusterOverview;
 use super::status::{NodeSummary, Status};
 use std::cmp::Reverse;
 
@@ -39,7 +39,7 @@ fn are_in_different_clusters(one: &Status, other: &Status) -> bool {
 
 /// Groups the nodes into clusters. Clusters that serve come first, and then larger ones before
 /// smaller ones.
-pub(super) fn group_nodes(overview: &Overview) -> Vec<Cluster<'_>> {
+pub(super) fn group_nodes(overview: &ClusterOverview) -> Vec<Cluster<'_>> {
     let all = overview.answered.iter().map(|(_, status)| status);
     let mut statuses: Vec<&Status> = all.filter(|it| it.is_active() || !it.removed && it.applied > 0).collect();
     statuses.sort_by_key(|it| Reverse(it.applied));
@@ -103,7 +103,7 @@ impl Cluster<'_> {
     /// Returns the members of this cluster whose address is now used by a node of the cluster
     /// `other`. Each element is the member's number, and the status of that other node if it
     /// responded.
-    pub(super) fn displaced_by<'b>(&self, other: &Cluster<'b>) -> Vec<(u64, Option<&'b Status>)> {
+    pub(super) fn members_displaced_by<'b>(&self, other: &Cluster<'b>) -> Vec<(u64, Option<&'b Status>)> {
         let members = self.answered.iter().take(1).flat_map(|it| &it.members);
         let absent = members.filter(|member| self.answered.iter().all(|it| it.node != member.node));
         let displaced = absent.filter(|member| other.nodes.iter().any(|it| it.address == member.rpc));
@@ -120,7 +120,7 @@ impl Cluster<'_> {
     }
 
     /// Returns advice, in full sentences, on how to keep this cluster and abandon the `others`.
-    pub(super) fn how_to_keep(&self, others: &[&Cluster<'_>]) -> String {
+    pub(super) fn advice_to_keep(&self, others: &[&Cluster<'_>]) -> String {
         let own = addresses([self]);
         let theirs = addresses(others.iter().copied());
         let mut steps = format!("If your data is at {own}, stop what runs at {theirs}");
@@ -138,7 +138,7 @@ impl Cluster<'_> {
                 best.setup().rpc
             );
         };
-        for (node, status) in others.iter().flat_map(|other| self.displaced_by(other)) {
+        for (node, status) in others.iter().flat_map(|other| self.members_displaced_by(other)) {
             steps += &format!("; start node {node} on this cluster's disk, or if that is lost, ");
             let Some(mut setup) = status.map(Status::setup) else {
                 steps += "start it on a new directory, where it prints the commands that replace it";

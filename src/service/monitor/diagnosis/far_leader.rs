@@ -1,12 +1,12 @@
 //! Detects a leader whose round trip to a quorum is much longer than another voter's would be.
 
 use super::findings::{Finding, Severity};
-use super::{Member, Overview};
+use super::{ClusterOverview, Member};
 
 /// The minimum time, in milliseconds, that moving the leadership must save on the round trip to a
 /// quorum before the move is advised. A smaller difference may be due to a busy CPU. The move must
 /// also halve the round trip.
-const GAIN_MS_MIN: f64 = 20.0;
+const ROUND_TRIP_GAIN_MS_MIN: f64 = 20.0;
 
 /// Returns the round trip between two members. Load only inflates a measurement, so the smaller of
 /// the two directions is used. Returns `None` if either direction is too busy to measure.
@@ -18,7 +18,7 @@ fn distance_ms(one: &Member, other: &Member) -> Option<f64> {
     Some(measured(one, other)?.min(measured(other, one)?))
 }
 
-pub(super) fn check_leader_distance(overview: &Overview) -> Option<Finding> {
+pub(super) fn check_leader_distance(overview: &ClusterOverview) -> Option<Finding> {
     let working = || overview.voters().filter(|voter| voter.in_contact && !voter.lags);
     let to_quorum_ms = |voter: &Member, unknown: f64| {
         let peers = working().filter(|peer| peer.node != voter.node);
@@ -33,7 +33,7 @@ pub(super) fn check_leader_distance(overview: &Overview) -> Option<Finding> {
     let leader = leader.node;
     let candidates = working().filter_map(|voter| Some((voter.node, to_quorum_ms(voter, f64::INFINITY)?)));
     let (best, best_ms) = candidates.min_by(|a, b| a.1.total_cmp(&b.1))?;
-    (present_ms >= best_ms + best_ms.max(GAIN_MS_MIN)).then(|| Finding {
+    (present_ms >= best_ms + best_ms.max(ROUND_TRIP_GAIN_MS_MIN)).then(|| Finding {
         severity: Severity::Note,
         code: "far_leader",
         nodes: vec![leader],

@@ -2,8 +2,8 @@
 //! remedy.
 
 use super::clusters::{self, Cluster, refuse_each_other};
-use super::status::{Expiry, Memory, Status, Vitals};
-use super::{Member, Overview};
+use super::status::{CertificateExpiry, Memory, Status, Vitals};
+use super::{ClusterOverview, Member};
 use crate::service::level::without_draft;
 use Severity::{Critical, Note, Warning};
 use paxos_runtime::advice::{MEMBER_URL_PLACEHOLDER, word};
@@ -13,17 +13,17 @@ use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A certificate that expires in fewer days than this is a critical finding.
-const CRITICAL_DAYS: u64 = 3;
+const CERTIFICATE_CRITICAL_DAYS: u64 = 3;
 /// The maximum number of leader losses in ten minutes that is not reported as a problem. Planned
 /// leadership transfers do not count.
-const ELECTIONS_MAX: usize = 5;
+const LEADER_LOSSES_MAX: usize = 5;
 /// The time that a node is given to connect to its peers after it starts, in seconds.
-const CONNECT_SECONDS: u64 = 5;
+const CONNECT_GRACE_SECONDS: u64 = 5;
 /// A link counts as slow if its round trip takes at least this many milliseconds. For the leader's
 /// links, the option `resend_ms` is the threshold instead if it is higher.
 const SLOW_LINK_MS: f64 = 100.0;
 /// A link is saturated if it is busy for more than this fraction of the time.
-const SATURATED: f64 = 0.8;
+const SATURATED_UTILIZATION: f64 = 0.8;
 
 /// How serious a finding is. The most serious variant sorts first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -47,7 +47,7 @@ pub struct Finding {
     pub remedy: String,
 }
 
-/// A kind of finding: its severity, its code and its remedy. [`Rules::append_to_remedy`] appends specific
+/// A kind of finding: its severity, its code and its remedy. [`FindingCollector::append_to_remedy`] appends specific
 /// commands to the remedy.
 ///
 /// Tests find the codes by searching this source for a severity that is followed by a string, so
@@ -60,10 +60,10 @@ const NO_ANSWER: Kind = (
     "Start the nodes, or ask another one. Check the addresses, the CA, the client certificate (`--cert` and \
      `--cert-key`) and the token (`PAXOS_TOKEN` or `--token-file`). `node token` replaces a lost token.",
 );
-const ONLY_EXCLUDED: Kind = (Critical, "no_answer", "Ask another member: the cluster may be healthy.");
+const ONLY_FENCED_OR_REMOVED_ANSWER: Kind = (Critical, "no_answer", "Ask another member: the cluster may be healthy.");
 const TWO_CLUSTERS: Kind =
     (Critical, "two_clusters", "Erase nothing: either cluster may have your data, even one that is not serving.");
-const STRANGER: Kind = (Warning, "stranger", TWO_CLUSTERS.2);
+const FOREIGN_NODE: Kind = (Warning, "stranger", TWO_CLUSTERS.2);
 const MIXED_ENDPOINTS: Kind =
     (Critical, "two_clusters", "These clusters are independent. Give each client the endpoints of only one.");
 const TWO_LEADERS: Kind = (
@@ -78,7 +78,7 @@ const NO_QUORUM: Kind = (
     "Query the unreachable voters directly: they may be serving behind a network partition. Otherwise start them, each \
      on its own disk.",
 );
-const NO_WINNER: Kind = (
+const NO_ELECTION_WINNER: Kind = (
     Critical,
     "no_quorum",
     "Enough voters are running. Look for disks that hang, or whose syncs take several seconds. Otherwise check the \
@@ -86,17 +86,17 @@ const NO_WINNER: Kind = (
 );
 const FENCED: Kind =
     (Critical, "fenced", "Follow the node's instructions. Do not run `node init` on a disk that was lost.");
-const FENCED_STRANGER: Kind = (Warning, "stranger", FENCED.2);
+const FENCED_FOREIGN_NODE: Kind = (Warning, "stranger", FENCED.2);
 const QUORUM_FENCED: Kind = (
     Critical,
     "fenced",
     "Most voters are fenced. Erase nothing, and replace no node. If their original disks exist, start the voters \
      on those disks.",
 );
-const DAMAGED: Kind = (Critical, "store_damaged", "Check the node's disk.");
-const RESTORING: Kind = (Critical, "restore_unfinished", "Wait if the restore or import is still running.");
-const FULL: Kind = (Critical, "store_full", "Free space on its file system.");
-const TOO_FULL: Kind =
+const STORE_DAMAGED: Kind = (Critical, "store_damaged", "Check the node's disk.");
+const RESTORE_UNFINISHED: Kind = (Critical, "restore_unfinished", "Wait if the restore or import is still running.");
+const STORE_FULL: Kind = (Critical, "store_full", "Free space on its file system.");
+const TOO_FULL_TO_VOTE: Kind =
     (Critical, "store_full", "Free space on its file system, including enough for the writes that it missed.");
 const NO_MEMORY: Kind =
     (Critical, "memory_full", "Delete keys. Or give the node more memory, or a higher `--memory-max-mib`.");
@@ -106,20 +106,20 @@ const ADMITS_EVERYBODY: Kind = (
     "Start the node with `--client-cert-auth`, and with TLS on every port. Or enforce users: see \
      docs/operate/users.md.",
 );
-const REFUSED: Kind = (Warning, "store_refused", "Mount the right disk, or run `kv member replace`.");
-const SILENT: Kind = (
+const DATA_DIRECTORY_REFUSED: Kind = (Warning, "store_refused", "Mount the right disk, or run `kv member replace`.");
+const SILENT_MEMBER: Kind = (
     Warning,
     "silent",
     "Read the end of its log, and start it (a new member with `node join`). If it is already running, then it is hung, \
      its certificate is refused, or the network drops its packets. If the host is gone, run `kv member replace`.",
 );
-const SILENT_ETCD: Kind = (
+const SILENT_ETCD_MEMBER: Kind = (
     Warning,
     "silent",
     "Read the end of its log, and start it. If it is already running, then it is hung, its certificate is refused, or \
      the network drops its packets. If the host is gone, run `etcdctl member remove`, then `etcdctl member add`.",
 );
-const CUT_OFF: Kind = (
+const CUT_OFF_FROM_LEADER: Kind = (
     Warning,
     "cut_off",
     "Check the network between the `rpc` addresses, and the certificates. Search the logs for `not connected` to find \
@@ -151,26 +151,27 @@ const SLOW_LINK: Kind = (
 );
 const SATURATED_LINK: Kind =
     (Warning, "slow_link", "Write less, or give the link more bandwidth. This is temporary if a node is catching up.");
-const ELECTIONS: Kind = (
+const FREQUENT_ELECTIONS: Kind = (
     Warning,
     "elections",
     "Look for nodes that restart or lack CPU time, for disks that stall, and for links that fail.",
 );
-const CERTIFICATE: Kind = (Warning, "certificate", "Replace the file. Nodes need no restart.");
-const LAST_DAYS: Kind = (Critical, "certificate", CERTIFICATE.2);
-const UNUSABLE_FILES: Kind = (
+const CERTIFICATE_EXPIRING: Kind = (Warning, "certificate", "Replace the file. Nodes need no restart.");
+const CERTIFICATE_EXPIRY_IMMINENT: Kind = (Critical, "certificate", CERTIFICATE_EXPIRING.2);
+const UNUSABLE_CERTIFICATE_FILES: Kind = (
     Warning,
     "certificate_files",
     "Put the right files back, and restart no node until then: the working certificates exist only in the \
      node's memory.",
 );
-const EVEN: Kind = (Warning, "even_voters", "Add a voter with `kv member add`, or remove one with `kv member remove`.");
-const EVEN_WITH_LEARNER: Kind = (
+const EVEN_VOTERS: Kind =
+    (Warning, "even_voters", "Add a voter with `kv member add`, or remove one with `kv member remove`.");
+const EVEN_VOTERS_WITH_LEARNER: Kind = (
     Warning,
     "even_voters",
     "Wait while a learner catches up, as after a repair. Otherwise promote or remove it: see `kv member list`.",
 );
-const UPGRADE: Kind = (
+const UPGRADE_UNFINISHED: Kind = (
     Warning,
     "upgrade",
     "Install the same version on all nodes, one at a time. Then run `kv upgrade finish`, which cannot be undone.",
@@ -197,20 +198,21 @@ const GATEWAY_LOGIN: Kind = (
     "gateway_certificate_login",
     "If an HTTP proxy or a browser holds a user's certificate, consider `--enable-grpc-gateway=false`.",
 );
-const REMOVED: Kind = (Note, "removed", "Stop the removed node, and delete its address from your clients' endpoints.");
-const FILES_ASIDE: Kind = (
+const REMOVED_NODE_RUNNING: Kind =
+    (Note, "removed", "Stop the removed node, and delete its address from your clients' endpoints.");
+const DAMAGED_FILES_KEPT: Kind = (
     Note,
     "repaired",
     "Check that disk. Once the node votes, move the subdirectory `damaged` aside, out of its data directory.",
 );
-const UNCHECKED: Kind = (
+const UNCHECKED_PROTOCOL: Kind = (
     Note,
     "unchecked",
     "Run `node --version` on that host to see why. Install a checked build, and use `--require-checked`.",
 );
 
 /// Formats the name and the ID of the node's cluster.
-pub(super) fn cluster_of(status: &Status) -> String {
+pub(super) fn describe_cluster(status: &Status) -> String {
     format!("{:?} with ID {}", status.cluster, status.cluster_id.as_deref().unwrap_or("none"))
 }
 
@@ -223,7 +225,7 @@ fn node_list(nodes: &[u64]) -> String {
     }
 }
 
-fn joined(parts: impl IntoIterator<Item = String>) -> String {
+fn join_with_semicolons(parts: impl IntoIterator<Item = String>) -> String {
     parts.into_iter().collect::<Vec<_>>().join("; ")
 }
 
@@ -235,16 +237,16 @@ struct MeasuredLink {
 }
 
 /// Applies the rules to an overview, and collects the findings.
-struct Rules<'a> {
-    overview: &'a Overview,
+struct FindingCollector<'a> {
+    overview: &'a ClusterOverview,
     clusters: &'a [Cluster<'a>],
     found: Vec<Finding>,
 }
 
 /// Returns all findings, the most severe first. Within a severity, causes precede their effects.
-pub(super) fn collect(overview: &Overview) -> Vec<Finding> {
+pub(super) fn collect(overview: &ClusterOverview) -> Vec<Finding> {
     let clusters = &clusters::group_nodes(overview);
-    let mut rules = Rules { overview, clusters, found: Vec::new() };
+    let mut rules = FindingCollector { overview, clusters, found: Vec::new() };
     rules.check_other_clusters();
     rules.check_two_leaders();
     if overview.has_active_node() {
@@ -269,12 +271,12 @@ pub(super) fn collect(overview: &Overview) -> Vec<Finding> {
     rules.check_security();
     rules.check_membership();
     rules.check_versions();
-    super::replacements::revise(overview, &mut rules.found);
+    super::replacements::revise_remedies(overview, &mut rules.found);
     rules.found.sort_by_key(|finding| finding.severity);
     rules.found
 }
 
-impl Rules<'_> {
+impl FindingCollector<'_> {
     fn add(&mut self, kind: Kind, nodes: &[u64], title: impl Into<String>, detail: impl Into<String>) {
         let (severity, code, remedy) = kind;
         let title = title.into();
@@ -319,7 +321,7 @@ impl Rules<'_> {
 
     /// Adds one finding for all members whose status satisfies `holds`, if there are any. The list
     /// of these nodes is appended to `title`.
-    fn add_where(&mut self, kind: Kind, title: &str, detail: &str, holds: impl Fn(&Status) -> bool) {
+    fn add_for_matching_nodes(&mut self, kind: Kind, title: &str, detail: &str, holds: impl Fn(&Status) -> bool) {
         let nodes: Vec<u64> = self.overview.statuses().filter(|it| holds(it)).map(|it| it.node).collect();
         if !nodes.is_empty() {
             self.add(kind, &nodes, format!("{title} {}", node_list(&nodes)), detail);
@@ -335,14 +337,15 @@ impl Rules<'_> {
             Vec::from_iter(all.iter().filter(|it| !std::ptr::eq(*it, one) && (it.knows_of(one) || one.knows_of(it))))
         };
         let title = format!("{} different clusters answer", all.len());
-        let detail = joined(all.iter().map(Cluster::describe));
+        let detail = join_with_semicolons(all.iter().map(Cluster::describe));
         if all.iter().all(|it| rivals_of(it).is_empty()) {
             return self.add(MIXED_ENDPOINTS, &[], title, detail);
         }
-        let nodes: Vec<u64> = rest.iter().flat_map(|other| first.displaced_by(other)).map(|(node, _)| node).collect();
+        let nodes: Vec<u64> =
+            rest.iter().flat_map(|other| first.members_displaced_by(other)).map(|(node, _)| node).collect();
         let (kind, title) = match nodes.is_empty() {
             _ if !first.serves() || second.serves() => (TWO_CLUSTERS, title),
-            true => (STRANGER, format!("a node of another cluster runs at {}", clusters::addresses(rest))),
+            true => (FOREIGN_NODE, format!("a node of another cluster runs at {}", clusters::addresses(rest))),
             false => {
                 (TWO_CLUSTERS, format!("the serving cluster differs from the one stored at {}", node_list(&nodes)))
             }
@@ -350,10 +353,10 @@ impl Rules<'_> {
         self.add(kind, &nodes, title, detail);
         self.append_to_remedy(&format!(
             "Compare their keys: {}.",
-            joined(all.iter().map(Cluster::advice_to_list_keys))
+            join_with_semicolons(all.iter().map(Cluster::advice_to_list_keys))
         ));
         for cluster in all.iter().filter(|it| !rivals_of(it).is_empty()) {
-            self.append_to_remedy(&cluster.how_to_keep(&rivals_of(cluster)));
+            self.append_to_remedy(&cluster.advice_to_keep(&rivals_of(cluster)));
         }
     }
 
@@ -373,7 +376,7 @@ impl Rules<'_> {
             let each = rivals.iter().map(|(at, it)| {
                 format!("node {} at {at} has ballot {} ({})", it.node, it.ballot, it.node_summary().describe_data())
             });
-            self.add(TWO_LEADERS, &nodes, format!("{} leaders at once", nodes.len()), joined(each));
+            self.add(TWO_LEADERS, &nodes, format!("{} leaders at once", nodes.len()), join_with_semicolons(each));
         }
     }
 
@@ -384,9 +387,9 @@ impl Rules<'_> {
         let (kind, title) = if overview.answered.is_empty() {
             (NO_ANSWER, "no node reports its status")
         } else {
-            (ONLY_EXCLUDED, "only fenced or removed nodes answer")
+            (ONLY_FENCED_OR_REMOVED_ANSWER, "only fenced or removed nodes answer")
         };
-        self.add(kind, &[], title, joined(errors.map(|(address, why)| format!("{address}: {why}"))));
+        self.add(kind, &[], title, join_with_semicolons(errors.map(|(address, why)| format!("{address}: {why}"))));
     }
 
     fn check_quorum(&mut self) {
@@ -399,7 +402,7 @@ impl Rules<'_> {
                 "voters that answer and may vote: {up} of {all}. None has a leader; an election needs {needed} that \
                  can reach each other"
             );
-            self.add(if up < needed { NO_QUORUM } else { NO_WINNER }, &[], "no quorum", detail);
+            self.add(if up < needed { NO_QUORUM } else { NO_ELECTION_WINNER }, &[], "no quorum", detail);
             if up < needed {
                 self.advise_recovery();
             }
@@ -427,7 +430,7 @@ impl Rules<'_> {
             let is_member = overview.statuses().any(|it| it.node == status.node && it.setup().rpc == rpc);
             match node.or((is_member || overview.leader.is_none()).then_some(status.node)) {
                 None => {
-                    self.add(FENCED_STRANGER, &[], format!("the node at {rpc} is not a member, and is fenced"), why)
+                    self.add(FENCED_FOREIGN_NODE, &[], format!("the node at {rpc} is not a member, and is fenced"), why)
                 }
                 // If a quorum is fenced, warn against erasing data. Nodes that have applied
                 // nothing, such as new nodes that wait for `node init`, have no data to lose, and
@@ -447,22 +450,27 @@ impl Rules<'_> {
         let node = status.node;
         let kv = format!("kv --endpoint {}", word(&status.url()));
         if status.restoring && self.overview.statuses().find(|it| it.restoring).is_some_and(|it| it.node == node) {
-            self.add(RESTORING, &[], "a restore or an import is unfinished", "the cluster has only a part of its data");
+            self.add(
+                RESTORE_UNFINISHED,
+                &[],
+                "a restore or an import is unfinished",
+                "the cluster has only a part of its data",
+            );
             let moves =
                 self.overview.statuses().map(|it| format!("{} at node {}", it.setup().move_aside_command(), it.node));
             self.append_to_remedy(&format!(
                 "If a restore was interrupted, run `{kv} restore --resume FILE` with the same backup. If it was an \
                  import, repeat its command with --resume. If you abandon it, stop all nodes, and start a new cluster \
                  after {}.",
-                joined(moves)
+                join_with_semicolons(moves)
             ));
         }
         if status.too_full_to_vote {
             let why = "it does not vote, because its disk has no space for the writes that it missed";
-            self.add(TOO_FULL, &[node], format!("node {node} is out of space"), why);
+            self.add(TOO_FULL_TO_VOTE, &[node], format!("node {node} is out of space"), why);
         } else if status.full {
             self.add(
-                FULL,
+                STORE_FULL,
                 &[node],
                 format!("node {node} is out of space"),
                 "it rejects puts, but serves reads and deletes",
@@ -503,7 +511,7 @@ impl Rules<'_> {
                 && member.is_some_and(|it| !it.status.as_ref().is_some_and(has_other_finding))
             {
                 self.add(
-                    REFUSED,
+                    DATA_DIRECTORY_REFUSED,
                     &[peer.node],
                     format!("node {node} refuses the store of node {}", peer.node),
                     &peer.why,
@@ -513,7 +521,7 @@ impl Rules<'_> {
         let Some(vitals) = &status.vitals else { return };
         let limit = in_ms(SLOW_SYNC);
         if let Some(why) = &vitals.reading.damage {
-            self.add(DAMAGED, &[node], format!("node {node} has damaged files"), why);
+            self.add(STORE_DAMAGED, &[node], format!("node {node} has damaged files"), why);
             self.append_to_remedy(&format!(
                 "Run `{kv} backup node{node}-slot{}.backup` while the node has its data in memory. If most other \
                  voters are healthy, stop it with SIGTERM, and start it: its peers repair it, or it says what to do.",
@@ -535,7 +543,7 @@ impl Rules<'_> {
         }
         if vitals.reading.has_files_aside {
             let why = "its damaged files are set aside, and while they exist it is not repaired again";
-            self.add(FILES_ASIDE, &[node], format!("node {node} was repaired"), why);
+            self.add(DAMAGED_FILES_KEPT, &[node], format!("node {node} was repaired"), why);
         }
         if let Some(ms) = vitals.reading.sync_ms.filter(|ms| *ms >= limit) {
             let effect = if status.leads() { ". It is the leader, so every write waits for it" } else { "" };
@@ -557,7 +565,11 @@ impl Rules<'_> {
             member.heard_ms_ago.map_or(String::new(), |ms| format!(". A peer last heard from it {} s ago", ms / 1000));
         let Some(status) = &member.status else {
             let detail = format!("at {address}: {}{heard}", member.error.as_deref().unwrap_or_default());
-            let silent = if self.overview.statuses().any(|it| it.setup().is_etcd()) { SILENT_ETCD } else { SILENT };
+            let silent = if self.overview.statuses().any(|it| it.setup().is_etcd()) {
+                SILENT_ETCD_MEMBER
+            } else {
+                SILENT_MEMBER
+            };
             return match member.in_contact || self.overview.lacks_leader_status() {
                 true => self.add(UNREACHABLE, &[node], format!("node {node} does not report its status"), detail),
                 false => self.add(silent, &[node], format!("node {node} is silent"), detail),
@@ -567,7 +579,7 @@ impl Rules<'_> {
         if !member.in_contact {
             let way = if status.leader == Some(leader) { "is not heard by" } else { "does not hear" };
             let detail = format!("it answers clients, but {way} node {leader}{heard}");
-            return self.add(CUT_OFF, &[node], format!("node {node} is cut off from the leader"), detail);
+            return self.add(CUT_OFF_FROM_LEADER, &[node], format!("node {node} is cut off from the leader"), detail);
         }
         if member.lags {
             let slots = member.lag_slots.unwrap_or(0);
@@ -590,14 +602,19 @@ impl Rules<'_> {
         let is_settled = |it: &Member| {
             it.in_contact
                 && !it.lags
-                && it.status.as_ref().is_some_and(|status| status.uptime_seconds >= CONNECT_SECONDS)
+                && it.status.as_ref().is_some_and(|status| status.uptime_seconds >= CONNECT_GRACE_SECONDS)
         };
         let peers =
             self.overview.members.iter().filter(|peer| is_settled(member) && is_settled(peer)).map(|it| it.node);
         let missing: Vec<u64> = peers.filter(|peer| *peer != node && !vitals.connected.contains(peer)).collect();
         if !missing.is_empty() {
             let title = format!("node {node} has no connection from {}", node_list(&missing));
-            self.add((Warning, "broken_link", CUT_OFF.2), &[node], title, "the next election may need this link");
+            self.add(
+                (Warning, "broken_link", CUT_OFF_FROM_LEADER.2),
+                &[node],
+                title,
+                "the next election may need this link",
+            );
         }
     }
 
@@ -612,7 +629,8 @@ impl Rules<'_> {
     }
 
     fn check_saturated_links(&mut self) {
-        let saturated = self.measured_links().into_iter().filter(|link| link.reading.utilization > SATURATED);
+        let saturated =
+            self.measured_links().into_iter().filter(|link| link.reading.utilization > SATURATED_UTILIZATION);
         for MeasuredLink { from, to, reading: link } in saturated {
             let percent = 100.0 * link.utilization;
             let mbit = link.bytes_per_second as f64 * 8e-6;
@@ -624,7 +642,7 @@ impl Rules<'_> {
     }
 
     /// Reports long round trips as a note, unless there already is a finding about a slow link.
-    /// Unlike [`Rules::check_slow_links`], this check also covers links between followers, and works in
+    /// Unlike [`FindingCollector::check_slow_links`], this check also covers links between followers, and works in
     /// an idle cluster.
     fn check_distant_links(&mut self) {
         let mut links = self.measured_links();
@@ -634,7 +652,12 @@ impl Rules<'_> {
             let each = links.iter().map(|MeasuredLink { from, to, reading }| {
                 format!("node {from} to node {to}: {:.0} ms", reading.round_trip_ms)
             });
-            self.add((Note, SLOW_LINK.1, SLOW_LINK.2), &nodes, "some links have long round trips", joined(each));
+            self.add(
+                (Note, SLOW_LINK.1, SLOW_LINK.2),
+                &nodes,
+                "some links have long round trips",
+                join_with_semicolons(each),
+            );
         }
     }
 
@@ -654,7 +677,12 @@ impl Rules<'_> {
             if slow.len() > 1 && slow.len() == peers.count() { vec![*leader] } else { slow.keys().copied().collect() };
         if !nodes.is_empty() {
             let each = slow.iter().map(|(node, trip)| format!("node {node} answers the leader after {trip:.0} ms"));
-            self.add(SLOW_LINK, &nodes, format!("the network of {} is slow", node_list(&nodes)), joined(each));
+            self.add(
+                SLOW_LINK,
+                &nodes,
+                format!("the network of {} is slow", node_list(&nodes)),
+                join_with_semicolons(each),
+            );
         }
     }
 
@@ -665,22 +693,29 @@ impl Rules<'_> {
             _ => None,
         });
         let count = lost.collect::<BTreeSet<_>>().len();
-        if count > ELECTIONS_MAX {
-            self.add(ELECTIONS, &[], "the leader keeps changing", format!("{count} leaders were lost in ten minutes"));
+        if count > LEADER_LOSSES_MAX {
+            self.add(
+                FREQUENT_ELECTIONS,
+                &[],
+                "the leader keeps changing",
+                format!("{count} leaders were lost in ten minutes"),
+            );
         }
     }
 
     fn check_security(&mut self) {
         let mut expiring = BTreeMap::<_, Vec<u64>>::new();
         for status in self.overview.statuses() {
-            if let Some(Vitals { certificate: Some(Expiry { days: days @ ..=EXPIRY_WARNING_DAYS, file }), .. }) =
-                &status.vitals
+            if let Some(Vitals {
+                certificate: Some(CertificateExpiry { days: days @ ..=EXPIRY_WARNING_DAYS, file }),
+                ..
+            }) = &status.vitals
             {
                 expiring.entry((*days, file)).or_default().push(status.node);
             }
             if let Some(Vitals { certificate_error: Some(why), .. }) = &status.vitals {
                 self.add(
-                    UNUSABLE_FILES,
+                    UNUSABLE_CERTIFICATE_FILES,
                     &[status.node],
                     format!("node {} cannot use its certificate files", status.node),
                     why,
@@ -688,7 +723,8 @@ impl Rules<'_> {
             }
         }
         for ((days, file), nodes) in expiring {
-            let kind = if days < CRITICAL_DAYS { LAST_DAYS } else { CERTIFICATE };
+            let kind =
+                if days < CERTIFICATE_CRITICAL_DAYS { CERTIFICATE_EXPIRY_IMMINENT } else { CERTIFICATE_EXPIRING };
             let when = match days {
                 0 => "has expired, or expires within a day".into(),
                 1 => "expires in 1 day".into(),
@@ -718,26 +754,26 @@ impl Rules<'_> {
             // Skip fenced nodes: they serve no keys, and with an empty disk they know no users.
             move |it: &Status| it.is_active() && it.vitals.as_ref().is_some_and(|it| it.exposed && !has(it))
         };
-        self.add_where(
+        self.add_for_matching_nodes(
             NO_TLS,
             "TLS is not required at",
             "other hosts can read the traffic, or pose as a node",
             exposed_without(|it| it.tls),
         );
-        self.add_where(
+        self.add_for_matching_nodes(
             NO_USERS,
             "no users are enforced at",
             "other hosts can read and change everything",
             exposed_without(|it| it.users || it.takes_certificates),
         );
         let is_open = |it: &Vitals| it.takes_certificates && !it.demands_certificates && !it.users;
-        self.add_where(
+        self.add_for_matching_nodes(
             ADMITS_EVERYBODY,
             "clients need no certificate at",
             "a CA for clients is configured, but a client without a certificate can read and change everything",
             |it| it.is_active() && it.vitals.as_ref().is_some_and(is_open),
         );
-        self.add_where(
+        self.add_for_matching_nodes(
             CLIENT_AT_PEER_PORT,
             "a client has called the peer port of",
             "etcd 3.5 also serves clients on its peer port, but this node has refused the request",
@@ -746,14 +782,14 @@ impl Rules<'_> {
         // Report implicit certificate logins as a warning if users are enforced. Otherwise report
         // them only as a note, since a login then grants nothing.
         for (severity, users) in [(IMPLICIT_LOGIN.0, true), (Note, false)] {
-            self.add_where(
+            self.add_for_matching_nodes(
                 (severity, IMPLICIT_LOGIN.1, IMPLICIT_LOGIN.2),
                 "certificates log in without --client-cert-auth at",
                 "a certificate authenticates the user in its common name, where etcd would require a password",
                 |it| it.vitals.as_ref().is_some_and(|it| it.implicit_certificate_login && it.users == users),
             );
         }
-        self.add_where(
+        self.add_for_matching_nodes(
             GATEWAY_LOGIN,
             "certificates log in over HTTP at",
             "etcd accepts a certificate as a user's login only over gRPC, not over HTTP",
@@ -767,11 +803,16 @@ impl Rules<'_> {
         if voters > 0 && voters.is_multiple_of(2) {
             let detail =
                 format!("{voters} voters survive no more failures than {}, and need a larger quorum", voters - 1);
-            let kind = if voters < overview.members.len() { EVEN_WITH_LEARNER } else { EVEN };
+            let kind = if voters < overview.members.len() { EVEN_VOTERS_WITH_LEARNER } else { EVEN_VOTERS };
             self.add(kind, &[], "the number of voters is even", detail);
         }
         for (address, Status { node, .. }) in overview.answered.iter().filter(|(_, status)| status.removed) {
-            self.add(REMOVED, &[*node], format!("node {node} was removed"), format!("it still runs at {address}"));
+            self.add(
+                REMOVED_NODE_RUNNING,
+                &[*node],
+                format!("node {node} was removed"),
+                format!("it still runs at {address}"),
+            );
         }
         for (address, why) in overview.unreachable_endpoints.iter().filter(|_| !overview.answered.is_empty()) {
             self.add(UNREACHABLE, &[], format!("the endpoint {address} does not report its status"), why);
@@ -792,11 +833,11 @@ impl Rules<'_> {
                     if version.is_empty() { "the first release".into() } else { format!("version {version}") };
                 format!("{version} at {nodes} supports level {supported}")
             });
-            let detail = format!("the cluster has feature level {level}; {}", joined(each));
-            self.add(UPGRADE, &[], "an upgrade is unfinished", detail);
+            let detail = format!("the cluster has feature level {level}; {}", join_with_semicolons(each));
+            self.add(UPGRADE_UNFINISHED, &[], "an upgrade is unfinished", detail);
         }
-        self.add_where(
-            UNCHECKED,
+        self.add_for_matching_nodes(
+            UNCHECKED_PROTOCOL,
             "an unchecked protocol runs at",
             "the protocol in that build has not been model checked",
             |it| !it.protocol.checked,

@@ -28,11 +28,11 @@ use std::collections::BTreeSet;
 const EVENTS_MAX: usize = 40;
 /// A grace period after an election or after a follower's start, in milliseconds. During it, the
 /// follower counts as in contact even if the leader has not heard from it.
-const GRACE_MS: u64 = 2000;
+const CONTACT_GRACE_MS: u64 = 2000;
 /// A follower lags if it is this many slots behind. This limit is used only if the leader runs an
 /// older release. Newer leaders report which slots they had decided a few seconds ago, and
 /// followers are compared with that.
-const LAG_SLOTS: u64 = 10_000;
+const LAG_THRESHOLD_SLOTS: u64 = 10_000;
 
 /// One node's response to a status request, or the reason why there is none.
 pub struct Answer {
@@ -82,7 +82,7 @@ struct Member {
 }
 
 /// The responses of all nodes, merged into one view of the cluster.
-struct Overview {
+struct ClusterOverview {
     /// Each status that was received, with the address that it came from. Includes the statuses of
     /// removed nodes and of nodes in other clusters.
     answered: Vec<(String, Status)>,
@@ -92,8 +92,8 @@ struct Overview {
     members: Vec<Member>,
 }
 
-impl Overview {
-    fn from_answers(answers: Vec<Answer>) -> Overview {
+impl ClusterOverview {
+    fn from_answers(answers: Vec<Answer>) -> ClusterOverview {
         let mut answered = Vec::new();
         let mut errors = Vec::new();
         for Answer { node, address, status } in answers {
@@ -104,8 +104,11 @@ impl Overview {
                 Ok(status) => {
                     // This error is shown only if no response turns out to come from the expected
                     // member.
-                    let why =
-                        format!("node {} of the cluster {} answers there", status.node, findings::cluster_of(&status));
+                    let why = format!(
+                        "node {} of the cluster {} answers there",
+                        status.node,
+                        findings::describe_cluster(&status)
+                    );
                     errors.extend(node.map(|_| (node, address.clone(), why)));
                     answered.push((address, status));
                 }
@@ -137,10 +140,12 @@ impl Overview {
         let leader = with_leader.max_by_key(|it| it.promised_ballot()).and_then(|it| it.leader);
         let leader_status = leader.and_then(status_of);
         let expected_applied = leader_status.map_or(0, |it| {
-            it.vitals.as_ref().map_or(it.decided.saturating_sub(LAG_SLOTS), |vitals| vitals.reading.decided_earlier)
+            it.vitals
+                .as_ref()
+                .map_or(it.decided.saturating_sub(LAG_THRESHOLD_SLOTS), |vitals| vitals.reading.decided_earlier)
         });
         let allowance_ms = leader_status.map_or(0, |it| it.allowance_ms);
-        let grace_ms = GRACE_MS.saturating_add(allowance_ms);
+        let grace_ms = CONTACT_GRACE_MS.saturating_add(allowance_ms);
         // If the cluster's links or disks are so slow that requests get more than `LAG_TIME` of
         // extra time, a full window of slots may still be in transit to a healthy follower. Do not
         // count those slots as lag.
@@ -188,7 +193,7 @@ impl Overview {
         let members: Vec<Member> = best.iter().flat_map(|best| &best.members).map(member).collect();
         let unknown = errors.into_iter().filter(|(node, ..)| node.is_none() || answered.is_empty());
         let unreachable_endpoints = unknown.map(|(_, address, why)| (address, why)).collect();
-        Overview { answered, unreachable_endpoints, leader, members }
+        ClusterOverview { answered, unreachable_endpoints, leader, members }
     }
 
     fn voters(&self) -> impl Iterator<Item = &Member> {
@@ -252,7 +257,7 @@ impl Diagnosis {
     /// Diagnoses the cluster, but tolerates the findings with one of these `codes`: they are listed
     /// last, and do not make the cluster unhealthy.
     pub fn accepting(answers: Vec<Answer>, codes: &[&str]) -> Diagnosis {
-        let overview = Overview::from_answers(answers);
+        let overview = ClusterOverview::from_answers(answers);
         let survives = overview.failures_tolerated();
         let events = overview.events();
         let mut findings = findings::collect(&overview);
@@ -288,7 +293,7 @@ impl Diagnosis {
             Some(_) => format!("{health}. {fault_tolerance}. {protocol} the checked protocol."),
             None => format!("{health}."),
         };
-        let Overview { leader, members, .. } = overview;
+        let ClusterOverview { leader, members, .. } = overview;
         Diagnosis { healthy: problems == 0, summary, findings, survives, checked, leader, members, events, accepted }
     }
 }

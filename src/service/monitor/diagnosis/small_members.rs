@@ -1,12 +1,12 @@
 //! Finds members that have less memory than the data needs.
 
 use super::status::Status;
-use super::{Finding, Overview, Severity};
+use super::{ClusterOverview, Finding, Severity};
 
 const REMEDY: &str = "Start it again with more memory, and a higher `--memory-max-mib` if that is set. Or use \
                       `kv member replace` to replace it with a node that has more memory.";
 
-pub(super) fn check_member_memory(overview: &Overview, status: &Status) -> Option<Finding> {
+pub(super) fn check_member_memory(overview: &ClusterOverview, status: &Status) -> Option<Finding> {
     let node = status.node;
     let memory = status.memory;
     let (severity, effect) = match overview.voters().any(|voter| voter.node == node) {

@@ -90,7 +90,7 @@ pub(crate) struct Vitals {
     #[serde(flatten)]
     pub(crate) reading: HealthReading,
     pub(crate) connected: Vec<u64>,
-    pub(crate) certificate: Option<Expiry>,
+    pub(crate) certificate: Option<CertificateExpiry>,
     pub(crate) certificate_error: Option<String>,
     pub(crate) replacements: Vec<Replacement>,
     pub(crate) exposed: bool,
@@ -111,7 +111,7 @@ pub(crate) struct Vitals {
 
 /// The certificate that expires first: the days that are left, and which file it is in.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Expiry {
+pub(crate) struct CertificateExpiry {
     pub(crate) days: u64,
     pub(crate) file: String,
 }

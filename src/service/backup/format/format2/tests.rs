@@ -1,7 +1,7 @@
 //! Tests writing, reading and restoring backups in format 2.
 
 use super::*;
-use crate::service::backup::format::{Entries, LINE_MAX, check_format_1};
+use crate::service::backup::format::{Entries, LINE_BYTES_MAX, check_format_1};
 use paxos_model::kv::{self, Kv};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::limits::REQUEST_BYTES_MAX;
@@ -54,7 +54,7 @@ fn sample_store() -> Mvcc {
 }
 
 fn backup(store: &Mvcc, caller: &Caller) -> Vec<u8> {
-    Parts::of_format_2("c", 9, store.clone(), [("window".into(), 8)].into(), Some(caller)).flatten().collect()
+    Parts::in_format_2("c", 9, store.clone(), [("window".into(), 8)].into(), Some(caller)).flatten().collect()
 }
 
 fn read(bytes: &[u8]) -> Result<(Option<State>, Vec<Line>), String> {
@@ -129,7 +129,7 @@ fn the_largest_values_survive_a_backup_and_restore() {
     call(&mut store, write_request(b"k", &vec![1; longest], WithLease::None));
     call(&mut store, write_request(b"l", &vec![b'"'; longest], WithLease::None));
     let bytes = backup(&store, &admin_caller());
-    assert!(bytes.split(|byte| *byte == b'\n').all(|line| line.len() < LINE_MAX / 2));
+    assert!(bytes.split(|byte| *byte == b'\n').all(|line| line.len() < LINE_BYTES_MAX / 2));
     let mut again = store_at_level_2(Kv::default());
     restore(&mut again, &bytes);
     assert!(records(&again) == records(&store) && again.revision() > store.revision());
@@ -157,7 +157,7 @@ fn a_deleted_key_that_was_collected_is_in_no_backup() {
 #[test]
 fn format_1_refuses_keys_that_it_cannot_represent() {
     let format_1 =
-        |store: &Mvcc| check_format_1(store).map(|()| Parts::of_format_1("c", 9, store.clone()).flatten().collect());
+        |store: &Mvcc| check_format_1(store).map(|()| Parts::in_format_1("c", 9, store.clone()).flatten().collect());
     let long_key = [b'k'; 512];
     let long_value = vec![b'v'; (1 << 20) + 1];
     for (key, value) in [(&b"\xff"[..], &b"v"[..]), (b"k", b"\xff"), (&long_key, b"v"), (b"k", &long_value)] {
