@@ -252,7 +252,7 @@ impl Body {
         separator: &'static str,
         write: impl Fn(&P::Item, &mut Body) + Clone + Send + Sync + 'static,
     ) {
-        self.pinned_resource = self.pinned_resource.max(items.pins());
+        self.pinned_resource = self.pinned_resource.max(items.pinned_resource());
         let mut page = Vec::new().into_iter();
         let mut next_separator = "";
         let write_next = move |to: &mut Body| match page.next() {

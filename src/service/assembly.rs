@@ -47,7 +47,7 @@ pub struct Service {
 
 /// The store's range of readable revisions and its size, at one moment.
 #[derive(Clone, Copy)]
-pub(crate) struct StoreExtent {
+pub(crate) struct StoreSummary {
     /// The revision up to which the history is compacted.
     pub(crate) compacted: Revision,
     /// The current revision.
@@ -93,7 +93,7 @@ impl Service {
         let link = Link::from(running.node.clone());
         let lease_timers = Timers::default();
         running.spawn(link.machine.maintenance(lease_timers.clone(), config, about.node));
-        let node = Node::new(link, about, Deployment::of(running, config, is_exposed), stop);
+        let node = Node::new(link, about, Deployment::from_running(running, config, is_exposed), stop);
         let service = Service::from_node(node, lease_timers, metrics, DefaultTimeout::from_options(config));
         running.spawn(first_token::run(service.users.clone()));
         if config.serving.root_password.is_some() {
@@ -146,7 +146,7 @@ impl Service {
     pub(crate) async fn run(&self) {
         // Dropping this future drops the `JoinSet`, which aborts the tasks.
         let mut tasks = JoinSet::new();
-        self.watches.spawn_into(&mut tasks);
+        self.watches.spawn_background_tasks(&mut tasks);
         tasks.spawn(self.leader.clone().run());
         tasks.spawn(self.auth.clone().track_login_ages());
         tasks.spawn(seed::run(self.cluster.clone(), self.backups.clone()));
@@ -199,9 +199,9 @@ impl Service {
 
     /// Returns the revisions and the size of the store, or `None` if the node loop does not answer
     /// in time. This method authorizes no caller, so the result must not be sent to a client.
-    pub(crate) async fn store_extent(&self) -> Option<StoreExtent> {
+    pub(crate) async fn store_summary(&self) -> Option<StoreSummary> {
         let store = &self.node.applied_state(self.node.deadline_after(INTERNAL_TIMEOUT), 0).await.ok()?.machine;
-        Some(StoreExtent {
+        Some(StoreSummary {
             compacted: store.compacted(),
             revision: store.revision(),
             history_bytes: store.history_bytes(),
@@ -239,7 +239,7 @@ impl Service {
 
     /// Waits until the node should accept clients. A node that is bootstrapped from an etcd
     /// snapshot waits, for a limited time, until that snapshot is restored.
-    pub(crate) async fn until_open(&self) {
+    pub(crate) async fn until_accepting_clients(&self) {
         seed::until_accepting_clients(&self.node).await;
     }
 

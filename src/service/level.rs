@@ -50,7 +50,7 @@ impl LevelGate {
     /// Waits until the remaining times in `timers` are reliable, or until `deadline`. Returns
     /// whether it had to wait. The wait depends on the feature level, because peers report the ages
     /// of leases only from level 3 on. See [`Timers::catch_up`].
-    pub(crate) async fn catch_up(&self, timers: &Timers, deadline: Instant) -> bool {
+    pub(crate) async fn wait_for_lease_timers(&self, timers: &Timers, deadline: Instant) -> bool {
         let level = self.node.status().borrow().level;
         timers.catch_up(level, deadline).await
     }
@@ -178,7 +178,7 @@ impl LevelGate {
             let (returned, is_from_other_attempt) =
                 self.propose(&context, Request::Grant { id: next_id(), ttl }, key).await?;
             if is_from_other_attempt || returned.result != Err(mvcc::Error::LeaseExists) {
-                return succeeded(returned);
+                return into_result(returned);
             }
             // The lease ID is in use. Retry with another ID outside the session, because the
             // session would only return the cached `LeaseExists` error.
@@ -195,7 +195,7 @@ impl LevelGate {
         key: Option<&IdempotencyKey<'_>>,
     ) -> Result<Arc<Returned>, Error> {
         let idempotency_key = key.map(|key| key.to_stored_key(context, &request)).transpose()?;
-        succeeded(self.propose(context, request, idempotency_key).await?.0)
+        into_result(self.propose(context, request, idempotency_key).await?.0)
     }
 
     /// Proposes `request` and waits for it to be applied. Returns the reply, and whether the
@@ -267,7 +267,7 @@ impl LevelGate {
         }
         let state = self.node.confirmed_state(context, consistency).await?;
         let returned = state.machine.read(&self.auth.store_caller_in_state(context, &state), &read);
-        Ok((result_of_read(Arc::new(returned))?, state.applied))
+        Ok((into_read_result(Arc::new(returned))?, state.applied))
     }
 
     /// Refuses an operation that needs revisions if the cluster is below feature level 2, which
@@ -310,7 +310,7 @@ impl LevelGate {
             return Ok(());
         }
         match self.node.act(deadline, None, Act::Apply(Maintenance::FirstToken(token).into())).await? {
-            Done::Applied(Reply::Returned(returned)) => succeeded(returned).map(drop),
+            Done::Applied(Reply::Returned(returned)) => into_result(returned).map(drop),
             other => Err(Error::unexpected(&other)),
         }
     }
@@ -342,7 +342,7 @@ impl LevelGate {
 
     /// Whether `session` was issued by this cluster, and not by an earlier cluster that it
     /// replaced.
-    pub(crate) async fn has_issued(&self, context: &Context<'_>, session: &SessionName) -> Result<bool, Error> {
+    pub(crate) async fn has_issued_session(&self, context: &Context<'_>, session: &SessionName) -> Result<bool, Error> {
         let caller = context.caller.to_store_caller();
         if session.may_be_issued_by(self.cluster_id(), &self.auth.local_users().unwrap_or_default(), &caller) {
             return Ok(true);
@@ -356,7 +356,7 @@ impl LevelGate {
     /// session ID may belong to a different client.
     pub(crate) async fn check_session_origin(&self, context: &Context<'_>) -> Result<(), Error> {
         match &context.session {
-            Some(session) if !self.has_issued(context, &session.name).await? => {
+            Some(session) if !self.has_issued_session(context, &session.name).await? => {
                 Err(Unknown::SessionLost.because("the session is not open in this cluster"))
             }
             _ => Ok(()),
@@ -373,7 +373,7 @@ impl LevelGate {
 }
 
 /// Returns `returned` if its result is `Ok`, and otherwise its error.
-fn succeeded(returned: Arc<Returned>) -> Result<Arc<Returned>, Error> {
+fn into_result(returned: Arc<Returned>) -> Result<Arc<Returned>, Error> {
     match &returned.result {
         Ok(_) => Ok(returned),
         Err(error) => Err(error.clone().into()),
@@ -383,8 +383,8 @@ fn succeeded(returned: Arc<Returned>) -> Result<Arc<Returned>, Error> {
 /// Like [`into_result`], for a read that [`LevelGate`] has already found to be at feature level 2
 /// or higher. The error `LevelTooLow` can then only mean that the replica has since restarted from
 /// an older state, so it is reported as a restart.
-pub(crate) fn result_of_read(returned: Arc<Returned>) -> Result<Arc<Returned>, Error> {
-    if returned.result == Err(mvcc::Error::LevelTooLow) { Err(Error::restarted()) } else { succeeded(returned) }
+pub(crate) fn into_read_result(returned: Arc<Returned>) -> Result<Arc<Returned>, Error> {
+    if returned.result == Err(mvcc::Error::LevelTooLow) { Err(Error::restarted()) } else { into_result(returned) }
 }
 
 /// Returns the store's revision as given in `returned`, or `None` if the reply comes from feature
@@ -395,7 +395,7 @@ pub(crate) fn revision_in(returned: &Returned) -> Option<Revision> {
 
 /// Returns the feature level `supported`, or the level below it if `supported` is an unreleased
 /// draft. Operators are never advised to upgrade to a draft level.
-pub(crate) fn without_draft(supported: u32) -> u32 {
+pub(crate) fn highest_released_level(supported: u32) -> u32 {
     supported - u32::from(supported == mvcc::NEWEST_LEVEL && mvcc::DRAFT != 0)
 }
 
@@ -425,7 +425,7 @@ pub(crate) fn require_request_limits(store: &Mvcc, names: &str) -> Result<Reques
 
 /// Whether a backup of format 1 can represent every key and value that `store` may contain. This is
 /// true only below feature level 2.
-pub(crate) fn fits_format_1(store: &Mvcc) -> bool {
+pub(crate) fn fits_backup_format_1(store: &Mvcc) -> bool {
     store.released().is_some()
 }
 

@@ -18,13 +18,13 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 /// The pause between readiness checks while the member has a leader but is not serving yet.
-const READ_INTERVAL: Duration = Duration::from_millis(50);
+const READINESS_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The pause between checks of whether this member is fenced or removed.
-const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+const REMOVAL_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a starting member waits for its name and client URLs to appear in the member list
 /// before it serves anyway. They may never appear, because a full store may refuse the write that
 /// publishes them.
-const PUBLISH_TIMEOUT: Duration = Duration::from_secs(5);
+const LABEL_PUBLISH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The stage that a member has reached in its lifecycle.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -50,18 +50,19 @@ async fn until_serving(node: &Arc<Node>) {
             && state.machine.check_restored().is_ok()
             && (state.machine.is_seeded() || node.deployment.serving.seed.is_none())
             && (own_labels.iter().all(|it| state.machine.label(it.node, it.kind).is_some_and(|text| *text == it.text))
-                || first_read.get_or_insert_with(Instant::now).elapsed() > node.timeouts().extend(PUBLISH_TIMEOUT))
+                || first_read.get_or_insert_with(Instant::now).elapsed()
+                    > node.timeouts().extend(LABEL_PUBLISH_TIMEOUT))
         {
             return;
         }
-        sleep(READ_INTERVAL).await;
+        sleep(READINESS_POLL_INTERVAL).await;
     }
 }
 
 impl Service {
     /// Whether this node has lost its quorum to another cluster: nodes of that cluster answer at
     /// the addresses of some voters, and the remaining voters do not form a quorum.
-    fn is_displaced(&self) -> bool {
+    fn is_displaced_by_other_cluster(&self) -> bool {
         let displaced = self.node.deployment.refused_stores.displaced_peers();
         let settings = self.node.common().borrow().settings.clone();
         let membership = self.gate.membership(settings);
@@ -72,11 +73,11 @@ impl Service {
 
     /// Logs a warning if this node's disk ID or cluster ID is not the one that its peers expect.
     /// Returns whether it logged one.
-    fn log_mismatch(&self) -> bool {
+    fn log_id_mismatch(&self) -> bool {
         let fence = self.node.deployment.transport.as_ref().and_then(|(_, pins)| pins.fence());
         if matches!(fence, Some(Fence::OtherStore { .. } | Fence::Copy { .. })) {
             tracing::warn!("ignored streaming request; ID mismatch: the member has another data directory");
-        } else if matches!(fence, Some(Fence::Succeeded { .. })) || self.is_displaced() {
+        } else if matches!(fence, Some(Fence::Succeeded { .. })) || self.is_displaced_by_other_cluster() {
             tracing::warn!(error = "cluster ID mismatch", "another cluster answers at the addresses of the peers");
         } else {
             return false;
@@ -125,9 +126,9 @@ impl Service {
             }
             was_removed = is_removed;
             if !has_logged_mismatch && !is_removed {
-                has_logged_mismatch = self.log_mismatch();
+                has_logged_mismatch = self.log_id_mismatch();
             }
-            sleep(CHECK_INTERVAL).await;
+            sleep(REMOVAL_POLL_INTERVAL).await;
         }
     }
 }

@@ -34,11 +34,11 @@ impl Peers<Mvcc> for NoPeers {
 
 /// Starts a single-node cluster at feature level 0.
 fn start() -> NodeHandle<Mvcc> {
-    start_among(1)
+    start_with_voters(1)
 }
 
 /// Starts node 0 of a cluster with `voters` voters. The node is not connected to any peer.
-fn start_among(voters: usize) -> NodeHandle<Mvcc> {
+fn start_with_voters(voters: usize) -> NodeHandle<Mvcc> {
     let configuration = Configuration::of_voters(voters);
     let options = Options::default();
     let settings = Settings { id: Id::from(0), configuration, options, inputs_max: 64 };
@@ -47,10 +47,10 @@ fn start_among(voters: usize) -> NodeHandle<Mvcc> {
 
 /// Returns a service for the node behind `link`, and the sender that stops it.
 fn service_of(link: Link) -> (Service, watch::Sender<bool>) {
-    service_among(0, link)
+    service_with_members(0, link)
 }
 
-fn service_among(voters: usize, link: Link) -> (Service, watch::Sender<bool>) {
+fn service_with_members(voters: usize, link: Link) -> (Service, watch::Sender<bool>) {
     let members = vec![Member::default(); voters];
     let started = Instant::now().into_std();
     let about = About { node: 0, cluster: "c".into(), store: "s".into(), members, data: "/".into(), started };
@@ -64,7 +64,7 @@ fn context(caller: &Caller) -> Context<'_> {
     Context { caller, deadline: Instant::now() + Duration::from_secs(60), waiter: Waiter::FixedDeadline, session: None }
 }
 
-async fn raise(service: &Service, level: u32) {
+async fn raise_level(service: &Service, level: u32) {
     let settings = paxos_model::replica::settings::Settings { level, ..(*service.node.deployment.file).clone() };
     let deadline = Instant::now() + Duration::from_secs(60);
     service.node.act_in_temporary_session(deadline, Act::RaiseLevel(settings.into())).await.expect("it is raised");
@@ -72,7 +72,7 @@ async fn raise(service: &Service, level: u32) {
 
 /// Calls every operation of the service. Returns the name of each operation with its error, or with
 /// `None` if it succeeded. The readiness check is left out, because it needs no token.
-async fn errors(service: &Service, context: &Context<'_>) -> Vec<(&'static str, Option<Error>)> {
+async fn errors_of_all_operations(service: &Service, context: &Context<'_>) -> Vec<(&'static str, Option<Error>)> {
     let key = Key::new("k").expect("a key");
     let how = ChangeOptions::default();
     let local = Consistency::Local;
@@ -150,7 +150,7 @@ async fn every_operation_refuses_a_caller_without_credentials_or_permission() {
         let guest =
             service.users.set_user(&context(&admin), "guest", Some(vec![]), TokenAction::New).await.expect("a user");
         for level in 1..=mvcc::LEVEL {
-            raise(&service, level).await;
+            raise_level(&service, level).await;
             assert_eq!(service.gate.require_revisions(&context(&admin)).await.is_ok(), level == mvcc::LEVEL);
             for (credentials, expected) in [
                 (Credentials::None, Rejection::NoCredentials),
@@ -158,7 +158,7 @@ async fn every_operation_refuses_a_caller_without_credentials_or_permission() {
                 (Credentials::Token(guest.token.clone().expect("a token")), Rejection::Denied),
             ] {
                 let caller = Caller::new(credentials);
-                for (name, error) in errors(&service, &context(&caller)).await {
+                for (name, error) in errors_of_all_operations(&service, &context(&caller)).await {
                     assert!(
                         matches!(error, Some(Error::Rejected(why, _)) if why == expected),
                         "{level} {name}: {error:?}"
@@ -193,9 +193,9 @@ async fn a_node_that_has_not_seen_the_upgrade_resubmits_in_the_new_form() {
     let ver = |answered: Result<WriteResult, Error>| answered.expect("it is written").record.ver;
     let writes = async {
         let plain = context(&caller);
-        raise(&service, 1).await;
+        raise_level(&service, 1).await;
         assert_eq!(ver(service.store.write(&plain, write(Some("before"), None)).await), 1);
-        raise(&service, 2).await;
+        raise_level(&service, 2).await;
         assert_eq!(ver(lagging.store.write(&plain, write(Some("before"), None)).await), 1);
         assert_eq!(ver(lagging.store.write(&plain, write(None, None)).await), 2);
         let condition = Condition { one_of: Some(mvcc::Versions::Listed(vec![2])), none_of: None };
@@ -224,7 +224,7 @@ async fn a_lease_grant_picks_another_id_if_the_first_is_in_use() {
     let (service, _stop) = service_of(node.clone().into());
     let grants = async {
         for level in 1..=mvcc::LEVEL {
-            raise(&service, level).await;
+            raise_level(&service, level).await;
         }
         let caller = Caller::new(Credentials::None);
         let plain = context(&caller);
@@ -264,7 +264,7 @@ async fn a_node_without_a_leader_allows_a_local_backup_only_after_waiting_for_on
     // If the service is given only one member, it considers a quorum to be connected, and then
     // waits longer for a leader.
     for (voters, wait) in [(3, Duration::from_secs(4)), (1, Duration::from_secs(30))] {
-        let (service, _stop) = service_among(voters, Link::from(start_among(3)));
+        let (service, _stop) = service_with_members(voters, Link::from(start_with_voters(3)));
         let ask = async |uptime| {
             let deadline = Instant::now() + Duration::from_millis(100);
             service

@@ -49,7 +49,7 @@ async fn transact(call: &Call, txn: Txn) -> Result<AtRevision<TxnResponse>, Stat
 /// has been compacted, since a change may then have been missed.
 async fn until_changed(call: &Call, keys: KeyRange, revision: Revision) -> Result<(), Status> {
     let mut group = call.service().watches.group();
-    let confirmed = call.service().watches.confirm(&call.context()).await?;
+    let confirmed = call.service().watches.read_barrier(&call.context()).await?;
     group.add(&call.context(), confirmed, keys, revision + 1, false).await?;
     match group.next().await.1 {
         Ok(_) | Err(Error::Store(mvcc::Error::Compacted(_))) => Ok(()),

@@ -93,8 +93,8 @@ impl Paged for RangeSplitter {
         Some(Vec::new())
     }
 
-    fn pins(&self) -> PinnedResource {
-        self.unread.pins()
+    fn pinned_resource(&self) -> PinnedResource {
+        self.unread.pinned_resource()
     }
 }
 

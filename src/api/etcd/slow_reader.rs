@@ -75,10 +75,10 @@ impl ChunkSource for SharedResponse {
 /// call. A response that still references that data then keeps it in memory. Also resolves once
 /// `should_stop`, which is checked periodically, returns true.
 pub(super) async fn until_version_compacted(service: &Service, should_stop: impl Fn() -> bool) {
-    let mut before = service.store_extent().await;
+    let mut before = service.store_summary().await;
     loop {
         sleep(CHECK_INTERVAL).await;
-        let pinned = service.store_extent().await.map_or(0, |now| {
+        let pinned = service.store_summary().await.map_or(0, |now| {
             let then = *before.get_or_insert(now);
             if now.compacted > then.revision {
                 then.history_bytes + then.key_bytes

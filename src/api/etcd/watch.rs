@@ -105,8 +105,8 @@ impl Paged for FilteredEvents {
         Some(page)
     }
 
-    fn pins(&self) -> PinnedResource {
-        self.events.pins()
+    fn pinned_resource(&self) -> PinnedResource {
+        self.events.pinned_resource()
     }
 }
 
@@ -401,7 +401,7 @@ impl WatchStream<'_> {
         // message, since the last revision alone may still be small enough.
         if is_large
             && !self.allows_large_response(number, &events)
-            && let Some(earlier) = events.split_off_earlier()
+            && let Some(earlier) = events.split_off_earlier_revisions()
         {
             self.send_as_one_response(number, earlier).await?;
         }
@@ -439,7 +439,7 @@ impl WatchStream<'_> {
         let mut events = Vec::new();
         let mut bytes = 0;
         let mut _copied = None;
-        let mut outdated = (wanted.pins() != PinnedResource::Nothing)
+        let mut outdated = (wanted.pinned_resource() != PinnedResource::Nothing)
             .then(|| Box::pin(until_version_compacted(self.call.service(), || false)));
         while let Some(page) = wanted.next_page() {
             let _pending = self.call.share.count_pending_message(page.iter().map(event_len).sum());
@@ -453,7 +453,8 @@ impl WatchStream<'_> {
                         // compaction, copy them to release that version, as `slow_reader.rs` does.
                         // If there is no memory for the copy, abort the call once the client stops
                         // reading.
-                        let keeps_old_version = outdated.is_none() && wanted.pins() != PinnedResource::Nothing;
+                        let keeps_old_version =
+                            outdated.is_none() && wanted.pinned_resource() != PinnedResource::Nothing;
                         tokio::select! {
                             sent = &mut sent => break sent?,
                             Some(()) = OptionFuture::from(outdated.as_mut()) => {

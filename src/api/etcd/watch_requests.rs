@@ -51,7 +51,7 @@ pub(super) struct RequestQueue<'a> {
 
 /// Waits for a read barrier, retrying for as long as the node lacks a quorum or lags behind.
 pub(super) async fn wait_for_read_barrier(call: &Call) -> Result<BarrierPosition, Status> {
-    call.retry_transient(|| true, || async { call.service().watches.confirm(&call.context()).await }).await
+    call.retry_transient(|| true, || async { call.service().watches.read_barrier(&call.context()).await }).await
 }
 
 impl<'a> RequestQueue<'a> {

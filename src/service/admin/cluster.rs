@@ -87,8 +87,8 @@ impl Cluster {
             let assignments: Vec<String> = wanted.iter().map(|(name, value)| format!("{name}={value}")).collect();
             self.audit.begin(context.caller, "change settings", assignments.join(" "))
         };
-        if let Some(request) = Store::request_to_set(&state.machine, wanted)? {
-            begin_audit().end(self.store.set(context, request).await)?;
+        if let Some(request) = Store::request_for_settings(&state.machine, wanted)? {
+            begin_audit().end(self.store.call_without_result(context, request).await)?;
             let mut settings = self.collect_settings(state.settings.clone(), &state.machine);
             settings.store_settings.iter_mut().for_each(|(name, value)| *value = *wanted.get(*name).unwrap_or(value));
             return Ok(settings);

@@ -5,7 +5,7 @@ use super::etcd_snapshot::Export;
 use super::format::{CHUNK_BYTES, Parts, check_format_1};
 use super::local::LocalBackups;
 use crate::service::auth::{Audit, Authorizer};
-use crate::service::level::{LevelGate, fits_format_1, require_revisions_in};
+use crate::service::level::{LevelGate, fits_backup_format_1, require_revisions_in};
 use crate::service::node::Node;
 use crate::service::request::{Context, Error, Rejection, Unavailable};
 use crate::service::store::{Store, settings_of};
@@ -219,7 +219,7 @@ impl Backups {
 /// Returns whether the node is empty. `applied == 0` alone does not prove that, because imported
 /// data exists before the first slot.
 fn has_no_data(state: &Executor<Mvcc>) -> bool {
-    state.applied == 0 && fits_format_1(&state.machine)
+    state.applied == 0 && fits_backup_format_1(&state.machine)
 }
 
 /// Creates a backup from the data directory `data`, in the newest format that its store supports.
@@ -234,7 +234,7 @@ pub fn from_data_directory(data: &Path) -> Result<(Parts, usize), String> {
     let replica = Replica::new(Configuration::of_voters(0), Options::default());
     let state = replica.state_after_votes((identity.node as usize).into(), stored);
     state.machine.check_restored().map_err(|error| error.to_string())?;
-    let format = if fits_format_1(&state.machine) { BackupFormat::Keys } else { BackupFormat::Full };
+    let format = if fits_backup_format_1(&state.machine) { BackupFormat::Keys } else { BackupFormat::Full };
     Ok((backup_parts(format, &identity.cluster, &state, None).map_err(|error| error.to_string())?, votes))
 }
 
@@ -249,7 +249,7 @@ fn backup_parts(
     let store = state.machine.clone();
     match format {
         BackupFormat::Keys => {
-            if !fits_format_1(&store) {
+            if !fits_backup_format_1(&store) {
                 check_format_1(&store).map_err(Error::invalid)?;
             }
             Ok(Parts::in_format_1(cluster, state.applied, store))

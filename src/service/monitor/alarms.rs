@@ -47,6 +47,6 @@ impl Monitor {
 
     /// Raises or disarms an alarm.
     pub(crate) async fn set_alarm(&self, context: &Context<'_>, alarm: Alarm, is_raised: bool) -> Result<(), Error> {
-        self.store.set(context, Request::Alarm { alarm, is_raised }).await
+        self.store.call_without_result(context, Request::Alarm { alarm, is_raised }).await
     }
 }

@@ -259,7 +259,7 @@ impl Monitor {
                 memory: Memory {
                     full: self.node.lacks_memory(),
                     outgrown: revisions.is_some_and(|it| it.is_outgrown),
-                    stays_out: self.node.stays_out(),
+                    stays_out: self.node.is_fenced_for_memory(),
                     used_bytes: memory::used(),
                     quota_bytes: self.node.memory().limit(),
                     data_bytes: revisions.map(|it| it.data_bytes),
@@ -353,7 +353,7 @@ impl Monitor {
             has_state_timed_out,
             ..
         } = status;
-        gauges::set_node_gauges(about.node, &replica, self.node.queued(), store_bytes);
+        gauges::set_node_gauges(about.node, &replica, self.node.queue_lengths(), store_bytes);
         self.set_store_gauges((!has_state_timed_out).then(|| revisions.unwrap_or_default()));
         self.set_quorum_gauges(&replica, &voters);
         self.sampler.set_link_gauges(members.keys().copied());

@@ -19,15 +19,15 @@ use tokio::time::{Instant, timeout_at};
 /// 1/n of the permits.
 const REQUEST_PERMITS: usize = 1 << 28;
 /// The maximum number of requests queued in the node loop, in addition to the writes in flight.
-const QUEUED_MAX: usize = 2048;
+const QUEUED_REQUESTS_MAX: usize = 2048;
 /// The number of additional permits that are reserved for reads, so that reads never wait for
 /// writes.
-const READS_MAX: usize = 512;
+const RESERVED_READ_PERMITS: usize = 512;
 /// The maximum total size of the large requests in the node loop, in bytes.
-const BYTES_MAX: usize = 32 << 20;
-/// Requests up to this size, in bytes, do not count towards `BYTES_MAX`, so they never wait behind
+const LARGE_REQUESTS_BYTES_MAX: usize = 32 << 20;
+/// Requests up to this size, in bytes, do not count towards `LARGE_REQUESTS_BYTES_MAX`, so they never wait behind
 /// large requests.
-const SMALL_BYTES: usize = 8 << 10;
+const SMALL_REQUEST_BYTES_MAX: usize = 8 << 10;
 
 /// Limits the number and the total size of the requests in the node loop.
 pub(crate) struct AdmissionControl {
@@ -48,7 +48,7 @@ impl AdmissionControl {
     pub(super) fn new(memory: Gauge) -> AdmissionControl {
         AdmissionControl {
             requests: Semaphore::new(REQUEST_PERMITS),
-            reads: Semaphore::new(READS_MAX),
+            reads: Semaphore::new(RESERVED_READ_PERMITS),
             bytes: Semaphore::new(ALL_PERMITS),
             memory,
         }
@@ -72,7 +72,7 @@ async fn acquire(semaphore: &Semaphore, count: usize, deadline: Instant) -> Resu
 
 /// Returns the number of permits that one request takes under the current limit.
 fn permits_per_request(timeouts: Timeouts) -> usize {
-    REQUEST_PERMITS / (timeouts.writes_in_flight_max() + QUEUED_MAX)
+    REQUEST_PERMITS / (timeouts.writes_in_flight_max() + QUEUED_REQUESTS_MAX)
 }
 
 impl AdmissionControl {
@@ -88,7 +88,8 @@ impl AdmissionControl {
     /// Returns how many permits of `self.bytes` a write of `bytes` needs, or `None` for a small
     /// write.
     fn byte_permits(&self, bytes: usize) -> Option<u32> {
-        (bytes > SMALL_BYTES).then(|| permits_for(bytes, self.memory.share(shares::QUEUED_WRITES, BYTES_MAX)))
+        (bytes > SMALL_REQUEST_BYTES_MAX)
+            .then(|| permits_for(bytes, self.memory.share(shares::QUEUED_WRITES, LARGE_REQUESTS_BYTES_MAX)))
     }
 
     /// Admits a write of `bytes`, unless it would have to wait.

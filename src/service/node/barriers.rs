@@ -6,7 +6,7 @@
 use super::link::State;
 use super::local::Node;
 use super::reads::{ReadQueue, WaitingRead};
-use super::submit::{GRACE, TIMED_OUT};
+use super::submit::{DEADLINE_GRACE_PERIOD, TIMED_OUT_MESSAGE};
 use crate::service::request::{Context, Error};
 use paxos_model::replica::message::Refusal;
 use paxos_runtime::node::{Consistency, Waiter};
@@ -18,10 +18,10 @@ use tokio::time::{Instant, timeout_at};
 
 /// Cancelled reads are removed from the queue each time its length reaches a multiple of this
 /// number.
-const SWEEP_READS: usize = 1024;
+const READS_BETWEEN_CLEANUPS: usize = 1024;
 /// The maximum number of concurrent barriers. Without a limit, they would pile up while there is no
 /// leader.
-const BARRIERS_MAX: usize = 64;
+const CONCURRENT_BARRIERS_MAX: usize = 64;
 /// How long a request that can fall back to a local read waits for a quorum. Extended on slow links
 /// and disks.
 const QUORUM_WAIT: Duration = Duration::from_secs(1);
@@ -42,7 +42,7 @@ impl BarrierTask {
         // Yield, so that other ready tasks can add their reads to this barrier. Skip the yield if
         // reads have been arriving one at a time, because it costs a system call and wakes another
         // thread.
-        if self.node.reads(self.consistency).are_shared {
+        if self.node.reads(self.consistency).has_concurrent_reads {
             yield_now().await;
         }
         let (number, deadline) = self.node.reads(self.consistency).begin();
@@ -53,16 +53,16 @@ impl BarrierTask {
     /// Waits until the next barrier may begin. Normally, the barriers in progress must end first.
     /// On high-latency links, barriers overlap, and begin at least `read_spacing` apart.
     async fn until_due(&self) {
-        let (mut under_way, last_begun) = {
+        let (mut running_barriers, last_begun) = {
             let reads = self.node.reads(self.consistency);
-            (reads.under_way.subscribe(), reads.last_begun)
+            (reads.running_barriers.subscribe(), reads.last_begun)
         };
         let due = last_begun.zip(self.node.timeouts().read_spacing).map(|(last, spacing)| last + spacing);
         if let Some(due) = due.filter(|due| *due > Instant::now()) {
-            let _ = timeout_at(due, under_way.wait_for(|all| all.is_empty())).await;
+            let _ = timeout_at(due, running_barriers.wait_for(|all| all.is_empty())).await;
         }
-        let concurrent_max = if due.is_some() { BARRIERS_MAX } else { 1 };
-        let _ = under_way.wait_for(|all| all.len() < concurrent_max).await;
+        let concurrent_max = if due.is_some() { CONCURRENT_BARRIERS_MAX } else { 1 };
+        let _ = running_barriers.wait_for(|all| all.len() < concurrent_max).await;
     }
 }
 
@@ -86,8 +86,13 @@ impl Node {
     pub(crate) fn waiting_requests(&self) -> usize {
         let batched_reads = [Consistency::Linearizable, Consistency::Local].map(|consistency| {
             let reads = self.reads(consistency);
-            reads.next_count
-                + reads.under_way.borrow().values().map(|barrier| barrier.read_count.saturating_sub(1)).sum::<usize>()
+            reads.next_barrier_reads
+                + reads
+                    .running_barriers
+                    .borrow()
+                    .values()
+                    .map(|barrier| barrier.read_count.saturating_sub(1))
+                    .sum::<usize>()
         });
         self.status().borrow().requests + batched_reads.iter().sum::<usize>()
     }
@@ -114,7 +119,7 @@ impl Node {
         let result = self.state_after_shared_barrier(context.deadline, consistency).await;
         let is_late = result.is_err()
             && context.waiter == Waiter::ExtendableDeadline
-            && Instant::now() + GRACE >= context.deadline;
+            && Instant::now() + DEADLINE_GRACE_PERIOD >= context.deadline;
         match is_late.then(|| self.timeouts().extension()).flatten() {
             Some(time) => Box::pin(self.state_after_shared_barrier(context.deadline + time, consistency)).await,
             None => result,
@@ -145,12 +150,13 @@ impl Node {
     /// requests are in progress or have recently shared a barrier.
     fn try_single_read(&self, consistency: Consistency) -> Option<Arc<()>> {
         let reads = self.reads(consistency);
-        let is_idle = reads.next_count == 0
-            && reads.under_way.borrow().is_empty()
+        let is_idle = reads.next_barrier_reads == 0
+            && reads.running_barriers.borrow().is_empty()
             && Arc::strong_count(&reads.single_read_guard) == 1;
         // Also require that the replica has no pending requests, since the barrier of a cancelled
         // read may still be pending there.
-        (is_idle && !reads.are_shared && self.status().borrow().requests == 0).then(|| reads.single_read_guard.clone())
+        (is_idle && !reads.has_concurrent_reads && self.status().borrow().requests == 0)
+            .then(|| reads.single_read_guard.clone())
     }
 
     /// Queues a read for the next barrier, and spawns the task for that barrier if there is none
@@ -162,15 +168,15 @@ impl Node {
     ) -> Result<oneshot::Receiver<Result<State, Error>>, Error> {
         self.check_serving()?;
         let (sender, result) = oneshot::channel();
-        let has_task = {
+        let has_pending_task = {
             let mut reads = self.reads(consistency);
-            reads.next_count = reads.barriers.join(WaitingRead { deadline, reply: sender });
-            if reads.next_count.is_multiple_of(SWEEP_READS) {
+            reads.next_barrier_reads = reads.barriers.join(WaitingRead { deadline, reply: sender });
+            if reads.next_barrier_reads.is_multiple_of(READS_BETWEEN_CLEANUPS) {
                 reads.barriers.retain(|read| !read.reply.is_closed());
             }
-            std::mem::replace(&mut reads.has_task, true)
+            std::mem::replace(&mut reads.has_pending_task, true)
         };
-        if !has_task {
+        if !has_pending_task {
             tokio::spawn(BarrierTask { node: self.clone(), consistency, number: None, result: None }.run());
         }
         Ok(result)
@@ -186,15 +192,20 @@ impl Node {
         let result = match timeout_at(deadline, &mut result).await {
             Ok(result) => result,
             Err(_)
-                if self.reads(consistency).under_way.borrow().values().all(|barrier| barrier.deadline > deadline) =>
+                if self
+                    .reads(consistency)
+                    .running_barriers
+                    .borrow()
+                    .values()
+                    .all(|barrier| barrier.deadline > deadline) =>
             {
                 return result.try_recv().unwrap_or_else(|_| Err(Refusal::Deadline.into()));
             }
             // A running barrier has reached its deadline, too. Wait briefly for that barrier's
             // error, which says more than a plain timeout.
-            Err(_) => {
-                Box::pin(timeout_at(deadline + GRACE, result)).await.map_err(|_| Error::read_failed(TIMED_OUT))?
-            }
+            Err(_) => Box::pin(timeout_at(deadline + DEADLINE_GRACE_PERIOD, result))
+                .await
+                .map_err(|_| Error::read_failed(TIMED_OUT_MESSAGE))?,
         };
         result.unwrap_or_else(|_| Err(Error::overloaded()))
     }

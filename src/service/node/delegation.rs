@@ -13,22 +13,22 @@ use stateright::actor::Id;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The reply to a request counts as late after `LATE_TIME` plus `LATE_ROUNDS` round trips between
+/// The reply to a request counts as late after `LATE_REPLY_BASE_TIME` plus `LATE_REPLY_ROUND_TRIPS` round trips between
 /// nodes. For comparison, a write normally takes up to two round trips.
-const LATE_TIME: Duration = Duration::from_millis(250);
-const LATE_ROUNDS: u32 = 3;
+const LATE_REPLY_BASE_TIME: Duration = Duration::from_millis(250);
+const LATE_REPLY_ROUND_TRIPS: u32 = 3;
 
 impl Node {
-    fn late_time(&self) -> Duration {
-        LATE_TIME + LATE_ROUNDS * self.timeouts().round
+    fn late_reply_threshold(&self) -> Duration {
+        LATE_REPLY_BASE_TIME + LATE_REPLY_ROUND_TRIPS * self.timeouts().round
     }
 
     /// Waits until a request that was just submitted counts as late, which suggests that this node
     /// has a backlog. Returns at once if this node is known to lag. Never returns if this node is
     /// the leader or knows no leader, since there is then no other node to ask.
-    pub(crate) async fn until_late(&self) {
+    pub(crate) async fn until_reply_is_late(&self) {
         if !self.link.handle.is_behind_leader() {
-            sleep(self.late_time()).await;
+            sleep(self.late_reply_threshold()).await;
         }
         if self.other_leader().is_none() {
             std::future::pending().await
@@ -39,7 +39,7 @@ impl Node {
     /// sends it to the leader if the reply is late. A node that is known to lag uses the opposite
     /// order. Returns the first reply.
     pub(super) async fn renew(&self, context: &Context<'_>, command: Command) -> Result<Reply, Error> {
-        let late = self.late_time().min(context.deadline.saturating_duration_since(Instant::now()) / 2);
+        let late = self.late_reply_threshold().min(context.deadline.saturating_duration_since(Instant::now()) / 2);
         let is_behind = self.link.handle.is_behind_leader();
         let mut has_delegated = false;
         let proposed = async {
@@ -73,7 +73,7 @@ impl Node {
                 // every step of the node loop, which would wake every waiting renewal.
                 let replaced = async {
                     while self.other_leader() == Some(leader) {
-                        sleep(LATE_TIME).await;
+                        sleep(LATE_REPLY_BASE_TIME).await;
                     }
                     None
                 };
@@ -81,7 +81,7 @@ impl Node {
                     return reply;
                 }
             }
-            sleep(LATE_TIME).await;
+            sleep(LATE_REPLY_BASE_TIME).await;
         }
     }
 

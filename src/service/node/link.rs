@@ -69,13 +69,13 @@ pub(crate) trait MachineHandle: Send + Sync {
 /// The methods of [`NodeHandle`] that are independent of the state machine's type.
 pub(super) trait LoopHandle: Send + Sync {
     /// Wakes the node loop, so that it handles the queued requests.
-    fn ring(&self);
+    fn wake(&self);
     fn queue_barrier(&self, consistency: Consistency, timeout_ms: u32) -> Result<Barrier, Overloaded>;
-    fn queued(&self) -> [(&'static str, usize); 2];
+    fn queue_lengths(&self) -> [(&'static str, usize); 2];
     fn members(&self, file: &[Member]) -> Members;
     fn is_behind_leader(&self) -> bool;
     fn is_removed(&self) -> bool;
-    fn stays_out(&self) -> bool;
+    fn is_fenced_for_memory(&self) -> bool;
     fn memory(&self) -> Gauge;
     /// Returns whether a peer's report that this node was removed can be trusted.
     fn trusts_removal_report(&self, versions: &PeerVersions) -> bool;
@@ -159,7 +159,7 @@ impl MachineHandle for NodeHandle<Mvcc> {
 }
 
 impl<M: Hosted> LoopHandle for NodeHandle<M> {
-    fn ring(&self) {
+    fn wake(&self) {
         NodeHandle::ring(self);
     }
 
@@ -167,7 +167,7 @@ impl<M: Hosted> LoopHandle for NodeHandle<M> {
         Ok(NodeHandle::queue_barrier(self, consistency, timeout_ms)?.boxed())
     }
 
-    fn queued(&self) -> [(&'static str, usize); 2] {
+    fn queue_lengths(&self) -> [(&'static str, usize); 2] {
         NodeHandle::queued(self)
     }
 
@@ -179,7 +179,7 @@ impl<M: Hosted> LoopHandle for NodeHandle<M> {
         NodeHandle::is_behind_leader(self)
     }
 
-    fn stays_out(&self) -> bool {
+    fn is_fenced_for_memory(&self) -> bool {
         NodeHandle::stays_out(self)
     }
 

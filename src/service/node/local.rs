@@ -104,7 +104,7 @@ impl Default for Deployment {
 
 impl Deployment {
     /// Returns the deployment of a node that was started with `config`.
-    pub(crate) fn of<M: Hosted>(running: &Running<M>, config: &Options, is_exposed: bool) -> Deployment {
+    pub(crate) fn from_running<M: Hosted>(running: &Running<M>, config: &Options, is_exposed: bool) -> Deployment {
         let tls = config.tls.as_ref();
         let serving = config.serving.clone();
         let takes_certificates = serving.tls.login != CertificateLogin::Off
@@ -137,10 +137,10 @@ pub(crate) struct Node {
     /// Notified of each request that is queued for the node loop.
     pub(super) queued: Notify,
     /// The number of requests that were submitted since the node loop last answered a request.
-    pub(super) submitted: AtomicUsize,
+    pub(super) submitted_since_answer: AtomicUsize,
     /// Whether requests are arriving one at a time: exactly one request was submitted between the
     /// node loop's last two answers.
-    pub(super) was_alone: AtomicBool,
+    pub(super) was_last_request_alone: AtomicBool,
     /// Limits how many requests are in the node loop at once.
     pub(crate) admission: AdmissionControl,
     /// The reads that wait for a barrier, indexed by
@@ -148,7 +148,7 @@ pub(crate) struct Node {
     pub(super) reads: [Mutex<ReadQueue>; 2],
     /// Whether this node was started with an etcd snapshot to bootstrap from, and has not yet seen
     /// the cluster finish restoring that snapshot.
-    pub(super) awaits_seed: AtomicBool,
+    pub(super) awaits_initial_snapshot: AtomicBool,
     pub(crate) about: Arc<About>,
     pub(crate) deployment: Deployment,
     /// The members with their addresses.
@@ -164,23 +164,23 @@ impl Node {
 
     /// Returns whether the node is fenced, that is, neither votes nor serves clients, because it
     /// has too little memory.
-    pub(crate) fn stays_out(&self) -> bool {
-        self.link.handle.stays_out()
+    pub(crate) fn is_fenced_for_memory(&self) -> bool {
+        self.link.handle.is_fenced_for_memory()
     }
 
     pub(crate) fn new(link: Link, about: About, deployment: Deployment, stop: watch::Receiver<bool>) -> Node {
         let members = link.handle.members(&about.members);
         let admission = AdmissionControl::new(link.handle.memory());
-        let (queued, submitted, was_alone, reads) = Default::default();
-        let awaits_seed = deployment.serving.seed.is_some().into();
+        let (queued, submitted_since_answer, was_last_request_alone, reads) = Default::default();
+        let awaits_initial_snapshot = deployment.serving.seed.is_some().into();
         Node {
             link,
             queued,
-            submitted,
-            was_alone,
+            submitted_since_answer,
+            was_last_request_alone,
             admission,
             reads,
-            awaits_seed,
+            awaits_initial_snapshot,
             about: Arc::new(about),
             deployment,
             members,
@@ -231,8 +231,8 @@ impl Node {
     }
 
     /// Returns the name and the length of each input queue of the node loop.
-    pub(crate) fn queued(&self) -> [(&'static str, usize); 2] {
-        self.link.handle.queued()
+    pub(crate) fn queue_lengths(&self) -> [(&'static str, usize); 2] {
+        self.link.handle.queue_lengths()
     }
 
     /// Returns whether this node was removed, according to its own log or a trusted report from a

@@ -25,19 +25,19 @@ pub(super) struct RunningBarrier {
 pub(super) struct ReadQueue {
     pub(super) barriers: Barriers<WaitingRead>,
     /// Whether a task has been spawned for the next barrier, and has not begun that barrier yet.
-    pub(super) has_task: bool,
+    pub(super) has_pending_task: bool,
     /// Whether reads are arriving concurrently: the reads that the last barrier served, plus those
     /// that were waiting when it ended, were more than one.
-    pub(super) are_shared: bool,
+    pub(super) has_concurrent_reads: bool,
     /// A read that runs its barrier in its own task holds a clone of this `Arc` meanwhile. The
     /// reference count therefore shows whether such a read is in progress.
     pub(super) single_read_guard: std::sync::Arc<()>,
     /// When the latest barrier began.
     pub(super) last_begun: Option<Instant>,
     /// The barriers in progress, by number.
-    pub(super) under_way: watch::Sender<BTreeMap<u64, RunningBarrier>>,
+    pub(super) running_barriers: watch::Sender<BTreeMap<u64, RunningBarrier>>,
     /// The number of reads that wait for the next barrier.
-    pub(super) next_count: usize,
+    pub(super) next_barrier_reads: usize,
 }
 
 impl ReadQueue {
@@ -48,18 +48,18 @@ impl ReadQueue {
         let now = Instant::now();
         let deadline = begun.iter().map(|read| read.deadline).max().unwrap_or(now);
         let barrier = RunningBarrier { deadline, read_count: begun.len() };
-        self.under_way.send_modify(|all| _ = all.insert(number, barrier));
-        self.has_task = false;
+        self.running_barriers.send_modify(|all| _ = all.insert(number, barrier));
+        self.has_pending_task = false;
         self.last_begun = Some(now);
-        self.next_count = 0;
+        self.next_barrier_reads = 0;
         (number, deadline)
     }
 
     /// Ends barrier `number`, and returns the reads that it serves.
     pub(super) fn end(&mut self, number: u64) -> Vec<WaitingRead> {
-        self.under_way.send_modify(|all| _ = all.remove(&number));
+        self.running_barriers.send_modify(|all| _ = all.remove(&number));
         let served = self.barriers.end(number);
-        self.are_shared = served.len() + self.next_count > 1;
+        self.has_concurrent_reads = served.len() + self.next_barrier_reads > 1;
         served
     }
 }

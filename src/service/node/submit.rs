@@ -27,7 +27,7 @@ use tokio::time::{Instant, timeout_at};
 /// How long after an operation's deadline the service still waits for the node loop's answer. The
 /// loop normally answers by the deadline, but it can be late if it is blocked on the disk or is
 /// short of CPU time.
-pub(super) const GRACE: Duration = Duration::from_millis(250);
+pub(super) const DEADLINE_GRACE_PERIOD: Duration = Duration::from_millis(250);
 /// The timeout for one attempt of an operation that the node starts itself. Extended on slow links
 /// and disks.
 pub(crate) const INTERNAL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -36,8 +36,8 @@ pub(crate) const INTERNAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// trimming its log and its history.
 const MEMORY_WAIT: Duration = Duration::from_secs(2);
 
-const INTERRUPTED: &str = "the node was interrupted";
-pub(super) const TIMED_OUT: &str = "the node did not answer in time";
+const INTERRUPTED_MESSAGE: &str = "the node was interrupted";
+pub(super) const TIMED_OUT_MESSAGE: &str = "the node did not answer in time";
 
 /// Returns the milliseconds until `deadline`, but at least 1.
 fn remaining_ms(deadline: Instant) -> u32 {
@@ -45,22 +45,24 @@ fn remaining_ms(deadline: Instant) -> u32 {
     u32::try_from(remaining).unwrap_or(u32::MAX).max(1)
 }
 
-fn store_full() -> Error {
+fn store_full_error() -> Error {
     Unavailable::StoreFull.because(
         "this node, or a majority of the nodes, has too little disk space for this value, and accepts only \
          deletes; the request was not carried out",
     )
 }
 
-fn no_memory() -> Error {
+fn no_memory_error() -> Error {
     Unavailable::StoreFull
         .because("the memory quota of a node is used up, so only deletes are accepted; the request was not carried out")
 }
 
 /// Returns the next state from `states`. Fails if that state has not applied every slot below
 /// `slot`, which means that the replica has restarted from an older state.
-async fn state_from(mut states: BoxStream<'static, State>, deadline: Instant, slot: Slot) -> Result<State, Error> {
-    let state = timeout_at(deadline + GRACE, states.next()).await.map_err(|_| Error::read_failed(TIMED_OUT))?;
+async fn next_state(mut states: BoxStream<'static, State>, deadline: Instant, slot: Slot) -> Result<State, Error> {
+    let state = timeout_at(deadline + DEADLINE_GRACE_PERIOD, states.next())
+        .await
+        .map_err(|_| Error::read_failed(TIMED_OUT_MESSAGE))?;
     let state = state.ok_or_else(Error::overloaded)?;
     if state.applied < slot { Err(Error::restarted()) } else { Ok(state) }
 }
@@ -107,14 +109,15 @@ impl Node {
         let in_session = matches!(operation, Request::Write { session: Some(_), .. });
         // If requests arrive one at a time, `queue` runs or wakes the node loop immediately.
         // Otherwise `wake_loop` wakes the loop once for all requests that arrived together.
-        let is_alone = self.submitted.fetch_add(1, Relaxed) == 0 && self.was_alone.load(Relaxed);
+        let is_alone =
+            self.submitted_since_answer.fetch_add(1, Relaxed) == 0 && self.was_last_request_alone.load(Relaxed);
         let answer = self.link.machine.queue(waiter, is_alone, operation, remaining_ms(deadline));
         let answer = answer.map_err(|_| Error::overloaded())?;
         if !is_alone {
             self.queued.notify_one();
         }
-        let answer = waiter.wait(answer, deadline + GRACE, || self.timeouts()).await;
-        self.was_alone.store(self.submitted.swap(0, Relaxed) == 1, Relaxed);
+        let answer = waiter.wait(answer, deadline + DEADLINE_GRACE_PERIOD, || self.timeouts()).await;
+        self.was_last_request_alone.store(self.submitted_since_answer.swap(0, Relaxed) == 1, Relaxed);
         match answer.map(|answer| answer.unwrap_or(ClientAnswer::Interrupted)) {
             Some(ClientAnswer::Outcome(Outcome::Refused(refusal))) => Err(refusal.into()),
             // The write was sent in the node's internal session, which has expired. The error does
@@ -124,9 +127,9 @@ impl Node {
             }
             Some(ClientAnswer::Outcome(Outcome::Unknown(uncertainty))) => Err(uncertainty.into()),
             Some(ClientAnswer::Outcome(outcome @ (Outcome::Done(_) | Outcome::Answer { .. }))) => Ok(outcome),
-            Some(ClientAnswer::Full) => Err(if self.lacks_memory() { no_memory() } else { store_full() }),
-            Some(ClientAnswer::Interrupted) => Err(no_outcome(INTERRUPTED)),
-            None => Err(no_outcome(TIMED_OUT)),
+            Some(ClientAnswer::Full) => Err(if self.lacks_memory() { no_memory_error() } else { store_full_error() }),
+            Some(ClientAnswer::Interrupted) => Err(no_outcome(INTERRUPTED_MESSAGE)),
+            None => Err(no_outcome(TIMED_OUT_MESSAGE)),
         }
     }
 
@@ -134,10 +137,10 @@ impl Node {
     /// this node has applied the command. A lease renewal may return earlier, as soon as the leader
     /// has applied it.
     pub(crate) async fn apply(&self, context: &Context<'_>, command: Command) -> Result<Reply, Error> {
-        if self.awaits_seed.load(Relaxed) {
+        if self.awaits_initial_snapshot.load(Relaxed) {
             let state = Box::pin(self.applied_state(context.deadline, 0)).await?;
             state.machine.check_seeding_begun(&context.caller.to_store_caller())?;
-            self.awaits_seed.fetch_and(!state.machine.is_seeded(), Relaxed);
+            self.awaits_initial_snapshot.fetch_and(!state.machine.is_seeded(), Relaxed);
         }
         let reply = if is_delegable(&command) {
             Box::pin(self.renew(context, command)).await
@@ -161,7 +164,7 @@ impl Node {
                 let relieved = self.memory().wait_for_pressure(|pressure| pressure < Pressure::Exhausted);
                 let memory_deadline =
                     *memory_deadline.get_or_insert_with(|| context.latest_deadline().min(Instant::now() + MEMORY_WAIT));
-                Box::pin(timeout_at(memory_deadline, relieved)).await.map_err(|_| no_memory())?;
+                Box::pin(timeout_at(memory_deadline, relieved)).await.map_err(|_| no_memory_error())?;
             }
             let done = self.propose(&context, command.clone()).await;
             // Retry if the memory ran out while the write was queued for the node loop.
@@ -308,12 +311,12 @@ impl Node {
     ) -> Result<impl Future<Output = Result<Slot, Error>> + use<>, Error> {
         let barrier = self.link.handle.queue_barrier(consistency, remaining_ms(deadline));
         let barrier = barrier.map_err(|_| Error::overloaded())?;
-        Ok(timeout_at(deadline + GRACE, barrier).map(|passed| match passed {
+        Ok(timeout_at(deadline + DEADLINE_GRACE_PERIOD, barrier).map(|passed| match passed {
             Ok(Ok(applied)) => Ok(applied),
             Ok(Err(BarrierError::Refused(refusal))) => Err(refusal.into()),
-            Ok(Err(BarrierError::Full)) => Err(store_full()),
-            Ok(Err(BarrierError::Interrupted)) => Err(Error::read_failed(INTERRUPTED)),
-            Err(_) => Err(Error::read_failed(TIMED_OUT)),
+            Ok(Err(BarrierError::Full)) => Err(store_full_error()),
+            Ok(Err(BarrierError::Interrupted)) => Err(Error::read_failed(INTERRUPTED_MESSAGE)),
+            Err(_) => Err(Error::read_failed(TIMED_OUT_MESSAGE)),
         }))
     }
 
@@ -332,7 +335,7 @@ impl Node {
 
     /// Returns the applied state. Fails unless every slot below `slot` is applied in it.
     pub(crate) async fn applied_state(&self, deadline: Instant, slot: Slot) -> Result<State, Error> {
-        state_from(self.states(), deadline, slot).await
+        next_state(self.states(), deadline, slot).await
     }
 
     /// Runs a new read barrier, and returns the applied state after it.
@@ -344,9 +347,10 @@ impl Node {
         // Subscribe before queueing the barrier. If there is a subscriber, the node loop publishes
         // its state before it answers the barrier, so the next state is recent enough.
         let states = self.states();
-        let interrupted_if_stopping = |error| if *self.stop.borrow() { Error::read_failed(INTERRUPTED) } else { error };
+        let interrupted_if_stopping =
+            |error| if *self.stop.borrow() { Error::read_failed(INTERRUPTED_MESSAGE) } else { error };
         let passed = self.queue_barrier(deadline, consistency).map_err(interrupted_if_stopping)?;
-        state_from(states, deadline, passed.await?).await
+        next_state(states, deadline, passed.await?).await
     }
 
     /// Wakes the node loop for queued requests. Never returns.
@@ -358,7 +362,7 @@ impl Node {
             self.queued.notified().await;
             // Yield, so that other ready tasks queue their requests before the loop wakes.
             yield_now().await;
-            self.link.handle.ring();
+            self.link.handle.wake();
         }
     }
 }

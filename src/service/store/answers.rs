@@ -2,7 +2,7 @@
 //! are fetched page by page as the client reads the response.
 
 use super::calls::Store;
-use crate::service::level::result_of_read;
+use crate::service::level::into_read_result;
 use crate::service::request::{AtRevision, Context, Error, Rejection};
 use paxos_model::mvcc::{self, Listing, Read, Record, Response, Returned, Txn, TxnResponse};
 use paxos_runtime::memory::Gauge;
@@ -45,7 +45,7 @@ pub(crate) trait Paged: Clone + Send + Sync + 'static {
     fn next_page(&mut self) -> Option<Vec<Self::Item>>;
 
     /// Returns the resources that this sequence keeps in use until it has been read to the end.
-    fn pins(&self) -> PinnedResource {
+    fn pinned_resource(&self) -> PinnedResource {
         PinnedResource::Nothing
     }
 }
@@ -74,7 +74,7 @@ impl PinnedResource {
 #[derive(Clone, Default)]
 pub(crate) struct Records {
     listing: Listing,
-    pins: PinnedResource,
+    pinned_resource: PinnedResource,
     _memory: Option<Arc<SemaphorePermit<'static>>>,
 }
 
@@ -91,8 +91,8 @@ impl Paged for Records {
         self.listing.next_page(KEYS_PER_PAGE)
     }
 
-    fn pins(&self) -> PinnedResource {
-        self.pins
+    fn pinned_resource(&self) -> PinnedResource {
+        self.pinned_resource
     }
 }
 
@@ -138,11 +138,15 @@ impl DeferredRecords {
     }
 
     fn new(listings: Vec<Listing>, memory: Option<SemaphorePermit<'static>>) -> DeferredRecords {
-        let pins = if memory.is_some() { PinnedResource::SortingMemory } else { PinnedResource::State };
+        let pinned_resource = if memory.is_some() { PinnedResource::SortingMemory } else { PinnedResource::State };
         let memory = memory.map(Arc::new);
         DeferredRecords(
-            Vec::from_iter(listings.into_iter().map(|listing| Records { listing, pins, _memory: memory.clone() }))
-                .into_iter(),
+            Vec::from_iter(listings.into_iter().map(|listing| Records {
+                listing,
+                pinned_resource,
+                _memory: memory.clone(),
+            }))
+            .into_iter(),
         )
     }
 }
@@ -186,20 +190,20 @@ impl Store {
         if matches!(read, Read::Range(_) | Read::Txn(_))
             && let Some(returned) = state.machine.read_bounded(&caller, &read, INLINE_READ_KEYS_MAX)
         {
-            return Ok((result_of_read(Arc::new(returned))?, DeferredRecords::default()));
+            return Ok((into_read_result(Arc::new(returned))?, DeferredRecords::default()));
         }
         drop(state);
         let (returned, listings) =
             self.scan(context, slot, move |store, caller| store.read_lazily(caller, &read)).await?;
         Ok((
-            result_of_read(Arc::new(returned))?,
-            self.sorted(context, listings, sorted_bytes_max(self.node.memory())).await?,
+            into_read_result(Arc::new(returned))?,
+            self.sort_listings(context, listings, sorted_bytes_max(self.node.memory())).await?,
         ))
     }
 
     /// Sorts the `listings` that need an order other than by key. Waits until memory for sorting is
     /// available, and fails if more than `bytes_max` is needed.
-    async fn sorted(
+    async fn sort_listings(
         &self,
         context: &Context<'_>,
         mut listings: Vec<Listing>,
@@ -236,7 +240,7 @@ impl Store {
 
     /// Completes the response to the executed transaction `txn`. The state machine has left the
     /// records out of the `abridged` response, so this method reads them from the history.
-    pub(super) async fn expand(
+    pub(super) async fn expand_abridged(
         &self,
         context: &Context<'_>,
         txn: Txn,
@@ -256,7 +260,7 @@ impl Store {
             // Allow twice the usual memory for sorting. Keys may have been added since
             // `check_memory_needs` estimated the need, and the write has already been executed, so
             // it can no longer be refused.
-            Ok((response, self.sorted(context, listings, 2 * sorted_bytes_max(self.node.memory())).await?))
+            Ok((response, self.sort_listings(context, listings, 2 * sorted_bytes_max(self.node.memory())).await?))
         };
         match expanded.await {
             Ok(value) => Ok(AtRevision { revision, repeated, value }),
@@ -271,7 +275,7 @@ impl Store {
 
 /// Extracts the typed result from the reply `returned` with `pick`, as [`AtRevision::from_reply`]
 /// does. Pairs that result with `deferred`, the response's records that are still in the store.
-pub(super) fn with_stored<T>(
+pub(super) fn with_deferred_records<T>(
     returned: Arc<Returned>,
     deferred: DeferredRecords,
     pick: impl FnOnce(Response) -> Result<T, Response>,

@@ -19,7 +19,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 
 /// The maximum number of scans (reads of many keys) that one node runs concurrently.
-const SCANS_MAX: usize = 4;
+const CONCURRENT_SCANS_MAX: usize = 4;
 
 /// The operations on keys, leases and sessions.
 pub(crate) struct Store {
@@ -32,8 +32,8 @@ pub(crate) struct Store {
     /// After a restart, the readiness probe waits for this node to learn from its peers how old the
     /// leases are. This is the time at which the probe stops waiting. It is set by the first probe
     /// that reaches a quorum.
-    pub(super) ages_awaited_until: OnceLock<Instant>,
-    /// Limits the node to `SCANS_MAX` concurrent scans.
+    pub(super) lease_ages_deadline: OnceLock<Instant>,
+    /// Limits the node to `CONCURRENT_SCANS_MAX` concurrent scans.
     scans: Arc<Semaphore>,
     /// One semaphore per client connection, which limits the connection to one scan at a time. A
     /// semaphore lives only while its connection has running or waiting scans.
@@ -48,8 +48,8 @@ impl Store {
             gate,
             lease_timers,
             renewals: RenewalBatcher::default(),
-            ages_awaited_until: OnceLock::new(),
-            scans: Arc::new(Semaphore::new(SCANS_MAX)),
+            lease_ages_deadline: OnceLock::new(),
+            scans: Arc::new(Semaphore::new(CONCURRENT_SCANS_MAX)),
             scans_by_connection: Mutex::default(),
         }
     }

@@ -22,7 +22,7 @@ const BATCH_TIME_MAX: Duration = Duration::from_millis(500);
 /// The range from which a node picks random lease IDs. Sequential IDs from the state machine would
 /// start again in a rebuilt cluster, where a client of the old cluster could then renew another
 /// client's lease. The IDs have at most 14 digits, so even Lua's JSON encoder preserves them.
-const RANDOM_IDS: Range<LeaseId> = 1 << 41..100_000_000_000_000;
+const RANDOM_LEASE_IDS: Range<LeaseId> = 1 << 41..100_000_000_000_000;
 
 /// A lease as one node sees it.
 pub(crate) struct LeaseState {
@@ -46,7 +46,7 @@ impl Store {
         let request = Request::Grant { id, ttl };
         let returned = if id == 0 {
             self.gate.preauthorize(context, Consistency::Linearizable, || request.required()).await?;
-            self.gate.grant(context, ttl, idempotency_key.as_ref(), || rand::random_range(RANDOM_IDS)).await?
+            self.gate.grant(context, ttl, idempotency_key.as_ref(), || rand::random_range(RANDOM_LEASE_IDS)).await?
         } else {
             self.call(context, request, idempotency_key).await?
         };
@@ -114,7 +114,7 @@ impl Store {
             // the remaining time, so that the second read can finish.
             let half = context.deadline.saturating_duration_since(Instant::now()) / 2;
             let wait = self.node.timeouts().extend(TIMER_CATCH_UP_TIMEOUT).min(half);
-            if self.gate.catch_up(&self.lease_timers, Instant::now() + wait).await {
+            if self.gate.wait_for_lease_timers(&self.lease_timers, Instant::now() + wait).await {
                 returned = read().await?.0;
             }
         }
@@ -132,14 +132,14 @@ impl Store {
     /// rolling restart must wait for this on each node, or it would end with no node that knows
     /// the ages.
     pub(crate) async fn has_learned_lease_ages(&self, deadline: Instant) -> bool {
-        let give_up_at = *self.ages_awaited_until.get_or_init(|| self.node.deadline_after(TIMER_CATCH_UP_TIMEOUT));
+        let give_up_at = *self.lease_ages_deadline.get_or_init(|| self.node.deadline_after(TIMER_CATCH_UP_TIMEOUT));
         if Instant::now() >= give_up_at {
             return true;
         }
         let state = self.gate.state_with_revisions(deadline).await;
         let has_no_leases = state.is_ok_and(|state| state.is_none_or(|state| state.machine.leases().len() == 0));
         has_no_leases
-            || !self.gate.catch_up(&self.lease_timers, give_up_at.min(deadline)).await
+            || !self.gate.wait_for_lease_timers(&self.lease_timers, give_up_at.min(deadline)).await
             || Instant::now() < deadline
     }
 

@@ -1,6 +1,6 @@
 //! Reads ranges of keys at any revision, and compacts the history.
 
-use super::answers::{DeferredRecords, with_stored};
+use super::answers::{DeferredRecords, with_deferred_records};
 use super::calls::Store;
 use crate::service::request::{AtRevision, Context, Error, IdempotencyKey};
 use paxos_model::mvcc::{Range, RangeResponse, Read, Request, Response, Revision};
@@ -15,7 +15,7 @@ impl Store {
         consistency: Consistency,
     ) -> Result<AtRevision<(RangeResponse, DeferredRecords)>, Error> {
         let (returned, deferred) = self.execute_read(context, Read::Range(range), consistency).await?;
-        with_stored(returned, deferred, |response| match response {
+        with_deferred_records(returned, deferred, |response| match response {
             Response::Range(range) => Ok(range),
             other => Err(other),
         })

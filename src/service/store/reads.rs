@@ -66,11 +66,11 @@ impl Store {
         consistency: Consistency,
     ) -> Result<KeyState, Error> {
         self.gate.authorize(context, &Required::Read(key.range()), consistency).await?;
-        self.find(context, key, consistency).await
+        self.get_authorized(context, key, consistency).await
     }
 
     /// Reads a key for a caller that is already authorized.
-    pub(in crate::service) async fn find(
+    pub(in crate::service) async fn get_authorized(
         &self,
         context: &Context<'_>,
         key: &Key,

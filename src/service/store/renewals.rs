@@ -12,19 +12,19 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 /// Batching starts after this many renewals in close succession.
-const STREAK_MIN: u32 = 8;
+const RENEWALS_TO_START_BATCHING: u32 = 8;
 /// A batch ends early if no renewal joins it for an idle timeout, and batching then pauses. These
 /// are the lengths of the pause, as multiples of that idle timeout, after the first, second, third
 /// and any later early ending in a row.
-const PAUSES: [u32; 4] = [1, 4, 16, 32];
+const PAUSE_MULTIPLIERS: [u32; 4] = [1, 4, 16, 32];
 
 /// Collects lease renewals that arrive in close succession into batches.
 #[derive(Default)]
-pub(super) struct RenewalBatcher(Mutex<Arrivals>);
+pub(super) struct RenewalBatcher(Mutex<BatcherState>);
 
 /// The recent history of renewals, from which the batcher decides whether to delay the next one.
 #[derive(Default)]
-struct Arrivals {
+struct BatcherState {
     /// When the last renewal arrived, and for which lease.
     last: Option<(Instant, LeaseId)>,
     /// How many renewals have arrived in close succession.
@@ -50,7 +50,7 @@ pub(crate) struct RenewalDelay<'a> {
     release: watch::Receiver<()>,
 }
 
-impl Arrivals {
+impl BatcherState {
     /// Releases the renewals in the open batch if its time is up, or if no renewal has joined it
     /// for a while. Otherwise returns the time at which the batch will be due for release.
     fn release_if_due(&mut self, now: Instant) -> Option<Instant> {
@@ -62,14 +62,15 @@ impl Arrivals {
         }
         self.batch = None;
         let ended_early = due < end;
-        self.paused_until = ended_early.then(|| due + idle_timeout * PAUSES[self.early_endings.min(PAUSES.len() - 1)]);
+        self.paused_until = ended_early
+            .then(|| due + idle_timeout * PAUSE_MULTIPLIERS[self.early_endings.min(PAUSE_MULTIPLIERS.len() - 1)]);
         self.early_endings = if ended_early { self.early_endings + 1 } else { 0 };
         None
     }
 }
 
 impl RenewalBatcher {
-    fn lock(&self) -> MutexGuard<'_, Arrivals> {
+    fn lock(&self) -> MutexGuard<'_, BatcherState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -81,7 +82,8 @@ impl RenewalBatcher {
         arrivals.release_if_due(now);
         let (before, _) = arrivals.last.replace((now, id)).filter(|(_, other)| *other != id)?;
         arrivals.streak = if now < before + wait_max / 2 { arrivals.streak.saturating_add(1) } else { 0 };
-        let is_frequent = arrivals.streak >= STREAK_MIN && arrivals.paused_until.is_none_or(|end| end <= now);
+        let is_frequent =
+            arrivals.streak >= RENEWALS_TO_START_BATCHING && arrivals.paused_until.is_none_or(|end| end <= now);
         let end = now + wait_max;
         if is_frequent && arrivals.batch.is_none() {
             arrivals.batch = Some(Batch { begin: now, last_joined: now, end, release: watch::Sender::default() });

@@ -34,7 +34,7 @@ impl Store {
         }
         // A session from an earlier cluster is already gone, and its ID may now belong to another
         // client.
-        if !self.gate.has_issued(context, session).await? {
+        if !self.gate.has_issued_session(context, session).await? {
             return Ok(());
         }
         match self.node.act(context.deadline, None, Act::ExpireSession(session.id)).await? {

@@ -9,17 +9,18 @@ use std::collections::BTreeMap;
 
 /// The name of the setting that limits the size of the history, in MiB. If the setting is 0, the
 /// history is limited by age instead.
-const HISTORY_MIB: &str = "history_mib";
+const HISTORY_MIB_SETTING: &str = "history_mib";
 const HISTORY_MIB_MAX: u64 = 1 << 16;
-const MAX_TXN_OPS: &str = "max_txn_ops";
-const MAX_REQUEST_BYTES: &str = "max_request_bytes";
+const MAX_TXN_OPS_SETTING: &str = "max_txn_ops";
+const MAX_REQUEST_BYTES_SETTING: &str = "max_request_bytes";
 
 /// Returns the settings that `store` supports at its feature level, with their values.
 pub(crate) fn settings_of(store: &Mvcc) -> BTreeMap<&'static str, u64> {
     let mib = if store.history_bytes_max() == RETAIN_BY_AGE { 0 } else { store.history_bytes_max() >> 20 };
-    let history = revision_of(store).and(Some((HISTORY_MIB, mib)));
-    let limits =
-        store.request_limits().map(|it| [(MAX_TXN_OPS, it.operations as u64), (MAX_REQUEST_BYTES, it.bytes as u64)]);
+    let history = revision_of(store).and(Some((HISTORY_MIB_SETTING, mib)));
+    let limits = store
+        .request_limits()
+        .map(|it| [(MAX_TXN_OPS_SETTING, it.operations as u64), (MAX_REQUEST_BYTES_SETTING, it.bytes as u64)]);
     history.into_iter().chain(limits.into_iter().flatten()).collect()
 }
 
@@ -32,13 +33,13 @@ fn check_bounds(name: &str, value: u64, min: u64, max: u64) -> Result<u64, Error
 impl Store {
     /// Builds the request that applies the `wanted` settings to `store`. Returns `None` if none of
     /// them is a setting of the store.
-    pub(in crate::service) fn request_to_set(
+    pub(in crate::service) fn request_for_settings(
         store: &Mvcc,
         wanted: &BTreeMap<String, u64>,
     ) -> Result<Option<Request>, Error> {
-        let limits = [MAX_TXN_OPS, MAX_REQUEST_BYTES].map(|name| wanted.get(name).copied());
-        let (names, count) = match wanted.get(HISTORY_MIB) {
-            Some(_) => (HISTORY_MIB, 1),
+        let limits = [MAX_TXN_OPS_SETTING, MAX_REQUEST_BYTES_SETTING].map(|name| wanted.get(name).copied());
+        let (names, count) = match wanted.get(HISTORY_MIB_SETTING) {
+            Some(_) => (HISTORY_MIB_SETTING, 1),
             None if limits == [None; 2] => return Ok(None),
             None => ("max_txn_ops and max_request_bytes", limits.iter().flatten().count()),
         };
@@ -48,8 +49,9 @@ impl Store {
         if wanted.len() > count {
             return Err(Error::invalid(format!("{names} cannot be set in the same request as other settings")));
         }
-        if let Some(mib) = wanted.get(HISTORY_MIB) {
-            let mib = check_bounds(HISTORY_MIB, *mib, store.request_ceiling().map_or(1, |_| 0), HISTORY_MIB_MAX)?;
+        if let Some(mib) = wanted.get(HISTORY_MIB_SETTING) {
+            let mib =
+                check_bounds(HISTORY_MIB_SETTING, *mib, store.request_ceiling().map_or(1, |_| 0), HISTORY_MIB_MAX)?;
             return Ok(Some(Request::SetHistory(if mib == 0 { RETAIN_BY_AGE } else { mib << 20 })));
         }
         let current = require_request_limits(store, names)?;
@@ -58,13 +60,17 @@ impl Store {
             value.map_or(Ok(current), |value| check_bounds(name, value, 1, max as u64).map(|value| value as usize))
         };
         Ok(Some(Request::LimitRequests(RequestLimits {
-            operations: new(MAX_TXN_OPS, limits[0], current.operations, max.operations)?,
-            bytes: new(MAX_REQUEST_BYTES, limits[1], current.bytes, max.bytes)?,
+            operations: new(MAX_TXN_OPS_SETTING, limits[0], current.operations, max.operations)?,
+            bytes: new(MAX_REQUEST_BYTES_SETTING, limits[1], current.bytes, max.bytes)?,
         })))
     }
 
-    /// Executes a request that has no result, such as one from [`Store::request_to_set`].
-    pub(in crate::service) async fn set(&self, context: &Context<'_>, request: Request) -> Result<(), Error> {
+    /// Executes a request that has no result, such as one from [`Store::request_for_settings`].
+    pub(in crate::service) async fn call_without_result(
+        &self,
+        context: &Context<'_>,
+        request: Request,
+    ) -> Result<(), Error> {
         AtRevision::done(self.call(context, request, None).await?).map(drop)
     }
 }

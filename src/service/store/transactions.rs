@@ -1,7 +1,7 @@
 //! Transactions and defragmentation. A transaction that may write goes through the log. A read-only
 //! transaction is served like any other read.
 
-use super::answers::{DeferredRecords, with_stored};
+use super::answers::{DeferredRecords, with_deferred_records};
 use super::calls::Store;
 use crate::service::request::{AtRevision, Context, Error, IdempotencyKey};
 use paxos_model::mvcc::{Maintenance, Operation, Read, Request, Required, Response, Txn, TxnResponse};
@@ -35,11 +35,11 @@ impl Store {
                 let revision = returned.revision;
                 let repeated = returned.repeated;
                 let value = response.clone();
-                return Box::pin(self.expand(context, txn, AtRevision { revision, repeated, value })).await;
+                return Box::pin(self.expand_abridged(context, txn, AtRevision { revision, repeated, value })).await;
             }
             (returned, DeferredRecords::default())
         };
-        with_stored(returned, deferred, |response| match response {
+        with_deferred_records(returned, deferred, |response| match response {
             Response::Txn(txn) => Ok(txn),
             other => Err(other),
         })

@@ -7,7 +7,7 @@ use paxos_runtime::node::Consistency;
 use std::cmp::Reverse;
 
 /// The maximum number of folders and keys in the report.
-const LARGEST_MAX: usize = 100;
+const REPORT_ENTRIES_MAX: usize = 100;
 /// The maximum length of a name in the usage report, in bytes after the prefix. Longer names are
 /// truncated, and all keys with the same truncated name are reported as one entry.
 const NAME_BYTES_MAX: usize = 512;
@@ -54,7 +54,7 @@ impl Store {
 impl Usage {
     fn keep_largest(&mut self) {
         self.largest.sort_by_key(|part| Reverse(part.bytes));
-        self.largest.truncate(LARGEST_MAX);
+        self.largest.truncate(REPORT_ENTRIES_MAX);
     }
 }
 
@@ -77,7 +77,7 @@ fn usage(store: &Mvcc, prefix: &[u8]) -> Usage {
                 part.bytes += bytes;
             }
             _ => {
-                if usage.largest.len() == 2 * LARGEST_MAX {
+                if usage.largest.len() == 2 * REPORT_ENTRIES_MAX {
                     usage.keep_largest();
                 }
                 usage.largest.push(UsageEntry { name: name.into(), is_prefix: cut.is_some(), keys: 1, bytes });

@@ -33,7 +33,7 @@ impl Store {
             // Refuse a `ver` that would skip a version of the key. Checking now is enough: versions
             // only increase, so a `ver` that skips none now also skips none when the write is
             // applied. `Box::pin` keeps the future of `write` small for writes without a condition.
-            let current = Box::pin(self.find(context, &key, Consistency::Linearizable)).await?;
+            let current = Box::pin(self.get_authorized(context, &key, Consistency::Linearizable)).await?;
             refuse_version_gap(&write, &current.record)?;
         }
         let returned = self.gate.submit(context, Request::Write(write), idempotency_key.as_ref()).await?;

@@ -3,7 +3,7 @@
 //! behind. A watch of etcd's API stays open in those cases, because few etcd clients resume a watch
 //! that has ended.
 
-use super::streams::Streams;
+use super::streams::RangeWatchers;
 use crate::service::node::Node;
 use crate::service::request::{Error, Unavailable};
 use futures_util::StreamExt;
@@ -23,13 +23,13 @@ const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
 /// Passes applied states to the watchers in `streams`, and ends their watches if the node cannot
 /// serve them. Does no work while there are no watchers. Never returns.
-pub(super) async fn dispatch(node: Arc<Node>, streams: Arc<Streams>) {
+pub(super) async fn dispatch(node: Arc<Node>, streams: Arc<RangeWatchers>) {
     let mut has_watchers = streams.has_watchers.subscribe();
     loop {
         if *has_watchers.borrow_and_update() {
             tokio::select! {
                 _ = has_watchers.changed() => {}
-                () = follow_state(&node, &streams) => {}
+                () = forward_applied_states(&node, &streams) => {}
                 why = until_contact_lost(&node, &streams) => streams.end_all(&why, node.check_serving().is_err()),
             }
         } else {
@@ -39,7 +39,7 @@ pub(super) async fn dispatch(node: Arc<Node>, streams: Arc<Streams>) {
 }
 
 /// Passes every applied state to `streams`. Never returns.
-async fn follow_state(node: &Node, streams: &Streams) {
+async fn forward_applied_states(node: &Node, streams: &RangeWatchers) {
     let mut states = node.states();
     while let Some(state) = states.next().await {
         streams.advance(state);
@@ -51,7 +51,7 @@ async fn follow_state(node: &Node, streams: &Streams) {
 
 /// Waits until a read barrier fails, and returns the reason: the node is fenced, removed, cut off
 /// or far behind. Without this check, clients could not distinguish such a node from an idle store.
-async fn until_contact_lost(node: &Node, streams: &Streams) -> Error {
+async fn until_contact_lost(node: &Node, streams: &RangeWatchers) -> Error {
     loop {
         sleep(CONFIRM_INTERVAL).await;
         if let Err(error) = node.check_serving() {

@@ -22,12 +22,12 @@ const ESTIMATE_INTERVAL: Duration = Duration::from_millis(250);
 /// each estimate visits up to half of the history.
 const CPU_SHARE_DIVISOR: u32 = 50;
 /// How long a revision is kept if no retention is configured.
-const DEFAULT_AGE: Duration = Duration::from_secs(300);
+const DEFAULT_RETENTION_TIME: Duration = Duration::from_secs(300);
 
 /// Returns the newest revision that an automatic compaction may soon discard, because the history
 /// is halfway to its limit on size or on age. `aging_revision` is the result if only the limit on
 /// age applies: a revision that was current at most half of the retention time ago.
-fn estimate(node: &Node, state: &State, aging_revision: Revision) -> Revision {
+fn estimate_expiring_revision(node: &Node, state: &State, aging_revision: Revision) -> Revision {
     let store = &state.machine;
     let retention = node.deployment.serving.history_retention;
     let history_bytes = store.history_bytes();
@@ -57,7 +57,7 @@ fn estimate(node: &Node, state: &State, aging_revision: Revision) -> Revision {
 
 /// Periodically estimates the newest revision that may soon be compacted, and publishes it in
 /// `expiring`. Skips the estimate while `expiring` has no receivers.
-pub(super) async fn announce(node: Arc<Node>, expiring: watch::Sender<Revision>) {
+pub(super) async fn publish_expiring_revision(node: Arc<Node>, expiring: watch::Sender<Revision>) {
     // If progress notifications are frequent anyway, they keep idle watches ahead of compactions,
     // and no estimate is needed.
     if node.deployment.progress_interval <= WATCH_PROGRESS {
@@ -66,7 +66,7 @@ pub(super) async fn announce(node: Arc<Node>, expiring: watch::Sender<Revision>)
     let age = if let Some(HistoryRetention::Time(ms)) = node.deployment.serving.history_retention {
         Duration::from_millis(ms)
     } else {
-        DEFAULT_AGE
+        DEFAULT_RETENTION_TIME
     };
     let mut aging_revision = 0;
     let mut sampled_at = Instant::now();
@@ -84,7 +84,7 @@ pub(super) async fn announce(node: Arc<Node>, expiring: watch::Sender<Revision>)
             let node = node.clone();
             let work = move || {
                 let begun = Instant::now();
-                (estimate(&node, &state, aging_revision), begun.elapsed())
+                (estimate_expiring_revision(&node, &state, aging_revision), begun.elapsed())
             };
             let Ok((revision, time)) = spawn_blocking(work).await else { return };
             expiring.send_if_modified(|known| std::mem::replace(known, revision) < revision);

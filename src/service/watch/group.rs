@@ -12,11 +12,11 @@ use std::sync::Arc;
 use tokio::task::coop::consume_budget;
 
 /// [`WatchGroup::poll_all`] stops polling further watches once it has collected this many events.
-const EVENTS_MAX: usize = 4096;
+const EVENTS_PER_POLL_ALL_MAX: usize = 4096;
 /// The maximum number of identical watches that receive the result of a single poll. It is limited
 /// because the client's stream reads no further request until the result has been sent to all of
 /// these watches.
-const SHARERS_MAX: usize = 128;
+const WATCHES_PER_SHARED_POLL_MAX: usize = 128;
 
 /// A watch's number, with its next events or the error that ended it.
 pub(crate) type PollResult = (u64, Result<Events, Error>);
@@ -38,7 +38,7 @@ impl Watches {
 
     /// Performs one linearizable read barrier, and returns the position at which it passed. All
     /// watches that the client has requested so far can start from that position.
-    pub(crate) async fn confirm(&self, context: &Context<'_>) -> Result<BarrierPosition, Error> {
+    pub(crate) async fn read_barrier(&self, context: &Context<'_>) -> Result<BarrierPosition, Error> {
         self.auth.refuse_anonymous_if_removed(context, &self.auth.published_permissions(context).await?)?;
         let mut revision = Revision::MAX;
         // A new watch starts after the revision at which the barrier passed. By the time a lagging
@@ -47,7 +47,7 @@ impl Watches {
         // the lower of the two. A renewal of no leases gets that revision, since the leader answers
         // renewals at once.
         let ask_leader = async {
-            self.node.until_late().await;
+            self.node.until_reply_is_late().await;
             let renewed = Box::pin(self.store.renew_leases(context, Vec::new(), None)).await;
             revision = renewed.map_or(revision, |renewed| renewed.revision);
             std::future::pending().await
@@ -121,10 +121,10 @@ impl WatchGroup {
             let mut numbers = vec![self.last_polled];
             // Do not share a batch that has further pages (`rest`). Those pages are read from an
             // applied state, which the other watches would keep in memory while the client stalls.
-            while numbers.len() < SHARERS_MAX
+            while numbers.len() < WATCHES_PER_SHARED_POLL_MAX
                 && events.batch.rest.is_none()
                 && let Some(number) = self.notifier.notified_after(self.last_polled)
-                && self.watchers.get_mut(&number).is_some_and(|watcher| watcher.share(&poll, &events.batch))
+                && self.watchers.get_mut(&number).is_some_and(|watcher| watcher.try_share_poll(&poll, &events.batch))
             {
                 self.last_polled = number;
                 numbers.push(number);
@@ -144,12 +144,12 @@ impl WatchGroup {
     /// Polls all watches against the same state. Returns the non-empty batches and the errors, and
     /// the revision that can be reported as the progress of the whole stream, if there is one.
     pub(crate) fn poll_all(&mut self) -> (Vec<PollResult>, Option<Revision>) {
-        let resumed = self.watches.streams.resume_all(self.watchers.values_mut());
+        let resumed = self.watches.streams.prepare_all_polls(self.watchers.values_mut());
         let mut results = Vec::new();
         let mut events = 0;
         let mut progress = Vec::new();
         for ((number, watcher), poll) in self.watchers.iter_mut().zip(resumed) {
-            if events >= EVENTS_MAX {
+            if events >= EVENTS_PER_POLL_ALL_MAX {
                 self.notifier.notify(*number);
                 progress.push(None);
                 continue;

@@ -18,7 +18,7 @@ use tokio::sync::{Notify, watch};
 
 /// If this many keys change at once, as when a snapshot is installed, comparing the two states is
 /// too slow. The comparison then stops, and all waiting requests are woken.
-const CHANGES_MAX: usize = 10_000;
+const DIFF_CHANGES_MAX: usize = 10_000;
 
 /// A notification that a key may have changed. It holds the key's record in the new applied state.
 #[derive(Clone)]
@@ -32,13 +32,13 @@ pub(super) struct KeyChange {
 /// The keys that requests are waiting for.
 #[derive(Default)]
 pub(super) struct KeyWatches {
-    registry: Mutex<Registry>,
+    registry: Mutex<WatchedKeys>,
     /// Notified when a key is added.
     added: Notify,
 }
 
 #[derive(Default)]
-struct Registry {
+struct WatchedKeys {
     /// For each watched key, the channel that announces its changes.
     keys: BTreeMap<Bytes, watch::Sender<Option<KeyChange>>>,
     /// The keys whose watches began after the last comparison of two states.
@@ -82,7 +82,7 @@ impl Drop for KeyWatch {
 }
 
 impl KeyWatches {
-    fn registry(&self) -> MutexGuard<'_, Registry> {
+    fn registry(&self) -> MutexGuard<'_, WatchedKeys> {
         self.registry.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -128,7 +128,7 @@ impl KeyWatches {
         let machine = &executor.machine;
         let applied = executor.applied;
         let changes = before.into_iter().flat_map(|before| machine.changes(before));
-        let changes: Vec<(ItemKey, Option<Item>)> = changes.take(CHANGES_MAX).collect();
+        let changes: Vec<(ItemKey, Option<Item>)> = changes.take(DIFF_CHANGES_MAX).collect();
         let mut registry = self.registry();
         let mut changed = std::mem::take(&mut registry.new);
         // Wake all watchers if the diff may miss a changed key. The version floor is the version
@@ -136,7 +136,7 @@ impl KeyWatches {
         // already compacted may not appear in the diff.
         let floor_rose = changes.iter().any(|(item_key, _)| *item_key == ItemKey::Floor);
         let are_compacted = before.is_some_and(|before| machine.compacted() > before.revision() + 1);
-        if changes.len() == CHANGES_MAX || floor_rose || are_compacted {
+        if changes.len() == DIFF_CHANGES_MAX || floor_rose || are_compacted {
             changed.extend(registry.keys.keys().cloned());
         }
         changed.extend(changes.into_iter().filter_map(|change| match change {

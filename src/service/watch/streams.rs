@@ -49,7 +49,7 @@ impl Paged for Events {
         Some(std::mem::take(&mut self.batch.events))
     }
 
-    fn pins(&self) -> PinnedResource {
+    fn pinned_resource(&self) -> PinnedResource {
         if self.state.is_some() { PinnedResource::State } else { PinnedResource::Nothing }
     }
 }
@@ -65,7 +65,7 @@ impl Events {
 
     /// Removes and returns the events of all revisions except the last. Returns `None` if there are
     /// no such events.
-    pub(crate) fn split_off_earlier(&mut self) -> Option<Events> {
+    pub(crate) fn split_off_earlier_revisions(&mut self) -> Option<Events> {
         let Batch { events, rest, .. } = &mut self.batch;
         let last = rest.map_or(events.last()?.record.mod_revision, |rest| rest.revision);
         let count = Some(events.partition_point(|it| it.record.mod_revision < last)).filter(|count| *count > 0)?;
@@ -79,18 +79,18 @@ impl Events {
 
 /// The watchers of a node.
 #[derive(Default)]
-pub(super) struct Streams {
-    registry: Mutex<Registry>,
+pub(super) struct RangeWatchers {
+    registry: Mutex<WatcherRegistry>,
     /// Whether there is any watcher.
     pub(super) has_watchers: watch::Sender<bool>,
 }
 
 #[derive(Default)]
-struct Registry {
+struct WatcherRegistry {
     /// Decides which watchers to wake. It keeps the newest applied state, but only while there are
     /// watchers.
     dispatcher: Dispatcher,
-    watchers: BTreeMap<u64, Mailbox>,
+    watchers: BTreeMap<u64, WatcherEntry>,
     /// The numbers of the watchers that do not belong to a `WatchGroup`, and so have a connection
     /// of their own.
     ungrouped: BTreeSet<u64>,
@@ -135,13 +135,13 @@ impl Notifier {
 
 /// The dispatcher's entry for one watcher.
 #[derive(Default)]
-struct Mailbox {
+struct WatcherEntry {
     /// The error that ended the watch, if it has ended.
     ended: Option<Error>,
     notifier: Arc<Notifier>,
 }
 
-impl Registry {
+impl WatcherRegistry {
     /// Makes `state` the newest applied state, and notifies the watchers that it affects. Returns
     /// the previous state, so that the caller can free it after releasing the lock.
     fn advance(&mut self, state: &State) -> Option<State> {
@@ -150,8 +150,8 @@ impl Registry {
         }
         let previous = self.dispatcher.newest().cloned();
         for number in self.dispatcher.advance(state) {
-            if let Some(mailbox) = self.watchers.get(&number) {
-                mailbox.notifier.notify(number);
+            if let Some(entry) = self.watchers.get(&number) {
+                entry.notifier.notify(number);
             }
         }
         previous
@@ -161,14 +161,14 @@ impl Registry {
     /// if the watch has ended.
     fn resume(&mut self, number: u64, caller: mvcc::Caller, cursor: &mut Cursor) -> Result<Poll, Error> {
         match self.dispatcher.resume(number, caller, cursor).zip(self.watchers.get(&number)) {
-            Some((poll, mailbox)) => mailbox.ended.clone().map_or(Ok(poll), Err),
+            Some((poll, entry)) => entry.ended.clone().map_or(Ok(poll), Err),
             None => Err(Error::Internal("the watch has no applied state to read from".into())),
         }
     }
 }
 
-impl Streams {
-    fn registry(&self) -> MutexGuard<'_, Registry> {
+impl RangeWatchers {
+    fn registry(&self) -> MutexGuard<'_, WatcherRegistry> {
         self.registry.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -183,7 +183,7 @@ impl Streams {
         let mut registry = self.registry();
         registry.last_number += 1;
         let number = registry.last_number;
-        registry.watchers.insert(number, Mailbox { notifier, ..Mailbox::default() });
+        registry.watchers.insert(number, WatcherEntry { notifier, ..WatcherEntry::default() });
         let _dropped_after_unlock = registry.advance(&state);
         if registry.watchers.len() == 1 {
             self.has_watchers.send_replace(true);
@@ -201,7 +201,7 @@ impl Streams {
             self.has_watchers.send_replace(false);
             // Keep the counter, so that numbers are not reused: a group may still hold the number
             // of a watch that has ended.
-            let next = Registry { last_number: registry.last_number, ..Registry::default() };
+            let next = WatcherRegistry { last_number: registry.last_number, ..WatcherRegistry::default() };
             let _dropped_after_unlock = std::mem::replace(&mut *registry, next);
             drop(registry);
         }
@@ -215,7 +215,7 @@ impl Streams {
 
     /// Prepares the next poll of every watcher in `all`. Holds the lock throughout, so that all
     /// polls read the same applied state.
-    pub(super) fn resume_all<'a>(&self, all: impl Iterator<Item = &'a mut Watcher>) -> Vec<Result<Poll, Error>> {
+    pub(super) fn prepare_all_polls<'a>(&self, all: impl Iterator<Item = &'a mut Watcher>) -> Vec<Result<Poll, Error>> {
         let all: Vec<_> = all.map(|watcher| (watcher.caller.to_store_caller(), watcher)).collect();
         let mut registry = self.registry();
         all.into_iter().map(|(caller, watcher)| registry.resume(watcher.number, caller, &mut watcher.cursor)).collect()
@@ -227,7 +227,7 @@ impl Streams {
         let mut registry = self.registry();
         // The watch may have been ended since `poll` was prepared, and the notification about that
         // may already be consumed. The watcher must then poll again to see the error.
-        let has_ended = registry.watchers.get(&number).is_some_and(|mailbox| mailbox.ended.is_some());
+        let has_ended = registry.watchers.get(&number).is_some_and(|entry| entry.ended.is_some());
         !has_ended && registry.dispatcher.wait(number, poll, cursor)
     }
 
@@ -238,17 +238,17 @@ impl Streams {
     /// Ends all watches that do not belong to a `WatchGroup`, with the error `why`. If
     /// `ends_groups` is true, also ends the watches in groups.
     pub(super) fn end_all(&self, why: &Error, ends_groups: bool) {
-        let Registry { watchers, ungrouped, .. } = &mut *self.registry();
-        for (number, mailbox) in watchers.iter_mut().filter(|(number, _)| ends_groups || ungrouped.contains(number)) {
-            mailbox.ended.get_or_insert_with(|| why.clone());
-            mailbox.notifier.notify(*number);
+        let WatcherRegistry { watchers, ungrouped, .. } = &mut *self.registry();
+        for (number, entry) in watchers.iter_mut().filter(|(number, _)| ends_groups || ungrouped.contains(number)) {
+            entry.ended.get_or_insert_with(|| why.clone());
+            entry.notifier.notify(*number);
         }
     }
 }
 
 /// One watch. It ends when it is dropped.
 pub(crate) struct Watcher {
-    streams: Arc<Streams>,
+    streams: Arc<RangeWatchers>,
     /// Becomes true when the node begins to shut down.
     stop: watch::Receiver<bool>,
     /// The client that started the watch. Each poll authorizes the client again, since its
@@ -266,7 +266,7 @@ impl Watcher {
     /// Creates a watcher and registers it in `streams`. It will never poll a state older than
     /// `state`.
     pub(super) fn new(
-        streams: Arc<Streams>,
+        streams: Arc<RangeWatchers>,
         stop: watch::Receiver<bool>,
         state: State,
         cursor: Cursor,
@@ -340,7 +340,7 @@ impl Watcher {
     /// Tries to reuse the result of another watcher's `poll`. If this watcher's own poll would
     /// return the same `batch`, moves its cursor past `batch` and returns true. Call this only for
     /// a watcher that has been notified.
-    pub(super) fn share(&mut self, poll: &Poll, batch: &Batch) -> bool {
+    pub(super) fn try_share_poll(&mut self, poll: &Poll, batch: &Batch) -> bool {
         let is_same = self.cursor.keys == poll.cursor.keys && self.resume().is_ok_and(|own| own.may_share(poll));
         if is_same {
             self.notifier.notified.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.number);
@@ -385,7 +385,7 @@ mod tests {
 
     #[test]
     fn a_change_notifies_only_its_watchers() {
-        let streams = Streams::default();
+        let streams = RangeWatchers::default();
         let empty = state_after(&[]);
         let [(a, notifier_a), (b, notifier_b)] = ["a", "b"].map(|key| {
             let notifier = Arc::<Notifier>::default();

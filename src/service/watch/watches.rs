@@ -4,7 +4,7 @@
 use super::dispatcher::dispatch;
 use super::expiry;
 use super::keys::KeyWatches;
-use super::streams::{Notifier, Streams, Watcher};
+use super::streams::{Notifier, RangeWatchers, Watcher};
 use crate::service::auth::Authorizer;
 use crate::service::level::LevelGate;
 use crate::service::node::{Node, State};
@@ -28,7 +28,7 @@ pub(crate) struct Watches {
     gate: Arc<LevelGate>,
     pub(super) store: Arc<Store>,
     /// The watches of ranges.
-    pub(super) streams: Arc<Streams>,
+    pub(super) streams: Arc<RangeWatchers>,
     /// The keys for whose changes long polls are waiting.
     keys: Arc<KeyWatches>,
     /// The newest revision that may soon be compacted automatically.
@@ -65,10 +65,10 @@ impl Watches {
     /// Adds the background tasks for watches to `tasks`. Long polls on keys and watches of ranges
     /// have separate tasks, so that they do not delay each other: comparing two states is slow
     /// after a snapshot is installed.
-    pub(crate) fn spawn_into(&self, tasks: &mut JoinSet<()>) {
+    pub(crate) fn spawn_background_tasks(&self, tasks: &mut JoinSet<()>) {
         tasks.spawn(self.keys.clone().run(self.node.clone()));
         tasks.spawn(dispatch(self.node.clone(), self.streams.clone()));
-        tasks.spawn(expiry::announce(self.node.clone(), self.expiring.clone()));
+        tasks.spawn(expiry::publish_expiring_revision(self.node.clone(), self.expiring.clone()));
     }
 
     /// Returns the number of open range watches.
@@ -99,7 +99,7 @@ impl Watches {
         self.gate.authorize(context, &required, consistency).await?;
         // The watch begins before the first read, so that no change is missed in between.
         let mut watch = self.keys.watch(key.bytes());
-        let mut found = self.store.find(context, key, consistency).await?;
+        let mut found = self.store.get_authorized(context, key, consistency).await?;
         let mut stop = self.node.stop.clone();
         while found.record.ver <= above {
             let changed = tokio::select! {

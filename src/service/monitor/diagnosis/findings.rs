@@ -4,7 +4,7 @@
 use super::clusters::{self, Cluster, refuse_each_other};
 use super::status::{CertificateExpiry, Memory, Status, Vitals};
 use super::{ClusterOverview, Member};
-use crate::service::level::without_draft;
+use crate::service::level::highest_released_level;
 use Severity::{Critical, Note, Warning};
 use paxos_runtime::advice::{MEMBER_URL_PLACEHOLDER, word};
 use paxos_runtime::node::vitals::{EventKind, LAG_TIME, LinkReading, SLOW_SYNC, in_ms};
@@ -823,8 +823,8 @@ impl FindingCollector<'_> {
         let all = || self.overview.statuses();
         let level = all().filter(|it| it.applied > 0 || it.leader.is_some()).map(|it| it.level.present).max();
         let versions: BTreeSet<_> = all().map(|it| (&it.version, it.level.supported)).collect();
-        if let Some(level) =
-            level.filter(|level| versions.len() > 1 || all().any(|it| without_draft(it.level.supported) > *level))
+        if let Some(level) = level
+            .filter(|level| versions.len() > 1 || all().any(|it| highest_released_level(it.level.supported) > *level))
         {
             let each = versions.iter().map(|(version, supported)| {
                 let same = all().filter(|it| (&it.version, it.level.supported) == (*version, *supported));
