@@ -82,9 +82,9 @@ impl Bootstrap {
         let initial_member = Bootstrap {
             cluster: cluster_name_for_token(&initial.token),
             node: members.keys().take_while(|other| **other != initial.own_name).count() as u64,
-            peer_urls: urls::joined(initial.own_urls()),
+            peer_urls: urls::to_comma_list(initial.own_urls()),
             advertised_at_discovery: is_from_dns.then(|| advertised[0].address.clone()),
-            initial_members: members.iter().map(|(name, urls)| (name.clone(), urls::joined(urls))).collect(),
+            initial_members: members.iter().map(|(name, urls)| (name.clone(), urls::to_comma_list(urls))).collect(),
             other_names: initial.others().map(|(name, _)| name.clone()).collect(),
             ..Bootstrap::default()
         };
@@ -92,7 +92,8 @@ impl Bootstrap {
         let others = Vec::from_iter(other_urls.map(|url| url.address.clone()));
         let mut own = Vec::from_iter(initial.own_urls().iter().map(|url| url.address.clone()));
         if may_bootstrap
-            && (!flags.is_set("bootstrap-with-all") || initial_member.is_new_to(&others, &own[0], config).await?)
+            && (!flags.is_true("bootstrap-with-all")
+                || initial_member.are_all_without_cluster(&others, &own[0], config).await?)
         {
             return Ok(initial_member);
         }
@@ -119,7 +120,7 @@ impl Bootstrap {
     /// Returns whether the members at the addresses `others` all report that they have no cluster
     /// yet. They may be asking this member the same question, so this member listens on its peer
     /// port meanwhile. `own` is its peer address.
-    async fn is_new_to(&self, others: &[String], own: &str, config: &Options) -> Result<bool, String> {
+    async fn are_all_without_cluster(&self, others: &[String], own: &str, config: &Options) -> Result<bool, String> {
         let listeners = NodeSockets::bind_without_warning(config, 0).await?.peers;
         is_new_to_all(
             others,

@@ -1,7 +1,7 @@
 //! Reads etcd's YAML configuration file. Its keys have the names of the flags, except in a few
 //! nested sections.
 
-use super::flags::Values;
+use super::flags::FlagValues;
 use super::table::{self, Flag, Handling};
 use super::yaml::{self, Yaml};
 
@@ -23,7 +23,7 @@ const SECTIONS: [&str; 9] = [
 
 /// Returns the flag that `key` stands for in `section`. `section` is empty at the top level of the
 /// file.
-fn flag_in(section: &str, key: &str) -> Option<Flag> {
+fn flag_for_key(section: &str, key: &str) -> Option<Flag> {
     let name = match (section, key) {
         ("", _) => key.into(),
         ("client-transport-security", "allowed-cn" | "allowed-hostname") => format!("client-cert-{key}"),
@@ -38,7 +38,7 @@ fn flag_in(section: &str, key: &str) -> Option<Flag> {
         _ if section.starts_with("discovery-config") => format!("discovery-{key}"),
         _ => return None,
     };
-    table::find(&name).filter(|flag| flag.row.affects_security || !section.ends_with("-security"))
+    table::find(&name).filter(|flag| flag.group.affects_security || !section.ends_with("-security"))
 }
 
 fn is_duration(flag: &str) -> bool {
@@ -59,13 +59,13 @@ fn parse_integer(text: &str) -> Option<i128> {
 }
 
 /// Converts a YAML scalar to the text that `flag` would have on the command line.
-fn text_of_scalar(flag: Flag, scalar: &str) -> String {
+fn scalar_to_flag_value(flag: Flag, scalar: &str) -> String {
     let is_numeric = flag.default.parse::<u64>().is_ok();
     match parse_integer(scalar) {
         // Go reads a bare number as nanoseconds. etcd treats a negative duration like zero.
         Some(number) if is_duration(flag.name) => format!("{}ns", number.max(0)),
         Some(number) if is_numeric => number.to_string(),
-        _ if flag.is_switch() => match &*scalar.to_lowercase() {
+        _ if flag.is_boolean() => match &*scalar.to_lowercase() {
             "y" | "yes" | "on" => "true".into(),
             "n" | "no" | "off" => "false".into(),
             other => other.into(),
@@ -75,12 +75,12 @@ fn text_of_scalar(flag: Flag, scalar: &str) -> String {
 }
 
 /// Converts a YAML value to the text that `flag` would have on the command line.
-fn text_of(flag: Flag, value: &Yaml) -> Result<String, String> {
+fn to_flag_value(flag: Flag, value: &Yaml) -> Result<String, String> {
     match value {
         Yaml::Null => Ok(String::new()),
-        Yaml::Scalar(scalar) => Ok(text_of_scalar(flag, scalar.trim())),
+        Yaml::Scalar(scalar) => Ok(scalar_to_flag_value(flag, scalar.trim())),
         Yaml::List(elements) => {
-            let texts = elements.iter().map(|element| text_of(flag, element)).collect::<Result<Vec<_>, _>>()?;
+            let texts = elements.iter().map(|element| to_flag_value(flag, element)).collect::<Result<Vec<_>, _>>()?;
             if flag.name.ends_with("allowed-cn") && texts.iter().any(|text| text.contains(',')) {
                 return Err("a name in allowed-cn cannot have a comma: give each name its own element".into());
             }
@@ -100,18 +100,18 @@ fn is_given(key: &str, value: &Yaml, text: &str) -> bool {
     }
 }
 
-/// Reads the flags from `file`. Adds a warning to `notes` for each key that matches no flag.
-pub(crate) fn read(file: &str, notes: &mut Vec<String>) -> Result<Values, String> {
+/// Reads the flags from `file`. Adds a warning to `warnings` for each key that matches no flag.
+pub(crate) fn read(file: &str, warnings: &mut Vec<String>) -> Result<FlagValues, String> {
     let text = text_file::read(&paxos::typed::path(file)).map_err(|why| format!("it cannot be read: {why}"))?;
     let document = yaml::parse(&text).map_err(|why| format!("it is not valid YAML: {why}"))?;
-    let mut values = Values::new();
-    read_section("", &document, &mut values, notes)?;
+    let mut values = FlagValues::new();
+    read_section("", &document, &mut values, warnings)?;
     Ok(values)
 }
 
 /// Reads the flags in `map` into `values`. `section` is the dotted path of `map` in the file, and
 /// is empty at the top level.
-fn read_section(section: &str, map: &Yaml, values: &mut Values, notes: &mut Vec<String>) -> Result<(), String> {
+fn read_section(section: &str, map: &Yaml, values: &mut FlagValues, warnings: &mut Vec<String>) -> Result<(), String> {
     let entries = match map {
         Yaml::Null => return Ok(()),
         Yaml::Map(entries) => entries,
@@ -123,15 +123,18 @@ fn read_section(section: &str, map: &Yaml, values: &mut Values, notes: &mut Vec<
     for (key, value) in entries {
         let path = if section.is_empty() { key.clone() } else { format!("{section}.{key}") };
         if SECTIONS.contains(&&*path) {
-            read_section(&path, value, values, notes)?;
-        } else if let Some(flag) = flag_in(section, key) {
+            read_section(&path, value, values, warnings)?;
+        } else if let Some(flag) = flag_for_key(section, key) {
             // Some flags are not valid keys in etcd's configuration file. etcd ignores such a key
             // even if its value is a map, so only warn about it.
-            if matches!(value, Yaml::Map(_)) && !flag.row.affects_security && flag.row.handling != Handling::Honoured {
-                notes.push(format!("the key {path:?} of the configuration file has no effect"));
+            if matches!(value, Yaml::Map(_))
+                && !flag.group.affects_security
+                && flag.group.handling != Handling::Honoured
+            {
+                warnings.push(format!("the key {path:?} of the configuration file has no effect"));
                 continue;
             }
-            let text = text_of(flag, value)?;
+            let text = to_flag_value(flag, value)?;
             // etcd reads an option that belongs to a section only inside that section. So a value
             // from a section overrides a top-level key for the same flag.
             let is_overridden = section.is_empty() && values.contains_key(flag.name);
@@ -139,9 +142,9 @@ fn read_section(section: &str, map: &Yaml, values: &mut Values, notes: &mut Vec<
                 values.insert(flag.name, text);
             }
         } else if path == "client-transport-security.skip-client-san-verification" {
-            notes.push(format!("{key} in {section} has no effect: a client's address is never checked"));
+            warnings.push(format!("{key} in {section} has no effect: a client's address is never checked"));
         } else {
-            notes.push(format!("the key {path:?} of the configuration file is unknown, and has no effect"));
+            warnings.push(format!("the key {path:?} of the configuration file is unknown, and has no effect"));
         }
     }
     Ok(())

@@ -32,7 +32,7 @@ pub(crate) fn open(flags: &Flags) -> Result<EtcdDirectory, String> {
 /// Fails if the directory contains the placeholder files that `paxos-etcd` puts in place of etcd's
 /// files, but not the real store. This happens when only etcd's usual files were backed up and
 /// restored. The member would otherwise start without data.
-pub(crate) fn refuse_placeholders_alone(directory: &EtcdDirectory) -> Result<(), String> {
+pub(crate) fn refuse_placeholders_without_store(directory: &EtcdDirectory) -> Result<(), String> {
     let store = directory.path.join(ETCD_SUBDIRECTORY);
     if store.exists() || !placeholders::is_placeholder(&directory.member.join("snap/db")) {
         return Ok(());
@@ -63,7 +63,7 @@ pub(crate) fn read_bootstrap(store: &Path, flags: &Flags) -> Result<Option<Boots
             let identity = identity_in(store).map_err(|error| error.to_string())?;
             let cluster = identity.cluster;
             let node = identity.node;
-            let peer_urls = urls::joined(&own_urls(flags)?);
+            let peer_urls = urls::to_comma_list(&own_urls(flags)?);
             Ok(Some(Bootstrap { cluster, node, peer_urls, ..Bootstrap::default() }))
         }
         Err(error) => Err(unusable(error.to_string())),

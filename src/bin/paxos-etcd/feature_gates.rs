@@ -5,13 +5,13 @@ use super::flags::{Flags, parse_bool};
 use super::urls::Url;
 use std::net::IpAddr;
 
-const LOCAL_ADDRESS: &str = "SetMemberLocalAddr";
-/// The gate that turns all of etcd's alpha gates on or off, including [`LOCAL_ADDRESS`]. A gate
+const LOCAL_ADDRESS_GATE: &str = "SetMemberLocalAddr";
+/// The gate that turns all of etcd's alpha gates on or off, including [`LOCAL_ADDRESS_GATE`]. A gate
 /// that `--feature-gates` names explicitly keeps its own value.
-const ALL_ALPHA: &str = "AllAlpha";
+const ALL_ALPHA_GATE: &str = "AllAlpha";
 
 /// The other gates of etcd 3.7, each with the reason why it has no effect.
-const WITHOUT_EFFECT: [(&str, &str); 9] = [
+const GATES_WITHOUT_EFFECT: [(&str, &str); 9] = [
     ("InitialCorruptCheck", "nodes always check their files for damage, and compare their data with each other"),
     ("CompactHashCheck", "nodes always compare their data with each other"),
     ("LeaseCheckpoint", "leases always keep their remaining time"),
@@ -30,7 +30,7 @@ struct FeatureGate<'a> {
 }
 
 /// Parses `list`, the value of `--feature-gates`.
-fn gates(list: &str) -> impl DoubleEndedIterator<Item = FeatureGate<'_>> {
+fn parse_gates(list: &str) -> impl DoubleEndedIterator<Item = FeatureGate<'_>> {
     let pairs = list.split(',').map(|gate| gate.split_once('=').unwrap_or((gate, "")));
     pairs
         .map(|(name, value)| FeatureGate { name: name.trim(), value: value.trim() })
@@ -38,30 +38,33 @@ fn gates(list: &str) -> impl DoubleEndedIterator<Item = FeatureGate<'_>> {
 }
 
 /// Returns a log message for each gate in `list` that has no effect.
-pub(crate) fn notes(list: &str) -> impl Iterator<Item = String> {
-    gates(list).filter_map(|FeatureGate { name, value }| {
+pub(crate) fn warnings(list: &str) -> impl Iterator<Item = String> {
+    parse_gates(list).filter_map(|FeatureGate { name, value }| {
         let why = match name {
-            LOCAL_ADDRESS | ALL_ALPHA if parse_bool(value).is_none() => "its value must be true or false",
-            LOCAL_ADDRESS => return None,
-            ALL_ALPHA => {
-                return Some(format!("the feature gate {name:?} has no effect on any gate but {LOCAL_ADDRESS}"));
+            LOCAL_ADDRESS_GATE | ALL_ALPHA_GATE if parse_bool(value).is_none() => "its value must be true or false",
+            LOCAL_ADDRESS_GATE => return None,
+            ALL_ALPHA_GATE => {
+                return Some(format!("the feature gate {name:?} has no effect on any gate but {LOCAL_ADDRESS_GATE}"));
             }
-            _ => WITHOUT_EFFECT.iter().find(|(gate, _)| *gate == name).map_or("etcd 3.7 has no such gate", |it| it.1),
+            _ => GATES_WITHOUT_EFFECT
+                .iter()
+                .find(|(gate, _)| *gate == name)
+                .map_or("etcd 3.7 has no such gate", |it| it.1),
         };
         Some(format!("the feature gate {name:?} has no effect: {why}"))
     })
 }
 
-/// Returns the source address for connections to peers, if the feature gate [`LOCAL_ADDRESS`] is
+/// Returns the source address for connections to peers, if the feature gate [`LOCAL_ADDRESS_GATE`] is
 /// on. This is the first IP address in `peer_urls` that is neither a loopback nor a wildcard
 /// address.
 pub(crate) fn peer_source(flags: &Flags, peer_urls: &[Url]) -> Option<IpAddr> {
     let last_value = |gate: &str| {
-        gates(flags.text("feature-gates"))
+        parse_gates(flags.text("feature-gates"))
             .rev()
             .find_map(|FeatureGate { name, value }| parse_bool(value).filter(|_| name == gate))
     };
-    if last_value(LOCAL_ADDRESS).or(last_value(ALL_ALPHA)) != Some(true) {
+    if last_value(LOCAL_ADDRESS_GATE).or(last_value(ALL_ALPHA_GATE)) != Some(true) {
         return None;
     }
     let mut addresses = peer_urls.iter().filter_map(|url| url.bare_host().parse::<IpAddr>().ok());
@@ -69,7 +72,7 @@ pub(crate) fn peer_source(flags: &Flags, peer_urls: &[Url]) -> Option<IpAddr> {
     match source {
         Some(address) => tracing::info!(%address, "connections to peers come from this address"),
         None => tracing::warn!(
-            "the feature gate {LOCAL_ADDRESS:?} has no effect: --initial-advertise-peer-urls has no IP address other \
+            "the feature gate {LOCAL_ADDRESS_GATE:?} has no effect: --initial-advertise-peer-urls has no IP address other \
              than a loopback address"
         ),
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 
 /// The value of each flag that was given, by the flag's name.
-pub(crate) type Values = BTreeMap<&'static str, String>;
+pub(crate) type FlagValues = BTreeMap<&'static str, String>;
 
 pub(crate) enum ParsedArguments {
     Help,
@@ -18,10 +18,10 @@ pub(crate) enum ParsedArguments {
 
 /// The flags that were given on the command line, in the environment or in the configuration file.
 pub(crate) struct Flags {
-    values: Values,
+    values: FlagValues,
     is_from_file: bool,
     /// Warnings to log once logging has started.
-    pub(crate) notes: Vec<String>,
+    pub(crate) warnings: Vec<String>,
 }
 
 /// Parses a boolean like Go's `strconv.ParseBool`.
@@ -34,7 +34,7 @@ pub(crate) fn parse_bool(text: &str) -> Option<bool> {
 }
 
 fn is_same_value(flag: Flag, one: &str, other: &str) -> bool {
-    one == other || flag.is_switch() && parse_bool(one) == parse_bool(other)
+    one == other || flag.is_boolean() && parse_bool(one) == parse_bool(other)
 }
 
 /// Parses the command line and the `ETCD_*` variables, and reads the configuration file if they
@@ -45,8 +45,8 @@ pub(crate) fn parse(
 ) -> Result<ParsedArguments, String> {
     let words: Result<Vec<String>, _> = words.map(OsString::into_string).collect();
     let mut words = words.map_err(|word| format!("the argument {word:?} is not UTF-8"))?.into_iter();
-    let mut values = Values::new();
-    let mut notes = Vec::new();
+    let mut values = FlagValues::new();
+    let mut warnings = Vec::new();
     while let Some(word) = words.next() {
         let Some(given) = word.strip_prefix("--").or(word.strip_prefix('-')) else {
             return Err(format!(
@@ -62,7 +62,7 @@ pub(crate) fn parse(
             _ => table::find(name).ok_or_else(|| format!("flag provided but not defined: -{name}. See --help"))?,
         };
         let value =
-            value.map(str::to_owned).or_else(|| if flag.is_switch() { Some("true".into()) } else { words.next() });
+            value.map(str::to_owned).or_else(|| if flag.is_boolean() { Some("true".into()) } else { words.next() });
         let value = value.ok_or_else(|| format!("flag needs an argument: -{name}"))?;
         // Repeated `--feature-gates` accumulate. For any other flag, the last value wins.
         let earlier_gates = values.get(flag.name).filter(|_| flag.name == "feature-gates");
@@ -73,8 +73,10 @@ pub(crate) fn parse(
         let variable = variable.to_string_lossy();
         let Some(name) = variable.strip_prefix("ETCD_").filter(|_| !value.is_empty()) else { continue };
         match table::find(&name.to_lowercase().replace('_', "-")) {
-            None => notes.push(format!("the variable {variable} is not an etcd variable, and is ignored")),
-            Some(flag) if values.contains_key(flag.name) => notes.push(format!("--{} overrides {variable}", flag.name)),
+            None => warnings.push(format!("the variable {variable} is not an etcd variable, and is ignored")),
+            Some(flag) if values.contains_key(flag.name) => {
+                warnings.push(format!("--{} overrides {variable}", flag.name))
+            }
             Some(flag) => {
                 values.insert(flag.name, value.into_string().map_err(|_| format!("{variable} is not UTF-8"))?);
             }
@@ -83,17 +85,17 @@ pub(crate) fn parse(
     values.values_mut().for_each(|value| *value = value.trim().to_owned());
     let file = values.remove("config-file").filter(|file| !file.is_empty());
     if let Some(file) = &file {
-        let file_values = config_file::read(file, &mut notes).map_err(|why| format!("{file}: {why}"))?;
+        let file_values = config_file::read(file, &mut warnings).map_err(|why| format!("{file}: {why}"))?;
         for flag in table::all() {
             let in_force = file_values.get(flag.name).map_or(flag.default, String::as_str);
             match values.get(flag.name).filter(|value| !is_same_value(flag, value, in_force)) {
-                Some(_) if flag.row.affects_security => {
+                Some(_) if flag.group.affects_security => {
                     return Err(format!(
                         "--{} would be ignored, since only {file} is read: set the flag in that file",
                         flag.name
                     ));
                 }
-                Some(_) => notes.push(format!("--{} is ignored, since only {file} is read", flag.name)),
+                Some(_) => warnings.push(format!("--{} is ignored, since only {file} is read", flag.name)),
                 None => {}
             }
         }
@@ -105,19 +107,20 @@ pub(crate) fn parse(
     // A boolean flag that controls access defaults to the permissive setting. Reject an empty value
     // for such a flag, so that an unset shell variable does not select that default.
     let controls_access =
-        |flag: &Flag| flag.is_switch() && (flag.row.affects_security || flag.name == "enable-grpc-gateway");
+        |flag: &Flag| flag.is_boolean() && (flag.group.affects_security || flag.name == "enable-grpc-gateway");
     for flag in
         table::all().filter(|flag| values.get(flag.name).is_some_and(|it| !it.is_empty() || controls_access(flag)))
     {
-        if flag.is_switch() && flag.row.handling != Handling::Ignored && parse_bool(&values[flag.name]).is_none() {
+        if flag.is_boolean() && flag.group.handling != Handling::Ignored && parse_bool(&values[flag.name]).is_none() {
             return Err(format!("--{} is {:?}, and must be true or false", flag.name, values[flag.name]));
         }
-        notes.extend(
-            (flag.row.handling == Handling::Ignored).then(|| format!("--{} is ignored: {}", flag.name, flag.row.why)),
+        warnings.extend(
+            (flag.group.handling == Handling::Ignored)
+                .then(|| format!("--{} is ignored: {}", flag.name, flag.group.why)),
         );
     }
-    notes.extend(values.get("feature-gates").into_iter().flat_map(|gates| feature_gates::notes(gates)));
-    Ok(ParsedArguments::Flags(Flags { values, is_from_file: file.is_some(), notes }))
+    warnings.extend(values.get("feature-gates").into_iter().flat_map(|gates| feature_gates::warnings(gates)));
+    Ok(ParsedArguments::Flags(Flags { values, is_from_file: file.is_some(), warnings }))
 }
 
 impl Flags {
@@ -139,7 +142,7 @@ impl Flags {
     }
 
     /// Returns whether the flag was given with a value other than its default.
-    pub(crate) fn is_changed(&self, name: &str) -> bool {
+    pub(crate) fn differs_from_default(&self, name: &str) -> bool {
         table::find(name).is_some_and(|flag| !is_same_value(flag, self.text(name), flag.default))
     }
 
@@ -149,7 +152,7 @@ impl Flags {
     }
 
     /// Returns whether a boolean flag is true.
-    pub(crate) fn is_set(&self, name: &str) -> bool {
+    pub(crate) fn is_true(&self, name: &str) -> bool {
         parse_bool(self.text(name)) == Some(true)
     }
 
@@ -175,9 +178,11 @@ impl Flags {
     }
 
     pub(crate) fn refuse_unsupported(&self) -> Result<(), String> {
-        for flag in table::all().filter(|flag| flag.row.handling == Handling::Refused && self.is_changed(flag.name)) {
+        for flag in
+            table::all().filter(|flag| flag.group.handling == Handling::Refused && self.differs_from_default(flag.name))
+        {
             let verdict = if self.is_from_file { "has no effect" } else { "is refused" };
-            self.refuse_unless_from_file(format!("--{} {verdict}: {}", flag.name, flag.row.why))?;
+            self.refuse_unless_from_file(format!("--{} {verdict}: {}", flag.name, flag.group.why))?;
         }
         Ok(())
     }

@@ -59,12 +59,12 @@ pub(crate) fn from_etcd_data(
     let mut initial_members = Vec::new();
     for member in &members {
         let own = member.peer_urls.iter().map(|url| Url::parse("initial-cluster", url));
-        initial_members.push((member.name.clone(), urls::joined(&own.collect::<Result<Vec<_>, _>>()?)));
+        initial_members.push((member.name.clone(), urls::to_comma_list(&own.collect::<Result<Vec<_>, _>>()?)));
     }
     // Most runbooks restore a single member with etcdutl's default peer URL. So if there is only
     // one member, `--initial-advertise-peer-urls` overrides the URL in etcd's files.
     if let ([(_, own)], Some(_)) = (&mut initial_members[..], flags.given("initial-advertise-peer-urls")) {
-        *own = urls::joined(&urls::parse_flag(flags, "initial-advertise-peer-urls")?);
+        *own = urls::to_comma_list(&urls::parse_flag(flags, "initial-advertise-peer-urls")?);
     }
     let node = members.iter().position(|member| member.id == data.cluster.own);
     let node = node.ok_or_else(|| unusable("belongs to no member of its cluster".into()))?;

@@ -24,12 +24,12 @@ impl InitialCluster {
         let members = urls::initial_cluster(flags)?;
         let listed =
             members.get(name).ok_or_else(|| format!("--initial-cluster has no member with the --name {name:?}"))?;
-        let is_listed = advertised.iter().all(|url| listed.iter().any(|other| may_be_same(url, other)));
+        let is_listed = advertised.iter().all(|url| listed.iter().any(|other| may_resolve_to_same_url(url, other)));
         if flags.given("initial-advertise-peer-urls").is_some() && !is_listed {
             return Err(format!(
                 "--initial-advertise-peer-urls has {}, but --initial-cluster has {name}={}",
-                urls::joined(&advertised),
-                urls::joined(listed)
+                urls::to_comma_list(&advertised),
+                urls::to_comma_list(listed)
             ));
         }
         Ok(InitialCluster { members, own_name: name.into(), token: flags.text("initial-cluster-token").into() })
@@ -47,7 +47,7 @@ impl InitialCluster {
 
 /// Returns whether two URLs could be equal once their host names are resolved, which is how etcd
 /// compares them.
-fn may_be_same(one: &Url, other: &Url) -> bool {
+fn may_resolve_to_same_url(one: &Url, other: &Url) -> bool {
     let may_have_same_host = one.has_host_name() || other.has_host_name();
     one == other || may_have_same_host && one.port() == other.port() && one.is_https == other.is_https
 }

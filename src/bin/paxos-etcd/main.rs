@@ -80,15 +80,15 @@ fn start_output(flags: &mut Flags) -> io::Result<()> {
         match &*target {
             "stdout" | "/dev/stdout" => has_stdout = true,
             "default" | "stderr" | "/dev/stderr" | "systemd/journal" => has_stderr = true,
-            path if flags.is_set("enable-log-rotation") => {
-                flags.notes.push(format!(
+            path if flags.is_true("enable-log-rotation") => {
+                flags.warnings.push(format!(
                     "the log is not written to {path}, since --enable-log-rotation is not supported and the file \
                      would grow without limit"
                 ));
             }
             path => match File::options().create(true).append(true).open(path) {
                 Ok(file) => files.push(file),
-                Err(error) => flags.notes.push(format!("the log is not written to {path}: {error}")),
+                Err(error) => flags.warnings.push(format!("the log is not written to {path}: {error}")),
             },
         }
     }
@@ -104,11 +104,11 @@ fn run(flags: &Flags) -> Result<(), String> {
     let level = flags.one_of("log-level", &["debug", "info", "warn", "error", "dpanic", "panic", "fatal"])?;
     let level = if level.ends_with("panic") || level == "fatal" { "error" } else { level };
     log::start(level, flags.one_of("log-format", &["json", "console"])? == "json")?;
-    if flags.is_set("require-checked") {
+    if flags.is_true("require-checked") {
         checked_build::require(checked_build::CHECKED)?;
     }
     tracing::info!("{}", checked_build::TOLD);
-    flags.notes.iter().for_each(|note| tracing::warn!("{note}"));
+    flags.warnings.iter().for_each(|note| tracing::warn!("{note}"));
     flags.refuse_unsupported()?;
     discovery::check_flags(flags)?;
     let memory = memory::Gauge::new(match flags.number("memory-max-mib")? {
@@ -116,7 +116,7 @@ fn run(flags: &Flags) -> Result<(), String> {
         mib @ 64..=0x4000_0000 => Some(mib << 20),
         _ => return Err("--memory-max-mib must be at least 64, and at most 1073741824".into()),
     });
-    let overrides = SafetyOverrides { insecure: true, allow_network_disk: flags.is_set("allow-network-disk") };
+    let overrides = SafetyOverrides { insecure: true, allow_network_disk: flags.is_true("allow-network-disk") };
     serve::block_on(memory, async {
         let signals = Signals::listen()?;
         let (config, local_node) = start::prepare(flags, memory, overrides).await?;

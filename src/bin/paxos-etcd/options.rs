@@ -34,17 +34,17 @@ fn request_limit(flags: &Flags, name: &str, max: usize) -> Result<Option<usize>,
 
 /// Reads how much history to keep from the `--auto-compaction-*` flags.
 fn history_retention(flags: &Flags) -> Result<Option<HistoryRetention>, String> {
-    const FLAG: &str = "auto-compaction-retention";
+    const FLAG_NAME: &str = "auto-compaction-retention";
     let retention = if flags.one_of("auto-compaction-mode", &["periodic", "revision"])? == "revision" {
         // As in etcd, a duration is converted to nanoseconds, and that number is taken as the count
         // of revisions.
-        let of_time = |why| go_duration(flags.text(FLAG)).map(|time| time.as_nanos() as u64).ok_or(why);
-        HistoryRetention::Revisions(flags.number(FLAG).or_else(of_time)?)
+        let of_time = |why| go_duration(flags.text(FLAG_NAME)).map(|time| time.as_nanos() as u64).ok_or(why);
+        HistoryRetention::Revisions(flags.number(FLAG_NAME).or_else(of_time)?)
     } else {
-        let text = flags.text(FLAG);
+        let text = flags.text(FLAG_NAME);
         let time = go_duration(text).or_else(|| go_duration(&format!("{text}h")));
         HistoryRetention::Time(
-            time.ok_or_else(|| flags.invalid_value(FLAG, "a number of hours, or a time such as 30m"))?.as_millis()
+            time.ok_or_else(|| flags.invalid_value(FLAG_NAME, "a number of hours, or a time such as 30m"))?.as_millis()
                 as u64,
         )
     };
@@ -125,15 +125,15 @@ fn password_login(flags: &Flags) -> PasswordLogin {
 }
 
 fn root_password(flags: &Flags, cost: Option<u32>) -> Result<Option<PasswordHash>, String> {
-    const FLAG: &str = "initial-root-password-file";
+    const FLAG_NAME: &str = "initial-root-password-file";
     // An empty value probably comes from an unset shell variable. Reject it, since the cluster
     // would otherwise start without authentication.
-    if flags.is_given_empty(FLAG) {
-        return Err(flags.invalid_value(FLAG, "the path of a file"));
+    if flags.is_given_empty(FLAG_NAME) {
+        return Err(flags.invalid_value(FLAG_NAME, "the path of a file"));
     }
-    let Some(file) = flags.given(FLAG).map(paxos::typed::path) else { return Ok(None) };
+    let Some(file) = flags.given(FLAG_NAME).map(paxos::typed::path) else { return Ok(None) };
     let hash = paxos::hash_of_password_file(&file, cost);
-    hash.map(Some).map_err(|why| format!("--{FLAG} {}: {why}", file.display()))
+    hash.map(Some).map_err(|why| format!("--{FLAG_NAME} {}: {why}", file.display()))
 }
 
 /// Returns the `host:port` of the first URL in the comma-separated list `urls`.
@@ -148,7 +148,7 @@ fn labels(name: &str, client_urls: &[Url], bootstrap: &Bootstrap) -> Vec<Label> 
     let mut labels = vec![
         label(bootstrap.node, LabelKind::Name, name),
         label(bootstrap.node, LabelKind::PeerUrls, &bootstrap.peer_urls),
-        label(bootstrap.node, LabelKind::ClientUrls, &urls::joined(client_urls)),
+        label(bootstrap.node, LabelKind::ClientUrls, &urls::to_comma_list(client_urls)),
     ];
     for (node, (name, urls)) in (0..).zip(&bootstrap.initial_members).filter(|(node, _)| *node != bootstrap.node) {
         labels.extend([label(node, LabelKind::Name, name), label(node, LabelKind::PeerUrls, urls)]);
@@ -174,7 +174,7 @@ fn initial_member_configs(flags: &Flags, bootstrap: &Bootstrap, own: &NodeConfig
 /// Returns whether the member is known to its peers by the host name in an SRV record, but
 /// advertises an IP address with the same port. That IP address may differ at each start. The
 /// member has not moved in that case, since its peers still reach it by name.
-fn is_behind_srv_target(flags: &Flags, bootstrap: &Bootstrap, advertised: &Url) -> bool {
+fn advertises_ip_of_srv_target(flags: &Flags, bootstrap: &Bootstrap, advertised: &Url) -> bool {
     let Some(domain) = flags.given("discovery-srv") else { return false };
     let Ok(known) = Url::parse("initial-cluster", bootstrap.peer_urls.split(',').next().unwrap_or_default()) else {
         return false;
@@ -244,7 +244,7 @@ impl<'a> FlagOptions<'a> {
     pub(crate) fn read_tls(&mut self, folder: &Path) -> Result<(), String> {
         let FlagOptions { flags, config, client_urls, peer_urls } = self;
         let serving = &mut config.serving;
-        let self_signed = |subdirectory: &str, urls: &[Url]| security::SelfSigned {
+        let self_signed = |subdirectory: &str, urls: &[Url]| security::SelfSignedRequest {
             directory: folder.join(subdirectory),
             hosts: Vec::from_iter(urls.iter().map(|url| url.bare_host().to_owned())),
         };
@@ -253,7 +253,7 @@ impl<'a> FlagOptions<'a> {
             security::client_settings(flags, &serving.ports, self_signed("fixtures/client", client_urls))?.unzip();
         config.tls = options;
         serving.tls = tls.unwrap_or_default();
-        serving.tls.queries_peers_without_tls = !urls::first_tcp(client_urls).is_https;
+        serving.tls.queries_peers_without_tls = !urls::first_tcp_url(client_urls).is_https;
         if serving.has_gateway_certificate_login() {
             tracing::warn!(
                 "unlike in etcd, clients can log in with a certificate at the HTTP gateway. To turn the gateway off, \
@@ -315,7 +315,7 @@ impl<'a> FlagOptions<'a> {
         let has_moved = flags.given("initial-advertise-peer-urls").is_some()
             && peer_urls[0].socket.is_none()
             && bootstrap.advertised_at_discovery.as_ref() != Some(&peer_urls[0].address)
-            && !is_behind_srv_target(flags, bootstrap, &peer_urls[0])
+            && !advertises_ip_of_srv_target(flags, bootstrap, &peer_urls[0])
             && !bootstrap.peer_urls.split(',').any(|url| url.ends_with(&format!("//{}", peer_urls[0].address)))
             && (is_listed(&peer_urls[0]) || !flags.text("initial-cluster").contains(&bootstrap.peer_urls));
         // If this member has moved, it may be part of a copy of a cluster at new addresses. The
@@ -331,7 +331,7 @@ impl<'a> FlagOptions<'a> {
         if !serving.listens_for_peers() && (bootstrap.initial_members.len() > 1 || bootstrap.cluster_id != 0) {
             return Err("--listen-peer-urls has only Unix sockets, but this member has peers, which need TCP".into());
         }
-        let own = NodeConfig { data, rpc, store: urls::first_tcp(client_urls).address.clone(), transport: None };
+        let own = NodeConfig { data, rpc, store: urls::first_tcp_url(client_urls).address.clone(), transport: None };
         let (config, local_node) = if bootstrap.initial_members.is_empty() {
             let config = config.of_joining(bootstrap.cluster.clone(), own, Listen::default());
             let config = config.and_then(|config| config.with_peer_hosts(bootstrap.hosts.clone()));

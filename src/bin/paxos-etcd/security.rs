@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 pub(crate) type TlsSettings = Option<(TlsOptions, TlsRules)>;
 
 /// Where to create a self-signed certificate if the operator provides none, and for which hosts.
-pub(crate) struct SelfSigned {
+pub(crate) struct SelfSignedRequest {
     pub(crate) directory: PathBuf,
     pub(crate) hosts: Vec<String>,
 }
@@ -68,7 +68,7 @@ struct SelfSignedPaths {
     ca: PathBuf,
 }
 
-fn create_self_signed(flags: &Flags, request: SelfSigned) -> Result<SelfSignedPaths, String> {
+fn create_self_signed(flags: &Flags, request: SelfSignedRequest) -> Result<SelfSignedPaths, String> {
     let directory = request.directory.as_path();
     let wanted_years = flags.number("self-signed-cert-validity")?;
     let years = wanted_years.clamp(1, 100);
@@ -111,7 +111,7 @@ pub(crate) fn publish_self_signed(directory: &EtcdDirectory) {
 /// given with an empty value, the list contains only the empty name, as in etcd.
 fn allowed_names(flags: &Flags, flag: &str, has_ca: bool) -> Vec<String> {
     let mut names = flags.list(flag);
-    if names.is_empty() && (flags.is_given_empty(flag) || flags.is_changed(flag)) && has_ca {
+    if names.is_empty() && (flags.is_given_empty(flag) || flags.differs_from_default(flag)) && has_ca {
         tracing::warn!("--{flag} is empty, and allows no name: leave the flag out to allow all");
         names.push(String::new());
     }
@@ -120,7 +120,7 @@ fn allowed_names(flags: &Flags, flag: &str, has_ca: bool) -> Vec<String> {
 
 fn certificate_login(flags: &Flags, has_ca: bool) -> CertificateLogin {
     let TlsFlagNames { client_cert_auth, ca, .. } = CLIENT_FLAGS;
-    if flags.is_set(client_cert_auth) && has_ca {
+    if flags.is_true(client_cert_auth) && has_ca {
         CertificateLogin::On
     } else if flags.given(client_cert_auth).is_some() || flags.given(ca).is_none() || !has_ca {
         CertificateLogin::Off
@@ -147,11 +147,11 @@ pub(crate) fn system_cas(flag: &str) -> Result<PathBuf, String> {
 
 /// Returns the flags among `names` that differ from their defaults.
 fn changed_flags(flags: &Flags, names: &[&'static str]) -> Vec<&'static str> {
-    names.iter().copied().filter(|name| flags.is_changed(name)).collect()
+    names.iter().copied().filter(|name| flags.differs_from_default(name)).collect()
 }
 
 /// Returns the separate certificate for outgoing connections, if the flags name one.
-fn outgoing(flags: &Flags, names: &TlsFlagNames) -> Result<Option<CertificateFiles>, String> {
+fn outgoing_certificate_files(flags: &Flags, names: &TlsFlagNames) -> Result<Option<CertificateFiles>, String> {
     let path = |name| flags.given(name).map(paxos::typed::path);
     match (path(names.outgoing_certificate), path(names.outgoing_key)) {
         (Some(certificate), Some(key)) => Ok(Some(CertificateFiles { certificate, key })),
@@ -165,7 +165,7 @@ fn read_tls_flags(
     flags: &Flags,
     names: &TlsFlagNames,
     has_https: bool,
-    self_signed: SelfSigned,
+    self_signed: SelfSignedRequest,
 ) -> Result<TlsSettings, String> {
     let TlsFlagNames { certificate, key, ca, client_cert_auth, revoked, hosts, common_names, auto_tls, .. } = *names;
     let restrictions = changed_flags(flags, &[client_cert_auth, revoked, hosts, common_names]);
@@ -186,7 +186,7 @@ fn read_tls_flags(
     };
     let options = match (path(certificate), path(key)) {
         (Some(certificate), Some(key)) => options_of(certificate, key, path(ca)),
-        (None, None) if flags.is_set(auto_tls) => {
+        (None, None) if flags.is_true(auto_tls) => {
             let why = format!("--{auto_tls} checks no certificates: give --{certificate} and --{key}");
             have_no_effect(&[restrictions, other_files], &why)?;
             rules.skips_verification = true;
@@ -204,11 +204,15 @@ fn read_tls_flags(
     let has_ca = options.ca.is_some();
     rules.allowed_hosts = allowed_names(flags, hosts, has_ca);
     rules.allowed_names = allowed_names(flags, common_names, has_ca);
-    rules.outgoing = outgoing(flags, names)?;
+    rules.outgoing = outgoing_certificate_files(flags, names)?;
     Ok(Some((options, rules)))
 }
 
-pub(crate) fn client_settings(flags: &Flags, ports: &[Port], self_signed: SelfSigned) -> Result<TlsSettings, String> {
+pub(crate) fn client_settings(
+    flags: &Flags,
+    ports: &[Port],
+    self_signed: SelfSignedRequest,
+) -> Result<TlsSettings, String> {
     let has_https = ports.iter().any(|port| port.audience != PortAudience::Peers && !port.is_plain);
     let min_version = flags.one_of("tls-min-version", &["TLS1.2", "TLS1.3"])?;
     let disables_tls13 = flags.one_of("tls-max-version", &["", "TLS1.2", "TLS1.3"])? == "TLS1.2";
@@ -228,7 +232,11 @@ pub(crate) fn client_settings(flags: &Flags, ports: &[Port], self_signed: SelfSi
     }))
 }
 
-pub(crate) fn peer_settings(flags: &Flags, ports: &[Port], self_signed: SelfSigned) -> Result<TlsSettings, String> {
+pub(crate) fn peer_settings(
+    flags: &Flags,
+    ports: &[Port],
+    self_signed: SelfSignedRequest,
+) -> Result<TlsSettings, String> {
     let has_https = ports.iter().any(|port| port.audience == PortAudience::Peers && !port.is_plain);
     let Some((mut options, mut rules)) = read_tls_flags(flags, &PEER_FLAGS, has_https, self_signed)? else {
         return Ok(None);
@@ -247,7 +255,7 @@ pub(crate) fn peer_settings(flags: &Flags, ports: &[Port], self_signed: SelfSign
     if flags.given("cipher-suites").is_some() || flags.text("tls-max-version").eq_ignore_ascii_case("TLS1.2") {
         tracing::warn!("--cipher-suites and --tls-max-version have no effect on peers, which always use TLS 1.3");
     }
-    rules.allows_any_peer_host = flags.is_set("peer-skip-client-san-verification")
-        || flags.is_set("experimental-peer-skip-client-san-verification");
+    rules.allows_any_peer_host = flags.is_true("peer-skip-client-san-verification")
+        || flags.is_true("experimental-peer-skip-client-san-verification");
     Ok(Some((TlsOptions { peers: TlsMode::Required, ..options }, rules)))
 }

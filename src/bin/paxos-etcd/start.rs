@@ -26,8 +26,8 @@ pub(crate) async fn prepare(
     let directory = directory::open(flags)?;
     let mut options = FlagOptions::read(flags, memory)?;
     let paths = StorePaths::from(directory.clone());
-    let force_new_cluster = flags.is_set("force-new-cluster");
-    let missing_marker = bootstrap_marker::missing(flags)?;
+    let force_new_cluster = flags.is_true("force-new-cluster");
+    let missing_marker = bootstrap_marker::path_if_missing(flags)?;
     spare_bootstrap::restore(&paths.store);
     let has_store = has_store(&paths.store);
     let known = read_bootstrap(&paths.store, flags)?;
@@ -48,7 +48,7 @@ pub(crate) async fn prepare(
 
     // If the start may still be refused, create self-signed certificates in a temporary directory
     // first, so that a refused start leaves no new certificates in the data directory.
-    let uses_auto_tls = flags.is_set("auto-tls") || flags.is_set("peer-auto-tls");
+    let uses_auto_tls = flags.is_true("auto-tls") || flags.is_true("peer-auto-tls");
     let may_refuse = matches!(plan.steps[..], [Step::Check(_), ..]) || may_retire_survivor(&found.paths.store);
     let trial_directory = (uses_auto_tls && may_refuse).then(|| tempfile::tempdir().ok()).flatten();
     options.read_tls(trial_directory.as_ref().map_or(&directory.member, |it| it.path()))?;
@@ -70,7 +70,7 @@ pub(crate) async fn prepare(
         (Outcome::Unchanged, None) => {
             let bootstrap = Bootstrap::from_flags(flags, &options.config(), missing_marker.is_some()).await?;
             if !bootstrap.initial_members.is_empty() {
-                directory::refuse_placeholders_alone(&directory)?;
+                directory::refuse_placeholders_without_store(&directory)?;
             }
             bootstrap
         }
@@ -123,6 +123,6 @@ pub(crate) async fn prepare(
 /// cluster. `old` is its identity in the previous cluster.
 fn bootstrap_of_survivor(flags: &Flags, old: Bootstrap, new: &NewCluster) -> Bootstrap {
     let names_urls = flags.given("initial-cluster").or(flags.given("initial-advertise-peer-urls")).is_some();
-    let peer_urls = own_urls(flags).ok().filter(|_| names_urls).map_or(old.peer_urls, |own| urls::joined(&own));
+    let peer_urls = own_urls(flags).ok().filter(|_| names_urls).map_or(old.peer_urls, |own| urls::to_comma_list(&own));
     Bootstrap { cluster: new.name.clone(), node: new.node, peer_urls, ..Bootstrap::default() }
 }

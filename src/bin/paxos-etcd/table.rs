@@ -13,7 +13,7 @@ pub(crate) enum Handling {
 }
 
 /// A group of flags that are handled in the same way, for the same reason.
-pub(crate) struct Row {
+pub(crate) struct FlagGroup {
     pub(crate) handling: Handling,
     /// The flags as `name=default`, separated by spaces. A flag whose default is `true` or `false`
     /// is a boolean flag, which may be given without a value.
@@ -25,92 +25,96 @@ pub(crate) struct Row {
     pub(crate) affects_security: bool,
 }
 
-const fn row(handling: Handling, flags: &'static str, why: &'static str) -> Row {
-    Row { handling, flags, why, affects_security: false }
+const fn group(handling: Handling, flags: &'static str, why: &'static str) -> FlagGroup {
+    FlagGroup { handling, flags, why, affects_security: false }
 }
 
-const fn security(handling: Handling, flags: &'static str, why: &'static str) -> Row {
-    Row { handling, flags, why, affects_security: true }
+const fn security_group(handling: Handling, flags: &'static str, why: &'static str) -> FlagGroup {
+    FlagGroup { handling, flags, why, affects_security: true }
 }
 
 use Handling::{Honoured, Ignored, Refused};
 
-pub(crate) const ROWS: &[Row] = &[
-    row(Honoured, "config-file= name=default data-dir=", "as in etcd"),
-    row(
+pub(crate) const FLAG_GROUPS: &[FlagGroup] = &[
+    group(Honoured, "config-file= name=default data-dir=", "as in etcd"),
+    group(
         Honoured,
         "initial-advertise-peer-urls=http://localhost:2380 initial-cluster= initial-cluster-state=new \
          initial-cluster-token=etcd-cluster",
         "these flags set the member's identity, and apply only if the data directory is empty",
     ),
-    row(
+    group(
         Honoured,
         "listen-peer-urls=http://localhost:2380 listen-client-urls=http://localhost:2379 listen-client-http-urls= \
          listen-metrics-urls= advertise-client-urls=",
         "any number of http, https, unix or unixs URLs. Peers connect to a member's first URL, over TCP",
     ),
-    row(Honoured, "force-new-cluster=false", "takes effect only if it was not set at the previous start"),
-    row(Honoured, "wal-dir=", "only used to find etcd's WAL when migrating a member"),
-    row(Honoured, "log-outputs=default", "logs go to stderr or stdout, and are copied to each listed file"),
-    row(Honoured, "enable-grpc-gateway=true", "with `false`, neither the gateway nor the native HTTP API serves keys"),
-    row(Honoured, "heartbeat-interval=100 election-timeout=1000", "if neither is set, the node's own defaults apply"),
-    row(
+    group(Honoured, "force-new-cluster=false", "takes effect only if it was not set at the previous start"),
+    group(Honoured, "wal-dir=", "only used to find etcd's WAL when migrating a member"),
+    group(Honoured, "log-outputs=default", "logs go to stderr or stdout, and are copied to each listed file"),
+    group(
+        Honoured,
+        "enable-grpc-gateway=true",
+        "with `false`, neither the gateway nor the native HTTP API serves keys",
+    ),
+    group(Honoured, "heartbeat-interval=100 election-timeout=1000", "if neither is set, the node's own defaults apply"),
+    group(
         Honoured,
         "quota-backend-bytes=0",
         "if the value is 0, only the node's memory quota limits the size of the data",
     ),
-    row(
+    group(
         Honoured,
         "max-txn-ops=128 max-request-bytes=1572864",
         "the highest allowed values are 65,536 operations and 10 MiB",
     ),
-    row(
+    group(
         Honoured,
         "auto-compaction-mode=periodic auto-compaction-retention=0",
         "with a retention of 0, at least five minutes of history are kept",
     ),
-    row(
+    group(
         Honoured,
         "watch-progress-notify-interval=0s experimental-watch-progress-notify-interval=0s log-level=info \
          log-format=json",
         "as in etcd",
     ),
-    row(
+    group(
         Honoured,
         "memory-max-mib=0 allow-network-disk=false revision-floor=0",
         "not etcd flags; they work as in the `node` binary",
     ),
-    security(
+    security_group(
         Honoured,
         "require-checked=false",
         "not an etcd flag; the member starts only if its binary was built from protocol code that passed the model \
          checker",
     ),
-    row(
+    group(
         Honoured,
         "bootstrap-once=",
         "not an etcd flag; --initial-cluster-state counts as `new` until the member has created this file, and as \
          `existing` afterwards",
     ),
-    row(
+    group(
         Honoured,
         "bootstrap-with-all=false",
         "not an etcd flag; the member bootstraps only after all other members have reported that they have no \
          cluster yet",
     ),
-    security(
+    security_group(
         Honoured,
         "initial-root-password-file=",
         "not an etcd flag; if authentication is disabled at the start, `root` gets the password in this file and \
          authentication is enabled",
     ),
-    security(
+    security_group(
         Honoured,
         "cert-file= key-file= trusted-ca-file= client-cert-auth=false client-crl-file= client-cert-allowed-hostname= \
          auto-tls=false self-signed-cert-validity=1",
         "as in etcd, setting a CA is enough to require client certificates",
     ),
-    security(
+    security_group(
         Honoured,
         "peer-cert-file= peer-key-file= peer-trusted-ca-file= peer-client-cert-auth=false peer-crl-file= \
          peer-cert-allowed-cn= peer-cert-allowed-hostname= peer-auto-tls=false \
@@ -118,77 +122,81 @@ pub(crate) const ROWS: &[Row] = &[
         "with a CA, a peer's certificate must be valid for both server and client use, unless \
          --peer-client-cert-file is set",
     ),
-    security(
+    security_group(
         Honoured,
         "client-cert-allowed-cn=",
         "etcd has this option only in its configuration file, as `allowed-cn` in `client-transport-security`",
     ),
-    security(
+    security_group(
         Honoured,
         "cipher-suites= tls-min-version=TLS1.2 tls-max-version=",
         "these flags apply only to clients; peers always use TLS 1.3",
     ),
-    security(
+    security_group(
         Honoured,
         "client-cert-file= client-key-file= peer-client-cert-file= peer-client-key-file=",
         "a separate certificate for connections to the client and peer URLs of other members",
     ),
-    security(
+    security_group(
         Honoured,
         "auth-token=simple auth-token-ttl=300 bcrypt-cost=10",
         "tokens are not JWTs: the `ttl` of `jwt` applies, but its key files are not read",
     ),
-    security(
+    security_group(
         Honoured,
         "host-whitelist=*",
         "an HTTP request without TLS for a host that is not in this list gets status 403",
     ),
-    row(Honoured, "socket-reuse-port=false socket-reuse-address=false", "address reuse (`SO_REUSEADDR`) is always on"),
-    row(
+    group(
+        Honoured,
+        "socket-reuse-port=false socket-reuse-address=false",
+        "address reuse (`SO_REUSEADDR`) is always on",
+    ),
+    group(
         Honoured,
         "discovery-srv= discovery-srv-name= discovery-token= discovery-endpoints= discovery-dial-timeout=2s \
          discovery-request-timeout=5s",
         "discovery replaces --initial-cluster, and runs only if the data directory is empty",
     ),
-    security(
+    security_group(
         Honoured,
         "discovery-insecure-transport=true discovery-insecure-skip-tls-verify=false discovery-cert= discovery-key= \
          discovery-cacert= discovery-server-name= discovery-user= discovery-password=",
         "these flags secure the connection to --discovery-endpoints. etcd takes the server name only from its \
          configuration file",
     ),
-    row(
+    group(
         Honoured,
         "feature-gates=",
         "only `SetMemberLocalAddr` has an effect. For any other gate, the log says why it has no effect",
     ),
-    row(Refused, "discovery=", "v2 discovery is not supported: use --discovery-token"),
-    row(Refused, "proxy=off", "there is no proxy: give clients the URLs of the members"),
-    row(
+    group(Refused, "discovery=", "v2 discovery is not supported: use --discovery-token"),
+    group(Refused, "proxy=off", "there is no proxy: give clients the URLs of the members"),
+    group(
         Ignored,
         "cors=*",
         "web pages of other origins can never write keys or read responses, whatever this flag lists",
     ),
-    row(
+    group(
         Ignored,
         "discovery-keepalive-time= discovery-keepalive-timeout=",
         "during discovery, a member that waits for the others repeats its request every 10 s",
     ),
-    row(
+    group(
         Ignored,
         "discovery-fallback= discovery-proxy= proxy-failure-wait= proxy-refresh-interval= proxy-dial-timeout= \
          proxy-write-timeout= proxy-read-timeout=",
         "there is no v2 discovery and no proxy",
     ),
-    row(
+    group(
         Ignored,
         "cluster-active-size=false cluster-remove-delay=false cluster-sync-interval=false config=false force=false \
          max-result-buffer=false max-retry-attempts=false peer-heartbeat-interval=false peer-election-timeout=false \
          retry-interval=false snapshot=false v=false vv=false",
         "etcd ignores these flags, too",
     ),
-    row(Ignored, "enable-v2=false v2-deprecation= experimental-enable-v2v3=", "the v2 API is not served"),
-    row(
+    group(Ignored, "enable-v2=false v2-deprecation= experimental-enable-v2v3=", "the v2 API is not served"),
+    group(
         Ignored,
         "snapshot-count= snapshot-catchup-entries= experimental-snapshot-catchup-entries= max-snapshots= \
          max-wals= backend-batch-interval= backend-batch-limit= backend-bbolt-freelist-type= \
@@ -198,34 +206,34 @@ pub(crate) const ROWS: &[Row] = &[
          experimental-memory-mlock=false experimental-txn-mode-write-with-shared-buffer=true unsafe-no-fsync=false",
         "the store has neither etcd's WAL nor bbolt, keeps everything in the data directory, and always syncs",
     ),
-    row(
+    group(
         Ignored,
         "initial-election-tick-advance=true pre-vote=true strict-reconfig-check=true max-learners= \
          experimental-max-learners= raft-read-timeout= raft-write-timeout= downgrade-check-time= \
          experimental-downgrade-check-time=",
         "nodes always use pre-vote, and check the quorum before a membership change",
     ),
-    row(
+    group(
         Ignored,
         "experimental-initial-corrupt-check=false corrupt-check-time= experimental-corrupt-check-time= \
          experimental-compact-hash-check-enabled=false compact-hash-check-time= experimental-compact-hash-check-time= \
          experimental-enable-lease-checkpoint=false experimental-enable-lease-checkpoint-persist=false",
         "nodes always check their files for damage, compare their data with each other, and checkpoint leases",
     ),
-    row(
+    group(
         Ignored,
         "max-concurrent-streams= grpc-keepalive-min-time= grpc-keepalive-interval= grpc-keepalive-timeout=",
         "each connection is limited by a memory budget, pings are not limited, and a dead host is dropped after a \
          minute",
     ),
-    row(
+    group(
         Ignored,
         "logger= enable-log-rotation=false log-rotation-config-json= warning-apply-duration= \
          experimental-warning-apply-duration= warning-unary-request-duration= \
          experimental-warning-unary-request-duration= metrics= enable-pprof=false",
         "no log file is rotated, all metrics are served, and there is no profiler",
     ),
-    row(
+    group(
         Ignored,
         "enable-distributed-tracing=false distributed-tracing-address= distributed-tracing-service-name= \
          distributed-tracing-instance-id= distributed-tracing-sampling-rate= \
@@ -241,24 +249,24 @@ pub(crate) const ROWS: &[Row] = &[
 pub(crate) struct Flag {
     pub(crate) name: &'static str,
     pub(crate) default: &'static str,
-    pub(crate) row: &'static Row,
+    pub(crate) group: &'static FlagGroup,
 }
 
 impl Flag {
-    pub(crate) fn is_switch(self) -> bool {
+    pub(crate) fn is_boolean(self) -> bool {
         matches!(self.default, "true" | "false")
     }
 }
 
-impl Row {
+impl FlagGroup {
     fn parse_flags(&'static self) -> impl Iterator<Item = Flag> {
         let flags = self.flags.split_whitespace().filter_map(|flag| flag.split_once('='));
-        flags.map(move |(name, default)| Flag { name, default, row: self })
+        flags.map(move |(name, default)| Flag { name, default, group: self })
     }
 }
 
 pub(crate) fn all() -> impl Iterator<Item = Flag> {
-    ROWS.iter().flat_map(Row::parse_flags)
+    FLAG_GROUPS.iter().flat_map(FlagGroup::parse_flags)
 }
 
 pub(crate) fn find(name: &str) -> Option<Flag> {
@@ -272,9 +280,9 @@ pub(crate) fn help() -> String {
         ignored or refused. An ignored flag causes a warning in the log. A refused flag prevents startup,\n\
         unless it has etcd's default value or is set in the YAML file.\n"
         .to_owned();
-    for row in ROWS {
-        text += &format!("\n{}: {}\n", format!("{:?}", row.handling).to_lowercase(), row.why);
-        text.extend(row.parse_flags().map(|flag| format!("  --{}\n", flag.name)));
+    for group in FLAG_GROUPS {
+        text += &format!("\n{}: {}\n", format!("{:?}", group.handling).to_lowercase(), group.why);
+        text.extend(group.parse_flags().map(|flag| format!("  --{}\n", flag.name)));
     }
     text
 }

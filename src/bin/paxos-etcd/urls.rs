@@ -11,7 +11,7 @@ use std::net::IpAddr;
 const NO_TCP_ADDRESS: &str = "localhost:0";
 
 /// etcd's default for `--initial-cluster`.
-pub(crate) const DEFAULT_CLUSTER: &str = "default=http://localhost:2380";
+pub(crate) const DEFAULT_INITIAL_CLUSTER: &str = "default=http://localhost:2380";
 
 /// `http://host:port` or `unix://path`, or the same with TLS: `https` and `unixs`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,12 +65,12 @@ impl Url {
 
 /// Returns the first URL in `urls` that uses TCP, so that other members can query this member's
 /// status there. If all URLs name Unix sockets, returns the first URL.
-pub(crate) fn first_tcp(urls: &[Url]) -> &Url {
+pub(crate) fn first_tcp_url(urls: &[Url]) -> &Url {
     urls.iter().find(|url| url.socket.is_none()).unwrap_or(&urls[0])
 }
 
 /// Formats the URLs as a comma-separated list.
-pub(crate) fn joined(urls: &[Url]) -> String {
+pub(crate) fn to_comma_list(urls: &[Url]) -> String {
     let text = |url: &Url| match &url.socket {
         Some(path) => format!("{}://{path}", if url.is_https { "unixs" } else { "unix" }),
         None => format!("{}://{}", if url.is_https { "https" } else { "http" }, url.address),
@@ -81,7 +81,7 @@ pub(crate) fn joined(urls: &[Url]) -> String {
 /// Parses the URLs of the flag `name`. Returns at least one, unless the flag's default is empty.
 pub(crate) fn parse_flag(flags: &Flags, name: &str) -> Result<Vec<Url>, String> {
     let urls = flags.list(name).iter().map(|text| Url::parse(name, text)).collect::<Result<Vec<_>, _>>()?;
-    if urls.is_empty() && flags.given(name).is_some() || joined(&urls).len() > LABEL_BYTES_MAX {
+    if urls.is_empty() && flags.given(name).is_some() || to_comma_list(&urls).len() > LABEL_BYTES_MAX {
         return Err(flags.invalid_value(name, &format!("a list of URLs, of at most {LABEL_BYTES_MAX} bytes")));
     }
     Ok(urls)
@@ -91,7 +91,7 @@ pub(crate) fn parse_flag(flags: &Flags, name: &str) -> Result<Vec<Url>, String> 
 pub(crate) fn ports(flags: &Flags) -> Result<Vec<Port>, String> {
     let mut ports = Vec::new();
     let is_shared = flags.given("listen-client-http-urls").is_none();
-    let gateway = flags.is_set("enable-grpc-gateway");
+    let gateway = flags.is_true("enable-grpc-gateway");
     let allows_no_host = flags.is_given_empty("host-whitelist");
     if allows_no_host {
         tracing::warn!("--host-whitelist is empty, so URLs with http:// serve keys only by gRPC");
@@ -121,7 +121,7 @@ pub(crate) fn ports(flags: &Flags) -> Result<Vec<Port>, String> {
                 audience,
                 is_plain: !url.is_https,
                 plain_audience: None,
-                is_shared: flags.is_set("socket-reuse-port"),
+                is_shared: flags.is_true("socket-reuse-port"),
             });
         }
         ports.extend(merge_schemes(ports_of_flag));
@@ -150,7 +150,7 @@ fn peer_listen_urls(flags: &Flags) -> Result<Vec<Url>, String> {
         let unused = Vec::from_iter(urls.extract_if(.., |url| url.is_https != is_https));
         tracing::warn!(
             "{} in --listen-peer-urls has no effect: peers connect only with the scheme of the first advertised URL",
-            joined(&unused)
+            to_comma_list(&unused)
         );
     }
     Ok(urls)
@@ -164,12 +164,13 @@ pub(crate) fn allowed_http_hosts(flags: &Flags) -> Vec<String> {
 
 /// Parses `--initial-cluster` into each member's URLs, by member name.
 pub(crate) fn initial_cluster(flags: &Flags) -> Result<BTreeMap<String, Vec<Url>>, String> {
-    const FLAG: &str = "initial-cluster";
+    const FLAG_NAME: &str = "initial-cluster";
     // Sample configuration files contain etcd's default for `--initial-cluster`. Treat that value
     // as absent, so that the cluster consists of this member alone, whatever its `--name` is.
     let has_discovery = flags.given("discovery-srv").or(flags.given("discovery-token")).is_some();
-    let is_default = flags.text(FLAG) == DEFAULT_CLUSTER && (flags.text("name") != "default" || has_discovery);
-    let mut members = members_in(FLAG, if is_default { "" } else { flags.text(FLAG) })?;
+    let is_default =
+        flags.text(FLAG_NAME) == DEFAULT_INITIAL_CLUSTER && (flags.text("name") != "default" || has_discovery);
+    let mut members = parse_members(FLAG_NAME, if is_default { "" } else { flags.text(FLAG_NAME) })?;
     if members.is_empty() {
         members.insert(flags.text("name").into(), parse_flag(flags, "initial-advertise-peer-urls")?);
     }
@@ -177,14 +178,14 @@ pub(crate) fn initial_cluster(flags: &Flags) -> Result<BTreeMap<String, Vec<Url>
 }
 
 /// Parses `list`, which consists of comma-separated `name=URL` pairs. Errors mention `flag`.
-pub(crate) fn members_in(flag: &str, list: &str) -> Result<BTreeMap<String, Vec<Url>>, String> {
+pub(crate) fn parse_members(flag: &str, list: &str) -> Result<BTreeMap<String, Vec<Url>>, String> {
     let mut members = BTreeMap::<String, Vec<Url>>::new();
     for member in list.split(',').map(str::trim).filter(|member| !member.is_empty()) {
         let (name, url) =
             member.split_once('=').ok_or_else(|| format!("--{flag} is {list:?}, and must be a list of name=URL"))?;
         members.entry(name.trim().into()).or_default().push(Url::parse(flag, url)?);
     }
-    if members.iter().any(|(name, urls)| name.len().max(joined(urls).len()) > LABEL_BYTES_MAX) {
+    if members.iter().any(|(name, urls)| name.len().max(to_comma_list(urls).len()) > LABEL_BYTES_MAX) {
         return Err(format!(
             "--{flag}: a member's name and its list of URLs may each have at most {LABEL_BYTES_MAX} bytes"
         ));

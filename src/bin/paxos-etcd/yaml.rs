@@ -30,24 +30,24 @@ pub(crate) fn parse(text: &str) -> Result<Yaml, String> {
     let text = format!("{text}\n");
     let mut parser = Parser::new();
     parser.set_input(text.as_bytes());
-    let mut reader = Reader { parser, anchors: BTreeMap::new(), values: 0 };
+    let mut reader = YamlReader { parser, anchors: BTreeMap::new(), values: 0 };
     Ok(reader.next_value(0)?.unwrap_or(Yaml::Null))
 }
 
 /// Builds [`Yaml`] values from the parser's events. The YAML library's own loader is not used,
 /// because it refuses an anchor that is defined twice, whereas etcd uses the anchor's latest
 /// definition.
-struct Reader<'a> {
+struct YamlReader<'a> {
     parser: Parser<&'a [u8]>,
     anchors: BTreeMap<String, Yaml>,
     /// The number of values built so far, including the copies made for anchors and aliases.
     values: usize,
 }
 
-impl Reader<'_> {
+impl YamlReader<'_> {
     /// Returns the next value, or `None` at the end of the enclosing list, map or file.
     fn next_value(&mut self, depth: usize) -> Result<Option<Yaml>, String> {
-        self.count(&Yaml::Null, depth)?;
+        self.count_against_limits(&Yaml::Null, depth)?;
         let (anchor, value) = match self.parser.parse().map_err(|error| error.to_string())?.data {
             EventData::StreamStart { .. } | EventData::DocumentStart { .. } => return self.next_value(depth),
             EventData::SequenceEnd | EventData::MappingEnd | EventData::DocumentEnd { .. } | EventData::StreamEnd => {
@@ -58,15 +58,17 @@ impl Reader<'_> {
                 let value = value.ok_or_else(|| {
                     format!("the alias *{anchor} refers to an anchor that is not completely defined before it")
                 })?;
-                self.count(&value, depth)?;
+                self.count_against_limits(&value, depth)?;
                 (None, value)
             }
-            EventData::Scalar { anchor, tag, value, style, .. } => (anchor, scalar(value, style, tag.as_deref())?),
+            EventData::Scalar { anchor, tag, value, style, .. } => {
+                (anchor, parse_scalar(value, style, tag.as_deref())?)
+            }
             EventData::SequenceStart { anchor, .. } => (anchor, self.rest_of_list(depth + 1)?),
             EventData::MappingStart { anchor, .. } => (anchor, self.rest_of_map(depth + 1)?),
         };
         if let Some(anchor) = anchor {
-            self.count(&value, depth)?;
+            self.count_against_limits(&value, depth)?;
             self.anchors.insert(anchor, value.clone());
         }
         Ok(Some(value))
@@ -98,20 +100,22 @@ impl Reader<'_> {
 
     /// Counts `value` and all values nested in it. Fails if the file exceeds `VALUES_MAX` or
     /// `DEPTH_MAX`.
-    fn count(&mut self, value: &Yaml, depth: usize) -> Result<(), String> {
+    fn count_against_limits(&mut self, value: &Yaml, depth: usize) -> Result<(), String> {
         self.values += 1;
         if depth > DEPTH_MAX || self.values > VALUES_MAX {
             return Err(format!("it has more than {DEPTH_MAX} levels or {VALUES_MAX} values: check its aliases"));
         }
         match value {
             Yaml::Null | Yaml::Scalar(_) => Ok(()),
-            Yaml::List(elements) => elements.iter().try_for_each(|element| self.count(element, depth + 1)),
-            Yaml::Map(entries) => entries.values().try_for_each(|entry| self.count(entry, depth + 1)),
+            Yaml::List(elements) => {
+                elements.iter().try_for_each(|element| self.count_against_limits(element, depth + 1))
+            }
+            Yaml::Map(entries) => entries.values().try_for_each(|entry| self.count_against_limits(entry, depth + 1)),
         }
     }
 }
 
-fn scalar(text: String, style: ScalarStyle, tag: Option<&str>) -> Result<Yaml, String> {
+fn parse_scalar(text: String, style: ScalarStyle, tag: Option<&str>) -> Result<Yaml, String> {
     if tag == Some("tag:yaml.org,2002:binary") {
         let bytes = STANDARD.decode(text.replace(char::is_whitespace, ""));
         let bytes = bytes.map_err(|_| "a value with the tag !!binary is not valid base64")?;

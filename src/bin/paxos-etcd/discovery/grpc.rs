@@ -23,11 +23,11 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 /// The size of a gRPC message's prefix: one byte for the compression flag, and four for the length.
-const PREFIX_BYTES: usize = 5;
+const MESSAGE_PREFIX_BYTES: usize = 5;
 const MESSAGE_BYTES_MAX: usize = 4 << 20;
 /// The gRPC status codes after which a retry is pointless: INVALID_ARGUMENT, which etcd returns for
 /// a wrong password, PERMISSION_DENIED and UNIMPLEMENTED.
-const PERMANENT_CODES: [&str; 3] = ["3", "7", "12"];
+const PERMANENT_STATUS_CODES: [&str; 3] = ["3", "7", "12"];
 /// How long a watch may be silent before discovery reads the keys again. That read detects a dead
 /// connection.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(10);
@@ -43,7 +43,7 @@ fn transient(error: impl ToString) -> Failure {
 }
 
 /// How to reach the discovery cluster.
-pub(super) struct Settings {
+pub(super) struct DiscoverySettings {
     pub(super) endpoints: Vec<Endpoint>,
     login: Option<AuthenticateRequest>,
     dial_timeout: Duration,
@@ -56,8 +56,8 @@ pub(super) struct Endpoint {
     tls: Option<Connector>,
 }
 
-impl Settings {
-    pub(super) fn read(flags: &Flags) -> Result<Settings, String> {
+impl DiscoverySettings {
+    pub(super) fn read(flags: &Flags) -> Result<DiscoverySettings, String> {
         let time = |name| {
             let time = go_duration(flags.text(name)).ok_or_else(|| flags.invalid_value(name, "a time such as 5s"))?;
             // etcd reads 0 as no limit.
@@ -68,7 +68,7 @@ impl Settings {
         if endpoints.is_empty() {
             return Err(flags.invalid_value("discovery-endpoints", "a list of URLs"));
         }
-        Ok(Settings {
+        Ok(DiscoverySettings {
             endpoints,
             login: login(flags)?,
             dial_timeout: time("discovery-dial-timeout")?,
@@ -115,7 +115,7 @@ pub(super) struct Connection<'a> {
 }
 
 impl<'a> Connection<'a> {
-    pub(super) async fn open(endpoint: &'a Endpoint, settings: &Settings) -> Result<Connection<'a>, Failure> {
+    pub(super) async fn open(endpoint: &'a Endpoint, settings: &DiscoverySettings) -> Result<Connection<'a>, Failure> {
         trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
         impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
         let dial = async {
@@ -148,7 +148,7 @@ impl<'a> Connection<'a> {
     }
 
     pub(super) async fn get_prefix(&mut self, prefix: &str) -> Result<RangeResponse, Failure> {
-        self.unary("KV/Range", &RangeRequest::below(prefix)).await
+        self.unary("KV/Range", &RangeRequest::for_prefix(prefix)).await
     }
 
     pub(super) async fn put(&mut self, key: &str, value: &str) -> Result<(), Failure> {
@@ -157,7 +157,7 @@ impl<'a> Connection<'a> {
 
     /// Waits until a key below `prefix` has changed after `revision`, but at most [`WATCH_TIMEOUT`].
     pub(super) async fn wait_for_change(&mut self, prefix: &str, revision: i64) -> Result<(), Failure> {
-        let range = RangeRequest::below(prefix);
+        let range = RangeRequest::for_prefix(prefix);
         let create = WatchCreateRequest {
             key: range.key,
             range_end: range.range_end,
@@ -217,13 +217,13 @@ struct Call {
 impl Call {
     async fn receive<R: Message + Default>(&mut self) -> Result<R, Failure> {
         loop {
-            if let Some(mut length) = self.received.get(1..PREFIX_BYTES) {
+            if let Some(mut length) = self.received.get(1..MESSAGE_PREFIX_BYTES) {
                 let length = length.get_u32() as usize;
                 if length > MESSAGE_BYTES_MAX {
                     return Err(Failure::Permanent(format!("an answer has more than {MESSAGE_BYTES_MAX} bytes")));
                 }
-                if self.received.len() >= PREFIX_BYTES + length {
-                    self.received.advance(PREFIX_BYTES);
+                if self.received.len() >= MESSAGE_PREFIX_BYTES + length {
+                    self.received.advance(MESSAGE_PREFIX_BYTES);
                     return R::decode(self.received.split_to(length).freeze()).map_err(transient);
                 }
             }
@@ -242,6 +242,6 @@ fn check_status(headers: &HeaderMap) -> Result<(), Failure> {
     let Some(code) = headers.get("grpc-status").filter(|code| *code != "0") else { return Ok(()) };
     let message = headers.get("grpc-message").map_or(&[][..], |message| message.as_bytes());
     let why = format!("the discovery cluster answers: {}", percent_decode(message).decode_utf8_lossy().escape_debug());
-    let is_permanent = PERMANENT_CODES.iter().any(|permanent| code == permanent);
+    let is_permanent = PERMANENT_STATUS_CODES.iter().any(|permanent| code == permanent);
     Err(if is_permanent { Failure::Permanent(why) } else { Failure::Transient(why) })
 }

@@ -26,7 +26,7 @@ pub(super) struct RangeRequest {
 
 impl RangeRequest {
     /// Returns a request for all keys that begin with `prefix`, which must end with a slash.
-    pub(super) fn below(prefix: &str) -> RangeRequest {
+    pub(super) fn for_prefix(prefix: &str) -> RangeRequest {
         // `0` is the character after the slash.
         RangeRequest { key: prefix.into(), range_end: format!("{}0", &prefix[..prefix.len() - 1]) }
     }

@@ -31,7 +31,7 @@ pub(crate) fn check_flags(flags: &Flags) -> Result<(), String> {
     }
     // Sample configuration files contain etcd's default for `--initial-cluster` next to the
     // discovery keys, so treat that value as absent.
-    let has_list = flags.given("initial-cluster").is_some_and(|list| list != urls::DEFAULT_CLUSTER);
+    let has_list = flags.given("initial-cluster").is_some_and(|list| list != urls::DEFAULT_INITIAL_CLUSTER);
     let methods = [has_list, token(flags).is_some(), flags.given("discovery-srv").is_some()];
     match methods.into_iter().filter(|is_used| *is_used).count() {
         0 if has_token || flags.given("discovery").is_some() => {
@@ -58,7 +58,7 @@ pub(crate) async fn initial_cluster(flags: &Flags) -> Result<InitialCluster, Str
     } else {
         return InitialCluster::from_flags(flags);
     };
-    let members = Vec::from_iter(found.members.values().map(|urls| urls::joined(urls))).join(",");
+    let members = Vec::from_iter(found.members.values().map(|urls| urls::to_comma_list(urls))).join(",");
     tracing::info!(members, "discovery has found the initial members");
     Ok(found)
 }

@@ -4,7 +4,7 @@
 //! its `name=URL` pairs below `/_etcd/registry/TOKEN/members/`. The members whose keys were created
 //! first become the initial members, so all members compute the same list.
 
-use super::grpc::{Connection, Failure, Settings};
+use super::grpc::{Connection, DiscoverySettings, Failure};
 use super::messages::KeyValue;
 use crate::bootstrap::digest;
 use crate::flags::Flags;
@@ -15,9 +15,9 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 /// The first pause before a retry, after all discovery endpoints have failed. The pause doubles
-/// after each further round of failures, up to `PAUSE_MAX`.
-const FIRST_PAUSE: Duration = Duration::from_millis(250);
-const PAUSE_MAX: Duration = Duration::from_secs(8);
+/// after each further round of failures, up to `RETRY_PAUSE_MAX`.
+const FIRST_RETRY_PAUSE: Duration = Duration::from_millis(250);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(8);
 
 /// The registry keys for one discovery token, and this member's own entry.
 struct Registration {
@@ -31,17 +31,17 @@ struct Registration {
 /// Registers this member, and waits until all initial members have done so. Like etcd, it waits for
 /// the discovery cluster without a time limit.
 pub(super) async fn discover(flags: &Flags, token: &str) -> Result<InitialCluster, String> {
-    let settings = Settings::read(flags)?;
+    let settings = DiscoverySettings::read(flags)?;
     let name = flags.text("name");
     let registration = Registration::new(token, name, &urls::parse_flag(flags, "initial-advertise-peer-urls")?);
-    let mut pause = FIRST_PAUSE;
+    let mut pause = FIRST_RETRY_PAUSE;
     loop {
         for endpoint in &settings.endpoints {
             let attempt = async { registration.wait_for_members(Connection::open(endpoint, &settings).await?).await };
             match attempt.await {
                 Ok(entries) => {
                     return Ok(InitialCluster {
-                        members: members_of(&entries)?,
+                        members: parse_registry_entries(&entries)?,
                         own_name: name.into(),
                         token: token.into(),
                     });
@@ -53,17 +53,17 @@ pub(super) async fn discover(flags: &Flags, token: &str) -> Result<InitialCluste
             }
         }
         sleep(pause).await;
-        pause = (2 * pause).min(PAUSE_MAX);
+        pause = (2 * pause).min(RETRY_PAUSE_MAX);
     }
 }
 
 impl Registration {
     fn new(token: &str, name: &str, peer_urls: &[Url]) -> Registration {
-        let pairs = peer_urls.iter().map(|url| format!("{name}={}", urls::joined(std::slice::from_ref(url))));
+        let pairs = peer_urls.iter().map(|url| format!("{name}={}", urls::to_comma_list(std::slice::from_ref(url))));
         let own_value = Vec::from_iter(pairs).join(",");
         // Derive the key from the peer URLs, so that a member that restarts during discovery does
         // not register twice.
-        let member_id = digest(&urls::joined(peer_urls));
+        let member_id = digest(&urls::to_comma_list(peer_urls));
         let root = format!("/_etcd/registry/{}", token.trim_matches('/'));
         Registration {
             size_key: format!("{root}/_config/size"),
@@ -128,8 +128,8 @@ impl Registration {
 }
 
 /// Parses the registry's `entries`. Fails unless each entry describes a distinct member.
-fn members_of(entries: &[String]) -> Result<BTreeMap<String, Vec<Url>>, String> {
-    let members = urls::members_in("discovery-token", &entries.join(","))?;
+fn parse_registry_entries(entries: &[String]) -> Result<BTreeMap<String, Vec<Url>>, String> {
+    let members = urls::parse_members("discovery-token", &entries.join(","))?;
     let mut addresses = BTreeSet::new();
     let are_distinct = members.values().flatten().all(|url| addresses.insert(&url.address));
     if members.len() != entries.len() || !are_distinct {

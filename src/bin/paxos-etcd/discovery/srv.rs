@@ -34,7 +34,7 @@ pub(super) async fn discover(flags: &Flags, domain: &str) -> Result<InitialClust
             return Err(format!(
                 "no SRV record of {record_name} leads to this member's --initial-advertise-peer-urls, {}. \
                  The records list {}",
-                urls::joined(&advertised),
+                urls::to_comma_list(&advertised),
                 Vec::from_iter(members.into_keys()).join(", ")
             ));
         }

@@ -32,7 +32,7 @@ impl Connector {
             "discovery-insecure-transport",
             "discovery-insecure-skip-tls-verify",
         ];
-        names.into_iter().any(|name| flags.is_changed(name))
+        names.into_iter().any(|name| flags.differs_from_default(name))
     }
 
     /// Reads the certificates for the endpoint at `address`.
@@ -40,8 +40,8 @@ impl Connector {
         let path = |name| flags.given(name).map(paxos::typed::path);
         let builder = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
         let builder = builder.map_err(|error| error.to_string())?;
-        let builder = if flags.is_set("discovery-insecure-skip-tls-verify") {
-            let verifier = AnyCertificate(provider().signature_verification_algorithms);
+        let builder = if flags.is_true("discovery-insecure-skip-tls-verify") {
+            let verifier = AcceptAnyCertificate(provider().signature_verification_algorithms);
             builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
         } else {
             let file = path("discovery-cacert").map_or_else(|| system_cas("discovery-cacert"), Ok)?;
@@ -77,9 +77,9 @@ fn read<T>(file: &Path, parse: fn(&str) -> Result<T, String>) -> Result<T, Strin
 /// The verifier for `--discovery-insecure-skip-tls-verify`. It accepts any certificate, as long as
 /// the server holds the matching key.
 #[derive(Debug)]
-struct AnyCertificate(WebPkiSupportedAlgorithms);
+struct AcceptAnyCertificate(WebPkiSupportedAlgorithms);
 
-impl ServerCertVerifier for AnyCertificate {
+impl ServerCertVerifier for AcceptAnyCertificate {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,
