@@ -3,15 +3,15 @@
 
 use paxos_client::answer::Failure;
 
-const VARIABLE: &str = "PAXOS_ACCEPT";
+const ACCEPT_VARIABLE: &str = "PAXOS_ACCEPT";
 
 /// The codes of findings that an operator may have caused on purpose, such as running without TLS.
 /// For these, `kv doctor` prints a hint about `--accept`.
-const DELIBERATE: [&str; 7] =
+const POSSIBLY_INTENDED_FINDINGS: [&str; 7] =
     ["admits_everybody", "even_voters", "implicit_certificate_login", "no_tls", "no_users", "slow_link", "upgrade"];
 /// The codes of the remaining findings that `--accept` allows. `kv doctor` prints no hint about
 /// `--accept` for these.
-const OTHERS: [&str; 28] = [
+const OTHER_ACCEPTABLE_FINDINGS: [&str; 28] = [
     "broken_link",
     "certificate",
     "certificate_files",
@@ -43,13 +43,13 @@ const OTHERS: [&str; 28] = [
 ];
 /// Findings that cannot be accepted, because `kv doctor` would then call a cluster healthy that
 /// does not serve requests.
-const OUTAGES: [&str; 2] = ["no_answer", "no_quorum"];
+const OUTAGE_FINDINGS: [&str; 2] = ["no_answer", "no_quorum"];
 
 /// Returns the codes of the findings that `kv doctor` should not count against the cluster's
 /// health. They come from `PAXOS_ACCEPT` and from `lists`, the values of `--accept`.
 pub(crate) fn accepted_codes(lists: &[String]) -> Result<Vec<&'static str>, Failure> {
-    let variable = std::env::var_os(VARIABLE).unwrap_or_default();
-    let mut codes = parse(VARIABLE, &variable.to_string_lossy())?;
+    let variable = std::env::var_os(ACCEPT_VARIABLE).unwrap_or_default();
+    let mut codes = parse(ACCEPT_VARIABLE, &variable.to_string_lossy())?;
     codes.extend(parse("--accept", &lists.join(","))?);
     Ok(codes)
 }
@@ -63,10 +63,10 @@ fn parse(source: &str, list: &str) -> Result<Vec<&'static str>, Failure> {
 
 fn find_acceptable_code(name: &str) -> Result<&'static str, String> {
     let name = name.to_lowercase().replace('-', "_");
-    if OUTAGES.contains(&name.as_str()) {
+    if OUTAGE_FINDINGS.contains(&name.as_str()) {
         return Err("which cannot be accepted, because it means that the cluster does not serve".into());
     }
-    let mut known = [&DELIBERATE[..], &OTHERS].concat();
+    let mut known = [&POSSIBLY_INTENDED_FINDINGS[..], &OTHER_ACCEPTABLE_FINDINGS].concat();
     known.sort_unstable();
     let found = known.iter().find(|code| **code == name);
     found.copied().ok_or_else(|| format!("which is not the name of a finding. The names are: {}", known.join(", ")))
@@ -75,5 +75,7 @@ fn find_acceptable_code(name: &str) -> Result<&'static str, String> {
 /// Returns a line that tells the user how to pass `code` to `--accept`. Returns `None` unless the
 /// finding is one that an operator may have caused on purpose.
 pub(crate) fn hint(code: &str) -> Option<String> {
-    DELIBERATE.contains(&code).then(|| format!("  If this is intended, add --accept {code}, or set {VARIABLE}={code}."))
+    POSSIBLY_INTENDED_FINDINGS
+        .contains(&code)
+        .then(|| format!("  If this is intended, add --accept {code}, or set {ACCEPT_VARIABLE}={code}."))
 }

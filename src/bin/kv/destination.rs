@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use tempfile::{Builder, NamedTempFile};
 
 /// The file names that stand for the standard output.
-const STANDARD_OUTPUT: [&str; 4] = ["-", "/dev/stdout", "/dev/fd/1", "/proc/self/fd/1"];
+const STANDARD_OUTPUT_NAMES: [&str; 4] = ["-", "/dev/stdout", "/dev/fd/1", "/proc/self/fd/1"];
 
 pub(crate) enum Destination {
     Stream(Box<dyn Write>),
@@ -106,7 +106,7 @@ pub(crate) fn print_summary(file: &Path, command: &str, summary: &Value) -> Resu
 }
 
 pub(crate) fn is_standard_output(file: &Path) -> bool {
-    STANDARD_OUTPUT.iter().any(|name| file == Path::new(name))
+    STANDARD_OUTPUT_NAMES.iter().any(|name| file == Path::new(name))
 }
 
 /// Whether `file` is a stream rather than a replaceable regular file: a pipe, a device, or a

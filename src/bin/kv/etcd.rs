@@ -16,19 +16,19 @@ use std::time::Duration;
 const ANSWER_BYTES_MAX: u64 = 32 << 20;
 /// The target size of a page, in bytes of keys and values. The number of keys that is requested is
 /// adjusted after each page to approach this size.
-const PAGE_BYTES: usize = 2 << 20;
+const PAGE_TARGET_BYTES: usize = 2 << 20;
 /// The maximum number of keys in a page. etcd holds a whole page in memory, and the next keys may
 /// be large.
 const PAGE_KEYS_MAX: usize = 2048;
 /// How many times a request is sent before the import gives up. Each retry asks for fewer keys, so
 /// that the last attempt asks for only one key.
-const ATTEMPTS: u32 = 6;
+const ATTEMPTS_MAX: u32 = 6;
 /// The pause between two attempts.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// How many characters of an unexpected answer an error message shows.
 const SHOWN_CHARS_MAX: usize = 200;
 /// The workaround that error messages suggest if the gateway cannot be used.
-const WORKAROUND: &str = "Or save a snapshot of etcd, and give it to `kv restore`";
+const SNAPSHOT_WORKAROUND_HINT: &str = "Or save a snapshot of etcd, and give it to `kv restore`";
 
 /// Why a request to etcd has failed.
 enum RequestError {
@@ -121,7 +121,7 @@ impl EtcdClient {
             return Err(self.malformed());
         }
         if let Some(bytes_each) = records.iter().map(Record::size).sum::<usize>().checked_div(records.len()) {
-            self.page_keys = (PAGE_BYTES / bytes_each).clamp(1, PAGE_KEYS_MAX.min(2 * self.page_keys));
+            self.page_keys = (PAGE_TARGET_BYTES / bytes_each).clamp(1, PAGE_KEYS_MAX.min(2 * self.page_keys));
         }
         Ok(EtcdPage { records, has_more })
     }
@@ -182,7 +182,7 @@ impl EtcdClient {
                 Err(error) => error,
             };
             match error {
-                _ if attempt == ATTEMPTS => return Err(self.explain(error)),
+                _ if attempt == ATTEMPTS_MAX => return Err(self.explain(error)),
                 RequestError::Refused(why)
                     if why.ends_with("invalid auth token") || why.ends_with("auth store is old") =>
                 {
@@ -242,7 +242,7 @@ impl EtcdClient {
                 (
                     1,
                     format!(
-                        "has no JSON gateway under /v3: it is off, or etcd is older than 3.4. {remedy}. {WORKAROUND}"
+                        "has no JSON gateway under /v3: it is off, or etcd is older than 3.4. {remedy}. {SNAPSHOT_WORKAROUND_HINT}"
                     ),
                 )
             }
@@ -251,7 +251,7 @@ impl EtcdClient {
                 (
                     2,
                     format!(
-                        "{cause}. Give a certificate without a common name, and log in with --etcd-user. {WORKAROUND}"
+                        "{cause}. Give a certificate without a common name, and log in with --etcd-user. {SNAPSHOT_WORKAROUND_HINT}"
                     ),
                 )
             }
@@ -260,7 +260,7 @@ impl EtcdClient {
                 if why.starts_with("connection ") && !why.starts_with("connection refused") =>
             {
                 let cause = "With TLS the gateway needs a server certificate that is also valid for clients";
-                (1, format!("is not reached by its own JSON gateway: {why}. {cause}. {WORKAROUND}"))
+                (1, format!("is not reached by its own JSON gateway: {why}. {cause}. {SNAPSHOT_WORKAROUND_HINT}"))
             }
             RequestError::Transient(why) => (1, format!("is unavailable: {why}")),
             RequestError::TooLong => (

@@ -12,7 +12,7 @@ use paxos::model::mvcc::{KeyRange, Record};
 
 /// After a full page, the prefix of the next range is this many bits shorter than the common prefix
 /// of the page's keys. Each bit doubles the width of the range.
-const SPARE_BITS: usize = 4;
+const PREFIX_SLACK_BITS: usize = 4;
 
 /// The position of the import in etcd's key space.
 pub(super) struct Cursor {
@@ -46,7 +46,7 @@ impl Cursor {
     /// keys.
     pub(super) fn after(self, page: &[Record], has_more: bool) -> Option<Cursor> {
         if let Some((first, last)) = page.first().zip(page.last()).filter(|_| has_more) {
-            let bits = common_bits(&first.key, &last.key).saturating_sub(SPARE_BITS);
+            let bits = common_bits(&first.key, &last.key).saturating_sub(PREFIX_SLACK_BITS);
             return Some(Cursor { start: [&last.key[..], &[0]].concat(), bits, widening: 1 });
         }
         let start = self.range().end.to_vec();

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use ureq::tls::TlsConfig;
 
 /// The environment variable with the password of the etcd user. `etcdctl` reads the same variable.
-const PASSWORD: &str = "ETCDCTL_PASSWORD";
+const PASSWORD_VARIABLE: &str = "ETCDCTL_PASSWORD";
 
 #[derive(Args)]
 pub(crate) struct ImportTask {
@@ -91,8 +91,9 @@ impl ImportTask {
             }
             (None, Some((name, password))) => (name, password.to_owned()),
             (None, None) => {
-                let lacking = |_| format!("--etcd-user needs a password: give --etcd-password-file, or set {PASSWORD}");
-                (user.as_str(), std::env::var(PASSWORD).map_err(lacking)?)
+                let lacking =
+                    |_| format!("--etcd-user needs a password: give --etcd-password-file, or set {PASSWORD_VARIABLE}");
+                (user.as_str(), std::env::var(PASSWORD_VARIABLE).map_err(lacking)?)
             }
         };
         Ok(Some(EtcdLogin { name: name.to_owned(), password }))

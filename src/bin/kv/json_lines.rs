@@ -23,11 +23,11 @@ use text_file::Utf8Reader;
 /// The maximum length of a line, in bytes. It allows for the largest value, 10 MiB, even if JSON
 /// escapes every byte as six characters (`\u0000`).
 const LINE_BYTES_MAX: u64 = 64 << 20;
-const FIELDS: [&str; 5] = ["key", "key_base64", "val", "val_base64", "lease"];
+const LOADED_FIELDS: [&str; 5] = ["key", "key_base64", "val", "val_base64", "lease"];
 /// Fields that `kv list` prints, but that a load ignores, since the cluster assigns them on each
 /// write.
 const IGNORED_FIELDS: [&str; 4] = ["ver", "version", "create_revision", "mod_revision"];
-const EXAMPLE: &str = r#"{"key": "a", "val": "1"}"#;
+const EXAMPLE_LINE: &str = r#"{"key": "a", "val": "1"}"#;
 
 /// Formats an entry as a line for `kv save`.
 pub(crate) fn format_line(entry: &Entry) -> String {
@@ -115,8 +115,10 @@ fn parse(number: usize, bytes: &[u8]) -> Result<Option<KeyLine>, String> {
     if fields.contains_key("cluster") && fields.contains_key("slot") {
         return Err("this is a file of `kv backup`, which only `kv restore` reads".into());
     }
-    if let Some(unknown) = fields.keys().find(|name| !FIELDS.iter().chain(&IGNORED_FIELDS).any(|known| known == name)) {
-        return Err(format!("the field {unknown:?} is unknown. A line looks like {EXAMPLE}"));
+    if let Some(unknown) =
+        fields.keys().find(|name| !LOADED_FIELDS.iter().chain(&IGNORED_FIELDS).any(|known| known == name))
+    {
+        return Err(format!("the field {unknown:?} is unknown. A line looks like {EXAMPLE_LINE}"));
     }
     let key = bytes_of(&fields, "key")?;
     if key.is_empty() || key.len() > KEY_BYTES_MAX {
@@ -132,7 +134,7 @@ fn not_an_object(error: &serde_json::Error) -> String {
     let message = error.to_string();
     let cause = message.rsplit_once(" at line ").map_or(message.as_str(), |(cause, _)| cause);
     let cause = if error.is_eof() { "it ends too early" } else { cause };
-    format!("{cause} (column {}). Each line must be one JSON object, as in {EXAMPLE}", error.column().max(1))
+    format!("{cause} (column {}). Each line must be one JSON object, as in {EXAMPLE_LINE}", error.column().max(1))
 }
 
 /// Returns the bytes in the field `name`, or decodes them from the field `NAME_base64`.

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 /// The maximum number of attempts to list the keys. An attempt fails if the cluster compacts the
 /// revision that is being listed before the last page is read.
-const ATTEMPTS: u32 = 3;
+const ATTEMPTS_MAX: u32 = 3;
 
 pub(crate) fn run(client: &Client, prefix: &str, start: &str, limit: Option<u64>) -> Result<(), Exit> {
     let mut query = Query { limit: limit.unwrap_or(u64::MAX), keys_only: true, ..Query::prefix(prefix) };
@@ -28,7 +28,7 @@ pub(crate) fn run(client: &Client, prefix: &str, start: &str, limit: Option<u64>
         Err(error) => return Err(error.into()),
     };
     let keys: Result<Vec<&str>, _> = keys.iter().map(|key| str::from_utf8(key)).collect();
-    Ok(output::print_lines(keys.map_err(|_| Exit::new(2, output::NOT_TEXT))?)?)
+    Ok(output::print_lines(keys.map_err(|_| Exit::new(2, output::NOT_TEXT_MESSAGE))?)?)
 }
 
 fn lacks_range_route(why: &str) -> bool {
@@ -43,7 +43,7 @@ fn all_keys(client: &Client, query: &Query) -> Result<Vec<Vec<u8>>, Error> {
         match pages.next_page() {
             Ok(Some(page)) => keys.extend(page.into_iter().map(|entry| entry.key)),
             Ok(None) => return Ok(keys),
-            Err(HistoryError::Compacted { .. }) if attempt < ATTEMPTS => {
+            Err(HistoryError::Compacted { .. }) if attempt < ATTEMPTS_MAX => {
                 pages = Pages::new(client, query.clone());
                 keys.clear();
                 attempt += 1;

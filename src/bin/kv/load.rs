@@ -19,13 +19,13 @@ use std::time::Duration;
 
 /// The maximum number of keys in a batch. Each key is a nested transaction with up to two
 /// operations, and those two also count towards the cluster's limit on operations.
-const BATCH_KEYS: usize = OPERATIONS_MAX - 2;
+const BATCH_KEYS_MAX: usize = OPERATIONS_MAX - 2;
 /// The maximum size of a batch, in bytes. It is well below the default request limit, so that other
 /// clients are not starved.
-const BATCH_BYTES: usize = 512 << 10;
+const BATCH_BYTES_MAX: usize = 512 << 10;
 /// The maximum number of attempts to send a batch. Together with the pauses between them, the
 /// attempts take longer than a leader election.
-const ATTEMPTS: u32 = 10;
+const ATTEMPTS_MAX: u32 = 10;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 #[derive(Args)]
@@ -67,8 +67,8 @@ pub(crate) fn run(client: &Client, task: &LoadTask) -> Result<(), Exit> {
         session: client.open_session()?,
         sequence: 0,
         overwrite: task.overwrite,
-        batch_keys: BATCH_KEYS,
-        batch_bytes: BATCH_BYTES,
+        batch_keys: BATCH_KEYS_MAX,
+        batch_bytes: BATCH_BYTES_MAX,
         counts: Counts::default(),
     };
     let loaded = loader.load(&lines, &json_lines::name_of(&task.file));
@@ -220,8 +220,8 @@ impl Loader<'_> {
         loop {
             match self.client.write_in(&self.session, self.sequence, self.request(txn)) {
                 Ok(answer) => return Ok(answer),
-                Err(Failure::Unknown(why)) if attempt < ATTEMPTS => unknown = Some(why),
-                Err(Failure::Refused(_)) if attempt < ATTEMPTS => {}
+                Err(Failure::Unknown(why)) if attempt < ATTEMPTS_MAX => unknown = Some(why),
+                Err(Failure::Refused(_)) if attempt < ATTEMPTS_MAX => {}
                 Err(failure) => return Err(failure.after_unknown(unknown.as_deref())),
             }
             thread::park_timeout(RETRY_PAUSE);

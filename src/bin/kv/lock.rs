@@ -19,19 +19,19 @@ use std::time::{Duration, Instant};
 
 // The exit statuses for the errors of `kv lock` itself. Like `timeout` and `env`, it uses high
 // numbers, so that scripts can tell them from the statuses of the command that it runs.
-const BUSY: u8 = 123;
-const LOST: u8 = 124;
-pub(crate) const FAILED: u8 = 125;
-const CANNOT_RUN: u8 = 126;
-const NOT_FOUND: u8 = 127;
+const EXIT_LOCK_BUSY: u8 = 123;
+const EXIT_LOCK_LOST: u8 = 124;
+pub(crate) const EXIT_LOCK_FAILED: u8 = 125;
+const EXIT_CANNOT_RUN: u8 = 126;
+const EXIT_COMMAND_NOT_FOUND: u8 = 127;
 
 /// The grace period between SIGTERM and SIGKILL is the TTL divided by this number.
-const GRACE_DIVISOR: u32 = 5;
+const GRACE_PERIOD_DIVISOR: u32 = 5;
 /// How often the lock's remaining time is checked.
-const TICK: Duration = Duration::from_millis(20);
+const LOCK_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// How long the command's child processes may outlive it before `kv` prints that it is still
 /// holding the lock for them.
-const NOTE_AFTER: Duration = Duration::from_secs(2);
+const DESCENDANTS_NOTE_DELAY: Duration = Duration::from_secs(2);
 
 fn status_for_signal(signal: c_int) -> u8 {
     u8::try_from(128 + signal).unwrap_or(u8::MAX)
@@ -39,8 +39,8 @@ fn status_for_signal(signal: c_int) -> u8 {
 
 pub(crate) fn run(store: &Store, task: &LockTask) -> Result<(), Exit> {
     let name = &task.name;
-    let signals =
-        process::catch_signals().map_err(|error| Exit::new(FAILED, format!("cannot handle signals: {error}")))?;
+    let signals = process::catch_signals()
+        .map_err(|error| Exit::new(EXIT_LOCK_FAILED, format!("cannot handle signals: {error}")))?;
     let lock = acquire(store, task, &signals)?;
     let mut command = Command::new(&task.command[0]);
     command
@@ -49,15 +49,23 @@ pub(crate) fn run(store: &Store, task: &LockTask) -> Result<(), Exit> {
         .env("PAXOS_LOCK_TOKEN", lock.token().to_string())
         .env("PAXOS_LOCK_LEASE", lock.lease().to_string());
     let mut process = Process::spawn(command).map_err(|error| {
-        let status = if error.kind() == ErrorKind::NotFound { NOT_FOUND } else { CANNOT_RUN };
+        let status = if error.kind() == ErrorKind::NotFound { EXIT_COMMAND_NOT_FOUND } else { EXIT_CANNOT_RUN };
         Exit::new(status, format!("cannot run {}: {error}", task.command[0].display()))
     })?;
     let status = match supervise(&mut process, &lock, &signals) {
         Ok(Some(status)) => status,
-        Ok(None) => return Err(Exit::new(LOST, format!("the lock {name} may be lost, so the command was terminated"))),
+        Ok(None) => {
+            return Err(Exit::new(
+                EXIT_LOCK_LOST,
+                format!("the lock {name} may be lost, so the command was terminated"),
+            ));
+        }
         Err(error) => {
             process.send_signal(SIGKILL);
-            return Err(Exit::new(LOST, format!("the command was killed, since waiting for it failed: {error}")));
+            return Err(Exit::new(
+                EXIT_LOCK_LOST,
+                format!("the command was killed, since waiting for it failed: {error}"),
+            ));
         }
     };
     let is_valid = !lock.remaining().is_zero();
@@ -66,7 +74,10 @@ pub(crate) fn run(store: &Store, task: &LockTask) -> Result<(), Exit> {
         is_valid
     });
     if !was_held {
-        return Err(Exit::new(LOST, format!("the lock {name} may have been lost before the command ended ({status})")));
+        return Err(Exit::new(
+            EXIT_LOCK_LOST,
+            format!("the lock {name} may have been lost before the command ended ({status})"),
+        ));
     }
     match status.signal().map_or_else(|| status.code().unwrap_or_default() as u8, status_for_signal) {
         0 => Ok(()),
@@ -87,16 +98,17 @@ fn acquire(store: &Store, task: &LockTask, signals: &Receiver<c_int>) -> Result<
     if let Some(signal) = signal.or_else(next_signal) {
         return Err(Exit { status: status_for_signal(signal), why: None });
     }
-    lock.map_err(|error| Exit::new(FAILED, format!("the command was not run: {error}")))?
-        .ok_or_else(|| Exit::new(BUSY, format!("the command was not run: the lock {name} was not free in time")))
+    lock.map_err(|error| Exit::new(EXIT_LOCK_FAILED, format!("the command was not run: {error}")))?.ok_or_else(|| {
+        Exit::new(EXIT_LOCK_BUSY, format!("the command was not run: the lock {name} was not free in time"))
+    })
 }
 
 /// Forwards signals to the command until it exits, and returns its status. Returns `None` if the
 /// command had to be terminated because the lock may be lost.
 fn supervise(process: &mut Process, lock: &Lock, signals: &Receiver<c_int>) -> io::Result<Option<ExitStatus>> {
-    let grace = lock.ttl() / GRACE_DIVISOR;
+    let grace = lock.ttl() / GRACE_PERIOD_DIVISOR;
     let forward_next_signal = |process: &mut Process| {
-        if let Some(signal) = signals.recv_timeout(TICK).ok().filter(|signal| *signal != SIGCHLD) {
+        if let Some(signal) = signals.recv_timeout(LOCK_CHECK_INTERVAL).ok().filter(|signal| *signal != SIGCHLD) {
             process.forward(signal);
         }
     };
@@ -106,13 +118,16 @@ fn supervise(process: &mut Process, lock: &Lock, signals: &Receiver<c_int>) -> i
         if let Some(status) = process.poll_exit_status()? {
             return Ok(Some(status));
         }
-        if process.has_exited() && !has_noted && exited_at.get_or_insert_with(Instant::now).elapsed() > NOTE_AFTER {
+        if process.has_exited()
+            && !has_noted
+            && exited_at.get_or_insert_with(Instant::now).elapsed() > DESCENDANTS_NOTE_DELAY
+        {
             output::note("the command has ended; the lock is held until the processes that it started have ended, too");
             has_noted = true;
         }
         // Stop the command early enough to kill it before the lease expires. SIGTERM and SIGKILL
-        // may each be sent up to one `TICK` late.
-        if lock.remaining() <= grace + 2 * TICK {
+        // may each be sent up to one `LOCK_CHECK_INTERVAL` late.
+        if lock.remaining() <= grace + 2 * LOCK_CHECK_INTERVAL {
             break;
         }
         forward_next_signal(process);

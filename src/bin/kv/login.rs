@@ -10,11 +10,11 @@ use std::thread;
 use std::time::Duration;
 
 /// The environment variables with the user's name and password.
-const USER: &str = "PAXOS_USER";
-const PASSWORD: &str = "PAXOS_PASSWORD";
+const USER_VARIABLE: &str = "PAXOS_USER";
+const PASSWORD_VARIABLE: &str = "PAXOS_PASSWORD";
 /// How long to wait for one endpoint's answer before also trying the next endpoint. The wait is
 /// long because a node checks a password slowly.
-const NEXT_ENDPOINT_AFTER: Duration = Duration::from_secs(1);
+const NEXT_ENDPOINT_DELAY: Duration = Duration::from_secs(1);
 const ANSWER_BYTES_MAX: u64 = 64 << 10;
 /// gRPC's status codes for a wrong password, and for a cluster without authentication.
 const INVALID_ARGUMENT: u64 = 3;
@@ -35,15 +35,17 @@ fn variable(name: &str) -> Result<Option<String>, String> {
 
 impl Login {
     pub(crate) fn from_environment() -> Result<Option<Login>, String> {
-        let user = variable(USER)?.filter(|user| !user.is_empty());
-        match (user, variable(PASSWORD)?) {
+        let user = variable(USER_VARIABLE)?.filter(|user| !user.is_empty());
+        match (user, variable(PASSWORD_VARIABLE)?) {
             // Strip a final line break, which the password has if it was copied from a file. The
             // nodes strip it from their own copy, too.
             (Some(user), Some(password)) => {
                 Ok(Some(Login { user, password: password.trim_end_matches(['\r', '\n']).into() }))
             }
-            (Some(_), None) => Err(format!("{USER} is set, but {PASSWORD} is not")),
-            (None, Some(password)) if !password.is_empty() => Err(format!("{PASSWORD} is set, but {USER} is not")),
+            (Some(_), None) => Err(format!("{USER_VARIABLE} is set, but {PASSWORD_VARIABLE} is not")),
+            (None, Some(password)) if !password.is_empty() => {
+                Err(format!("{PASSWORD_VARIABLE} is set, but {USER_VARIABLE} is not"))
+            }
             (None, _) => Ok(None),
         }
     }
@@ -65,7 +67,7 @@ impl Login {
                 // the last attempt ends.
                 sender = None;
             }
-            match answers.recv_timeout(NEXT_ENDPOINT_AFTER) {
+            match answers.recv_timeout(NEXT_ENDPOINT_DELAY) {
                 Ok(LoginOutcome::Accepted(token)) => return Ok(token),
                 Ok(LoginOutcome::WrongPassword) => return Err(Failure::Usage(self.wrong_password())),
                 Ok(LoginOutcome::Undecided(why)) => causes.push(why),
@@ -86,7 +88,7 @@ impl Login {
     }
 
     fn wrong_password(&self) -> String {
-        format!("cannot log in as {}: {USER} or {PASSWORD} is wrong", self.user)
+        format!("cannot log in as {}: {USER_VARIABLE} or {PASSWORD_VARIABLE} is wrong", self.user)
     }
 }
 

@@ -63,7 +63,7 @@ pub(crate) fn main() -> ExitCode {
         Ok(client) => run(&client.into(), command),
         // `kv lock` reports this failure with its own exit status instead of 1, since the command
         // that it runs may exit with 1, too.
-        Err(Failure::Refused(why)) if matches!(command, Task::Lock(_)) => Err(Exit::new(lock::FAILED, why)),
+        Err(Failure::Refused(why)) if matches!(command, Task::Lock(_)) => Err(Exit::new(lock::EXIT_LOCK_FAILED, why)),
         Err(failure) => Err(failure.into()),
     };
     match done {

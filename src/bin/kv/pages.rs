@@ -18,12 +18,12 @@ const PAGE_KEYS_MAX: u64 = 10_000;
 const GROWTH_FACTOR: u64 = 8;
 /// The target size of a page, in bytes of keys and values. The number of keys that is requested is
 /// adjusted after each page to approach this size.
-const PAGE_BYTES: u64 = 4 << 20;
+const PAGE_TARGET_BYTES: u64 = 4 << 20;
 /// The maximum length of a request's path, in bytes. Nodes accept 64 KiB, but proxies accept less.
 const PATH_BYTES_MAX: usize = 4000;
 /// The maximum number of attempts to read a page, except for the first page, which is not retried.
 /// Together with the pauses between them, the attempts take longer than a leader election.
-const ATTEMPTS: u32 = 10;
+const ATTEMPTS_MAX: u32 = 10;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// The key `\0`. As in etcd, a range that starts with it begins at the smallest key, and a range
 /// that ends with it has no upper bound.
@@ -134,7 +134,7 @@ impl Pages<'_> {
             Some(last) if body["more"] == true => {
                 let count = entries.len() as u64;
                 let bytes: usize = entries.iter().map(|entry| entry.key.len() + entry.val.len()).sum();
-                let fitting = PAGE_BYTES * count / (bytes as u64).max(1);
+                let fitting = PAGE_TARGET_BYTES * count / (bytes as u64).max(1);
                 self.page_keys = fitting.clamp(1, PAGE_KEYS_MAX.min(GROWTH_FACTOR * self.page_keys));
                 self.rest.start = successor(&last.key);
                 self.rest.limit = self.rest.limit.saturating_sub(count);
@@ -151,7 +151,9 @@ impl Pages<'_> {
                 Ok(mut body) => return Ok(body.pointer_mut("/responses/0/get").map(Value::take).unwrap_or(body)),
                 // Retry only after the first page has been read. If the first page fails, the
                 // endpoints are probably wrong.
-                Err(Failure::Refused(_)) if self.has_begun && attempt < ATTEMPTS => thread::park_timeout(RETRY_PAUSE),
+                Err(Failure::Refused(_)) if self.has_begun && attempt < ATTEMPTS_MAX => {
+                    thread::park_timeout(RETRY_PAUSE)
+                }
                 Err(failure) => return Err(failure),
             }
             // Ask for fewer keys. The page size was based on earlier values, and if the next values

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 /// The most space that a node keeps free on its file system, in bytes. Up to this limit, it keeps a
 /// tenth of the free space.
-const MARGIN_BYTES_MAX: u64 = 64 << 20;
+const FREE_SPACE_MARGIN_BYTES_MAX: u64 = 64 << 20;
 
 /// The approximate size of a data directory without keys, in bytes. It consists of the write-ahead
 /// journal, and of a file that reserves space for when the disk is full.
@@ -90,7 +90,7 @@ impl Requirements {
             let written = sharing.clone().filter_map(|it| it["sizes"]["store_bytes"].as_u64()?.checked_sub(EMPTY_STORE_BYTES));
             let nodes = sharing.count() as u64;
             let free = disk["free_bytes"].as_u64()?.saturating_add(written.sum());
-            let usable = free - (free / 10).min(MARGIN_BYTES_MAX);
+            let usable = free - (free / 10).min(FREE_SPACE_MARGIN_BYTES_MAX);
             (nodes > 1 && nodes * self.bytes >= usable).then(|| {
                 format!(
                     "the keys take at least {} MiB at each of {nodes} nodes on one file system, which has space for {} MiB. \

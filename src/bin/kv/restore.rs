@@ -24,9 +24,9 @@ use std::thread;
 use std::time::Duration;
 
 /// The target size of one restore request, in bytes of keys and values.
-const REQUEST_BYTES: usize = 256 << 10;
+const REQUEST_TARGET_BYTES: usize = 256 << 10;
 /// The maximum number of attempts to send a request. Each attempt tries all nodes in turn.
-const ROUNDS: u64 = 10;
+const RETRY_ROUNDS_MAX: u64 = 10;
 /// The pause between two attempts to send a request.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
@@ -275,7 +275,7 @@ fn read_stage(
     let mut bytes = 0;
     read_all(input, changed, |line| {
         let Some((_, size)) = stage_of(&line).filter(|(line_stage, _)| *line_stage == stage) else { return Ok(()) };
-        if batch.len() >= count_max || !batch.is_empty() && bytes + size > REQUEST_BYTES {
+        if batch.len() >= count_max || !batch.is_empty() && bytes + size > REQUEST_TARGET_BYTES {
             each(&batch)?;
             batch.clear();
             bytes = 0;
@@ -454,7 +454,7 @@ impl Restore<'_> {
         self.send("POST", "/restore", body, expected)
     }
 
-    /// Sends the next operation of the session, and retries it for up to [`ROUNDS`] rounds.
+    /// Sends the next operation of the session, and retries it for up to [`RETRY_ROUNDS_MAX`] rounds.
     fn send(
         &mut self,
         method: &'static str,
@@ -471,8 +471,8 @@ impl Restore<'_> {
             let mut request = self.client.request(method, path, expected);
             request.body.clone_from(&body);
             match self.client.write_in(&self.session, self.sequence, request) {
-                Err(Failure::Refused(_)) if round < ROUNDS => {}
-                Err(Failure::Unknown(why)) if round < ROUNDS => unknown = Some(why),
+                Err(Failure::Refused(_)) if round < RETRY_ROUNDS_MAX => {}
+                Err(Failure::Unknown(why)) if round < RETRY_ROUNDS_MAX => unknown = Some(why),
                 done => {
                     self.has_written |= done.is_ok();
                     return done.map_err(|failure| failure.after_unknown(unknown.as_deref()));

@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 /// From feature level 2 on, a restore begins by raising the cluster's revision to at least the
 /// backup's revision plus this amount.
-const RAISED_REVISION: Revision = 1 << 30;
+const RESTORE_REVISION_JUMP_MIN: Revision = 1 << 30;
 
 /// Where the input comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -106,7 +106,7 @@ pub(super) fn check_earlier_run(
     let revision = input.revision();
     let refusal = |record: &Record| key_mismatch_error(input_kind, revision, record);
     let has_revisions = revision.and(cluster.revision()).is_some();
-    let is_revision_raised = cluster.revision() >= Some(RAISED_REVISION);
+    let is_revision_raised = cluster.revision() >= Some(RESTORE_REVISION_JUMP_MIN);
     let may_have_ended_leases = input_kind == InputKind::Etcd && is_revision_raised;
     // The first key of the input that has no lease and that the cluster lacks.
     let mut first_missing = None;
@@ -152,9 +152,9 @@ pub(super) fn check_earlier_run(
     // that is far above the backup's revision. But if the backed-up cluster was itself restored
     // shortly before, its revision was raised in the same way, and the difference may be small.
     let follows_clock = is_revision_raised
-        && revision >= Some(RAISED_REVISION)
+        && revision >= Some(RESTORE_REVISION_JUMP_MIN)
         && is_unfinished(client)?.is_some_and(|is_unfinished| is_unfinished || input_kind == InputKind::File);
-    let jump_min = if follows_clock { 1 } else { RAISED_REVISION };
+    let jump_min = if follows_clock { 1 } else { RESTORE_REVISION_JUMP_MIN };
     // Use the raised revision as the evidence that a restore began here. Matching keys are no
     // evidence, since the cluster from which the backup was taken has the same keys.
     let never_begun =

@@ -2,7 +2,7 @@
 //! deletes older ones, and `kv restore DIR` finds the newest.
 //!
 //! Nothing is deleted before the new backup is durable. A backup is deleted only if it is a regular
-//! file, its name matches [`NAME_PATTERN`], and it is from the same cluster.
+//! file, its name matches [`BACKUP_NAME_PATTERN`], and it is from the same cluster.
 
 #![allow(clippy::disallowed_types, reason = "this module reads or writes files")]
 #![allow(clippy::disallowed_methods, reason = "a backup is named after the time")]
@@ -20,10 +20,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The pattern of a backup's file name, with `0` for any digit. The milliseconds keep the names of
 /// quick successive runs distinct.
-const NAME_PATTERN: &str = "backup-00000000T000000.000Z.ndjson";
-const DAY_SECONDS: u64 = 86_400;
+const BACKUP_NAME_PATTERN: &str = "backup-00000000T000000.000Z.ndjson";
+const SECONDS_PER_DAY: u64 = 86_400;
 /// A temporary file that has not changed for this long belongs to a run that was killed.
-const ABANDONED_AFTER: Duration = Duration::from_secs(DAY_SECONDS);
+const ABANDONED_FILE_AGE: Duration = Duration::from_secs(SECONDS_PER_DAY);
 
 pub(crate) fn run(source: Source<'_>, directory: &Path, keep: Option<u64>) -> Result<(), Failure> {
     // A missing directory may be a volume that is not mounted, so it is not created.
@@ -104,7 +104,7 @@ fn files_to_delete(directory: &Path, newest: &str, cluster: &Value, keep: u64) -
         // them towards `keep` would cause recent backups to be deleted.
         if is_backup_name(&name) && name.as_str() < newest && is_backup_of(&entry.path(), cluster) {
             older.push(name);
-        } else if is_temporary_name(&name) && metadata.modified()?.elapsed().is_ok_and(|age| age > ABANDONED_AFTER) {
+        } else if is_temporary_name(&name) && metadata.modified()?.elapsed().is_ok_and(|age| age > ABANDONED_FILE_AGE) {
             abandoned.push(name);
         }
     }
@@ -116,7 +116,7 @@ fn files_to_delete(directory: &Path, newest: &str, cluster: &Value, keep: u64) -
 
 fn is_backup_name(name: &str) -> bool {
     let fits = |(found, form): (u8, u8)| if form == b'0' { found.is_ascii_digit() } else { found == form };
-    name.len() == NAME_PATTERN.len() && name.bytes().zip(NAME_PATTERN.bytes()).all(fits)
+    name.len() == BACKUP_NAME_PATTERN.len() && name.bytes().zip(BACKUP_NAME_PATTERN.bytes()).all(fits)
 }
 
 /// Returns whether `name` is the temporary file of an unfinished backup; see `destination.rs`.
@@ -131,7 +131,7 @@ fn is_backup_of(file: &Path, cluster: &Value) -> bool {
 
 /// Returns the file name for a backup that begins at `time`, counted from the Unix epoch.
 fn name_at(time: Duration) -> String {
-    let date = date_after(time.as_secs() / DAY_SECONDS);
+    let date = date_after(time.as_secs() / SECONDS_PER_DAY);
     let hour = time.as_secs() / 3600 % 24;
     let minute = time.as_secs() / 60 % 60;
     let second = time.as_secs() % 60;

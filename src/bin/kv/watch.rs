@@ -11,9 +11,9 @@ use std::time::Duration;
 
 /// The pause after a response without a change. It prevents a busy loop if a proxy answers
 /// immediately.
-const PAUSE: Duration = Duration::from_millis(20);
+const POLL_PAUSE: Duration = Duration::from_millis(20);
 /// The longest pause while no node answers.
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Prints the entry of a key now, and whenever it changes or the cluster was restored. Returns when
 /// the reader of the standard output has closed it.
@@ -21,27 +21,27 @@ pub(crate) fn watch_entry(client: &Client, key: &str) -> Result<(), Failure> {
     let mut poller = Poller::new(key);
     // Do not retry the first poll: if no node answers it, the endpoints are probably wrong.
     let mut polled = Ok(poller.poll(client)?);
-    let mut pause = PAUSE;
+    let mut pause = POLL_PAUSE;
     loop {
         match polled {
             Ok(Polled::Changed(entry)) => {
                 if let Printed::PipeClosed = output::print(&entry.to_string())? {
                     return Ok(());
                 }
-                pause = PAUSE;
+                pause = POLL_PAUSE;
                 polled = poller.poll(client);
                 continue;
             }
             Ok(Polled::Restored(why)) => {
                 output::note(&format!("{why}; the present entry follows"));
-                pause = PAUSE;
+                pause = POLL_PAUSE;
             }
-            Ok(_) => pause = PAUSE,
+            Ok(_) => pause = POLL_PAUSE,
             Err(Failure::Refused(why) | Failure::Unknown(why) | Failure::SessionLost(why)) => {
-                if pause == PAUSE {
+                if pause == POLL_PAUSE {
                     output::note(&format!("no node answers, retrying: {why}"));
                 }
-                pause = (2 * pause).min(PAUSE_MAX);
+                pause = (2 * pause).min(RETRY_PAUSE_MAX);
             }
             Err(other @ (Failure::Declined(_) | Failure::Usage(_) | Failure::Conflict(_))) => return Err(other),
         }
