@@ -63,7 +63,7 @@ pub(crate) fn main() -> ExitCode {
 fn print_log(out: &mut impl Write, directory: &Path, in_words: bool) -> io::Result<()> {
     let (identity, stored) =
         disk::peek_of(directory).map_err(|error| io::Error::other(why_unreadable(directory, &error)))?;
-    print(out, &identity, stored.as_ref(), in_words)?;
+    print_stored_state(out, &identity, stored.as_ref(), in_words)?;
     out.flush()
 }
 
@@ -97,7 +97,7 @@ fn why_unreadable(directory: &Path, error: &OpenError) -> String {
     }
 }
 
-fn print(
+fn print_stored_state(
     out: &mut impl Write,
     identity: &Identity,
     stored: Option<&Arc<Durable<Mvcc>>>,
@@ -110,21 +110,21 @@ fn print(
     let snapshot = &durable.snapshot;
     let slot = snapshot.applied;
     let first = durable.first();
-    writeln!(out, "# snapshot of slot {slot}: {}; entries from {first} on", summary(snapshot))?;
+    writeln!(out, "# snapshot of slot {slot}: {}; entries from {first} on", summarize_state(snapshot))?;
     if let Some(Arriving { executor, after }) = &durable.arriving {
         let received = match after {
             None => "nothing".into(),
             Some(key) if in_words => format!("everything up to {}", describe_item(key)),
             Some(key) => format!("everything up to {key:?}"),
         };
-        writeln!(out, "# arriving of slot {}: {}; {received}", executor.applied, summary(executor))?;
+        writeln!(out, "# arriving of slot {}: {}; {received}", executor.applied, summarize_state(executor))?;
     }
     // Until a node takes its first snapshot, all its keys are in the log, and the snapshot looks
     // empty. So also summarize the state that results from applying all log entries.
     let replica = Replica::new(Configuration::of_voters(0), Options::default());
     let state = replica.state_after_votes((identity.node as usize).into(), durable.clone());
     let cluster = state.settings.as_ref().map_or("none".into(), |settings| format!("{:x}", settings.cluster_id));
-    writeln!(out, "# with all entries: {}; cluster ID {cluster}", summary(&state))?;
+    writeln!(out, "# with all entries: {}; cluster ID {cluster}", summarize_state(&state))?;
     for (slot, entry) in &durable.log {
         let state = match durable.accepted.get(slot) {
             Some(ballot) if ballot.round == 0 => "marked for a new cluster".to_owned(),
@@ -135,7 +135,7 @@ fn print(
             [] => writeln!(out, "{slot}: {state}: no-op")?,
             operations => {
                 let operations: Vec<String> =
-                    operations.iter().map(|operation| describe(operation, in_words)).collect();
+                    operations.iter().map(|operation| describe_operation(operation, in_words)).collect();
                 writeln!(out, "{slot}: {state}: {}", operations.join("; "))?;
             }
         }
@@ -144,7 +144,7 @@ fn print(
 }
 
 /// Formats the number of keys and sessions in an applied state.
-fn summary(state: &Executor<Mvcc>) -> String {
+fn summarize_state(state: &Executor<Mvcc>) -> String {
     let mut keys = 0;
     let mut deleted = 0;
     let store = &state.machine;
@@ -172,7 +172,7 @@ fn incarnation(number: u64, in_words: bool) -> String {
     format!("{} {number}", if in_words { "incarnation" } else { "life" })
 }
 
-fn describe(operation: &Operation<Command>, in_words: bool) -> String {
+fn describe_operation(operation: &Operation<Command>, in_words: bool) -> String {
     match operation {
         Operation::Open { node, incarnation: number } => {
             format!("open the session of node {}, {}", usize::from(*node), incarnation(*number, in_words))
@@ -196,7 +196,7 @@ fn describe_action(act: &Act<Command>) -> String {
         Act::Apply(Command::RaiseFloor { to }) => format!("raise the floor to {to}"),
         Act::Apply(Command::Call(call)) => describe_request(&call.request),
         Act::Apply(Command::Maintain(maintenance)) => describe_maintenance(maintenance),
-        Act::Apply(other) => shortened(other),
+        Act::Apply(other) => shortened_debug(other),
         Act::RaiseLevel(settings) => format!("raise the feature level to {}", settings.level),
         Act::ChangeSettings(changes) => format!("set {changes:?}"),
         Act::ChangeMembers { members, .. } => format!("change the members to {members:?}"),
@@ -216,7 +216,7 @@ fn describe_request(request: &Request) -> String {
         Request::Compact(revision) => format!("compact to revision {revision}"),
         Request::Grant { id: 0, ttl } => format!("grant a lease for {ttl} s"),
         Request::Grant { id, ttl } => format!("grant lease {id} for {ttl} s"),
-        Request::Renew(leases) => format!("renew the leases {}", shortened(leases)),
+        Request::Renew(leases) => format!("renew the leases {}", shortened_debug(leases)),
         Request::Revoke(lease) => format!("revoke lease {lease}"),
         Request::Users { .. } => "change the users".into(),
         Request::SetHistory(bytes) => format!("keep {bytes} bytes of history"),
@@ -224,48 +224,52 @@ fn describe_request(request: &Request) -> String {
             format!("limit requests to {} operations and {} bytes", limits.operations, limits.bytes)
         }
         Request::Restore(_) => "restore a part of a backup".into(),
-        other => shortened(other),
+        other => shortened_debug(other),
     }
 }
 
 fn describe_maintenance(maintenance: &Maintenance) -> String {
     match maintenance {
         Maintenance::Expire(expiries) => {
-            format!("expire the leases {}", shortened(&expiries.iter().map(|it| it.lease).collect::<Vec<_>>()))
+            format!("expire the leases {}", shortened_debug(&expiries.iter().map(|it| it.lease).collect::<Vec<_>>()))
         }
         Maintenance::Ages(_) => "report the ages of leases".into(),
         Maintenance::Declare(node, _) => format!("declare the limits of node {node}"),
         Maintenance::Sweep => "free compacted history".into(),
         Maintenance::Trim(revision) => format!("drop the history up to revision {revision}"),
         Maintenance::Forget(_) => "forget old idempotency keys".into(),
-        Maintenance::FirstToken(token) => format!("make {} an administrator", quoted(&token.name)),
-        other => shortened(other),
+        Maintenance::FirstToken(token) => format!("make {} an administrator", quote_and_shorten(&token.name)),
+        other => shortened_debug(other),
     }
 }
 
-fn shortened(value: &impl Debug) -> String {
+fn shortened_debug(value: &impl Debug) -> String {
     let text = format!("{value:?}");
     text.char_indices().nth(SHOWN_CHARS_MAX).map_or_else(|| text.clone(), |(end, _)| format!("{}…", &text[..end]))
 }
 
 /// Formats a key or a value, which may be binary.
 fn format_bytes(bytes: &Bytes) -> String {
-    bytes.as_text().map_or_else(|| shortened(bytes), quoted)
+    bytes.as_text().map_or_else(|| shortened_debug(bytes), quote_and_shorten)
 }
 
 fn describe_put(put: &Put) -> String {
     let ver = put.ver.map(|ver| format!(" v{ver}")).unwrap_or_default();
-    let key = quoted(&put.key);
-    if put.val.is_empty() { format!("delete {key}{ver}") } else { format!("put {key}={}{ver}", quoted(&put.val)) }
+    let key = quote_and_shorten(&put.key);
+    if put.val.is_empty() {
+        format!("delete {key}{ver}")
+    } else {
+        format!("put {key}={}{ver}", quote_and_shorten(&put.val))
+    }
 }
 
 /// Describes an item of a snapshot.
 fn describe_item(key: &SnapshotKeyOf<Mvcc>) -> String {
     match key {
         SnapshotKey::Item(ItemKey::Floor) => "the floor".into(),
-        SnapshotKey::Item(ItemKey::Key(key)) => format!("key {}", quoted(key)),
+        SnapshotKey::Item(ItemKey::Key(key)) => format!("key {}", quote_and_shorten(key)),
         SnapshotKey::Item(ItemKey::Record(position)) => format!("a record of revision {}", { position.revision }),
-        SnapshotKey::Item(other) => shortened(other),
+        SnapshotKey::Item(other) => shortened_debug(other),
         SnapshotKey::Session(id) => format!("session {id:?}"),
         SnapshotKey::Done(id) => format!("the reply to {id:?}"),
         SnapshotKey::Settings => "the settings".into(),
@@ -273,7 +277,7 @@ fn describe_item(key: &SnapshotKeyOf<Mvcc>) -> String {
 }
 
 /// Quotes and shortens user data, and escapes the characters that a terminal would interpret.
-fn quoted(text: &str) -> String {
+fn quote_and_shorten(text: &str) -> String {
     match text.char_indices().nth(SHOWN_CHARS_MAX) {
         Some((end, _)) => format!("{:?}… ({} bytes)", &text[..end], text.len()),
         None => format!("{text:?}"),

@@ -49,12 +49,12 @@ const OUTAGE_FINDINGS: [&str; 2] = ["no_answer", "no_quorum"];
 /// health. They come from `PAXOS_ACCEPT` and from `lists`, the values of `--accept`.
 pub(crate) fn accepted_codes(lists: &[String]) -> Result<Vec<&'static str>, Failure> {
     let variable = std::env::var_os(ACCEPT_VARIABLE).unwrap_or_default();
-    let mut codes = parse(ACCEPT_VARIABLE, &variable.to_string_lossy())?;
-    codes.extend(parse("--accept", &lists.join(","))?);
+    let mut codes = parse_codes(ACCEPT_VARIABLE, &variable.to_string_lossy())?;
+    codes.extend(parse_codes("--accept", &lists.join(","))?);
     Ok(codes)
 }
 
-fn parse(source: &str, list: &str) -> Result<Vec<&'static str>, Failure> {
+fn parse_codes(source: &str, list: &str) -> Result<Vec<&'static str>, Failure> {
     let names = list.split(|it: char| it == ',' || it.is_whitespace()).filter(|name| !name.is_empty());
     names
         .map(|name| find_acceptable_code(name).map_err(|why| Failure::Usage(format!("{source} has {name:?}, {why}"))))
@@ -74,7 +74,7 @@ fn find_acceptable_code(name: &str) -> Result<&'static str, String> {
 
 /// Returns a line that tells the user how to pass `code` to `--accept`. Returns `None` unless the
 /// finding is one that an operator may have caused on purpose.
-pub(crate) fn hint(code: &str) -> Option<String> {
+pub(crate) fn acceptance_hint(code: &str) -> Option<String> {
     POSSIBLY_INTENDED_FINDINGS
         .contains(&code)
         .then(|| format!("  If this is intended, add --accept {code}, or set {ACCEPT_VARIABLE}={code}."))

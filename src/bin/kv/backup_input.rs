@@ -59,13 +59,13 @@ impl BackupInput {
     /// Opens a backup or an etcd snapshot, and verifies a snapshot's SHA-256. An error text has no
     /// subject, as in "is damaged": the caller puts the file's name before it.
     pub(crate) fn open(path: &Path) -> Result<BackupInput, String> {
-        let mut file = open_rereadable(path).map_err(unreadable)?;
-        if beginning_of(&file)?.starts_with(GZIP_MAGIC) {
+        let mut file = open_rereadable(path).map_err(read_error_message)?;
+        if read_first_block(&file)?.starts_with(GZIP_MAGIC) {
             file = copy_to_temporary_file(MultiGzDecoder::new(file))
                 .map_err(|error| format!("is compressed with gzip, and cannot be unpacked: {error}"))?;
         }
-        let beginning = beginning_of(&file)?;
-        let length = file.metadata().map_err(unreadable)?.len();
+        let beginning = read_first_block(&file)?;
+        let length = file.metadata().map_err(read_error_message)?.len();
         if beginning.get(16..20) == Some(&etcd_snapshot::MAGIC) {
             return BackupInput::from_etcd_snapshot(file, length);
         }
@@ -79,8 +79,8 @@ impl BackupInput {
         }
         let text_bytes = length - HASH_BYTES as u64;
         let mut stored_hash = [0; HASH_BYTES];
-        file.read_exact_at(&mut stored_hash, text_bytes).map_err(unreadable)?;
-        if hash(&file, text_bytes).map_err(unreadable)? == stored_hash {
+        file.read_exact_at(&mut stored_hash, text_bytes).map_err(read_error_message)?;
+        if sha256_of_prefix(&file, text_bytes).map_err(read_error_message)? == stored_hash {
             Ok(BackupInput { file, text_bytes })
         } else if str::from_utf8(&stored_hash).is_ok() {
             // The file ends in text, so it is probably a plain backup that has the length of a
@@ -102,8 +102,8 @@ impl BackupInput {
         }
         let length = length - HASH_BYTES as u64;
         let mut stored_hash = [0; HASH_BYTES];
-        file.read_exact_at(&mut stored_hash, length).map_err(unreadable)?;
-        if hash(&file, length).map_err(unreadable)? != stored_hash {
+        file.read_exact_at(&mut stored_hash, length).map_err(read_error_message)?;
+        if sha256_of_prefix(&file, length).map_err(read_error_message)? != stored_hash {
             return Err(
                 "is damaged: it is a snapshot of etcd, and does not end with the SHA-256 of its contents".into()
             );
@@ -118,19 +118,19 @@ impl BackupInput {
     /// make. The reader yields the bytes as `kv backup` wrote them: UTF-8, with no byte order mark
     /// and no carriage returns.
     pub(crate) fn text_reader(&mut self) -> Result<impl BufRead, String> {
-        self.file.rewind().map_err(unreadable)?;
+        self.file.rewind().map_err(read_error_message)?;
         Ok(BufReader::new(CarriageReturnFilter(Utf8Reader::new((&self.file).take(self.text_bytes)))))
     }
 }
 
 /// Reads the first block of a file, and rewinds the file.
-fn beginning_of(mut file: &File) -> Result<Vec<u8>, String> {
+fn read_first_block(mut file: &File) -> Result<Vec<u8>, String> {
     let mut beginning = Vec::new();
-    file.take(BLOCK_BYTES).read_to_end(&mut beginning).and_then(|_| file.rewind()).map_err(unreadable)?;
+    file.take(BLOCK_BYTES).read_to_end(&mut beginning).and_then(|_| file.rewind()).map_err(read_error_message)?;
     Ok(beginning)
 }
 
-fn unreadable(error: io::Error) -> String {
+fn read_error_message(error: io::Error) -> String {
     format!("cannot be read: {error}")
 }
 
@@ -152,7 +152,7 @@ fn copy_to_temporary_file(mut input: impl Read) -> io::Result<File> {
 }
 
 /// Returns the SHA-256 of the first `length` bytes.
-fn hash(mut file: &File, length: u64) -> io::Result<[u8; HASH_BYTES]> {
+fn sha256_of_prefix(mut file: &File, length: u64) -> io::Result<[u8; HASH_BYTES]> {
     file.rewind()?;
     let mut input = file.take(length);
     let mut hasher = Sha256::new();

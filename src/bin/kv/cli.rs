@@ -4,7 +4,7 @@ use super::connection::Connection;
 use super::import_options::ImportTask;
 use super::load::LoadTask;
 use super::save::SaveTask;
-use super::selection::Selection;
+use super::selection::KeySelectionArgs;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Parser, Subcommand};
 use paxos::model::mvcc::limits::TTL_MAX;
@@ -50,7 +50,7 @@ pub(crate) enum Task {
     /// Prints the value and version of a key, or of all keys with a prefix.
     Get {
         #[command(flatten)]
-        keys: Selection,
+        keys: KeySelectionArgs,
         /// Reads the keys as they were at this revision.
         #[arg(long, alias = "rev", value_parser = clap::value_parser!(i64).range(1..))]
         revision: Option<i64>,
@@ -83,7 +83,7 @@ pub(crate) enum Task {
     /// Deletes a key, or all keys with a prefix.
     Delete {
         #[command(flatten)]
-        keys: Selection,
+        keys: KeySelectionArgs,
         /// Deletes only if this version is greater than the key's current version.
         #[arg(long, conflicts_with_all = ["prefix", "all"])]
         ver: Option<u64>,

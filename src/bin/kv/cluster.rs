@@ -1,26 +1,26 @@
 //! `kv config`, `kv upgrade` and `kv leader`: the commands that affect the whole cluster.
 
 use super::output;
-use super::status::{members_in, query_every_node, require_all_answered};
+use super::status::{listed_members, query_every_node, require_all_answered};
 use paxos_client::answer::Failure;
 use paxos_client::nodes::Client;
 use serde_json::{Map, Value};
 
-fn is_config(body: &Value) -> bool {
+fn is_config_response(body: &Value) -> bool {
     body["settings"].is_object()
 }
 
-fn is_upgraded(body: &Value) -> bool {
+fn is_upgrade_response(body: &Value) -> bool {
     body["level"].is_u64()
 }
 
-fn is_moved(body: &Value) -> bool {
+fn is_leader_move_response(body: &Value) -> bool {
     body["leader"].is_u64()
 }
 
 /// Prints the settings that all nodes have in common.
 pub(crate) fn print_settings(client: &Client) -> Result<(), Failure> {
-    let config = client.read(client.request("GET", "/config", is_config))?;
+    let config = client.read(client.request("GET", "/config", is_config_response))?;
     output::print(&config.to_string())?;
     Ok(())
 }
@@ -28,7 +28,7 @@ pub(crate) fn print_settings(client: &Client) -> Result<(), Failure> {
 /// Changes cluster-wide settings. The request is idempotent, so if a node fails, the request is
 /// retried at the next node.
 pub(crate) fn change_settings(client: &Client, settings: Vec<(String, u64)>) -> Result<(), Failure> {
-    let mut request = client.request("PUT", "/config", is_config);
+    let mut request = client.request("PUT", "/config", is_config_response);
     let mut fields = Map::new();
     for (name, value) in settings {
         if fields.insert(name.clone(), value.into()).is_some() {
@@ -63,7 +63,7 @@ pub(crate) fn print_versions(client: &Client) -> Result<(), Failure> {
 
 /// Raises the feature level, which cannot be undone.
 pub(crate) fn finish_upgrade(client: &Client) -> Result<(), Failure> {
-    let upgraded = client.once(client.request("POST", "/upgrade", is_upgraded))?;
+    let upgraded = client.once(client.request("POST", "/upgrade", is_upgrade_response))?;
     output::print(&upgraded.to_string())?;
     Ok(())
 }
@@ -73,11 +73,11 @@ pub(crate) fn finish_upgrade(client: &Client) -> Result<(), Failure> {
 pub(crate) fn move_leader(client: &Client, node: Option<u64>) -> Result<(), Failure> {
     let status = client.read(client.request("GET", "/status", paxos_client::answer::is_status))?;
     let leader = status["leader"].as_u64().ok_or_else(|| Failure::Refused("the cluster has no leader".into()))?;
-    let found = members_in(client, [&status].into_iter()).into_iter().find(|(number, _)| *number == leader);
+    let found = listed_members(client, [&status].into_iter()).into_iter().find(|(number, _)| *number == leader);
     let (_, address) =
         found.ok_or_else(|| Failure::Refused(format!("node {leader} is the leader, but its address is not known")))?;
     let path = node.map_or("/leader".to_owned(), |node| format!("/leader?node={node}"));
-    let moved = client.endpoint(&address).ask(&client.request("POST", &path, is_moved))?;
+    let moved = client.endpoint(&address).ask(&client.request("POST", &path, is_leader_move_response))?;
     output::print(&moved.to_string())?;
     Ok(())
 }

@@ -232,13 +232,13 @@ fn parse_nonempty_endpoints(listed: &str) -> Result<Endpoints, String> {
 /// Parses endpoints that are separated by commas or spaces.
 fn parse_endpoints(listed: &str) -> Result<Vec<String>, String> {
     let items = listed.split(|it: char| it == ',' || it.is_whitespace()).filter(|item| !item.is_empty());
-    let parse = |item: &str| if item.contains("://") { parse_endpoint_url(item) } else { host_and_port(item) };
+    let parse = |item: &str| if item.contains("://") { parse_endpoint_url(item) } else { parse_host_and_port(item) };
     items.map(|item| parse(item).map_err(|why| format!("{item:?}: {why}"))).collect()
 }
 
 /// Parses an endpoint without a scheme. A port is required, or any stray word would be accepted as
 /// a host.
-fn host_and_port(text: &str) -> Result<String, String> {
+fn parse_host_and_port(text: &str) -> Result<String, String> {
     let url = parse_endpoint_url(&format!("http://{text}")).unwrap_or_default();
     let address = url.trim_start_matches("http://");
     let has_port = address.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());

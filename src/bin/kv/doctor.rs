@@ -2,7 +2,7 @@
 
 use super::accept;
 use super::output::{self, Exit};
-use super::status::{get_from_node, in_parallel, members_in};
+use super::status::{get_from_node, in_parallel, listed_members};
 use paxos::diagnosis::{self, Answer, Diagnosis, Finding, Severity};
 use paxos::join_command::with_installed_names;
 use paxos_client::answer;
@@ -34,7 +34,7 @@ fn query_all_nodes(client: &Client) -> Vec<Answer> {
         // longer timeouts than this round used, query again with the longer timeout.
         let needs_more_time = statuses.len() < answers.len() && extra_timeout.as_secs() == 0 && needed.as_secs() > 0;
         extra_timeout = needed;
-        let members = statuses.into_iter().flat_map(|status| members_in(client, [status].into_iter()));
+        let members = statuses.into_iter().flat_map(|status| listed_members(client, [status].into_iter()));
         nodes_by_address.extend(members.map(|(node, address)| (address, Some(node))));
         answers.iter_mut().for_each(|answer| answer.node = nodes_by_address[&answer.address]);
         if nodes_by_address.len() == answers.len() && !needs_more_time {
@@ -62,7 +62,7 @@ pub(crate) fn run(client: &Client, json: bool, accepted: &[&str]) -> Result<(), 
             lines.extend(output::escape_for_terminal(&text).replace(". If ", ".\n    If ").lines().map(String::from));
         }
         if !is_accepted && *severity != Severity::Note {
-            lines.extend(accept::hint(code));
+            lines.extend(accept::acceptance_hint(code));
         }
     }
     if json {

@@ -50,7 +50,7 @@ pub(super) struct EtcdClient {
     login: Option<EtcdLogin>,
     token: Option<String>,
     /// How many keys the next page may have.
-    page_keys: usize,
+    page_key_limit: usize,
 }
 
 /// etcd's answer to a request that counts its keys.
@@ -73,7 +73,7 @@ impl EtcdClient {
         let EtcdEndpoint { address, tls } = task.etcd_endpoint().map_err(Failure::Usage)?;
         let login = task.login().map_err(Failure::Usage)?;
         let client = Client::new(std::slice::from_ref(&address), timeout_ms, Credentials { token: None, tls });
-        let mut etcd = EtcdClient { client, login, token: None, page_keys: 16 };
+        let mut etcd = EtcdClient { client, login, token: None, page_key_limit: 16 };
         let hint = if address.starts_with("https:") {
             "The options for etcd's TLS are --etcd-cacert, --etcd-cert and --etcd-key"
         } else {
@@ -92,17 +92,17 @@ impl EtcdClient {
                 ));
             }
         }
-        etcd.log_in().map_err(|error| etcd.explain(error))?;
+        etcd.log_in().map_err(|error| etcd.error_to_exit(error))?;
         Ok(etcd)
     }
 
     /// Counts all keys in etcd at `revision`. Revision 0 means the current revision.
     pub(super) fn count_keys(&mut self, revision: Revision) -> Result<KeyCount, Exit> {
         let body = json!({"key": "AA==", "range_end": "AA==", "count_only": true, "revision": revision.to_string()});
-        let answer = self.call("/v3/kv/range", |_| body.clone())?;
+        let answer = self.post_with_retries("/v3/kv/range", |_| body.clone())?;
         let current_revision = parse_number(&answer["header"]["revision"]).filter(|current| *current > 0);
         let keys = parse_number(&answer["count"]).map(i64::unsigned_abs);
-        let (current_revision, keys) = current_revision.zip(keys).ok_or_else(|| self.malformed())?;
+        let (current_revision, keys) = current_revision.zip(keys).ok_or_else(|| self.malformed_answer_error())?;
         Ok(KeyCount { current_revision, keys })
     }
 
@@ -111,31 +111,34 @@ impl EtcdClient {
         let key = to_base64(&range.key);
         let end = to_base64(&range.end);
         let at = revision.to_string();
-        let answer =
-            self.call("/v3/kv/range", |limit| json!({"key": key, "range_end": end, "revision": at, "limit": limit}))?;
-        let records: Vec<Record> = parse_list(&answer["kvs"], parse_record).ok_or_else(|| self.malformed())?;
+        let answer = self.post_with_retries(
+            "/v3/kv/range",
+            |limit| json!({"key": key, "range_end": end, "revision": at, "limit": limit}),
+        )?;
+        let records: Vec<Record> =
+            parse_list(&answer["kvs"], parse_record).ok_or_else(|| self.malformed_answer_error())?;
         let has_more = answer["more"] == true;
         // Reject a page that makes no progress, or the import could request it forever.
         let advances = !(has_more && records.is_empty()) && records.iter().all(|record| range.contains(&record.key));
         if !advances || !records.is_sorted_by(|first, second| first.key < second.key) {
-            return Err(self.malformed());
+            return Err(self.malformed_answer_error());
         }
         if let Some(bytes_each) = records.iter().map(Record::size).sum::<usize>().checked_div(records.len()) {
-            self.page_keys = (PAGE_TARGET_BYTES / bytes_each).clamp(1, PAGE_KEYS_MAX.min(2 * self.page_keys));
+            self.page_key_limit = (PAGE_TARGET_BYTES / bytes_each).clamp(1, PAGE_KEYS_MAX.min(2 * self.page_key_limit));
         }
         Ok(EtcdPage { records, has_more })
     }
 
     /// Returns the IDs of all current leases.
     pub(super) fn leases(&mut self) -> Result<Vec<LeaseId>, Exit> {
-        let answer = self.call("/v3/lease/leases", |_| json!({}))?;
-        parse_list(&answer["leases"], |lease| parse_number(&lease["ID"])).ok_or_else(|| self.malformed())
+        let answer = self.post_with_retries("/v3/lease/leases", |_| json!({}))?;
+        parse_list(&answer["leases"], |lease| parse_number(&lease["ID"])).ok_or_else(|| self.malformed_answer_error())
     }
 
     /// Returns the TTL with which a lease was granted, or `None` if the lease has ended.
     pub(super) fn granted_ttl(&mut self, lease: LeaseId) -> Result<Option<i64>, Exit> {
-        let answer = self.call("/v3/lease/timetolive", |_| json!({"ID": lease.to_string()}))?;
-        let ttl = parse_number(&answer["grantedTTL"]).ok_or_else(|| self.malformed())?;
+        let answer = self.post_with_retries("/v3/lease/timetolive", |_| json!({"ID": lease.to_string()}))?;
+        let ttl = parse_number(&answer["grantedTTL"]).ok_or_else(|| self.malformed_answer_error())?;
         Ok((ttl > 0).then_some(ttl))
     }
 
@@ -143,16 +146,17 @@ impl EtcdClient {
     pub(super) fn roles(&mut self) -> Result<Roles, Exit> {
         let mut all = Roles::default();
         let text = |name: &Value| name.as_str().map(Arc::<str>::from);
-        let role_list = self.call("/v3/auth/role/list", |_| json!({}))?;
-        for name in parse_list(&role_list["roles"], text).ok_or_else(|| self.malformed())? {
-            let answer = self.call("/v3/auth/role/get", |_| json!({"role": name}))?;
-            let permissions = parse_list(&answer["perm"], parse_permission).ok_or_else(|| self.malformed())?;
+        let role_list = self.post_with_retries("/v3/auth/role/list", |_| json!({}))?;
+        for name in parse_list(&role_list["roles"], text).ok_or_else(|| self.malformed_answer_error())? {
+            let answer = self.post_with_retries("/v3/auth/role/get", |_| json!({"role": name}))?;
+            let permissions =
+                parse_list(&answer["perm"], parse_permission).ok_or_else(|| self.malformed_answer_error())?;
             all.roles.push(role_from_etcd(&name, permissions.into_iter()));
         }
-        let user_list = self.call("/v3/auth/user/list", |_| json!({}))?;
-        for name in parse_list(&user_list["users"], text).ok_or_else(|| self.malformed())? {
-            let answer = self.call("/v3/auth/user/get", |_| json!({"name": name}))?;
-            let roles = parse_list(&answer["roles"], text).ok_or_else(|| self.malformed())?;
+        let user_list = self.post_with_retries("/v3/auth/user/list", |_| json!({}))?;
+        for name in parse_list(&user_list["users"], text).ok_or_else(|| self.malformed_answer_error())? {
+            let answer = self.post_with_retries("/v3/auth/user/get", |_| json!({"name": name}))?;
+            let roles = parse_list(&answer["roles"], text).ok_or_else(|| self.malformed_answer_error())?;
             all.holders.push(RoleHolder { name, roles, ..RoleHolder::default() });
         }
         Ok(all)
@@ -172,28 +176,30 @@ impl EtcdClient {
 
     /// Sends a request, and retries it after transient failures. `body` builds the request from the
     /// maximum number of keys in a page.
-    fn call(&mut self, path: &str, body: impl Fn(usize) -> Value) -> Result<Value, Exit> {
+    fn post_with_retries(&mut self, path: &str, body: impl Fn(usize) -> Value) -> Result<Value, Exit> {
         let mut attempt = 1;
         loop {
-            let error = match self.send("POST", path, body(self.page_keys).to_string()) {
+            let error = match self.send("POST", path, body(self.page_key_limit).to_string()) {
                 // Require a header: an empty object would read as all zeros, meaning no keys or an
                 // ended lease.
-                Ok(answer) => return if answer["header"].is_object() { Ok(answer) } else { Err(self.malformed()) },
+                Ok(answer) => {
+                    return if answer["header"].is_object() { Ok(answer) } else { Err(self.malformed_answer_error()) };
+                }
                 Err(error) => error,
             };
             match error {
-                _ if attempt == ATTEMPTS_MAX => return Err(self.explain(error)),
+                _ if attempt == ATTEMPTS_MAX => return Err(self.error_to_exit(error)),
                 RequestError::Refused(why)
                     if why.ends_with("invalid auth token") || why.ends_with("auth store is old") =>
                 {
-                    self.log_in().map_err(|error| self.explain(error))?;
+                    self.log_in().map_err(|error| self.error_to_exit(error))?;
                 }
                 RequestError::TooLong => {}
                 RequestError::Transient(_) => std::thread::park_timeout(RETRY_PAUSE),
-                RequestError::Refused(_) | RequestError::NotFromGateway(..) => return Err(self.explain(error)),
+                RequestError::Refused(_) | RequestError::NotFromGateway(..) => return Err(self.error_to_exit(error)),
             }
             // Shrink the page, since it may have been too large to arrive before the timeout.
-            self.page_keys = self.page_keys.div_ceil(8);
+            self.page_key_limit = self.page_key_limit.div_ceil(8);
             attempt += 1;
         }
     }
@@ -223,7 +229,7 @@ impl EtcdClient {
     }
 
     /// Converts a failed request into an exit status and a message with a remedy.
-    fn explain(&self, error: RequestError) -> Exit {
+    fn error_to_exit(&self, error: RequestError) -> Exit {
         let (status, what) = match error {
             RequestError::Refused(why) if why.ends_with("has been compacted") => {
                 let remedy = "Stop the programs that compact etcd, such as Kubernetes' API servers, and import the current revision";
@@ -271,7 +277,7 @@ impl EtcdClient {
         Exit::new(status, format!("etcd at {} {what}", self.client.endpoints[0].address))
     }
 
-    fn malformed(&self) -> Exit {
+    fn malformed_answer_error(&self) -> Exit {
         Exit::new(1, format!("{} sent an answer that is not valid for etcd", self.client.endpoints[0].address))
     }
 }

@@ -15,26 +15,26 @@ use paxos::model::mvcc::{KeyRange, Record};
 const PREFIX_SLACK_BITS: usize = 4;
 
 /// The position of the import in etcd's key space.
-pub(super) struct Cursor {
+pub(super) struct RangeCursor {
     start: Vec<u8>,
     /// How many leading bits the keys of the next range share with `start`.
-    bits: usize,
-    /// How many bits to subtract from `bits` once the next range has no more keys. It doubles each
+    prefix_bits: usize,
+    /// How many bits to subtract from `prefix_bits` once the next range has no more keys. It doubles each
     /// time, so that the ranges widen quickly across a gap between keys.
-    widening: usize,
+    widening_bits: usize,
 }
 
-impl Cursor {
+impl RangeCursor {
     /// Creates a cursor before the first key.
-    pub(super) fn new() -> Cursor {
-        Cursor { start: vec![0], bits: 0, widening: 1 }
+    pub(super) fn new() -> RangeCursor {
+        RangeCursor { start: vec![0], prefix_bits: 0, widening_bits: 1 }
     }
 
     /// Returns the range to request for the next page.
     pub(super) fn range(&self) -> KeyRange {
         let mut prefix = self.start.clone();
-        prefix.resize(self.bits.div_ceil(8), 0);
-        let unused_bits = 8 * prefix.len() - self.bits;
+        prefix.resize(self.prefix_bits.div_ceil(8), 0);
+        let unused_bits = 8 * prefix.len() - self.prefix_bits;
         if let Some(last) = prefix.last_mut() {
             *last |= (1 << unused_bits) - 1;
         }
@@ -42,20 +42,20 @@ impl Cursor {
     }
 
     /// Returns the cursor for the next request, or `None` if all keys have been read. `page` is
-    /// etcd's answer for [`Cursor::range`], and `has_more` says whether that range has further
+    /// etcd's answer for [`RangeCursor::range`], and `has_more` says whether that range has further
     /// keys.
-    pub(super) fn after(self, page: &[Record], has_more: bool) -> Option<Cursor> {
+    pub(super) fn advance_past(self, page: &[Record], has_more: bool) -> Option<RangeCursor> {
         if let Some((first, last)) = page.first().zip(page.last()).filter(|_| has_more) {
-            let bits = common_bits(&first.key, &last.key).saturating_sub(PREFIX_SLACK_BITS);
-            return Some(Cursor { start: [&last.key[..], &[0]].concat(), bits, widening: 1 });
+            let prefix_bits = common_prefix_bits(&first.key, &last.key).saturating_sub(PREFIX_SLACK_BITS);
+            return Some(RangeCursor { start: [&last.key[..], &[0]].concat(), prefix_bits, widening_bits: 1 });
         }
         let start = self.range().end.to_vec();
-        let bits = self.bits.saturating_sub(self.widening);
-        (start != [0]).then_some(Cursor { start, bits, widening: 2 * self.widening })
+        let prefix_bits = self.prefix_bits.saturating_sub(self.widening_bits);
+        (start != [0]).then_some(RangeCursor { start, prefix_bits, widening_bits: 2 * self.widening_bits })
     }
 }
 
-fn common_bits(first: &[u8], second: &[u8]) -> usize {
+fn common_prefix_bits(first: &[u8], second: &[u8]) -> usize {
     let bytes = first.iter().zip(second).take_while(|(first, second)| first == second).count();
     let differing = first.get(bytes).zip(second.get(bytes));
     8 * bytes + differing.map_or(0, |(first, second)| (first ^ second).leading_zeros() as usize)
@@ -78,7 +78,7 @@ mod tests {
         keys.sort();
         keys.dedup();
         let records: Vec<_> = keys.into_iter().map(|key| Record { key: key.into(), ..Record::default() }).collect();
-        let mut next = Some(Cursor::new());
+        let mut next = Some(RangeCursor::new());
         let mut read = Vec::new();
         let mut requests = 0;
         let mut counted = 0;
@@ -90,7 +90,7 @@ mod tests {
             read.extend_from_slice(page);
             requests += 1;
             counted += count;
-            next = cursor.after(page, count > limit);
+            next = cursor.advance_past(page, count > limit);
         }
         assert!(read == records, "{} of {} keys were read", read.len(), records.len());
         ImportCost { requests, counted }

@@ -8,7 +8,7 @@
 
 use super::backup_input::BackupInput;
 use super::etcd::{EtcdClient, EtcdPage, KeyCount};
-use super::etcd_cursor::Cursor;
+use super::etcd_cursor::RangeCursor;
 use super::import_options::ImportTask;
 use super::output::{self, Exit};
 use super::restore;
@@ -31,11 +31,11 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs the import, and prints a summary.
 pub(crate) fn run(client: &Client, task: &ImportTask) -> Result<(), Exit> {
-    let mut etcd = EtcdClient::connect(task, client.timeout_ms).map_err(with_nothing_written)?;
+    let mut etcd = EtcdClient::connect(task, client.timeout_ms).map_err(prefix_nothing_written)?;
     // Check the feature level now. The restore checks it too, but only after all of etcd was read.
     if restore::is_below_level_2(client) {
         let why = "an import needs feature level 2. Upgrade all nodes, and run `kv upgrade finish`";
-        return Err(with_nothing_written(Exit::new(1, why)));
+        return Err(prefix_nothing_written(Exit::new(1, why)));
     }
     if !task.resume {
         restore::refuse_unless_empty(client)?;
@@ -43,8 +43,8 @@ pub(crate) fn run(client: &Client, task: &ImportTask) -> Result<(), Exit> {
     let roles = importable_roles(client, &mut etcd);
     let copied = roles.as_ref().map(|roles| roles.holders.len() + roles.roles.len()).map_err(Clone::clone);
     let (file, summary) =
-        read_into_backup(&mut etcd, task.revision, roles.unwrap_or_default()).map_err(with_nothing_written)?;
-    let mut progress = Progress::new("wrote", summary.keys, "keys");
+        read_into_backup(&mut etcd, task.revision, roles.unwrap_or_default()).map_err(prefix_nothing_written)?;
+    let mut progress = ProgressPrinter::new("wrote", summary.keys, "keys");
     let bad_copy = |why| Failure::Refused(format!("nothing was written, since the copy of etcd {why}"));
     let resume_command = format!("the same `kv import` and `--resume --revision {}`", summary.revision);
     let resume = task.resume.then_some(InputKind::Etcd);
@@ -52,7 +52,7 @@ pub(crate) fn run(client: &Client, task: &ImportTask) -> Result<(), Exit> {
         restore::restore_from_input(client, BackupInput::from(file), bad_copy, resume, &resume_command, &mut |done| {
             progress.show(done)
         })?;
-    warn_of_writes(&mut etcd, summary.revision);
+    warn_if_etcd_changed(&mut etcd, summary.revision);
     match &copied {
         Ok(0) => {}
         Ok(_) => output::note(
@@ -65,7 +65,7 @@ pub(crate) fn run(client: &Client, task: &ImportTask) -> Result<(), Exit> {
     if (task.etcd_user.is_some() || task.etcd_cert.is_some()) && !copied.is_ok_and(|count| count > 0) {
         restore::warn_if_open(client, "you gave credentials for etcd");
     }
-    output::print_written(&json!({
+    output::print_write_result(&json!({
         "revision": summary.revision,
         "imported": restored["restored"],
         "present": restored["present"],
@@ -92,7 +92,7 @@ fn importable_roles(client: &Client, etcd: &mut EtcdClient) -> Result<Roles, Str
     if is_unused { Ok(roles) } else { Err("the cluster has users of its own".into()) }
 }
 
-fn with_nothing_written(exit: Exit) -> Exit {
+fn prefix_nothing_written(exit: Exit) -> Exit {
     Exit { why: exit.why.map(|why| format!("nothing was written: {why}")), ..exit }
 }
 
@@ -127,7 +127,7 @@ fn read_into_backup(
         Preamble { revision, accounts: roles.holders.iter().map(account).collect(), roles, ..Preamble::default() };
     check_users(&beginning.accounts, &beginning.roles, false).map_err(|why| Exit::new(2, format!("etcd {why}")))?;
     let writer = Writer::with_preamble(BufWriter::new(&file), "etcd", &beginning).map_err(temporary_file_error)?;
-    let mut copier = Copier { etcd, writer, summary: ImportSummary { revision, ..ImportSummary::default() } };
+    let mut copier = EtcdCopier { etcd, writer, summary: ImportSummary { revision, ..ImportSummary::default() } };
     copier.copy_keys(count)?;
     copier.copy_leases()?;
     let summary = copier.finish()?;
@@ -143,20 +143,20 @@ fn temporary_file_error(error: io::Error) -> Exit {
 }
 
 /// Copies etcd's keys and leases into a temporary backup.
-struct Copier<'a> {
+struct EtcdCopier<'a> {
     etcd: &'a mut EtcdClient,
     writer: Writer<BufWriter<&'a File>>,
     summary: ImportSummary,
 }
 
-impl Copier<'_> {
+impl EtcdCopier<'_> {
     /// Copies all keys and their leases. `count` is the number of keys that etcd has reported.
     fn copy_keys(&mut self, count: u64) -> Result<(), Exit> {
-        let mut progress = Progress::new("read", count, "keys");
-        let mut next_cursor = Some(Cursor::new());
+        let mut progress = ProgressPrinter::new("read", count, "keys");
+        let mut next_cursor = Some(RangeCursor::new());
         while let Some(cursor) = next_cursor {
             let EtcdPage { records, has_more } = self.etcd.read_page(&cursor.range(), self.summary.revision)?;
-            next_cursor = cursor.after(&records, has_more);
+            next_cursor = cursor.advance_past(&records, has_more);
             records.into_iter().try_for_each(|record| self.copy_key(record))?;
             let read = self.summary.keys + self.summary.expired;
             if read > count || next_cursor.is_none() && read < count {
@@ -188,7 +188,7 @@ impl Copier<'_> {
     /// Copies the leases that have no keys.
     fn copy_leases(&mut self) -> Result<(), Exit> {
         let leases = self.etcd.leases()?;
-        let mut progress = Progress::new("read", leases.len() as u64, "leases");
+        let mut progress = ProgressPrinter::new("read", leases.len() as u64, "leases");
         for (lease, done) in leases.into_iter().zip(1..) {
             self.copy_lease(lease)?;
             progress.show(done);
@@ -221,7 +221,7 @@ impl Copier<'_> {
 }
 
 /// Warns if etcd has changed since `copied`, the revision at which its keys were read.
-fn warn_of_writes(etcd: &mut EtcdClient, copied: Revision) {
+fn warn_if_etcd_changed(etcd: &mut EtcdClient, copied: Revision) {
     match etcd.count_keys(0) {
         Ok(KeyCount { current_revision, .. }) if current_revision == copied => {}
         Ok(KeyCount { current_revision, .. }) => output::note(&format!(
@@ -237,7 +237,7 @@ fn warn_of_writes(etcd: &mut EtcdClient, copied: Revision) {
 
 /// Prints lines such as `read 500 of 2000 keys`: periodically, and once more when the total is
 /// reached.
-struct Progress {
+struct ProgressPrinter {
     verb: &'static str,
     total: u64,
     unit: &'static str,
@@ -247,9 +247,9 @@ struct Progress {
 }
 
 #[allow(clippy::disallowed_methods, reason = "the time decides only what a person is shown")]
-impl Progress {
-    fn new(verb: &'static str, total: u64, unit: &'static str) -> Progress {
-        Progress { verb, total, unit, shown: 0, shown_at: Instant::now() }
+impl ProgressPrinter {
+    fn new(verb: &'static str, total: u64, unit: &'static str) -> ProgressPrinter {
+        ProgressPrinter { verb, total, unit, shown: 0, shown_at: Instant::now() }
     }
 
     fn show(&mut self, done: u64) {

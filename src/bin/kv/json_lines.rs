@@ -7,7 +7,7 @@
 
 use super::output;
 use super::pages::Entry;
-use super::records::set_bytes;
+use super::records::set_bytes_field;
 use paxos::model::mvcc::limits::KEY_BYTES_MAX;
 use paxos_client::answer::Failure;
 use paxos_client::nodes::from_base64;
@@ -32,8 +32,8 @@ const EXAMPLE_LINE: &str = r#"{"key": "a", "val": "1"}"#;
 /// Formats an entry as a line for `kv save`.
 pub(crate) fn format_line(entry: &Entry) -> String {
     let mut object = json!({});
-    set_bytes(&mut object, "key", &entry.key);
-    set_bytes(&mut object, "val", &entry.val);
+    set_bytes_field(&mut object, "key", &entry.key);
+    set_bytes_field(&mut object, "val", &entry.val);
     if entry.lease != 0 {
         object["lease"] = entry.lease.into();
     }
@@ -50,13 +50,13 @@ pub(crate) struct KeyLine {
 }
 
 /// Returns the name of `file` for messages.
-pub(crate) fn name_of(file: &Path) -> String {
+pub(crate) fn display_name(file: &Path) -> String {
     if file == Path::new("-") { "the standard input".into() } else { file.display().to_string() }
 }
 
 /// Reads a whole file, so that an error in its last line is found before the first is loaded.
 pub(crate) fn read_key_lines(file: &Path) -> Result<Vec<KeyLine>, Failure> {
-    let name = name_of(file);
+    let name = display_name(file);
     let unreadable = |error: io::Error| Failure::Refused(format!("{name} cannot be read: {error}"));
     let mut input: Box<dyn Read> =
         if file == Path::new("-") { Box::new(io::stdin()) } else { Box::new(File::open(file).map_err(unreadable)?) };
@@ -107,7 +107,7 @@ fn parse(number: usize, bytes: &[u8]) -> Result<Option<KeyLine>, String> {
     if text.is_empty() {
         return Ok(None);
     }
-    let Fields(fields) = serde_json::from_str(text).map_err(|error| not_an_object(&error))?;
+    let UniqueFields(fields) = serde_json::from_str(text).map_err(|error| describe_json_error(&error))?;
     // Skip the line `{"revision": N}`, which `kv list --print-revision` prints first.
     if fields.len() == 1 && fields.contains_key("revision") {
         return Ok(None);
@@ -120,16 +120,16 @@ fn parse(number: usize, bytes: &[u8]) -> Result<Option<KeyLine>, String> {
     {
         return Err(format!("the field {unknown:?} is unknown. A line looks like {EXAMPLE_LINE}"));
     }
-    let key = bytes_of(&fields, "key")?;
+    let key = decode_bytes_field(&fields, "key")?;
     if key.is_empty() || key.len() > KEY_BYTES_MAX {
         return Err(format!("a key must have 1 to {KEY_BYTES_MAX} bytes, but this one has {}", key.len()));
     }
-    let val = bytes_of(&fields, "val")?;
+    let val = decode_bytes_field(&fields, "val")?;
     let lease = fields.get("lease").map_or(Some(0), Value::as_i64).ok_or("\"lease\" must be a whole number")?;
     Ok(Some(KeyLine { number, key, val, has_lease: lease != 0 }))
 }
 
-fn not_an_object(error: &serde_json::Error) -> String {
+fn describe_json_error(error: &serde_json::Error) -> String {
     // The parser sees only this line, so its own line number is always 1.
     let message = error.to_string();
     let cause = message.rsplit_once(" at line ").map_or(message.as_str(), |(cause, _)| cause);
@@ -138,7 +138,7 @@ fn not_an_object(error: &serde_json::Error) -> String {
 }
 
 /// Returns the bytes in the field `name`, or decodes them from the field `NAME_base64`.
-fn bytes_of(fields: &Map<String, Value>, name: &str) -> Result<Vec<u8>, String> {
+fn decode_bytes_field(fields: &Map<String, Value>, name: &str) -> Result<Vec<u8>, String> {
     let encoded_name = format!("{name}_base64");
     match (fields.get(name), fields.get(&encoded_name)) {
         (Some(Value::String(text)), None) => Ok(text.as_bytes().to_vec()),
@@ -151,22 +151,22 @@ fn bytes_of(fields: &Map<String, Value>, name: &str) -> Result<Vec<u8>, String> 
 
 /// A JSON object whose deserialization fails if a field occurs twice. `Value` would silently keep
 /// the last occurrence.
-struct Fields(Map<String, Value>);
+struct UniqueFields(Map<String, Value>);
 
-impl<'de> Deserialize<'de> for Fields {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Fields, D::Error> {
-        deserializer.deserialize_map(Fields(Map::new()))
+impl<'de> Deserialize<'de> for UniqueFields {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<UniqueFields, D::Error> {
+        deserializer.deserialize_map(UniqueFields(Map::new()))
     }
 }
 
-impl<'de> Visitor<'de> for Fields {
-    type Value = Fields;
+impl<'de> Visitor<'de> for UniqueFields {
+    type Value = UniqueFields;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("an object")
     }
 
-    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Fields, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<UniqueFields, A::Error> {
         while let Some((name, value)) = map.next_entry::<String, Value>()? {
             if self.0.insert(name.clone(), value).is_some() {
                 return Err(A::Error::custom(format!("the field {name:?} is given twice")));

@@ -1,7 +1,7 @@
 //! `kv keys`: lists keys without their values.
 
 use super::output::{self, Exit};
-use super::pages::{Pages, Query};
+use super::pages::{PageReader, Query};
 use super::refusals::Refusal;
 use paxos_client::answer::{self, Failure};
 use paxos_client::nodes::{Client, encode, with};
@@ -18,12 +18,12 @@ pub(crate) fn run(client: &Client, prefix: &str, start: &str, limit: Option<u64>
     if query.is_empty() {
         // No key can match, but a node must still check the user's permission. Ask the legacy route
         // `/kvstore/`, because `/range` would read the limit 0 as no limit.
-        return Ok(print_legacy(client, prefix, start, limit)?);
+        return Ok(print_keys_by_legacy_route(client, prefix, start, limit)?);
     }
-    let keys = match all_keys(client, &query) {
+    let keys = match fetch_all_keys(client, &query) {
         Ok(keys) => keys,
         Err(Error::Wrong(why) | Error::NotDone(why)) if lacks_range_route(&why) => {
-            return Ok(print_legacy(client, prefix, start, limit)?);
+            return Ok(print_keys_by_legacy_route(client, prefix, start, limit)?);
         }
         Err(error) => return Err(error.into()),
     };
@@ -35,8 +35,8 @@ fn lacks_range_route(why: &str) -> bool {
     Refusal::LevelTooLow.matches(why) || Refusal::UnknownRoute.matches(why)
 }
 
-fn all_keys(client: &Client, query: &Query) -> Result<Vec<Vec<u8>>, Error> {
-    let mut pages = Pages::new(client, query.clone());
+fn fetch_all_keys(client: &Client, query: &Query) -> Result<Vec<Vec<u8>>, Error> {
+    let mut pages = PageReader::new(client, query.clone());
     let mut keys = Vec::new();
     let mut attempt = 1;
     loop {
@@ -44,7 +44,7 @@ fn all_keys(client: &Client, query: &Query) -> Result<Vec<Vec<u8>>, Error> {
             Ok(Some(page)) => keys.extend(page.into_iter().map(|entry| entry.key)),
             Ok(None) => return Ok(keys),
             Err(HistoryError::Compacted { .. }) if attempt < ATTEMPTS_MAX => {
-                pages = Pages::new(client, query.clone());
+                pages = PageReader::new(client, query.clone());
                 keys.clear();
                 attempt += 1;
             }
@@ -55,7 +55,7 @@ fn all_keys(client: &Client, query: &Query) -> Result<Vec<Vec<u8>>, Error> {
 
 /// Prints the keys that the legacy route `/kvstore/` lists. Below feature level 2, it is the only
 /// route for listing. It omits keys with empty values, but those cannot exist below level 2.
-fn print_legacy(client: &Client, prefix: &str, start: &str, limit: Option<u64>) -> Result<(), Failure> {
+fn print_keys_by_legacy_route(client: &Client, prefix: &str, start: &str, limit: Option<u64>) -> Result<(), Failure> {
     let mut path = format!("/kvstore/?prefix={}&start={}", encode(prefix), encode(start));
     if let Some(limit) = limit {
         path = with(&path, &format!("limit={limit}"));

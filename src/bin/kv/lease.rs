@@ -21,10 +21,10 @@ pub(crate) fn run(store: &Store, task: LeaseTask) -> Result<(), Exit> {
         }
         LeaseTask::Grant { .. } | LeaseTask::List => None,
     };
-    perform(store, task).map_err(|exit| with_hexadecimal_hint(store.client(), id, exit))
+    run_lease_task(store, task).map_err(|exit| with_hexadecimal_hint(store.client(), id, exit))
 }
 
-fn exists(client: &Client, id: i64) -> Result<bool, Failure> {
+fn lease_exists(client: &Client, id: i64) -> Result<bool, Failure> {
     let is_lease = |body: &Value| body["ttl"].is_i64();
     let request = client.request("GET", &format!("/leases/{id}"), is_lease);
     client.read_or_error(request, &["lease_not_found"]).map(|body| is_lease(&body))
@@ -32,11 +32,11 @@ fn exists(client: &Client, id: i64) -> Result<bool, Failure> {
 
 /// Fails if the typed ID may name two live leases: one when read as decimal, another when read as
 /// hexadecimal.
-fn refuse_ambiguous(client: &Client, decimal: i64, hexadecimal: i64) -> Result<(), Exit> {
+fn reject_ambiguous_id(client: &Client, decimal: i64, hexadecimal: i64) -> Result<(), Exit> {
     let exact = |id: i64| format!("{}{:#x}", if id < 0 { "-" } else { "" }, id.unsigned_abs());
     let remedy = format!("write {} if it is decimal, or else {}", exact(decimal), exact(hexadecimal));
     let is_live = |id| {
-        exists(client, id).map_err(|failure| {
+        lease_exists(client, id).map_err(|failure| {
             let Exit { status, why } = failure.into();
             Exit::new(status, format!("{}. {decimal} may name two leases: {remedy}", why.unwrap_or_default()))
         })
@@ -53,8 +53,8 @@ fn refuse_ambiguous(client: &Client, decimal: i64, hexadecimal: i64) -> Result<(
 pub(crate) fn with_hexadecimal_hint(client: &Client, id: Option<i64>, mut exit: Exit) -> Exit {
     if let (2, Some(id), Some(why)) = (exit.status, id, &mut exit.why)
         && let Ok(other @ 10..) = i64::from_str_radix(&id.to_string(), 16)
-        && exists(client, other) == Ok(true)
-        && exists(client, id) == Ok(false)
+        && lease_exists(client, other) == Ok(true)
+        && lease_exists(client, id) == Ok(false)
     {
         *why += &format!(
             ". The ID was read as decimal, but a lease has these digits as its hexadecimal ID. For that lease, write 0x{id}"
@@ -63,30 +63,30 @@ pub(crate) fn with_hexadecimal_hint(client: &Client, id: Option<i64>, mut exit: 
     exit
 }
 
-fn perform(store: &Store, task: LeaseTask) -> Result<(), Exit> {
+fn run_lease_task(store: &Store, task: LeaseTask) -> Result<(), Exit> {
     let missing = |id: i64| Exit::new(2, format!("there is no lease {id}: it may have expired"));
     match task {
         LeaseTask::Grant { ttl, id } => {
             let mut request = store.client().request("POST", "/leases", |body| body["lease"].is_i64());
             request.body = id.map_or(json!({"ttl": ttl}), |id| json!({"ttl": ttl, "id": id})).to_string();
-            output::print_written(&store.client().write(request)?);
+            output::print_write_result(&store.client().write(request)?);
         }
         LeaseTask::Renew { id, keep_alive: false } => {
             let ttl = store.renew(id)?.ok_or_else(|| missing(id))?;
-            output::print_written(&json!({"lease": id, "ttl": ttl.as_secs()}));
+            output::print_write_result(&json!({"lease": id, "ttl": ttl.as_secs()}));
         }
         LeaseTask::Renew { id, keep_alive: true } => {
             let renewer = store.keep_alive(id)?.ok_or_else(|| missing(id))?;
-            output::print_written(&json!({"lease": id, "ttl": renewer.ttl().as_secs()}));
+            output::print_write_result(&json!({"lease": id, "ttl": renewer.ttl().as_secs()}));
             while !renewer.has_ended() {
                 thread::park_timeout(POLL_INTERVAL);
             }
             return Err(Exit::new(1, format!("lease {id} has ended, or this user may not renew it any more")));
         }
         LeaseTask::Revoke { id: LeaseIdArgument { id, etcdctl_id } } => {
-            refuse_ambiguous(store.client(), id, etcdctl_id.unwrap_or(id))?;
+            reject_ambiguous_id(store.client(), id, etcdctl_id.unwrap_or(id))?;
             store.revoke(id)?;
-            output::print_written(&json!({"lease": id}));
+            output::print_write_result(&json!({"lease": id}));
         }
         LeaseTask::Show { id } => {
             let lease = store.lease(id)?.ok_or_else(|| missing(id))?;

@@ -44,7 +44,7 @@ pub(crate) struct LoadTask {
 
 /// How many keys the load has created, overwritten or left unchanged.
 #[derive(Default)]
-struct Counts {
+struct LoadCounts {
     created: u64,
     overwritten: u64,
     /// Keys that were left unchanged, because they already existed.
@@ -67,17 +67,19 @@ pub(crate) fn run(client: &Client, task: &LoadTask) -> Result<(), Exit> {
         session: client.open_session()?,
         sequence: 0,
         overwrite: task.overwrite,
-        batch_keys: BATCH_KEYS_MAX,
-        batch_bytes: BATCH_BYTES_MAX,
-        counts: Counts::default(),
+        batch_key_limit: BATCH_KEYS_MAX,
+        batch_byte_limit: BATCH_BYTES_MAX,
+        counts: LoadCounts::default(),
     };
-    let loaded = loader.load(&lines, &json_lines::name_of(&task.file));
+    let loaded = loader.load(&lines, &json_lines::display_name(&task.file));
     client.end_session(&loader.session);
     loaded?;
 
-    let Counts { created, overwritten, kept, detached } = loader.counts;
+    let LoadCounts { created, overwritten, kept, detached } = loader.counts;
     let skipped = if task.ignore_leases { 0 } else { leased };
-    output::print_written(&json!({"created": created, "overwritten": overwritten, "kept": kept, "skipped": skipped}));
+    output::print_write_result(
+        &json!({"created": created, "overwritten": overwritten, "kept": kept, "skipped": skipped}),
+    );
     for (count, what) in [
         (kept, "kept, because they exist (--overwrite replaces them)"),
         (skipped, "skipped, because they had a lease (--ignore-leases loads them)"),
@@ -97,13 +99,13 @@ struct Loader<'a> {
     session: String,
     sequence: u64,
     overwrite: bool,
-    batch_keys: usize,
-    batch_bytes: usize,
-    counts: Counts,
+    batch_key_limit: usize,
+    batch_byte_limit: usize,
+    counts: LoadCounts,
 }
 
 /// Estimates how many bytes a line adds to a request. The key is sent twice.
-fn size(line: &KeyLine) -> usize {
+fn request_bytes_of(line: &KeyLine) -> usize {
     2 * line.key.len() + line.val.len()
 }
 
@@ -125,9 +127,9 @@ impl Loader<'_> {
                 // request limits: they may differ between nodes, and not every user may read them.
                 // Halving finds a size that fits, and also isolates a single line that is invalid.
                 Err(Failure::Usage(why)) if batch.len() > 1 && Refusal::TooLarge.matches(&why) => {
-                    self.batch_bytes = batch.iter().map(size).sum::<usize>() / 2;
+                    self.batch_byte_limit = batch.iter().map(request_bytes_of).sum::<usize>() / 2;
                 }
-                Err(Failure::Usage(_)) if batch.len() > 1 => self.batch_keys = batch.len() / 2,
+                Err(Failure::Usage(_)) if batch.len() > 1 => self.batch_key_limit = batch.len() / 2,
                 Err(failure) => return Err(self.interruption_error(failure, file_name, batch)),
             }
         }
@@ -136,9 +138,9 @@ impl Loader<'_> {
 
     fn next_batch<'a>(&self, rest: &'a [KeyLine]) -> &'a [KeyLine] {
         let mut bytes = 0;
-        let fitting = rest.iter().take(self.batch_keys).take_while(|line| {
-            bytes += size(line);
-            bytes <= self.batch_bytes
+        let fitting = rest.iter().take(self.batch_key_limit).take_while(|line| {
+            bytes += request_bytes_of(line);
+            bytes <= self.batch_byte_limit
         });
         &rest[..fitting.count().max(1)]
     }
@@ -150,7 +152,7 @@ impl Loader<'_> {
             [first, .., last] => format!("lines {} to {}", first.number, last.number),
             _ => format!("line {}", batch[0].number),
         };
-        let Counts { created, overwritten, kept, .. } = self.counts;
+        let LoadCounts { created, overwritten, kept, .. } = self.counts;
         let why = why.unwrap_or_default();
         let progress =
             format!("Of the keys in earlier lines, {created} were created, {overwritten} overwritten and {kept} kept");
@@ -159,9 +161,9 @@ impl Loader<'_> {
 
     fn write(&mut self, batch: &[KeyLine]) -> Result<(), Failure> {
         let results = if let [line] = batch {
-            vec![self.write_alone(line)?]
+            vec![self.write_single_key(line)?]
         } else {
-            let nested: Vec<Value> = batch.iter().map(|line| json!({"txn": self.txn_of(line)})).collect();
+            let nested: Vec<Value> = batch.iter().map(|line| json!({"txn": self.build_key_txn(line)})).collect();
             let answer = self.send(&json!({"success": nested}))?;
             answer["responses"].as_array().into_iter().flatten().map(|response| response["txn"].clone()).collect()
         };
@@ -180,7 +182,7 @@ impl Loader<'_> {
     }
 
     /// Builds the transaction that loads one key.
-    fn txn_of(&self, line: &KeyLine) -> Value {
+    fn build_key_txn(&self, line: &KeyLine) -> Value {
         if self.overwrite {
             return json!({"success": [get_operation(line), put_operation(line)]});
         }
@@ -189,13 +191,13 @@ impl Loader<'_> {
 
     /// Loads one key with the smallest possible request, since the key and its value may only just
     /// fit the cluster's limit on the size of a request.
-    fn write_alone(&mut self, line: &KeyLine) -> Result<Value, Failure> {
+    fn write_single_key(&mut self, line: &KeyLine) -> Result<Value, Failure> {
         if self.overwrite {
             let previous = self.client.read(self.request(&json!({"success": [get_operation(line)]})))?;
             self.send(&json!({"success": [put_operation(line)]}))?;
             return Ok(previous);
         }
-        self.send(&self.txn_of(line)).map_err(|failure| match failure {
+        self.send(&self.build_key_txn(line)).map_err(|failure| match failure {
             Failure::Usage(why) if Refusal::TooLarge.matches(&why) => Failure::Usage(format!(
                 "{why}. Without --overwrite, the key is sent twice, so it counts twice towards this limit"
             )),

@@ -25,7 +25,7 @@ pub(crate) struct Login {
     password: String,
 }
 
-fn variable(name: &str) -> Result<Option<String>, String> {
+fn read_variable(name: &str) -> Result<Option<String>, String> {
     match env::var(name) {
         Ok(text) => Ok(Some(text)),
         Err(VarError::NotPresent) => Ok(None),
@@ -35,8 +35,8 @@ fn variable(name: &str) -> Result<Option<String>, String> {
 
 impl Login {
     pub(crate) fn from_environment() -> Result<Option<Login>, String> {
-        let user = variable(USER_VARIABLE)?.filter(|user| !user.is_empty());
-        match (user, variable(PASSWORD_VARIABLE)?) {
+        let user = read_variable(USER_VARIABLE)?.filter(|user| !user.is_empty());
+        match (user, read_variable(PASSWORD_VARIABLE)?) {
             // Strip a final line break, which the password has if it was copied from a file. The
             // nodes strip it from their own copy, too.
             (Some(user), Some(password)) => {
@@ -69,7 +69,7 @@ impl Login {
             }
             match answers.recv_timeout(NEXT_ENDPOINT_DELAY) {
                 Ok(LoginOutcome::Accepted(token)) => return Ok(token),
-                Ok(LoginOutcome::WrongPassword) => return Err(Failure::Usage(self.wrong_password())),
+                Ok(LoginOutcome::WrongPassword) => return Err(Failure::Usage(self.wrong_password_message())),
                 Ok(LoginOutcome::Undecided(why)) => causes.push(why),
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => {
@@ -87,7 +87,7 @@ impl Login {
         request
     }
 
-    fn wrong_password(&self) -> String {
+    fn wrong_password_message(&self) -> String {
         format!("cannot log in as {}: {USER_VARIABLE} or {PASSWORD_VARIABLE} is wrong", self.user)
     }
 }

@@ -45,14 +45,14 @@ use output::Exit;
 use paxos_client::answer::{self, Failure};
 use paxos_client::nodes::{Client, Request, encode, from_base64, to_base64};
 use paxos_client::{Keys, Store};
-use selection::Selected;
+use selection::SelectedKeys;
 use serde_json::{Value, json};
 use std::io::{self, IsTerminal};
 use std::path::Path;
 use std::process::ExitCode;
 
 pub(crate) fn main() -> ExitCode {
-    process::end_on_signals();
+    process::exit_on_termination_signals();
     let Cli { connection, command } = paxos::arguments::parse();
     let availability = match command {
         Task::Backup { data: Some(_), .. } => RequiredAvailability::Nothing,
@@ -75,18 +75,20 @@ pub(crate) fn main() -> ExitCode {
 fn run(store: &Store, command: Task) -> Result<(), Exit> {
     let client = store.client();
     let done = match command {
-        Task::Get { keys, revision, local, raw } => match (keys.checked()?, revision) {
-            (Selected::Key(key), None) => get(client, &key, local, raw),
-            (Selected::Key(key), Some(revision)) => return ranges::get_at(client, &key, revision, local, raw),
-            (Selected::Prefix(prefix), _) => return ranges::get_prefix(client, &prefix, revision, local),
+        Task::Get { keys, revision, local, raw } => match (keys.validate()?, revision) {
+            (SelectedKeys::Key(key), None) => get(client, &key, local, raw),
+            (SelectedKeys::Key(key), Some(revision)) => {
+                return ranges::get_at_revision(client, &key, revision, local, raw);
+            }
+            (SelectedKeys::Prefix(prefix), _) => return ranges::get_prefix(client, &prefix, revision, local),
         },
         Task::Put { key, val, file, ver, options } => {
             let done = put(client, &key, val, file.as_deref(), ver, &options);
             return done.map_err(|failure| lease::with_hexadecimal_hint(client, options.lease, failure.into()));
         }
-        Task::Delete { keys, ver } => match keys.checked()? {
-            Selected::Key(key) => delete(client, &key, ver),
-            Selected::Prefix(prefix) => return ranges::delete_prefix(store, &prefix),
+        Task::Delete { keys, ver } => match keys.validate()? {
+            SelectedKeys::Key(key) => delete(client, &key, ver),
+            SelectedKeys::Prefix(prefix) => return ranges::delete_prefix(store, &prefix),
         },
         Task::Keys { prefix, start, after, limit } => {
             // Appending a zero byte gives the smallest key after `after`.
@@ -117,7 +119,7 @@ fn run(store: &Store, command: Task) -> Result<(), Exit> {
         }
         Task::Restore { file, resume } => {
             let file = rotation::file_to_restore(&file)?;
-            output::print_written(&restore::restore(client, &file, resume)?);
+            output::print_write_result(&restore::restore(client, &file, resume)?);
             Ok(())
         }
         Task::Import(task) => return import::run(client, &task),
@@ -144,10 +146,10 @@ fn binary_request(client: &Client, method: &'static str, key: &str) -> Request {
 }
 
 /// Converts the answer to a [`binary_request`] into the entry that is printed.
-fn decoded(key: &str, mut entry: Value) -> Value {
+fn decode_binary_entry(key: &str, mut entry: Value) -> Value {
     let val = entry.as_object_mut().and_then(|fields| fields.remove("val")).unwrap_or_default();
     entry["key"] = key.into();
-    records::set_bytes(&mut entry, "val", &from_base64(&val).unwrap_or_default());
+    records::set_bytes_field(&mut entry, "val", &from_base64(&val).unwrap_or_default());
     entry
 }
 
@@ -162,7 +164,7 @@ fn get(client: &Client, key: &str, local: bool, raw: bool) -> Result<(), Failure
     // level 2 store only text, and earlier releases do not support base64.
     let mut entry = read(client.key_request("GET", key), &["not_text"])?;
     if !answer::is_entry(&entry) {
-        entry = decoded(key, read(binary_request(client, "GET", key), &[])?);
+        entry = decode_binary_entry(key, read(binary_request(client, "GET", key), &[])?);
     }
     if raw {
         let text = || entry["val"].as_str().unwrap_or_default().into();
@@ -198,9 +200,9 @@ fn put(
         None => json!({"val": val}),
     };
     request.body = body.to_string();
-    let shown = |entry| if options.binary { decoded(key, entry) } else { entry };
+    let shown = |entry| if options.binary { decode_binary_entry(key, entry) } else { entry };
     match client.write(request) {
-        Ok(entry) => output::print_written(&shown(entry)),
+        Ok(entry) => output::print_write_result(&shown(entry)),
         Err(Failure::Conflict(entry)) => return Err(Failure::Conflict(shown(entry))),
         Err(failure) => return Err(failure),
     }
@@ -212,6 +214,6 @@ fn delete(client: &Client, key: &str, ver: Option<u64>) -> Result<(), Failure> {
     if let Some(ver) = ver {
         request.add_parameter(&format!("ver={ver}"));
     }
-    output::print_written(&client.write(request)?);
+    output::print_write_result(&client.write(request)?);
     Ok(())
 }

@@ -10,11 +10,11 @@ use paxos_client::answer::Failure;
 use paxos_client::nodes::Client;
 use serde_json::{Map, Value, json};
 
-fn is_members(body: &Value) -> bool {
+fn is_members_response(body: &Value) -> bool {
     body["members"].is_array()
 }
 
-fn is_change(body: &Value) -> bool {
+fn is_change_response(body: &Value) -> bool {
     body["may_fail"].is_object()
 }
 
@@ -50,9 +50,9 @@ pub(crate) fn run(client: &Client, task: MemberTask) -> Result<(), Failure> {
 }
 
 /// The fields of a request body. Fields without a value are omitted.
-type Fields = Vec<(&'static str, Option<Value>)>;
+type BodyFields = Vec<(&'static str, Option<Value>)>;
 
-fn update_member(client: &Client, node: u64, fields: Fields, options: &ChangeOptions) -> Result<(), Failure> {
+fn update_member(client: &Client, node: u64, fields: BodyFields, options: &ChangeOptions) -> Result<(), Failure> {
     request_change(client, "PUT", &format!("/members/{node}"), fields, options)
 }
 
@@ -62,10 +62,10 @@ fn request_change(
     client: &Client,
     method: &'static str,
     path: &str,
-    fields: Fields,
+    fields: BodyFields,
     options: &ChangeOptions,
 ) -> Result<(), Failure> {
-    let mut request = client.request(method, path, is_change);
+    let mut request = client.request(method, path, is_change_response);
     for (name, is_set) in [("dry_run", options.dry_run), ("force", options.force)] {
         if is_set {
             request.add_parameter(&format!("{name}=true"));
@@ -112,7 +112,7 @@ fn request_change(
 fn wait_for_change(client: &Client, node: &Value) -> Result<(), Failure> {
     let mut has_noted = false;
     loop {
-        let answer = client.poll(client.request("GET", "/members?settled=true", is_members))?;
+        let answer = client.poll(client.request("GET", "/members?settled=true", is_members_response))?;
         let member = answer["members"].as_array().into_iter().flatten().find(|member| member["node"] == *node);
         // The field `then` is the role that the member will get once it has caught up.
         let target_role = member.map_or(&Value::Null, |member| &member["then"]);
@@ -129,7 +129,7 @@ fn wait_for_change(client: &Client, node: &Value) -> Result<(), Failure> {
 /// Prints a table of the members, with their replicated configuration and the status that each
 /// reports.
 fn print_members(client: &Client) -> Result<(), Failure> {
-    let answer = client.read(client.request("GET", "/members", is_members))?;
+    let answer = client.read(client.request("GET", "/members", is_members_response))?;
     let nodes = query_every_node(client);
     let decided = |node: &NodeStatus| node.status.as_ref().ok().and_then(|status| status["decided"].as_u64());
     let max_decided = nodes.iter().filter_map(decided).max().unwrap_or(0);

@@ -112,8 +112,8 @@ impl From<HistoryError> for Exit {
 
 /// The outcome of printing a result. `PipeClosed` means that the reader has closed the pipe, as
 /// `head` does. The command still succeeds in that case.
-pub(crate) enum Printed {
-    Yes,
+pub(crate) enum PrintOutcome {
+    Written,
     PipeClosed,
 }
 
@@ -128,33 +128,33 @@ pub(crate) fn is_stdout_closed() -> bool {
         && polled[0].revents().intersects(PollFlags::ERR | PollFlags::HUP)
 }
 
-fn printed(result: io::Result<()>) -> Result<Printed, Failure> {
+fn to_print_outcome(result: io::Result<()>) -> Result<PrintOutcome, Failure> {
     match result {
-        Ok(()) => Ok(Printed::Yes),
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(Printed::PipeClosed),
+        Ok(()) => Ok(PrintOutcome::Written),
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(PrintOutcome::PipeClosed),
         Err(error) => Err(Failure::Refused(format!("cannot print: {error}"))),
     }
 }
 
-/// Prints one line of a result to the standard output. Unlike [`print_written`], this returns an
+/// Prints one line of a result to the standard output. Unlike [`print_write_result`], this returns an
 /// error if the line cannot be printed, unless the reader has closed the pipe.
-pub(crate) fn print(text: &str) -> Result<Printed, Failure> {
-    printed(write_line(text))
+pub(crate) fn print(text: &str) -> Result<PrintOutcome, Failure> {
+    to_print_outcome(write_line(text))
 }
 
 /// Prints lines to the standard output. A pipe that the reader has closed is not an error.
 pub(crate) fn print_lines<'a>(lines: impl IntoIterator<Item = &'a str>) -> Result<(), Failure> {
-    printed(write_lines(lines)).map(|_| ())
+    to_print_outcome(write_lines(lines)).map(|_| ())
 }
 
 /// Writes `bytes` to the standard output, without escaping them or adding a line break.
-pub(crate) fn print_raw(bytes: &[u8]) -> Result<Printed, Failure> {
-    printed(write_stdout(bytes))
+pub(crate) fn print_raw(bytes: &[u8]) -> Result<PrintOutcome, Failure> {
+    to_print_outcome(write_stdout(bytes))
 }
 
 /// Prints the result of a write to the store. If printing fails, the store has still carried out
 /// the write, so the command succeeds.
-pub(crate) fn print_written(result: &Value) {
+pub(crate) fn print_write_result(result: &Value) {
     if let Err(error) = write_line(&result.to_string()) {
         note(&format!("the write was done, but its result cannot be printed: {error}"));
     }

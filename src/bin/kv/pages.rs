@@ -90,32 +90,32 @@ fn successor(key: &[u8]) -> Vec<u8> {
     if key.len() < KEY_BYTES_MAX { [key, &ZERO_KEY].concat() } else { prefix_end(key) }
 }
 
-fn is_range(body: &Value) -> bool {
+fn is_range_response(body: &Value) -> bool {
     body["revision"].is_i64() && body["records"].is_array()
 }
 
 /// Reads the keys of a [`Query`] one page at a time.
-pub(crate) struct Pages<'a> {
+pub(crate) struct PageReader<'a> {
     client: &'a Client,
     /// The part of the query that is still to be read.
-    rest: Query,
-    page_keys: u64,
-    has_begun: bool,
+    remaining_query: Query,
+    page_key_limit: u64,
+    has_read_first_page: bool,
 }
 
-impl Pages<'_> {
-    pub(crate) fn new(client: &Client, query: Query) -> Pages<'_> {
-        Pages { client, rest: query, page_keys: FIRST_PAGE_KEYS, has_begun: false }
+impl PageReader<'_> {
+    pub(crate) fn new(client: &Client, query: Query) -> PageReader<'_> {
+        PageReader { client, remaining_query: query, page_key_limit: FIRST_PAGE_KEYS, has_read_first_page: false }
     }
 
     /// Returns the revision at which all pages are read. It is known after the first page.
     pub(crate) fn revision(&self) -> Option<i64> {
-        self.rest.revision
+        self.remaining_query.revision
     }
 
     /// Reads the next page. Returns `None` after the last page.
     pub(crate) fn next_page(&mut self) -> Result<Option<Vec<Entry>>, HistoryError> {
-        if self.rest.is_empty() {
+        if self.remaining_query.is_empty() {
             return Ok(None);
         }
         let body = self.fetch()?;
@@ -125,21 +125,21 @@ impl Pages<'_> {
         let entries: Option<Vec<Entry>> =
             body["records"].as_array().into_iter().flatten().map(Entry::from_record).collect();
         let entries = entries.ok_or_else(|| Failure::Refused("the answer has a record that cannot be read".into()))?;
-        self.has_begun = true;
+        self.has_read_first_page = true;
         // Read all further pages at the same revision. Take it from the answer only if the query
         // has none, since an answer reports the current revision even for a read of an earlier
         // revision.
-        self.rest.revision = self.rest.revision.or(body["revision"].as_i64());
+        self.remaining_query.revision = self.remaining_query.revision.or(body["revision"].as_i64());
         match entries.last() {
             Some(last) if body["more"] == true => {
                 let count = entries.len() as u64;
                 let bytes: usize = entries.iter().map(|entry| entry.key.len() + entry.val.len()).sum();
                 let fitting = PAGE_TARGET_BYTES * count / (bytes as u64).max(1);
-                self.page_keys = fitting.clamp(1, PAGE_KEYS_MAX.min(GROWTH_FACTOR * self.page_keys));
-                self.rest.start = successor(&last.key);
-                self.rest.limit = self.rest.limit.saturating_sub(count);
+                self.page_key_limit = fitting.clamp(1, PAGE_KEYS_MAX.min(GROWTH_FACTOR * self.page_key_limit));
+                self.remaining_query.start = successor(&last.key);
+                self.remaining_query.limit = self.remaining_query.limit.saturating_sub(count);
             }
-            _ => self.rest.limit = 0,
+            _ => self.remaining_query.limit = 0,
         }
         Ok(Some(entries))
     }
@@ -151,37 +151,38 @@ impl Pages<'_> {
                 Ok(mut body) => return Ok(body.pointer_mut("/responses/0/get").map(Value::take).unwrap_or(body)),
                 // Retry only after the first page has been read. If the first page fails, the
                 // endpoints are probably wrong.
-                Err(Failure::Refused(_)) if self.has_begun && attempt < ATTEMPTS_MAX => {
+                Err(Failure::Refused(_)) if self.has_read_first_page && attempt < ATTEMPTS_MAX => {
                     thread::park_timeout(RETRY_PAUSE)
                 }
                 Err(failure) => return Err(failure),
             }
             // Ask for fewer keys. The page size was based on earlier values, and if the next values
             // are much larger, the request may have timed out.
-            self.page_keys = self.page_keys.div_ceil(GROWTH_FACTOR);
+            self.page_key_limit = self.page_key_limit.div_ceil(GROWTH_FACTOR);
             attempt += 1;
         }
     }
 
     fn request(&self) -> Request {
-        let key = to_base64(&self.rest.start);
-        let end = to_base64(&self.rest.end);
-        let limit = self.page_keys.min(self.rest.limit);
-        let revision = self.rest.revision.unwrap_or(0);
-        let keys_only = self.rest.keys_only;
+        let key = to_base64(&self.remaining_query.start);
+        let end = to_base64(&self.remaining_query.end);
+        let limit = self.page_key_limit.min(self.remaining_query.limit);
+        let revision = self.remaining_query.revision.unwrap_or(0);
+        let keys_only = self.remaining_query.keys_only;
         let path = format!(
             "/range?encoding=base64&key={}&end={}&limit={limit}&revision={revision}&keys_only={keys_only}",
             encode(&key),
             encode(&end)
         );
-        let mut request = self.client.request("GET", &path, is_range);
+        let mut request = self.client.request("GET", &path, is_range_response);
         if path.len() > PATH_BYTES_MAX {
             let get = json!({"key": key, "end": end, "limit": limit, "revision": revision, "keys_only": keys_only});
-            request =
-                self.client.request("POST", "/txn?encoding=base64", |body| is_range(&body["responses"][0]["get"]));
+            request = self
+                .client
+                .request("POST", "/txn?encoding=base64", |body| is_range_response(&body["responses"][0]["get"]));
             request.body = json!({"success": [{"get": get}]}).to_string();
         }
-        if self.rest.local {
+        if self.remaining_query.local {
             request.add_parameter("consistency=local");
         }
         request

@@ -35,7 +35,7 @@ fn is_ignored(signal: c_int) -> bool {
 /// command ignores it, too.
 pub(crate) fn catch_signals() -> io::Result<Receiver<c_int>> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
-    // Remove the handler of `end_on_signals` first, or `tokio` would call it, too.
+    // Remove the handler of `exit_on_termination_signals` first, or `tokio` would call it, too.
     set_termination_handler(libc::SIG_DFL);
     let (sender, receiver) = mpsc::sync_channel(64);
     for number in FORWARDED_SIGNALS.into_iter().filter(|number| !is_ignored(*number)).chain([SIGCHLD]) {
@@ -166,7 +166,7 @@ extern "C" fn exit_by_signal(signal: c_int) {
 
 /// Makes termination signals end this process even if it is process 1 of a container. The kernel
 /// drops signals for which process 1 has no handler.
-pub(crate) fn end_on_signals() {
+pub(crate) fn exit_on_termination_signals() {
     let is_process_1 = std::process::id() == 1;
     set_termination_handler(if is_process_1 {
         exit_by_signal as extern "C" fn(c_int) as libc::sighandler_t
@@ -196,7 +196,7 @@ impl InterruptMessage {
 
 impl Drop for InterruptMessage {
     fn drop(&mut self) {
-        end_on_signals();
+        exit_on_termination_signals();
     }
 }
 

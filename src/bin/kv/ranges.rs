@@ -1,8 +1,8 @@
 //! `kv get --prefix`, `kv get --revision` and `kv delete --prefix`.
 
 use super::output::{self, Exit};
-use super::pages::{Entry, Pages, Query};
-use super::records::set_bytes;
+use super::pages::{Entry, PageReader, Query};
+use super::records::set_bytes_field;
 use paxos_client::nodes::Client;
 use paxos_client::{Keys, Operation, Response, Store, Txn};
 use serde_json::json;
@@ -10,13 +10,13 @@ use serde_json::json;
 /// Formats an entry as `kv get` prints it.
 fn format_entry(entry: &Entry) -> String {
     let mut object = json!({"ver": entry.ver});
-    set_bytes(&mut object, "key", &entry.key);
-    set_bytes(&mut object, "val", &entry.val);
+    set_bytes_field(&mut object, "key", &entry.key);
+    set_bytes_field(&mut object, "val", &entry.val);
     object.to_string()
 }
 
 pub(crate) fn get_prefix(client: &Client, prefix: &str, revision: Option<i64>, local: bool) -> Result<(), Exit> {
-    let mut pages = Pages::new(client, Query { revision, local, ..Query::prefix(prefix) });
+    let mut pages = PageReader::new(client, Query { revision, local, ..Query::prefix(prefix) });
     while let Some(page) = pages.next_page()? {
         let lines: Vec<String> = page.iter().map(format_entry).collect();
         output::print_lines(lines.iter().map(String::as_str))?;
@@ -27,8 +27,8 @@ pub(crate) fn get_prefix(client: &Client, prefix: &str, revision: Option<i64>, l
     Ok(())
 }
 
-pub(crate) fn get_at(client: &Client, key: &str, revision: i64, local: bool, raw: bool) -> Result<(), Exit> {
-    let page = Pages::new(client, Query { revision: Some(revision), local, ..Query::key(key) }).next_page()?;
+pub(crate) fn get_at_revision(client: &Client, key: &str, revision: i64, local: bool, raw: bool) -> Result<(), Exit> {
+    let page = PageReader::new(client, Query { revision: Some(revision), local, ..Query::key(key) }).next_page()?;
     let absent = || Entry { key: key.into(), val: Vec::new(), ver: 0, lease: 0 };
     let entry = page.and_then(|mut page| page.pop()).unwrap_or_else(absent);
     if raw {
@@ -46,6 +46,6 @@ pub(crate) fn delete_prefix(store: &Store, prefix: &str) -> Result<(), Exit> {
         Some(Response::Delete { deleted, .. }) => Some(deleted),
         _ => None,
     };
-    output::print_written(&json!({"deleted": deleted, "revision": result.revision}));
+    output::print_write_result(&json!({"deleted": deleted, "revision": result.revision}));
     Ok(())
 }

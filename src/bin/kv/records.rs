@@ -14,7 +14,7 @@ const TXN_BYTES_MAX: usize = 16 << 20;
 
 /// Stores `bytes` in the JSON `object`: in the field `name` if they are UTF-8, and otherwise as
 /// base64 in the field `{name}_base64`.
-pub(crate) fn set_bytes(object: &mut Value, name: &str, bytes: &[u8]) {
+pub(crate) fn set_bytes_field(object: &mut Value, name: &str, bytes: &[u8]) {
     match str::from_utf8(bytes) {
         Ok(text) => object[name] = text.into(),
         Err(_) => object[format!("{name}_base64")] = to_base64(bytes).into(),
@@ -30,8 +30,8 @@ fn record_to_json(record: &Record) -> Value {
         "version": version,
         "lease": lease,
     });
-    set_bytes(&mut object, "key", &record.key);
-    set_bytes(&mut object, "val", &record.val);
+    set_bytes_field(&mut object, "key", &record.key);
+    set_bytes_field(&mut object, "val", &record.val);
     object
 }
 
@@ -83,7 +83,7 @@ pub(crate) fn run_txn(client: &Client, file: &Path, base64: bool) -> Result<(), 
         result
     } else {
         let result = client.write(request)?;
-        output::print_written(&result);
+        output::print_write_result(&result);
         result
     };
     if result["succeeded"] == true { Ok(()) } else { Err(Exit::new(3, "a condition does not hold")) }
@@ -95,6 +95,6 @@ pub(crate) fn compact(store: &Store, revision: i64) -> Result<(), Exit> {
         Err(Error::Wrong(why)) if Refusal::Compacted.matches(&why) => {}
         done => done?,
     }
-    output::print_written(&json!({"compacted": revision}));
+    output::print_write_result(&json!({"compacted": revision}));
     Ok(())
 }

@@ -20,14 +20,14 @@ const EMPTY_STORE_BYTES: u64 = 12 << 20;
 
 /// The requirements that a backup places on a cluster.
 #[derive(Default)]
-pub(super) struct Requirements {
+pub(super) struct RestoreRequirements {
     /// The minimum space that the backup's keys take in a store.
     bytes: u64,
     accounts: Vec<Account>,
     roles: Roles,
 }
 
-impl Requirements {
+impl RestoreRequirements {
     pub(super) fn add(&mut self, line: &Line) {
         let bytes = match line {
             Line::Entry(entry) => entry.key.len() + entry.val.len(),

@@ -2,7 +2,7 @@
 
 use super::backup_input::BackupInput;
 use super::refusals::Refusal;
-use super::requirements::Requirements;
+use super::requirements::RestoreRequirements;
 use super::resume::{self, EarlierRun, InputKind};
 use super::{backup, output, process};
 use paxos::RESTORE_MAX;
@@ -34,7 +34,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// last stage, the restore sets the version floor (the version that absent keys report), the
 /// settings and the users.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Stage {
+enum RestoreStage {
     Values,
     /// Leases are restored after the keys without a lease, since a lease's TTL starts to run as
     /// soon as it is restored.
@@ -49,17 +49,17 @@ enum Stage {
 
 /// Returns the stage in which a line is restored, and its approximate size in bytes. Returns `None`
 /// for users and roles.
-fn stage_of(line: &Line) -> Option<(Stage, usize)> {
+fn stage_and_size(line: &Line) -> Option<(RestoreStage, usize)> {
     let (exists, lease, bytes) = match line {
         Line::Entry(entry) => (!entry.val.is_empty(), 0, entry.key.len() + entry.val.len()),
         Line::Key(key) => (key.record().exists(), key.record().lease, key.record().size()),
-        Line::Lease(_) => return Some((Stage::Leases, 0)),
+        Line::Lease(_) => return Some((RestoreStage::Leases, 0)),
         _ => return None,
     };
     match (exists, lease) {
-        (true, 0) => Some((Stage::Values, bytes)),
-        (true, _) => Some((Stage::LeasedValues, bytes)),
-        (false, _) => Some((Stage::Tombstones, bytes)),
+        (true, 0) => Some((RestoreStage::Values, bytes)),
+        (true, _) => Some((RestoreStage::LeasedValues, bytes)),
+        (false, _) => Some((RestoreStage::Tombstones, bytes)),
     }
 }
 
@@ -69,7 +69,7 @@ struct BackupContents {
     /// The backup's revision, settings and authentication state. A backup of format 1 has none.
     state: Option<State>,
     users: Vec<Line>,
-    stages: BTreeSet<Stage>,
+    stages: BTreeSet<RestoreStage>,
 }
 
 /// Restores the backup in `path`, and returns a summary.
@@ -108,10 +108,10 @@ pub(super) fn restore_from_input(
 ) -> Result<Value, Failure> {
     let mut users = Vec::new();
     let mut stages = BTreeSet::new();
-    let mut requirements = Requirements::default();
-    let (head, state) = read_all(&mut input, &bad_file, |line| {
+    let mut requirements = RestoreRequirements::default();
+    let (head, state) = for_each_line(&mut input, &bad_file, |line| {
         requirements.add(&line);
-        match stage_of(&line) {
+        match stage_and_size(&line) {
             Some((stage, _)) => drop(stages.insert(stage)),
             None => users.push(line),
         }
@@ -143,7 +143,7 @@ pub(super) fn restore_from_input(
         Failure::Unknown(why) => Failure::Unknown(why + &users_hint(client, &contents)),
         other => other,
     })?;
-    warn_of_users(client, contents.state.map(|state| state.users));
+    warn_if_users_lost(client, contents.state.map(|state| state.users));
     Ok(summary)
 }
 
@@ -159,10 +159,11 @@ fn write_to_cluster(
         "interrupted: the cluster may have only a part of the data. Resume with {resume_command}"
     ));
     let _interrupt_message = process::InterruptMessage::install(interrupted);
-    let mut restore = Restore { client, session, sequence: 0, has_written: false, restored: 0, present: 0, progress };
+    let mut restore =
+        RestoreSession { client, session, sequence: 0, has_written: false, restored: 0, present: 0, progress };
     let floor = restore.run(input, contents);
     client.end_session(&restore.session);
-    let Restore { restored, present, has_written, .. } = restore;
+    let RestoreSession { restored, present, has_written, .. } = restore;
     let entries_were = if restored == 1 { "entry was" } else { "entries were" };
     let floor = floor.map_err(|failure| match failure {
         Failure::Conflict(entry) => Failure::Conflict(entry),
@@ -226,7 +227,7 @@ fn users_hint(client: &Client, contents: &BackupContents) -> String {
 
 /// Warns if the restored cluster is open to everybody, although the backed-up cluster may have
 /// required authentication. `users` is what the backup says about its users.
-fn warn_of_users(client: &Client, users: Option<Users>) {
+fn warn_if_users_lost(client: &Client, users: Option<Users>) {
     match users {
         // The backup has the old cluster's complete authentication state, so no protection was
         // lost.
@@ -253,7 +254,7 @@ pub(super) fn warn_if_open(client: &Client, cause: &str) {
 }
 
 /// Reads the whole file from its beginning and calls `each` for every line.
-fn read_all(
+fn for_each_line(
     input: &mut BackupInput,
     bad_file: impl Fn(String) -> Failure,
     mut each: impl FnMut(Line) -> Result<(), Failure>,
@@ -264,17 +265,19 @@ fn read_all(
 }
 
 /// Reads the whole file again, and calls `each` for every batch of the lines of `stage`.
-fn read_stage(
+fn for_each_batch_of_stage(
     input: &mut BackupInput,
-    stage: Stage,
+    stage: RestoreStage,
     count_max: usize,
     mut each: impl FnMut(&[Line]) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let changed = |why| Failure::Refused(format!("the file changed during the restore: it {why}"));
     let mut batch = Vec::new();
     let mut bytes = 0;
-    read_all(input, changed, |line| {
-        let Some((_, size)) = stage_of(&line).filter(|(line_stage, _)| *line_stage == stage) else { return Ok(()) };
+    for_each_line(input, changed, |line| {
+        let Some((_, size)) = stage_and_size(&line).filter(|(line_stage, _)| *line_stage == stage) else {
+            return Ok(());
+        };
         if batch.len() >= count_max || !batch.is_empty() && bytes + size > REQUEST_TARGET_BYTES {
             each(&batch)?;
             batch.clear();
@@ -309,7 +312,7 @@ pub(super) fn refuse_unless_empty(client: &Client) -> Result<(), Failure> {
 }
 
 /// A restore that is under way. All its requests are operations of one session.
-struct Restore<'a> {
+struct RestoreSession<'a> {
     client: &'a Client,
     session: String,
     /// The sequence number of the latest operation.
@@ -323,7 +326,7 @@ struct Restore<'a> {
     progress: &'a mut dyn FnMut(u64),
 }
 
-impl Restore<'_> {
+impl RestoreSession<'_> {
     /// Restores the whole backup, and returns the cluster's resulting version floor: the version
     /// that absent keys report. The users are restored last, so that the credentials with which the
     /// restore began stay valid until its end.
@@ -333,7 +336,7 @@ impl Restore<'_> {
         BackupContents { head, state, users, stages }: &BackupContents,
     ) -> Result<u64, Failure> {
         let begin = json!({"begin": {"revision": state.as_ref().map_or(0, |state| state.revision)}});
-        let has_revisions = match self.send_part(begin, |body| body["revision"].is_i64()) {
+        let has_revisions = match self.send_restore_request(begin, |body| body["revision"].is_i64()) {
             Ok(_) => true,
             // The `begin` request raises the cluster's revision, so a cluster below feature level
             // 2, which has no revisions, rejects it. A backup of format 1 can be restored anyway.
@@ -343,14 +346,14 @@ impl Restore<'_> {
         };
         for stage in stages {
             let (name, count_max) = match (stage, state) {
-                (Stage::Leases, _) => ("leases", LEASE_BATCH_MAX),
+                (RestoreStage::Leases, _) => ("leases", LEASE_BATCH_MAX),
                 (_, Some(_)) => ("records", RESTORE_BATCH_MAX),
                 (_, None) if has_revisions => ("entries", RESTORE_BATCH_MAX),
                 (_, None) => ("entries", RESTORE_MAX),
             };
             self.write_stage(input, *stage, name, count_max)?;
         }
-        let floor = self.send_part(json!({"floor": head.floor}), |body| body["floor"].is_u64())?;
+        let floor = self.send_restore_request(json!({"floor": head.floor}), |body| body["floor"].is_u64())?;
         if let Some(state) = state {
             self.write_settings(&state.settings)?;
         }
@@ -365,14 +368,14 @@ impl Restore<'_> {
     fn write_stage(
         &mut self,
         input: &mut BackupInput,
-        stage: Stage,
+        stage: RestoreStage,
         name: &str,
         count_max: usize,
     ) -> Result<(), Failure> {
         thread::scope(|scope| {
             let (sender, bodies) = mpsc::sync_channel(0);
             let read = move || {
-                read_stage(input, stage, count_max, |batch| {
+                for_each_batch_of_stage(input, stage, count_max, |batch| {
                     // Serialize directly: converting to `Value` first would take longer than
                     // reading the lines.
                     let body = serde_json::to_string(&BTreeMap::from([(name, batch)]));
@@ -391,14 +394,14 @@ impl Restore<'_> {
 
     fn write_batch(&mut self, body: &str) -> Result<(), Failure> {
         let is_done = |body: &Value| answer::is_restored(body) || body["leases"].is_u64();
-        let answer = match self.send_part(body, is_done) {
+        let answer = match self.send_restore_request(body, is_done) {
             // The old cluster allowed larger requests. Raise the limit for now; the backup's own
             // setting is restored after the keys.
             Err(Failure::Usage(why)) if body.len() > REQUEST_BYTES_MAX && Refusal::TooLarge.matches(&why) => {
                 let most = RequestLimits::CEILING.bytes;
                 output::note(&format!("max_request_bytes is raised to {most} for a large value"));
                 self.write_settings(&[("max_request_bytes".to_owned(), most as u64)].into())?;
-                self.send_part(body, is_done)?
+                self.send_restore_request(body, is_done)?
             }
             answer => answer?,
         };
@@ -412,8 +415,8 @@ impl Restore<'_> {
     /// warning, so that the other settings and the users are still restored. For example, the
     /// stores may lack the space for the backup's `snapshot_every`.
     fn write_settings(&mut self, settings: &BTreeMap<String, u64>) -> Result<(), Failure> {
-        let is_config = |body: &Value| body["settings"].is_object();
-        let present = self.client.read(self.client.request("GET", "/config", is_config)).unwrap_or_default();
+        let is_config_response = |body: &Value| body["settings"].is_object();
+        let present = self.client.read(self.client.request("GET", "/config", is_config_response)).unwrap_or_default();
         // Skip `history_mib` if it is only the default of a cluster below feature level 3, and not
         // a value that somebody chose. The backup of such a cluster lacks `max_txn_ops`.
         let is_unset = |name: &str, value| {
@@ -422,7 +425,7 @@ impl Restore<'_> {
         let differs =
             |(name, value): &(&String, &u64)| present["settings"][name] != **value && !is_unset(name, **value);
         for (name, value) in settings.iter().filter(differs) {
-            match self.send("PUT", "/config", json!({name: value}), is_config) {
+            match self.send("PUT", "/config", json!({name: value}), is_config_response) {
                 Err(Failure::Usage(why)) => output::note(&format!("warning: {name}={value} was not restored: {why}")),
                 done => drop(done?),
             }
@@ -435,13 +438,14 @@ impl Restore<'_> {
         let (roles, accounts): (Vec<_>, Vec<_>) = users.iter().partition(|line| matches!(line, Line::Roles(_)));
         let mut body = json!({"end": {"users": accounts, "enforced": enforced}});
         roles.into_iter().for_each(|roles| body["end"]["roles"] = json!(roles));
-        let answer = self.send_part(body, |body| body["kept"].is_array()).map_err(|failure| match failure {
-            Failure::Usage(why) if !users.is_empty() => Failure::Refused(format!(
-                "only the users are refused, which is no loss if an earlier run has restored them. Restoring users \
+        let answer =
+            self.send_restore_request(body, |body| body["kept"].is_array()).map_err(|failure| match failure {
+                Failure::Usage(why) if !users.is_empty() => Failure::Refused(format!(
+                    "only the users are refused, which is no loss if an earlier run has restored them. Restoring users \
                  needs the token of an administrator of this cluster, which `node token` makes: {why}"
-            )),
-            other => other,
-        })?;
+                )),
+                other => other,
+            })?;
         for name in answer["kept"].as_array().into_iter().flatten() {
             output::note(&format!(
                 "warning: the user {name} keeps the tokens and permissions that it already has in this cluster"
@@ -450,7 +454,7 @@ impl Restore<'_> {
         Ok(())
     }
 
-    fn send_part(&mut self, body: impl ToString, expected: fn(&Value) -> bool) -> Result<Value, Failure> {
+    fn send_restore_request(&mut self, body: impl ToString, expected: fn(&Value) -> bool) -> Result<Value, Failure> {
         self.send("POST", "/restore", body, expected)
     }
 

@@ -39,7 +39,7 @@ pub(super) enum EarlierRun {
 
 /// Reads the keys of a backup in order. On the way, it collects the IDs of the backup's leases, and
 /// the hashes of its users' tokens and passwords.
-struct BackupKeys<R, F> {
+struct BackupKeyReader<R, F> {
     reader: Reader<R>,
     /// Builds the error for a backup that cannot be read.
     unreadable: F,
@@ -47,10 +47,10 @@ struct BackupKeys<R, F> {
     token_hashes: BTreeSet<Arc<str>>,
 }
 
-impl<R: BufRead, F: Fn(String) -> Failure> BackupKeys<R, F> {
+impl<R: BufRead, F: Fn(String) -> Failure> BackupKeyReader<R, F> {
     fn new(input: R, unreadable: F) -> Result<Self, Failure> {
         let reader = Reader::new(input).map_err(&unreadable)?;
-        Ok(BackupKeys { reader, unreadable, leases: BTreeSet::new(), token_hashes: BTreeSet::new() })
+        Ok(BackupKeyReader { reader, unreadable, leases: BTreeSet::new(), token_hashes: BTreeSet::new() })
     }
 
     /// Returns the backup's revision, or `None` in format 1.
@@ -90,7 +90,7 @@ pub(super) fn check_earlier_run(
     bad_input: impl Fn(String) -> Failure,
     input_kind: InputKind,
 ) -> Result<EarlierRun, Failure> {
-    let mut input = BackupKeys::new(input, bad_input)?;
+    let mut input = BackupKeyReader::new(input, bad_input)?;
     let bad_backup = |why| Failure::Refused(format!("nothing was written: the backup of the cluster {why}"));
     // `unfinished=true` allows a backup during an unfinished restore. Earlier releases reject this
     // parameter, but allow such a backup anyway, so retry without it.
@@ -102,7 +102,7 @@ pub(super) fn check_earlier_run(
         Failure::Refused(why) => Failure::Refused(format!("nothing was written: {why}")),
         other => other,
     })?;
-    let mut cluster = BackupKeys::new(BufReader::new(stream), bad_backup)?;
+    let mut cluster = BackupKeyReader::new(BufReader::new(stream), bad_backup)?;
     let revision = input.revision();
     let refusal = |record: &Record| key_mismatch_error(input_kind, revision, record);
     let has_revisions = revision.and(cluster.revision()).is_some();
@@ -133,7 +133,7 @@ pub(super) fn check_earlier_run(
         match next_present.take_if(|present| present.key == wanted.key) {
             Some(present) if is_restored(&wanted, &present, has_revisions) => next_present = cluster.next_record()?,
             Some(present) if input_kind == InputKind::File && present.ver >= wanted.ver => {
-                return Err(conflict(&present));
+                return Err(version_conflict_error(&present));
             }
             Some(present) => return Err(refusal(&present)),
             None if wanted.exists() && wanted.lease == 0 => first_missing = first_missing.or(Some(wanted)),
@@ -153,7 +153,8 @@ pub(super) fn check_earlier_run(
     // shortly before, its revision was raised in the same way, and the difference may be small.
     let follows_clock = is_revision_raised
         && revision >= Some(RESTORE_REVISION_JUMP_MIN)
-        && is_unfinished(client)?.is_some_and(|is_unfinished| is_unfinished || input_kind == InputKind::File);
+        && has_unfinished_restore(client)?
+            .is_some_and(|has_unfinished_restore| has_unfinished_restore || input_kind == InputKind::File);
     let jump_min = if follows_clock { 1 } else { RESTORE_REVISION_JUMP_MIN };
     // Use the raised revision as the evidence that a restore began here. Matching keys are no
     // evidence, since the cluster from which the backup was taken has the same keys.
@@ -170,7 +171,7 @@ pub(super) fn check_earlier_run(
     // Only the restore of a file can count as finished here. An import may always be resumed, to
     // add keys that etcd has gained since: it has no users or settings to overwrite.
     let has_no_restore_running =
-        input_kind == InputKind::File && cluster.revision().is_some() && is_unfinished(client)? == Some(false);
+        input_kind == InputKind::File && cluster.revision().is_some() && has_unfinished_restore(client)? == Some(false);
     let has_ended = has_restored_users || has_no_restore_running && has_revisions && !never_begun;
     match first_missing {
         // A restore writes all keys without a lease before it raises the version floor (the version
@@ -199,7 +200,7 @@ pub(super) fn check_earlier_run(
 
 /// Returns whether the cluster has an unfinished restore. Returns `None` for a node of version 0.2,
 /// which lacks the route.
-fn is_unfinished(client: &Client) -> Result<Option<bool>, Failure> {
+fn has_unfinished_restore(client: &Client) -> Result<Option<bool>, Failure> {
     let request = client.request("GET", "/restore/status", |body| body["unfinished"].is_boolean());
     Ok(client.read_or_error(request, &["not_found"])?["unfinished"].as_bool())
 }
@@ -234,7 +235,7 @@ fn key_mismatch_error(input_kind: InputKind, revision: Option<Revision>, record:
 }
 
 /// Builds the error that the cluster itself returns for a key whose version forbids the write.
-fn conflict(Record { key, value, ver, .. }: &Record) -> Failure {
+fn version_conflict_error(Record { key, value, ver, .. }: &Record) -> Failure {
     match key.as_text().zip(value.as_text()) {
         Some((key, val)) => Failure::Conflict(json!({"key": key, "val": val, "ver": ver})),
         None => Failure::Usage(format!("nothing was written: the key {key:?} has another value or a greater version")),

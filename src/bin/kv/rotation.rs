@@ -29,7 +29,7 @@ pub(crate) fn run(source: Source<'_>, directory: &Path, keep: Option<u64>) -> Re
     // A missing directory may be a volume that is not mounted, so it is not created.
     fs::read_dir(directory)
         .map_err(|error| file_failure("--into needs an existing directory: cannot read", directory, &error))?;
-    let name = name_at(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
+    let name = backup_name_at(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
     let file = directory.join(&name);
     let mut summary = backup::write_backup(source, &file, false)?;
     let expired = keep.map_or(Ok(Vec::new()), |keep| files_to_delete(directory, &name, &summary["cluster"], keep));
@@ -84,10 +84,10 @@ pub(crate) fn file_to_restore(path: &Path) -> Result<PathBuf, Failure> {
 /// reports the damage.
 fn has_no_keys(file: &Path) -> bool {
     let is_no_key = |line| matches!(line, Ok(line) if !matches!(line, Line::Key(_) | Line::Entry(_)));
-    reader_of(file).is_some_and(|mut reader| reader.all(is_no_key))
+    open_backup_reader(file).is_some_and(|mut reader| reader.all(is_no_key))
 }
 
-fn reader_of(file: &Path) -> Option<Reader<BufReader<File>>> {
+fn open_backup_reader(file: &Path) -> Option<Reader<BufReader<File>>> {
     Reader::new(BufReader::new(File::open(file).ok()?)).ok()
 }
 
@@ -102,7 +102,7 @@ fn files_to_delete(directory: &Path, newest: &str, cluster: &Value, keep: u64) -
         let Some(metadata) = entry.metadata().ok().filter(fs::Metadata::is_file) else { continue };
         // Ignore backups that are dated later than `newest`, as a wrong clock can produce. Counting
         // them towards `keep` would cause recent backups to be deleted.
-        if is_backup_name(&name) && name.as_str() < newest && is_backup_of(&entry.path(), cluster) {
+        if is_backup_name(&name) && name.as_str() < newest && is_backup_of_cluster(&entry.path(), cluster) {
             older.push(name);
         } else if is_temporary_name(&name) && metadata.modified()?.elapsed().is_ok_and(|age| age > ABANDONED_FILE_AGE) {
             abandoned.push(name);
@@ -125,13 +125,13 @@ fn is_temporary_name(name: &str) -> bool {
     random.is_some_and(|random| random.len() == 6 && random.bytes().all(|byte| byte.is_ascii_alphanumeric()))
 }
 
-fn is_backup_of(file: &Path, cluster: &Value) -> bool {
-    reader_of(file).is_some_and(|reader| *cluster == *reader.head.cluster)
+fn is_backup_of_cluster(file: &Path, cluster: &Value) -> bool {
+    open_backup_reader(file).is_some_and(|reader| *cluster == *reader.head.cluster)
 }
 
 /// Returns the file name for a backup that begins at `time`, counted from the Unix epoch.
-fn name_at(time: Duration) -> String {
-    let date = date_after(time.as_secs() / SECONDS_PER_DAY);
+fn backup_name_at(time: Duration) -> String {
+    let date = date_from_epoch_days(time.as_secs() / SECONDS_PER_DAY);
     let hour = time.as_secs() / 3600 % 24;
     let minute = time.as_secs() / 60 % 60;
     let second = time.as_secs() % 60;
@@ -139,7 +139,7 @@ fn name_at(time: Duration) -> String {
 }
 
 /// Returns the date that is `days` after 1 January 1970, as YYYYMMDD.
-fn date_after(mut days: u64) -> String {
+fn date_from_epoch_days(mut days: u64) -> String {
     let mut year: u64 = 1970;
     loop {
         let is_leap = year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400));
@@ -166,7 +166,7 @@ mod tests {
             (1_798_761_599_007, "20261231T235959.007"),
             (4_107_542_400_000, "21000301T000000.000"),
         ] {
-            let name = name_at(Duration::from_millis(ms));
+            let name = backup_name_at(Duration::from_millis(ms));
             assert_eq!(name, format!("backup-{time}Z.ndjson"));
             assert!(is_backup_name(&name));
         }

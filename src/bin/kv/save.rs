@@ -3,7 +3,7 @@
 use super::destination::{self, Destination};
 use super::json_lines;
 use super::output::{self, Exit};
-use super::pages::{Pages, Query};
+use super::pages::{PageReader, Query};
 use clap::Args;
 use paxos_client::HistoryError;
 use paxos_client::nodes::Client;
@@ -44,10 +44,10 @@ fn write_keys(client: &Client, task: &SaveTask, file: &mut dyn Write) -> Result<
     let is_standard_output = destination::is_standard_output(&task.file);
     let is_terminal = is_standard_output && io::stdout().is_terminal();
     let name = if is_standard_output { "the standard output".into() } else { task.file.display().to_string() };
-    let mut pages = Pages::new(client, Query { revision: task.revision, ..Query::prefix(&task.prefix) });
+    let mut pages = PageReader::new(client, Query { revision: task.revision, ..Query::prefix(&task.prefix) });
     let mut saved = 0;
     let mut leased = 0;
-    while let Some(page) = pages.next_page().map_err(|error| interrupted(error, saved))? {
+    while let Some(page) = pages.next_page().map_err(|error| interruption_error(error, saved))? {
         let mut text = String::new();
         for entry in &page {
             let line = json_lines::format_line(entry);
@@ -62,7 +62,7 @@ fn write_keys(client: &Client, task: &SaveTask, file: &mut dyn Write) -> Result<
     Ok(json!({"saved": saved, "leased": leased, "revision": pages.revision()}))
 }
 
-fn interrupted(error: HistoryError, saved: usize) -> Exit {
+fn interruption_error(error: HistoryError, saved: usize) -> Exit {
     let mut exit = Exit::from(error);
     if saved > 0 {
         exit.why = exit.why.map(|why| format!("the save was interrupted after {saved} keys, so run it again: {why}"));

@@ -5,7 +5,7 @@ use clap::builder::NonEmptyStringValueParser;
 use paxos_client::answer::Failure;
 
 #[derive(Args)]
-pub(crate) struct Selection {
+pub(crate) struct KeySelectionArgs {
     /// The key.
     #[arg(value_parser = NonEmptyStringValueParser::new(), required_unless_present_any = ["prefix", "all"])]
     key: Option<String>,
@@ -18,17 +18,17 @@ pub(crate) struct Selection {
     all: bool,
 }
 
-pub(crate) enum Selected {
+pub(crate) enum SelectedKeys {
     Key(String),
     Prefix(String),
 }
 
-impl Selection {
-    pub(crate) fn checked(self) -> Result<Selected, Failure> {
+impl KeySelectionArgs {
+    pub(crate) fn validate(self) -> Result<SelectedKeys, Failure> {
         let wrong = |why: &str| Err(Failure::Usage(why.into()));
         let prefix = match (self.key, self.prefix) {
             (Some(_), None) if self.all => return wrong("--all cannot be used with a key"),
-            (Some(key), None) => return Ok(Selected::Key(key)),
+            (Some(key), None) => return Ok(SelectedKeys::Key(key)),
             (Some(_), Some(Some(_))) => return wrong("give either a key or a prefix, but not both"),
             (Some(prefix), Some(None)) | (None, Some(Some(prefix))) => prefix,
             (None, Some(None) | None) => String::new(),
@@ -38,6 +38,6 @@ impl Selection {
         if prefix.is_empty() && !self.all {
             return wrong("an empty prefix selects every key; add --all if you mean that");
         }
-        Ok(Selected::Prefix(prefix))
+        Ok(SelectedKeys::Prefix(prefix))
     }
 }

@@ -47,7 +47,7 @@ pub(crate) fn in_parallel<A: Sync, T: Send>(targets: &[A], query: impl Fn(&A) ->
 }
 
 /// Fails if any nodes did not answer, or refused to answer.
-fn require_no_silent_nodes(silent: usize, nodes: usize) -> Result<(), Failure> {
+fn fail_if_unanswered(silent: usize, nodes: usize) -> Result<(), Failure> {
     if silent == 0 {
         Ok(())
     } else {
@@ -65,7 +65,7 @@ pub(crate) fn print_json_lines(client: &Client) -> Result<(), Failure> {
     };
     let lines: Vec<String> = client.endpoints.iter().zip(&statuses).map(line).collect();
     output::print_lines(lines.iter().map(String::as_str))?;
-    require_no_silent_nodes(statuses.iter().filter(|status| status.is_err()).count(), statuses.len())
+    fail_if_unanswered(statuses.iter().filter(|status| status.is_err()).count(), statuses.len())
 }
 
 /// The status of one node: a row of the table.
@@ -125,13 +125,13 @@ impl NodeStatus {
             cells.push(text(self.status.as_ref().map_or(&Value::Null, |status| &status["level"]["present"])));
             cells.extend(WIDE_COLUMNS[1..].iter().map(field));
         }
-        cells.push(self.notes(ready));
+        cells.push(self.error_cell(ready));
         cells
     }
 
     /// Returns the text of the `error` column: why the node is not ready, and why it rejects
     /// connections with any of its peers.
-    fn notes(&self, ready: &Result<(), String>) -> String {
+    fn error_cell(&self, ready: &Result<(), String>) -> String {
         let refuses = self.status.as_ref().ok().and_then(|status| status["refuses"].as_array());
         let refuses = refuses.into_iter().flatten().filter_map(|peer| peer["why"].as_str());
         ready.as_ref().err().map(String::as_str).into_iter().chain(refuses).collect::<Vec<_>>().join("; ")
@@ -140,11 +140,11 @@ impl NodeStatus {
 
 /// Returns the number and the address of each member, according to the first node that answered.
 fn members(client: &Client, nodes: &[NodeStatus]) -> Vec<(u64, String)> {
-    members_in(client, nodes.iter().filter_map(|node| node.status.as_ref().ok()))
+    listed_members(client, nodes.iter().filter_map(|node| node.status.as_ref().ok()))
 }
 
 /// Returns the number and the address of each member, from the first status that lists members.
-pub(crate) fn members_in<'a>(client: &Client, mut statuses: impl Iterator<Item = &'a Value>) -> Vec<(u64, String)> {
+pub(crate) fn listed_members<'a>(client: &Client, mut statuses: impl Iterator<Item = &'a Value>) -> Vec<(u64, String)> {
     let listed = statuses.find_map(|status| status["members"].as_array());
     let member = |member: &Value| Some((member["node"].as_u64()?, client.member(member["store"].as_str()?)));
     listed.into_iter().flatten().filter_map(member).collect()
@@ -184,5 +184,5 @@ pub(crate) fn print_table(client: &Client, wide: bool) -> Result<(), Failure> {
 
 /// Fails if any node did not answer.
 pub(crate) fn require_all_answered(nodes: &[NodeStatus]) -> Result<(), Failure> {
-    require_no_silent_nodes(nodes.iter().filter(|node| node.status.is_err()).count(), nodes.len())
+    fail_if_unanswered(nodes.iter().filter(|node| node.status.is_err()).count(), nodes.len())
 }

@@ -8,15 +8,15 @@ use paxos_client::answer::Failure;
 use paxos_client::nodes::{Client, encode};
 use serde_json::{Value, json};
 
-fn is_users(body: &Value) -> bool {
+fn is_users_response(body: &Value) -> bool {
     body["users"].is_array()
 }
 
-fn is_user(body: &Value) -> bool {
+fn is_user_response(body: &Value) -> bool {
     body["user"].is_string()
 }
 
-fn is_open(body: &Value) -> bool {
+fn reports_auth_disabled(body: &Value) -> bool {
     body["needs_rights"] == false
 }
 
@@ -37,9 +37,9 @@ pub(crate) fn run(client: &Client, task: UserTask) -> Result<(), Failure> {
             client.once(request)?
         }
         UserTask::Remove { name } => {
-            client.once(client.request("DELETE", &format!("/users/{}", encode(&name)), is_user))?
+            client.once(client.request("DELETE", &format!("/users/{}", encode(&name)), is_user_response))?
         }
-        UserTask::RemoveAll => client.once(client.request("DELETE", "/users", is_open))?,
+        UserTask::RemoveAll => client.once(client.request("DELETE", "/users", reports_auth_disabled))?,
     };
     output::print(&answer.to_string())?;
     Ok(())
@@ -68,7 +68,7 @@ fn validate_permission(permission: &str) -> Result<(), Failure> {
 /// concurrent change to them. Only if the node requires the permissions, as those before 0.3.0 do,
 /// is the request repeated with them.
 fn replace_token(client: &Client, name: &str) -> Result<Value, Failure> {
-    let users = client.read(client.request("GET", "/users", is_users))?;
+    let users = client.read(client.request("GET", "/users", is_users_response))?;
     let user = users["users"].as_array().into_iter().flatten().find(|user| user["user"] == name);
     let user = user.ok_or_else(|| Failure::Usage(format!("there is no user {name:?}")))?;
     match put_user(client, name, &json!({"token": "new"})) {
@@ -80,7 +80,7 @@ fn replace_token(client: &Client, name: &str) -> Result<Value, Failure> {
 }
 
 fn put_user(client: &Client, name: &str, body: &Value) -> Result<Value, Failure> {
-    let mut request = client.request("PUT", &format!("/users/{}", encode(name)), is_user);
+    let mut request = client.request("PUT", &format!("/users/{}", encode(name)), is_user_response);
     request.body = body.to_string();
     // Do not retry: a second request would create another token, and revoke the token in the first
     // answer.
@@ -89,7 +89,7 @@ fn put_user(client: &Client, name: &str, body: &Value) -> Result<Value, Failure>
 
 /// Prints a line for each user.
 fn print_users(client: &Client) -> Result<(), Failure> {
-    let answer = client.read(client.request("GET", "/users", is_users))?;
+    let answer = client.read(client.request("GET", "/users", is_users_response))?;
     if answer["needs_rights"] == false {
         output::note(if answer["users"] == json!([]) {
             "there are no users: whoever reaches a node may do everything"

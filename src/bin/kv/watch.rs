@@ -1,6 +1,6 @@
 //! `kv watch`: prints an entry whenever it changes, or every event of some keys.
 
-use super::output::{self, Exit, Printed};
+use super::output::{self, Exit, PrintOutcome};
 use super::records;
 use paxos_client::answer::Failure;
 use paxos_client::nodes::Client;
@@ -25,7 +25,7 @@ pub(crate) fn watch_entry(client: &Client, key: &str) -> Result<(), Failure> {
     loop {
         match polled {
             Ok(Polled::Changed(entry)) => {
-                if let Printed::PipeClosed = output::print(&entry.to_string())? {
+                if let PrintOutcome::PipeClosed = output::print(&entry.to_string())? {
                     return Ok(());
                 }
                 pause = POLL_PAUSE;
