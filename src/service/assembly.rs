@@ -129,7 +129,7 @@ impl Service {
                 watches.clone(),
                 metrics,
             )),
-            leader: Arc::new(LeaderTracker::new(node.status().clone(), node.vitals().clone())),
+            leader: Arc::new(LeaderTracker::new(node.status().clone(), node.health_samples().clone())),
             client_gate: ClientGate::new(&node.deployment.serving),
             default_timeout,
             store,
@@ -188,7 +188,7 @@ impl Service {
 
     /// Returns the queues in which writes wait for the node loop.
     pub(crate) fn write_queues(&self) -> &WriteQueues {
-        &self.node.vitals().write_queues
+        &self.node.health_samples().write_queues
     }
 
     /// Records a use of the caller's login token, which can extend the token's lifetime. See

@@ -59,7 +59,7 @@ impl LevelGate {
     /// has failed. Returns at once at feature level 0, where the log records no disk IDs.
     pub(crate) async fn until_registered(&self) {
         if self.node.common().borrow().settings.is_some() {
-            self.node.vitals().until_registered().await;
+            self.node.health_samples().until_registered().await;
         }
     }
 
@@ -210,7 +210,7 @@ impl LevelGate {
         self.check_limits(context, |limits| request.validate_within(limits)).await?;
         // Refuse the request here if a restore is unfinished. The state machine would also refuse
         // it, but a session would cache that refusal permanently.
-        if self.node.vitals().request_constraints().awaits_restore {
+        if self.node.health_samples().request_constraints().awaits_restore {
             let state = Box::pin(self.node.confirmed_state(context, Consistency::Linearizable)).await?;
             state.machine.check_restored_for(&request)?;
         }

@@ -171,22 +171,23 @@ impl<M: Hosted> Monitor<M> {
                 (None, leader) => leader.map_or(NodeState::NoLeader, |id| NodeState::Following(usize::from(id) as u64)),
             };
             self.publish(Health { state, warnings: self.warnings(status.full) });
-            let _ = timeout(REFRESH_INTERVAL, node.vitals().leader_changed.notified()).await;
+            let _ = timeout(REFRESH_INTERVAL, node.health_samples().leader_changed.notified()).await;
         }
     }
 
     fn warnings(&self, is_full: bool) -> Vec<Warning> {
-        let vitals = self.handle.node.vitals();
-        let reading = vitals.read();
-        let no_snapshot = vitals.no_snapshot.borrow().clone();
+        let health_samples = self.handle.node.health_samples();
+        let reading = health_samples.read();
+        let no_snapshot = health_samples.no_snapshot.borrow().clone();
         let own_warnings = [
             is_full.then_some(Warning::StoreFull),
             no_snapshot.as_ref().map(|failure| Warning::NoSnapshot(failure.why.clone())),
             no_snapshot.filter(|failure| failure.is_log_full).map(|_| Warning::LogFull),
-            vitals.disagreement.load().map(|_| Warning::StatesDiffer),
+            health_samples.disagreement.load().map(|_| Warning::StatesDiffer),
             reading.damage.map(Warning::Damaged),
         ];
-        let silent = vitals.missed.borrow().clone().into_iter().map(|peer| Warning::Silent(usize::from(peer) as u64));
+        let silent =
+            health_samples.missed.borrow().clone().into_iter().map(|peer| Warning::Silent(usize::from(peer) as u64));
         own_warnings.into_iter().flatten().chain(silent).collect()
     }
 
@@ -199,7 +200,7 @@ impl<M: Hosted> Monitor<M> {
             status.leader = None;
         }
         group::within(Some(self.group.clone()), || {
-            gauges::set_node_gauges(number, &status, node.queued(), Some(node.vitals().space().0.used));
+            gauges::set_node_gauges(number, &status, node.queued(), Some(node.health_samples().space().0.used));
             metrics::tell_fenced(number, node.fenced().is_some());
         });
         self.health.send_if_modified(|published| {

@@ -16,7 +16,7 @@ use crate::errors::Failure;
 use crate::identity::pins::Pins;
 use crate::machine::Hosted;
 use crate::node::health::differing_state;
-use crate::node::vitals::HealthReading;
+use crate::node::health_samples::HealthReading;
 use crate::node::{self, Admission, Ended, NodeHandle, Peers, Settings, Status};
 use crate::options::{Options, TlsMode};
 use crate::storage::disk::DiskStore;
@@ -235,9 +235,10 @@ impl<M: Hosted> Running<M> {
         let (node, thread) =
             node::launch(settings, Some(configured), node::NodeIo { store, stored, peers, trace }, admission, config)?;
         pins.follow(node.view.clone());
-        pins.timeouts.follow(node.vitals());
+        pins.timeouts.follow(node.health_samples());
         let remedy = if M::IS_EMBEDDED { EMBEDDED_LOST_DISK_ADVICE } else { "`kv doctor` says what to do" };
-        let scrubbing = scrub.map(|scrub| ScrubThread::start(scrub, node.vitals(), number, remedy)).transpose()?;
+        let scrubbing =
+            scrub.map(|scrub| ScrubThread::start(scrub, node.health_samples(), number, remedy)).transpose()?;
         let members = Members::new(&file, &node);
         // The client address to register in the log. It is empty if the state machine has no HTTP
         // API.
@@ -344,11 +345,11 @@ impl<M: Hosted> Running<M> {
             let timeouts = self.node.timeouts();
             // Allow time for a second attempt: if the nearest voter does not take over, the replica
             // asks a more distant voter when its resend timer fires.
-            let vitals = self.node.vitals();
-            let HealthReading { peers, resend_ms, .. } = vitals.read();
+            let health_samples = self.node.health_samples();
+            let HealthReading { peers, resend_ms, .. } = health_samples.read();
             let round_trips = peers.iter().filter(|peer| !peer.silent).filter_map(|peer| match peer.link {
                 Some(link) => Some(Duration::from_millis(link.round_trip_ms as u64)),
-                None => vitals.last_round_trip((peer.node as usize).into()),
+                None => health_samples.last_round_trip((peer.node as usize).into()),
             });
             let retry_time = 2 * Duration::from_millis(resend_ms as u64) + 3 * round_trips.max().unwrap_or_default();
             // Cap the wait, because a longer wait would delay clients more than an ordinary

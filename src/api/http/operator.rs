@@ -95,8 +95,8 @@ fn status_body(status: NodeStatus) -> Value {
             "store_limit_bytes": status.store_limit_bytes,
         },
     });
-    if let Some(vitals) = status.vitals {
-        body["vitals"] = json!(vitals);
+    if let Some(health_samples) = status.health_samples {
+        body["vitals"] = json!(health_samples);
     }
     body
 }

@@ -401,7 +401,7 @@ impl Cluster {
         let (&Desired::Gone(node), Waiter::Sliding(_)) = (desired, context.waiter) else { return None };
         (before.latest().members.contains_key(&node) && !current.latest().members.contains_key(&node)).then_some(())?;
         sleep_until(context.latest_deadline().checked_sub(PROBE_TIMEOUT + self.node.timeouts().round)?).await;
-        let peers = self.node.vitals().read().peers.into_iter().filter(|peer| peer.link.is_some());
+        let peers = self.node.health_samples().read().peers.into_iter().filter(|peer| peer.link.is_some());
         let others =
             peers.map(|peer| peer.node).chain([self.node.about.node]).map(to_node_id).filter(|other| *other != node);
         before.latest().is_quorum(&others.collect()).then_some(node)

@@ -69,7 +69,11 @@ impl LocalBackups {
         let node = &self.node;
         let leader_known_until = match node.status().borrow().leader {
             Some(_) => uptime,
-            None => node.vitals().leader_known_at.load().map_or(Duration::ZERO, |at| Instant::from(at) - self.started),
+            None => node
+                .health_samples()
+                .leader_known_at
+                .load()
+                .map_or(Duration::ZERO, |at| Instant::from(at) - self.started),
         };
         let connected = node.deployment.versions.levels().into_keys().chain([node.about.node]);
         let connected = connected.map(|number| Id::from(number as usize)).collect();

@@ -15,7 +15,8 @@ impl Monitor {
     /// Returns whether an alarm of this `kind` is in effect at this node. `NoSpace` is also in
     /// effect if nobody has raised it, but the node is out of disk space or memory.
     pub(crate) fn has_alarm(&self, kind: AlarmKind) -> bool {
-        self.node.vitals().request_constraints().alarms[kind as usize] || kind == AlarmKind::NoSpace && self.is_full()
+        self.node.health_samples().request_constraints().alarms[kind as usize]
+            || kind == AlarmKind::NoSpace && self.is_full()
     }
 
     /// Returns the raised alarms in this node's applied state. Alarms count as health information.

@@ -60,7 +60,7 @@ impl DatabaseSize {
         let Some(record_bytes) = record_bytes else {
             return DatabaseSize { total: physical_bytes, in_use: physical_bytes };
         };
-        let usage = node.vitals().space().0;
+        let usage = node.health_samples().space().0;
         // Small records take less space on disk than `record_bytes` counts for them.
         let in_use = record_bytes.min(usage.used).max(1).next_multiple_of(PAGE_BYTES);
         // The quota counts whole database pages, which may be half empty. Near the quota, report

@@ -2,7 +2,7 @@
 //! there is none.
 
 use paxos_runtime::node::Status;
-use paxos_runtime::node::vitals::Vitals;
+use paxos_runtime::node::health_samples::HealthSamples;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -16,7 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Tracks the leader and its term, as this node sees them.
 pub(crate) struct LeaderTracker {
     status: watch::Receiver<Status>,
-    vitals: Arc<Vitals>,
+    health_samples: Arc<HealthSamples>,
     /// Whether this node knows a leader.
     has_leader: watch::Sender<bool>,
     /// The highest ballot round of any leader that this node has known, or 0 if it has known none.
@@ -24,8 +24,8 @@ pub(crate) struct LeaderTracker {
 }
 
 impl LeaderTracker {
-    pub(crate) fn new(status: watch::Receiver<Status>, vitals: Arc<Vitals>) -> LeaderTracker {
-        LeaderTracker { status, vitals, has_leader: watch::Sender::default(), term: AtomicU64::default() }
+    pub(crate) fn new(status: watch::Receiver<Status>, health_samples: Arc<HealthSamples>) -> LeaderTracker {
+        LeaderTracker { status, health_samples, has_leader: watch::Sender::default(), term: AtomicU64::default() }
     }
 
     pub(crate) fn knows_leader(&self) -> bool {
@@ -49,7 +49,7 @@ impl LeaderTracker {
             let since = Instant::now();
             // Recompute the deadline each time, because the node's adaptive timeouts may grow
             // during the election.
-            let end = || since + self.vitals.timeouts().leaderless();
+            let end = || since + self.health_samples.timeouts().leaderless();
             while timeout_at(end(), has_leader.wait_for(|has_leader| *has_leader)).await.is_err() {
                 if Instant::now() >= end() {
                     return;
@@ -66,7 +66,7 @@ impl LeaderTracker {
             self.term.fetch_max(leader_round.map_or(0, |round| round.max(1)), Relaxed);
             let has_leader = leader_round.is_some();
             self.has_leader.send_if_modified(|known| std::mem::replace(known, has_leader) != has_leader);
-            let _ = tokio::time::timeout(POLL_INTERVAL, self.vitals.leader_changed.notified()).await;
+            let _ = tokio::time::timeout(POLL_INTERVAL, self.health_samples.leader_changed.notified()).await;
         }
         self.has_leader.send_replace(false);
         std::future::pending().await

@@ -1,6 +1,6 @@
 //! Collects the health samples of this node: disk, peers, certificate and traffic.
 
-use super::diagnosis::status::{CertificateExpiry, Replacement, Traffic, Vitals};
+use super::diagnosis::status::{CertificateExpiry, Replacement, ReportedHealth, Traffic};
 use crate::service::auth::Authorizer;
 use crate::service::node::Node;
 use paxos_model::replica::registration::Promotion;
@@ -47,15 +47,15 @@ impl Sampler {
         if self.node.status().borrow().role == "leader" {
             self.node.start_barrier(self.node.deadline_after(PROBE_TIMEOUT));
         }
-        let vitals = self.node.vitals().clone();
+        let health_samples = self.node.health_samples().clone();
         let about = self.node.about.clone();
         // Ignore a timeout. If the disk probe hangs, the health samples report it as a slow sync.
-        let _ = timeout(PROBE_TIMEOUT, spawn_blocking(move || vitals.probe_if_idle(&about.data))).await;
+        let _ = timeout(PROBE_TIMEOUT, spawn_blocking(move || health_samples.probe_if_idle(&about.data))).await;
     }
 
     pub(super) fn set_link_gauges(&self, members: impl Iterator<Item = u64>) {
         let own = self.node.about.node;
-        let contacts = self.node.vitals().read().peers;
+        let contacts = self.node.health_samples().read().peers;
         let mut peers = self.past_and_current_members.lock().unwrap_or_else(PoisonError::into_inner);
         peers.extend(members);
         for peer in peers.iter().filter(|peer| **peer != own) {
@@ -83,12 +83,12 @@ impl Sampler {
         replacements.collect()
     }
 
-    pub(super) fn vitals(&self) -> Vitals {
+    pub(super) fn health_samples(&self) -> ReportedHealth {
         let deployment = &self.node.deployment;
         let serving = &deployment.serving;
         let expiries = deployment.tls.iter().chain(&deployment.peer_tls).filter_map(|tls| tls.first_expiry());
-        Vitals {
-            reading: self.node.vitals().read(),
+        ReportedHealth {
+            reading: self.node.health_samples().read(),
             connected: self.node.deployment.versions.levels().into_keys().collect(),
             certificate: expiries.min().map(|(days, file)| CertificateExpiry { days, file: file.into() }),
             certificate_error: deployment.tls.iter().chain(&deployment.peer_tls).find_map(|tls| tls.file_error()),

@@ -2,7 +2,7 @@
 
 use super::database_size::{DatabaseSize, RecordSizeCache};
 use super::diagnosis::Diagnosis;
-use super::diagnosis::status::{Memory, Vitals};
+use super::diagnosis::status::{Memory, ReportedHealth};
 use super::sampler::Sampler;
 use crate::service::auth::Authorizer;
 use crate::service::level::LevelGate;
@@ -62,7 +62,7 @@ pub(crate) struct NodeStatus {
     /// The extra time that requests get on slow links and disks, in milliseconds.
     pub(crate) allowance_ms: u32,
     /// The health samples, if the caller asked for them.
-    pub(crate) vitals: Option<Vitals>,
+    pub(crate) health_samples: Option<ReportedHealth>,
     /// The peers that this node rejects because their data directory is not the one that it knows
     /// for them. Each element is the peer's number and an explanation.
     pub(crate) refuses: Vec<(u64, String)>,
@@ -200,7 +200,7 @@ impl Monitor {
             )
         });
         let (kind, why) = match (confirmed, refused) {
-            (Ok(_), _) if self.node.vitals().request_constraints().awaits_restore => {
+            (Ok(_), _) if self.node.health_samples().request_constraints().awaits_restore => {
                 (Unavailable::NotReady, mvcc::Error::RestoreUnfinished.to_string())
             }
             (Ok(_), None) if self.store.has_learned_lease_ages(context.deadline).await => return Ok(()),
@@ -214,16 +214,16 @@ impl Monitor {
         Err(kind.because(format!("not ready: {why}")))
     }
 
-    pub(crate) async fn status(&self, context: &Context<'_>, with_vitals: bool) -> Result<NodeStatus, Error> {
+    pub(crate) async fn status(&self, context: &Context<'_>, with_health_samples: bool) -> Result<NodeStatus, Error> {
         // The disk may be slow, so the caller is authorized both before and after waiting for it.
         self.gate.authorize(context, &Required::Health, Consistency::Local).await?;
-        self.auth.authorized_read(context, &Required::Health, self.own_status(with_vitals).await).await
+        self.auth.authorized_read(context, &Required::Health, self.own_status(with_health_samples).await).await
     }
 
     /// Collects the slow parts of the status, from the disk and the node loop. Returns a function
     /// that adds the remaining parts without waiting.
-    pub(super) async fn own_status(&self, with_vitals: bool) -> impl Fn() -> NodeStatus {
-        let probe = OptionFuture::from(with_vitals.then(|| self.sampler.generate_samples()));
+    pub(super) async fn own_status(&self, with_health_samples: bool) -> impl Fn() -> NodeStatus {
+        let probe = OptionFuture::from(with_health_samples.then(|| self.sampler.generate_samples()));
         let data = &self.node.about.data;
         let (store_bytes, file_system, revisions, probed) =
             tokio::join!(bytes_on_disk(data), file_system(data), self.store_stats(), probe);
@@ -246,15 +246,15 @@ impl Monitor {
                 allowance_ms: self.node.timeouts().extend_ms(0),
                 highest_level: self.node.highest_level(),
                 cluster_id: self.cluster_id(),
-                vitals: probed.map(|()| self.sampler.vitals()),
+                health_samples: probed.map(|()| self.sampler.health_samples()),
                 refuses: self.node.deployment.refused_stores.of_peers(self.node.about.node),
                 refused_by: self.refused_by(),
                 removed: self.node.is_removed(),
                 fenced: self.node.fenced().map(|why| others.appended_to(&why).into()),
                 other_clusters: others.nodes(),
                 store_bytes,
-                store_limit_bytes: self.node.vitals().space().0.limit,
-                is_too_full_to_vote: self.node.vitals().is_too_full_to_vote(),
+                store_limit_bytes: self.node.health_samples().space().0.limit,
+                is_too_full_to_vote: self.node.health_samples().is_too_full_to_vote(),
                 file_system,
                 memory: Memory {
                     full: self.node.lacks_memory(),
@@ -298,7 +298,7 @@ impl Monitor {
     /// revisions, data size and leases keep their previous values.
     fn set_store_gauges(&self, revisions: Option<StoreStats>) {
         let set = |name, value| ::metrics::gauge!(name, "node" => self.node.about.node.to_string()).set(value);
-        set("paxos_store_damaged", f64::from(u8::from(self.node.vitals().read().damage.is_some())));
+        set("paxos_store_damaged", f64::from(u8::from(self.node.health_samples().read().damage.is_some())));
         set("paxos_memory_full", f64::from(u8::from(self.node.lacks_memory())));
         set("paxos_memory_used_bytes", memory::used().map_or(f64::NAN, |bytes| bytes as f64));
         set("paxos_memory_quota_bytes", self.node.memory().limit() as f64);
@@ -316,7 +316,7 @@ impl Monitor {
 
     fn set_quorum_gauges(&self, replica: &Status, voters: &[u64]) {
         let own = self.node.about.node;
-        let peers = self.node.vitals().read().peers;
+        let peers = self.node.health_samples().read().peers;
         let is_heard = |voter: &&u64| **voter == own || peers.iter().any(|peer| peer.node == **voter && !peer.silent);
         let tolerated = match replica.leader {
             _ if self.is_excluded() => -1.0,
@@ -376,13 +376,13 @@ impl Monitor {
     }
 
     fn database_size(&self, revisions: Option<StoreStats>) -> DatabaseSize {
-        let used = self.node.vitals().space().0.used;
+        let used = self.node.health_samples().space().0.used;
         DatabaseSize::new(&self.node, revisions.and_then(|it| it.record_bytes), used.max(1))
     }
 
     /// Returns the database size at which new values are refused.
     pub(super) fn quota_bytes(&self, revisions: Option<StoreStats>) -> u64 {
-        let limit = self.node.vitals().space().0.limit;
+        let limit = self.node.health_samples().space().0.limit;
         let configured = self.node.deployment.serving.quota_bytes.filter(|bytes| *bytes <= limit);
         let disk_quota = configured.unwrap_or(limit - limit / 10);
         // Memory or the file system may run out before the quota is reached. If that is about to
@@ -405,7 +405,7 @@ impl Monitor {
             size: self.database_size(status.revisions),
             quota_bytes: self.quota_bytes(status.revisions),
             keys,
-            operations: self.node.vitals().operations.totals_in_metric_order(),
+            operations: self.node.health_samples().operations.totals_in_metric_order(),
         }
     }
 

@@ -57,7 +57,7 @@ impl Monitor {
     pub(crate) async fn summary(&self, context: &Context<'_>) -> Result<Summary, Error> {
         self.gate.authorize(context, &Required::User, Consistency::Local).await?;
         let store_bytes = bytes_on_disk(&self.node.about.data).await.filter(|bytes| *bytes > 0);
-        let store_bytes = store_bytes.unwrap_or_else(|| self.node.vitals().space().0.used.max(PAGE_BYTES));
+        let store_bytes = store_bytes.unwrap_or_else(|| self.node.health_samples().space().0.used.max(PAGE_BYTES));
         let quota_bytes = self.quota_bytes(self.store_stats().await.ok().flatten());
         let store = &self.state_for_any_user(context, Consistency::Local).await?.machine;
         let replica = self.node.status().borrow().clone();

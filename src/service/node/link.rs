@@ -21,7 +21,7 @@ use paxos_runtime::cluster::removal::is_credible;
 use paxos_runtime::cluster::{Member, Members, quotas};
 use paxos_runtime::machine::{Hosted, PermissionsRecord};
 use paxos_runtime::memory::Gauge;
-use paxos_runtime::node::vitals::Vitals;
+use paxos_runtime::node::health_samples::HealthSamples;
 use paxos_runtime::node::{BarrierError, ClientAnswer, Common, Consistency, NodeHandle, Overloaded, Status, Waiter};
 use paxos_runtime::options::Options;
 use paxos_runtime::transport::PeerVersions;
@@ -90,7 +90,7 @@ pub(crate) struct Link {
     pub(crate) status: watch::Receiver<Status>,
     pub(super) common: watch::Receiver<Common>,
     pub(super) permissions: watch::Receiver<Option<PermissionsRecord>>,
-    pub(super) vitals: Arc<Vitals>,
+    pub(super) health_samples: Arc<HealthSamples>,
     pub(super) highest_level: u32,
 }
 
@@ -102,7 +102,7 @@ impl Link {
             status: handle.status(),
             common: handle.common(),
             permissions: handle.permissions(),
-            vitals: handle.vitals(),
+            health_samples: handle.health_samples(),
             highest_level: M::highest_level(),
             handle: Box::new(handle),
         }

@@ -11,7 +11,7 @@ use paxos_runtime::cluster::{Member, Members};
 use paxos_runtime::machine::{Hosted, PermissionsRecord};
 use paxos_runtime::memory::Gauge;
 use paxos_runtime::memory::Pressure;
-use paxos_runtime::node::vitals::Vitals;
+use paxos_runtime::node::health_samples::HealthSamples;
 use paxos_runtime::node::{Common, Status, Timeouts};
 use paxos_runtime::options::{CertificateLogin, Options, OwnLimits, Port, ServingOptions, TlsMode, WATCH_PROGRESS};
 use paxos_runtime::running::Running;
@@ -205,24 +205,27 @@ impl Node {
         &self.link.permissions
     }
 
-    pub(crate) fn vitals(&self) -> &Arc<Vitals> {
-        &self.link.vitals
+    pub(crate) fn health_samples(&self) -> &Arc<HealthSamples> {
+        &self.link.health_samples
     }
 
     /// Returns the timeouts that are currently in effect.
     pub(crate) fn timeouts(&self) -> Timeouts {
-        self.link.vitals.timeouts()
+        self.link.health_samples.timeouts()
     }
 
     /// Returns this node's limits on the size of a request. `None` means the fixed limits of
     /// feature level 2.
     pub(crate) fn request_limits(&self) -> Option<RequestLimits> {
-        self.vitals().request_constraints().limits.map(|settings| self.deployment.own_limits.effective_limits(settings))
+        self.health_samples()
+            .request_constraints()
+            .limits
+            .map(|settings| self.deployment.own_limits.effective_limits(settings))
     }
 
     /// Returns whether this node refuses new values because it is out of memory.
     pub(crate) fn lacks_memory(&self) -> bool {
-        self.vitals().request_constraints().lacks_memory || self.memory().pressure() == Pressure::Exhausted
+        self.health_samples().request_constraints().lacks_memory || self.memory().pressure() == Pressure::Exhausted
     }
 
     /// Returns the highest feature level that this node supports.

@@ -186,7 +186,7 @@ impl Node {
                 .flatten()
                 .ok_or_else(Error::overloaded);
         };
-        let _queued = self.vitals().write_queues.enter(bytes);
+        let _queued = self.health_samples().write_queues.enter(bytes);
         let since = Instant::now();
         let permit = self.within_sliding_deadline(context, pin!(permit)).await.flatten();
         sliding.waited += since.elapsed();
@@ -198,7 +198,7 @@ impl Node {
     /// forward whenever this node makes progress on its queued writes.
     fn deadline_of(&self, context: &Context<'_>) -> Instant {
         let Waiter::Sliding(sliding) = context.waiter else { return context.deadline };
-        let moved = self.vitals().write_queues.advanced_at().map(|at| sliding.after_advance(at).into());
+        let moved = self.health_samples().write_queues.advanced_at().map(|at| sliding.after_advance(at).into());
         moved.unwrap_or(context.deadline).max(context.deadline)
     }
 

@@ -161,7 +161,7 @@ impl Store {
         consistency: Consistency,
     ) -> Result<(Arc<Returned>, DeferredRecords), Error> {
         self.gate.preauthorize(context, consistency, || read.required()).await?;
-        self.node.vitals().operations.add_read(&read);
+        self.node.health_samples().operations.add_read(&read);
         let is_point_read = match &read {
             Read::Get(_) | Read::Lease { keys: false, .. } => true,
             // A read at an old revision is not a cheap point read, because it visits all later

@@ -57,7 +57,7 @@ impl Store {
     /// reserved for deletions.
     pub(super) async fn check_memory_needs(&self, context: &Context<'_>, request: Request) -> Result<Request, Error> {
         let upper_bound = |keys: &KeyRange| if keys.is_one() { 1 } else { u64::MAX };
-        let lacks_headroom = self.node.vitals().request_constraints().lacks_headroom;
+        let lacks_headroom = self.node.health_samples().request_constraints().lacks_headroom;
         let sorted_max = sorted_bytes_max(self.node.memory());
         let estimate = move |request: &Request, count: KeyCounter<'_>, as_short_keys: KeyCounter<'_>| {
             let deleted = if lacks_headroom { deleted_keys(request, as_short_keys) } else { 0 };

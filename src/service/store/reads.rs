@@ -77,7 +77,7 @@ impl Store {
         consistency: Consistency,
     ) -> Result<KeyState, Error> {
         let read = Read::Get(key.bytes().clone());
-        self.node.vitals().operations.add_read(&read);
+        self.node.health_samples().operations.add_read(&read);
         let (returned, applied) = self.gate.query(context, read, consistency).await?;
         match &returned.result {
             Ok(Response::Record(record)) => {

@@ -32,7 +32,7 @@ fn estimate_expiring_revision(node: &Node, state: &State, aging_revision: Revisi
     let retention = node.deployment.serving.history_retention;
     let history_bytes = store.history_bytes();
     let current = store.revision();
-    let (usage, free_space) = node.vitals().space();
+    let (usage, free_space) = node.health_samples().space();
     let uses_default_retention = retention.is_none() && store.history_bytes_max() == RETAIN_BY_AGE;
     let lacks_space = free_space.is_some_and(|free_space| free_space.is_tight)
         || uses_default_retention && history_bytes > usage.limit / 6;

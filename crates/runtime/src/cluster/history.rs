@@ -132,7 +132,7 @@ impl Policy {
         self.ages.observe(now_ms, store.revision());
         let due = self.auto_compaction.as_mut().and_then(|it| it.due(now_ms, store));
         let oldest_revision_to_keep = self.auto_compaction.as_ref().map(|it| it.oldest_revision_to_keep(now_ms, store));
-        node.vitals()
+        node.health_samples()
             .set_retention(oldest_revision_to_keep.or((store.history_bytes_max() != RETAIN_BY_AGE).then_some(0)));
         Some((due.filter(|_| self.is_leader)?, None))
     }
@@ -168,7 +168,7 @@ impl Policy {
     /// Returns the compaction that frees disk space, if one is due. A delete frees no space until
     /// its revision is compacted. This also keeps the history from filling a small store.
     fn due_for_space(&mut self, node: &NodeHandle<Mvcc>, store: &Mvcc, now: Instant) -> DueCommand {
-        let (usage, reserve) = node.vitals().space();
+        let (usage, reserve) = node.health_samples().space();
         let is_full = node.status().borrow().full;
         let is_tight = is_full || reserve.is_some_and(|reserve| reserve.is_tight);
         let is_full_follower = is_full && !self.is_leader;
@@ -177,7 +177,7 @@ impl Policy {
             && !(is_full_follower && store.present_bytes() > usage.limit);
         let last = self.earlier_revision.replace(store.revision()).filter(|_| may_help && store.history_bytes() > 0)?;
         let lacks_disk = is_tight && (usage.limit < self.store_bytes_max || !usage.is_nearly_full());
-        let revision = if node.vitals().has_retention() && !is_full && !lacks_disk {
+        let revision = if node.health_samples().has_retention() && !is_full && !lacks_disk {
             // Unless the store is already over its size limit, first give it time to truncate its
             // log. Then compact enough history to leave a fifth of the limit free.
             self.nearly_full_since = usage.is_nearly_full().then(|| self.nearly_full_since.unwrap_or(now));
@@ -230,7 +230,8 @@ pub async fn run(node: &NodeHandle<Mvcc>, mut policy: Policy, limits: Limits) ->
             memory_checked_at = now;
             due.extend(policy.due_for_memory(node, state.clone(), now_ms).await);
         }
-        let writes_wait_for_space = node.vitals().space().1.is_some_and(|reserve| reserve.is_tight && reserve.free > 0);
+        let writes_wait_for_space =
+            node.health_samples().space().1.is_some_and(|reserve| reserve.is_tight && reserve.free > 0);
         if now
             >= space_checked_at
                 + if writes_wait_for_space { LOW_SPACE_CHECK_INTERVAL } else { Samples::check_interval(&limits) }
@@ -248,7 +249,7 @@ pub async fn run(node: &NodeHandle<Mvcc>, mut policy: Policy, limits: Limits) ->
         for (command, shortage) in due {
             let is_applied = submit(node, Act::Apply(command.clone().into())).await.is_some();
             if let (true, Maintenance::Trim(revision), Some(shortage)) = (is_applied, command, shortage) {
-                node.vitals().note_forced_trim(revision, shortage == Shortage::Memory);
+                node.health_samples().note_forced_trim(revision, shortage == Shortage::Memory);
                 if shortage == Shortage::Space {
                     tracing::info!(revision, "the store is nearly full: compacted the history");
                 }

@@ -114,7 +114,7 @@ pub async fn run<M: Hosted>(node: NodeHandle<M>, limits: Limits) {
         // If the store is nearly full, force a snapshot to free log space. If nothing was applied
         // since the last forced snapshot, wait `FORCED_SNAPSHOT_INTERVAL` before repeating it. Until then
         // the node may be keeping its log for a peer, so another snapshot might free nothing.
-        let can_compact_log = node.vitals().space().1.is_some();
+        let can_compact_log = node.health_samples().space().1.is_some();
         if full
             && !can_compact_log
             && last_fill.is_none_or(|(at, slot)| slot != applied || now.duration_since(at) >= FORCED_SNAPSHOT_INTERVAL)

@@ -61,7 +61,9 @@ pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, book: Arc<AddressBook>, 
             let connected = pins.versions.levels();
             let mut ready = awaiting_promotion(&settings);
             ready.retain(|learner| connected.contains_key(&(usize::from(*learner) as u64)));
-            ready.retain(|learner| M::is_fit_to_vote(&state, *learner) && !node.vitals().is_full_learner(*learner));
+            ready.retain(|learner| {
+                M::is_fit_to_vote(&state, *learner) && !node.health_samples().is_full_learner(*learner)
+            });
             drop(state);
             if failed_attempts > 0 && !ready.is_empty() {
                 ready = vec![ready[failed_attempts % ready.len()]];

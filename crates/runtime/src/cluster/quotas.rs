@@ -62,7 +62,7 @@ async fn hand_over_when_out_of_memory(node: &NodeHandle<Mvcc>, this_node: u64) {
         let quota = node.memory.quota().min(granted.unwrap_or(u64::MAX));
         let is_outgrown = Mvcc::data_has_outgrown_node(&state, this_node);
         let mut larger = Mvcc::voters_with_more_memory(&state, this_node, quota);
-        let peers = node.vitals().read().peers;
+        let peers = node.health_samples().read().peers;
         drop(state);
         larger.retain(|voter| peers.iter().any(|peer| !peer.silent && peer.node == *voter));
         // A voter that lags ignores the request to take over, so try the candidates in turn.

@@ -36,7 +36,7 @@ fn needed_registration(
 /// them. If the registration in the log is changed later, this node does not correct it until it
 /// restarts.
 pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, id: Id, own: Registration, pins: Arc<Pins>) {
-    let is_registering = &node.vitals().is_registering;
+    let is_registering = &node.health_samples().is_registering;
     is_registering.send_replace(true);
     let mut common = node.common();
     let keeps_rpc = pins.roster.keeps_address().await;

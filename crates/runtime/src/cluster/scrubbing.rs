@@ -2,7 +2,7 @@
 //! log output, to `kv doctor` and as a metric.
 
 use crate::identity::identity_files;
-use crate::node::health::vitals::Vitals;
+use crate::node::health::health_samples::HealthSamples;
 use crate::node::thread_spawn_error;
 use crate::storage::scrub::{Scrub, ScrubError};
 use crate::telemetry::group;
@@ -20,24 +20,25 @@ const SCRUB_PAUSE_MIN: Duration = Duration::from_secs(5);
 /// The handle of the scrub thread. Dropping it ends the thread.
 pub(crate) struct ScrubThread {
     scrub: Arc<Scrub>,
-    vitals: Arc<Vitals>,
+    health_samples: Arc<HealthSamples>,
     _keep_alive: Sender<()>,
 }
 
 impl ScrubThread {
     pub(crate) fn start(
         scrub: Scrub,
-        vitals: Arc<Vitals>,
+        health_samples: Arc<HealthSamples>,
         node: u64,
         remedy: &'static str,
     ) -> Result<ScrubThread, String> {
         let (keep_alive, stop) = bounded(0);
-        let scrubbing = ScrubThread { scrub: Arc::new(scrub), vitals: vitals.clone(), _keep_alive: keep_alive };
+        let scrubbing =
+            ScrubThread { scrub: Arc::new(scrub), health_samples: health_samples.clone(), _keep_alive: keep_alive };
         let scrub = scrubbing.scrub.clone();
         // Register the metric now, because Prometheus may ask for it before the thread runs.
         let passes = metrics::counter!("paxos_scrubs_total", group::labels(&[("node", &node)]));
         passes.increment(0);
-        group::spawn("scrub", move || run(&scrub, &vitals, remedy, &passes, &stop))
+        group::spawn("scrub", move || run(&scrub, &health_samples, remedy, &passes, &stop))
             .map_err(|error| thread_spawn_error(&error))?;
         Ok(scrubbing)
     }
@@ -45,7 +46,7 @@ impl ScrubThread {
     /// If the store's files are damaged, evicts them from the page cache, so that the next start
     /// reads the damage from the disk. Call this once the store is closed.
     pub(crate) fn after_close(&self) {
-        if self.vitals.read().damage.is_some()
+        if self.health_samples.read().damage.is_some()
             && let Err(error) = self.scrub.evict()
         {
             tracing::warn!(%error, "the next start may read the page cache, and miss the damage on the disk");
@@ -53,9 +54,9 @@ impl ScrubThread {
     }
 }
 
-fn run(scrub: &Scrub, vitals: &Vitals, remedy: &str, passes: &metrics::Counter, stop: &Receiver<()>) {
+fn run(scrub: &Scrub, health_samples: &HealthSamples, remedy: &str, passes: &metrics::Counter, stop: &Receiver<()>) {
     let pause = |time| {
-        vitals.set_files_aside(scrub.has_files_aside());
+        health_samples.set_files_aside(scrub.has_files_aside());
         stop.recv_timeout(time) == Err(RecvTimeoutError::Timeout)
     };
     let mut wait = SCRUB_PAUSE_MIN;
@@ -77,7 +78,7 @@ fn run(scrub: &Scrub, vitals: &Vitals, remedy: &str, passes: &metrics::Counter, 
                 continue;
             }
         };
-        match (vitals.set_damage(damage.clone()), damage) {
+        match (health_samples.set_damage(damage.clone()), damage) {
             (None, Some(why)) => tracing::error!(why, "the data directory is damaged: {remedy}"),
             (Some(_), None) => tracing::warn!("the damaged data has been overwritten or dropped. Check this disk"),
             _ => {}

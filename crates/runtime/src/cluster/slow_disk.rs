@@ -7,7 +7,7 @@
 
 use crate::machine::Hosted;
 use crate::node::NodeHandle;
-use crate::node::health::vitals::{Contact, EventKind, SLOW_SYNC, in_ms};
+use crate::node::health::health_samples::{Contact, EventKind, SLOW_SYNC, in_ms};
 use paxos_model::replica::configuration::Configuration;
 use stateright::actor::Id;
 use std::time::Duration;
@@ -85,14 +85,14 @@ impl HandoverDamper {
 
 /// Checks the sync times of this node periodically. Runs until the task is aborted.
 pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, this_node: u64) {
-    let vitals = node.vitals();
+    let health_samples = node.health_samples();
     let mut disk_state = DiskSpeed::default();
     let mut damper = HandoverDamper::default();
     let mut previous_sync = None;
     loop {
         sleep(CHECK_INTERVAL).await;
-        let reading = vitals.read();
-        let last_sync = vitals.last_sync();
+        let reading = health_samples.read();
+        let last_sync = health_samples.last_sync();
         let is_new = std::mem::replace(&mut previous_sync, last_sync) != last_sync;
         let Some(sync_ms) = reading.sync_ms.filter(|_| is_new) else { continue };
         match (disk_state.check(sync_ms), disk_state.is_slow) {
@@ -107,7 +107,7 @@ pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, this_node: u64) {
         if damper.check(to.is_some(), Instant::now()) {
             let successor = to.map(usize::from);
             tracing::warn!(this_node, successor, sync_ms, "handing over: a majority has much faster disks");
-            vitals.note_event(
+            health_samples.note_event(
                 EventKind::Other,
                 format!("node {this_node} gave up ballot {} because of its slow disk", status.ballot),
             );

@@ -2,7 +2,7 @@
 //! disks, and grows with the measured [`Timeouts`].
 
 use crate::TIMEOUT_MS_MAX;
-use crate::node::vitals::Vitals;
+use crate::node::health_samples::HealthSamples;
 use crate::node::{Timeouts, Waiter};
 use crate::options::{Options, REQUEST_TIMEOUT_MS};
 use std::fmt;
@@ -46,16 +46,16 @@ impl Timeouts {
 /// Provides the current timeouts to code that starts before the node loop. Until the loop has
 /// started, it provides the default timeouts.
 #[derive(Default)]
-pub(crate) struct TimeoutSource(OnceLock<Arc<Vitals>>);
+pub(crate) struct TimeoutSource(OnceLock<Arc<HealthSamples>>);
 
 impl TimeoutSource {
     /// Makes [`Self::get`] return the timeouts that the running node measures.
-    pub(crate) fn follow(&self, vitals: Arc<Vitals>) {
-        self.0.get_or_init(|| vitals);
+    pub(crate) fn follow(&self, health_samples: Arc<HealthSamples>) {
+        self.0.get_or_init(|| health_samples);
     }
 
     pub(crate) fn get(&self) -> Timeouts {
-        self.0.get().map(|vitals| vitals.timeouts()).unwrap_or_default()
+        self.0.get().map(|health_samples| health_samples.timeouts()).unwrap_or_default()
     }
 }
 

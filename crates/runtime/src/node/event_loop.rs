@@ -8,10 +8,10 @@ use super::driver::timers::now;
 use super::driver::{ReplicaDriver, Settings};
 use super::health::cluster_settings::DifferenceLog;
 use super::health::differing_state;
+use super::health::health_samples::{EventKind, LoopSample};
 use super::health::leadership::LeadershipLog;
 use super::health::member_events;
 use super::health::peer_contact::PeerContact;
-use super::health::vitals::{EventKind, LoopSample};
 use super::kept_log::LogLimiter;
 use super::memory_guard::MemoryGuard;
 use super::stale_snapshot::StaleSnapshotDetector;
@@ -215,7 +215,7 @@ impl<M: Hosted> EventLoop<M> {
             self.memory_guard.update(&self.signals.is_fenced_for_memory, now);
             let has_long_log =
                 M::IS_EMBEDDED && !M::IS_BUILT_IN && self.log_limiter.is_due(self.driver.state(), &self.options, now);
-            self.router.vitals.no_snapshot.send_replace(self.log_limiter.snapshot_failure.clone());
+            self.router.health_samples.no_snapshot.send_replace(self.log_limiter.snapshot_failure.clone());
             if has_long_log || pressure >= Pressure::Tight || self.stale_snapshot.is_due(self.driver.state(), now) {
                 self.driver.request_snapshot();
             }
@@ -376,24 +376,24 @@ impl<M: Hosted> EventLoop<M> {
             self.contact.log_silent_peers(false, now);
             return;
         }
-        self.leadership.observe(self.driver.leadership(), &self.router.vitals, now);
+        self.leadership.observe(self.driver.leadership(), &self.router.health_samples, now);
         self.contact.log_silent_peers(self.leadership.expects_all_peers(), now);
     }
 
     fn publish_health_samples(&mut self, now: Instant) {
         if now >= self.next_health_sample_at {
             self.next_health_sample_at = now + CHECK_INTERVAL;
-            self.router.vitals.missed.send_replace(self.contact.silent_peers());
-            self.router.vitals.disagreement.store(self.disagreement.update(self.driver.state()));
+            self.router.health_samples.missed.send_replace(self.contact.silent_peers());
+            self.router.health_samples.disagreement.store(self.disagreement.update(self.driver.state()));
             if self.driver.state().following.is_some() {
-                self.router.vitals.leader_known_at.store(Some(now));
+                self.router.health_samples.leader_known_at.store(Some(now));
             }
             self.contact.silent_time = self.driver.timeouts().leaderless();
             let durable = &self.driver.state().durable;
             let heard = self.contact.last_heard();
             let silent_time = self.contact.silent_time;
             let votes = durable.accepted.iter().map(|(slot, ballot)| (*slot, *ballot)).collect();
-            self.router.vitals.record_loop_sample(
+            self.router.health_samples.record_loop_sample(
                 LoopSample { heard, silent_time, resend: self.options.resend, decided: durable.decided, votes },
                 now,
             );
@@ -414,7 +414,7 @@ impl<M: Hosted> EventLoop<M> {
             if let Some(before) = &self.publish.common.borrow().settings {
                 member_events::describe_changes(before, settings)
                     .into_iter()
-                    .for_each(|text| self.router.vitals.note_event(EventKind::Other, text));
+                    .for_each(|text| self.router.health_samples.note_event(EventKind::Other, text));
             }
             self.differences.log_if_changed(settings, M::IS_EMBEDDED);
             self.contact.set_peers(settings.latest().members.keys().copied(), now());
@@ -435,7 +435,7 @@ impl<M: Hosted> EventLoop<M> {
         if status != self.status {
             self.publish.status.send_replace(status.clone());
             if (status.leader, status.ballot) != (self.status.leader, self.status.ballot) {
-                self.router.vitals.leader_changed.notify_one();
+                self.router.health_samples.leader_changed.notify_one();
             }
             self.status = status;
         }

@@ -8,7 +8,7 @@ use super::channels::{Admission, Common, Inbox, Input, NumberedRequest, PeerMess
 use super::driver::output_router::OutputRouter;
 use super::driver::quick::{is_quick_message, is_quick_request};
 use super::driver::timers::now;
-use super::health::vitals::Vitals;
+use super::health::health_samples::HealthSamples;
 use super::requests::applied_state::{AppliedStates, StateChannel, StatePublisher};
 use super::requests::delegation::Delegator;
 use super::requests::pending_requests::{ClientAnswer, Overloaded, PendingRequests, is_urgent};
@@ -55,7 +55,7 @@ pub struct NodeHandle<M: Hosted = Kv> {
     /// [`paxos_model::identity`].
     pub(crate) view: watch::Receiver<View>,
     pub(super) admission: watch::Receiver<Admission>,
-    pub(super) vitals: Arc<Vitals>,
+    pub(super) health_samples: Arc<HealthSamples>,
     pub(crate) links: Arc<super::Links>,
     pub(super) delegator: Arc<Delegator<M>>,
 }
@@ -91,7 +91,7 @@ impl<M: Hosted> NodeHandle<M> {
             memory: router.memory,
             view: publish.view.subscribe(),
             admission: admission.clone(),
-            vitals: router.vitals.clone(),
+            health_samples: router.health_samples.clone(),
             links: router.peers.links().unwrap_or_default(),
             delegator: Arc::new(Delegator::new(Arc::downgrade(&router.peers))),
         };
@@ -209,14 +209,14 @@ impl<M: Hosted> NodeHandle<M> {
 
     /// Returns the node's health samples.
     #[doc(hidden)]
-    pub fn vitals(&self) -> Arc<Vitals> {
-        self.vitals.clone()
+    pub fn health_samples(&self) -> Arc<HealthSamples> {
+        self.health_samples.clone()
     }
 
     /// Returns the current timeouts.
     #[doc(hidden)]
     pub fn timeouts(&self) -> super::Timeouts {
-        self.vitals.timeouts()
+        self.health_samples.timeouts()
     }
 
     /// Whether the node has stopped, or failed.

@@ -71,9 +71,9 @@ pub use health::differing_state;
 #[doc(hidden)]
 pub use health::gauges;
 #[doc(hidden)]
-pub use health::timeouts::Timeouts;
+pub use health::health_samples;
 #[doc(hidden)]
-pub use health::vitals;
+pub use health::timeouts::Timeouts;
 #[doc(hidden)]
 pub use requests::applied_state::AppliedStates;
 #[doc(hidden)]

@@ -12,7 +12,7 @@ const ROUND_TRIP_GAIN_MS_MIN: f64 = 20.0;
 /// the two directions is used. Returns `None` if either direction is too busy to measure.
 fn distance_ms(one: &Member, other: &Member) -> Option<f64> {
     let measured = |from: &Member, to: &Member| {
-        let distances = &from.status.as_ref()?.vitals.as_ref()?.reading.distances_ms;
+        let distances = &from.status.as_ref()?.health_samples.as_ref()?.reading.distances_ms;
         distances.iter().find(|(node, _)| *node == to.node).map(|(_, ms)| *ms)
     };
     Some(measured(one, other)?.min(measured(other, one)?))

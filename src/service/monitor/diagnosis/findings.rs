@@ -2,12 +2,12 @@
 //! remedy.
 
 use super::clusters::{self, Cluster, refuse_each_other};
-use super::status::{CertificateExpiry, Memory, Status, Vitals};
+use super::status::{CertificateExpiry, Memory, ReportedHealth, Status};
 use super::{ClusterOverview, Member};
 use crate::service::level::highest_released_level;
 use Severity::{Critical, Note, Warning};
 use paxos_runtime::advice::{MEMBER_URL_PLACEHOLDER, word};
-use paxos_runtime::node::vitals::{EventKind, LAG_TIME, LinkReading, SLOW_SYNC, in_ms};
+use paxos_runtime::node::health_samples::{EventKind, LAG_TIME, LinkReading, SLOW_SYNC, in_ms};
 use paxos_runtime::tls::EXPIRY_WARNING_DAYS;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -518,9 +518,9 @@ impl FindingCollector<'_> {
                 );
             }
         }
-        let Some(vitals) = &status.vitals else { return };
+        let Some(health_samples) = &status.health_samples else { return };
         let limit = in_ms(SLOW_SYNC);
-        if let Some(why) = &vitals.reading.damage {
+        if let Some(why) = &health_samples.reading.damage {
             self.add(STORE_DAMAGED, &[node], format!("node {node} has damaged files"), why);
             self.append_to_remedy(&format!(
                 "Run `{kv} backup node{node}-slot{}.backup` while the node has its data in memory. If most other \
@@ -528,7 +528,7 @@ impl FindingCollector<'_> {
                 status.applied
             ));
         }
-        if let Some(loss) = vitals.reading.retention_loss {
+        if let Some(loss) = health_samples.reading.retention_loss {
             self.add(
                 RETENTION_LOST,
                 &[node],
@@ -541,16 +541,16 @@ impl FindingCollector<'_> {
                 (false, false) => "Raise `store_max_mib`, or free disk space.",
             });
         }
-        if vitals.reading.has_files_aside {
+        if health_samples.reading.has_files_aside {
             let why = "its damaged files are set aside, and while they exist it is not repaired again";
             self.add(DAMAGED_FILES_KEPT, &[node], format!("node {node} was repaired"), why);
         }
-        if let Some(ms) = vitals.reading.sync_ms.filter(|ms| *ms >= limit) {
+        if let Some(ms) = health_samples.reading.sync_ms.filter(|ms| *ms >= limit) {
             let effect = if status.leads() { ". It is the leader, so every write waits for it" } else { "" };
             let detail = format!("a sync takes {ms:.0} ms, and should take less than {limit} ms{effect}");
             self.add(SLOW_DISK, &[node], format!("node {node} has a slow disk"), detail);
         }
-        if let Some(why) = vitals.reading.disk_error.as_ref().filter(|_| !status.full) {
+        if let Some(why) = health_samples.reading.disk_error.as_ref().filter(|_| !status.full) {
             self.add(DISK_ERROR, &[node], format!("node {node} cannot write to its disk"), why);
         }
     }
@@ -591,13 +591,13 @@ impl FindingCollector<'_> {
                 format!("it is more than {seconds} s behind (log slots missing: {slots})"),
             );
         }
-        if let Some(vitals) = &status.vitals {
-            self.check_links(member, vitals);
+        if let Some(health_samples) = &status.health_samples {
+            self.check_links(member, health_samples);
         }
     }
 
     /// Checks that a member has a connection from each peer that has had time to connect.
-    fn check_links(&mut self, member: &Member, vitals: &Vitals) {
+    fn check_links(&mut self, member: &Member, health_samples: &ReportedHealth) {
         let node = member.node;
         let is_settled = |it: &Member| {
             it.in_contact
@@ -606,7 +606,8 @@ impl FindingCollector<'_> {
         };
         let peers =
             self.overview.members.iter().filter(|peer| is_settled(member) && is_settled(peer)).map(|it| it.node);
-        let missing: Vec<u64> = peers.filter(|peer| *peer != node && !vitals.connected.contains(peer)).collect();
+        let missing: Vec<u64> =
+            peers.filter(|peer| *peer != node && !health_samples.connected.contains(peer)).collect();
         if !missing.is_empty() {
             let title = format!("node {node} has no connection from {}", node_list(&missing));
             self.add(
@@ -664,12 +665,15 @@ impl FindingCollector<'_> {
     /// Reports followers that answer the leader slowly. If there are several followers and all are
     /// slow, reports the leader's network as the cause instead.
     fn check_slow_links(&mut self) {
-        let Some(Status { node: leader, vitals: Some(vitals), .. }) = self.overview.leader_status() else { return };
-        let limit = SLOW_LINK_MS.max(vitals.reading.resend_ms);
+        let Some(Status { node: leader, health_samples: Some(health_samples), .. }) = self.overview.leader_status()
+        else {
+            return;
+        };
+        let limit = SLOW_LINK_MS.max(health_samples.reading.resend_ms);
         let peers = self.overview.members.iter().filter(|it| it.in_contact && it.node != *leader);
         let slow_trip = |peer: &Member| {
             // Allow for two disk syncs, which a follower's answer may have to wait for.
-            let syncs = 2.0 * peer.status.as_ref()?.vitals.as_ref()?.reading.sync_ms?;
+            let syncs = 2.0 * peer.status.as_ref()?.health_samples.as_ref()?.reading.sync_ms?;
             Some((peer.node, peer.round_trip_ms.filter(|trip| *trip >= syncs + limit)?))
         };
         let slow: BTreeMap<u64, f64> = peers.clone().filter_map(slow_trip).collect();
@@ -687,7 +691,7 @@ impl FindingCollector<'_> {
     }
 
     fn check_elections(&mut self) {
-        let events = self.overview.statuses().flat_map(|it| &it.vitals).flat_map(|it| &it.reading.events);
+        let events = self.overview.statuses().flat_map(|it| &it.health_samples).flat_map(|it| &it.reading.events);
         let lost = events.filter_map(|event| match &event.kind {
             EventKind::LeaderLost { ballot } if event.ms_ago < 600_000 => Some(ballot),
             _ => None,
@@ -706,14 +710,14 @@ impl FindingCollector<'_> {
     fn check_security(&mut self) {
         let mut expiring = BTreeMap::<_, Vec<u64>>::new();
         for status in self.overview.statuses() {
-            if let Some(Vitals {
+            if let Some(ReportedHealth {
                 certificate: Some(CertificateExpiry { days: days @ ..=EXPIRY_WARNING_DAYS, file }),
                 ..
-            }) = &status.vitals
+            }) = &status.health_samples
             {
                 expiring.entry((*days, file)).or_default().push(status.node);
             }
-            if let Some(Vitals { certificate_error: Some(why), .. }) = &status.vitals {
+            if let Some(ReportedHealth { certificate_error: Some(why), .. }) = &status.health_samples {
                 self.add(
                     UNUSABLE_CERTIFICATE_FILES,
                     &[status.node],
@@ -750,9 +754,9 @@ impl FindingCollector<'_> {
                 }
             });
         }
-        let exposed_without = |has: fn(&Vitals) -> bool| {
+        let exposed_without = |has: fn(&ReportedHealth) -> bool| {
             // Skip fenced nodes: they serve no keys, and with an empty disk they know no users.
-            move |it: &Status| it.is_active() && it.vitals.as_ref().is_some_and(|it| it.exposed && !has(it))
+            move |it: &Status| it.is_active() && it.health_samples.as_ref().is_some_and(|it| it.exposed && !has(it))
         };
         self.add_for_matching_nodes(
             NO_TLS,
@@ -766,18 +770,18 @@ impl FindingCollector<'_> {
             "other hosts can read and change everything",
             exposed_without(|it| it.users || it.takes_certificates),
         );
-        let is_open = |it: &Vitals| it.takes_certificates && !it.demands_certificates && !it.users;
+        let is_open = |it: &ReportedHealth| it.takes_certificates && !it.demands_certificates && !it.users;
         self.add_for_matching_nodes(
             ADMITS_EVERYBODY,
             "clients need no certificate at",
             "a CA for clients is configured, but a client without a certificate can read and change everything",
-            |it| it.is_active() && it.vitals.as_ref().is_some_and(is_open),
+            |it| it.is_active() && it.health_samples.as_ref().is_some_and(is_open),
         );
         self.add_for_matching_nodes(
             CLIENT_AT_PEER_PORT,
             "a client has called the peer port of",
             "etcd 3.5 also serves clients on its peer port, but this node has refused the request",
-            |it| it.vitals.as_ref().is_some_and(|it| it.client_at_peer_port),
+            |it| it.health_samples.as_ref().is_some_and(|it| it.client_at_peer_port),
         );
         // Report implicit certificate logins as a warning if users are enforced. Otherwise report
         // them only as a note, since a login then grants nothing.
@@ -786,14 +790,14 @@ impl FindingCollector<'_> {
                 (severity, IMPLICIT_LOGIN.1, IMPLICIT_LOGIN.2),
                 "certificates log in without --client-cert-auth at",
                 "a certificate authenticates the user in its common name, where etcd would require a password",
-                |it| it.vitals.as_ref().is_some_and(|it| it.implicit_certificate_login && it.users == users),
+                |it| it.health_samples.as_ref().is_some_and(|it| it.implicit_certificate_login && it.users == users),
             );
         }
         self.add_for_matching_nodes(
             GATEWAY_LOGIN,
             "certificates log in over HTTP at",
             "etcd accepts a certificate as a user's login only over gRPC, not over HTTP",
-            |it| it.vitals.as_ref().is_some_and(|it| it.gateway_certificate_login && it.users),
+            |it| it.health_samples.as_ref().is_some_and(|it| it.gateway_certificate_login && it.users),
         );
     }
 

@@ -17,7 +17,7 @@ mod tests;
 pub use findings::{Finding, Severity};
 
 use paxos_model::replica::configuration::Configuration;
-use paxos_runtime::node::vitals::{Event, EventKind, LAG_TIME};
+use paxos_runtime::node::health_samples::{Event, EventKind, LAG_TIME};
 use paxos_runtime::options::WINDOW_MAX;
 use serde::Serialize;
 use serde_json::Value;
@@ -140,9 +140,9 @@ impl ClusterOverview {
         let leader = with_leader.max_by_key(|it| it.promised_ballot()).and_then(|it| it.leader);
         let leader_status = leader.and_then(status_of);
         let expected_applied = leader_status.map_or(0, |it| {
-            it.vitals
-                .as_ref()
-                .map_or(it.decided.saturating_sub(LAG_THRESHOLD_SLOTS), |vitals| vitals.reading.decided_earlier)
+            it.health_samples.as_ref().map_or(it.decided.saturating_sub(LAG_THRESHOLD_SLOTS), |health_samples| {
+                health_samples.reading.decided_earlier
+            })
         });
         let allowance_ms = leader_status.map_or(0, |it| it.allowance_ms);
         let grace_ms = CONTACT_GRACE_MS.saturating_add(allowance_ms);
@@ -160,15 +160,18 @@ impl ClusterOverview {
             let status = status_of(listed.node);
             let contact = leader_status.and_then(|it| it.contact(node));
             let is_heard = match leader_status {
-                Some(Status { vitals: Some(vitals), .. }) => {
+                Some(Status { health_samples: Some(health_samples), .. }) => {
                     let is_recent = contact.is_some_and(|contact| !contact.silent);
-                    let is_new =
-                        vitals.reading.events.iter().any(|it| it.kind == EventKind::Elected && it.ms_ago < grace_ms);
+                    let is_new = health_samples
+                        .reading
+                        .events
+                        .iter()
+                        .any(|it| it.kind == EventKind::Elected && it.ms_ago < grace_ms);
                     match status {
                         Some(status) => is_recent || is_new || status.uptime_seconds < grace_ms / 1000,
                         // The leader may have heard recently from a process that has exited since.
                         // So also require that the member's connection is still open.
-                        None => is_recent && vitals.connected.contains(&node),
+                        None => is_recent && health_samples.connected.contains(&node),
                     }
                 }
                 _ => status.is_some(),
@@ -236,10 +239,10 @@ impl ClusterOverview {
     /// listed once, with the earliest reported time.
     fn events(&self) -> Vec<Event> {
         let mut events = Vec::new();
-        for Status { node, vitals, uptime_seconds, .. } in self.statuses() {
-            let ms_ago = vitals.as_ref().map_or(uptime_seconds.saturating_mul(1000), |it| it.traffic.uptime_ms);
+        for Status { node, health_samples, uptime_seconds, .. } in self.statuses() {
+            let ms_ago = health_samples.as_ref().map_or(uptime_seconds.saturating_mul(1000), |it| it.traffic.uptime_ms);
             events.push(Event { ms_ago, kind: EventKind::Other, text: format!("node {node} started") });
-            events.extend(vitals.iter().flat_map(|vitals| vitals.reading.events.clone()));
+            events.extend(health_samples.iter().flat_map(|health_samples| health_samples.reading.events.clone()));
         }
         let mut seen = BTreeSet::new();
         events.sort_by_key(|event| Reverse(event.ms_ago));

@@ -10,7 +10,7 @@ const REPLACEMENT_FINDING_CODES: [&str; 4] = ["silent", "fenced", "store_refused
 
 pub(super) fn revise_remedies(overview: &ClusterOverview, findings: &mut [Finding]) {
     let latest = overview.statuses().filter(|it| it.is_active()).max_by_key(|it| it.applied);
-    for &Replacement { old, new } in latest.iter().flat_map(|it| &it.vitals).flat_map(|it| &it.replacements) {
+    for &Replacement { old, new } in latest.iter().flat_map(|it| &it.health_samples).flat_map(|it| &it.replacements) {
         let has_started = overview.members.iter().any(|it| it.node == new && (it.in_contact || it.status.is_some()));
         let next = if has_started {
             "Wait until it has caught up: `kv member list` shows that.".into()

@@ -2,7 +2,7 @@
 //! fields.
 
 use paxos_runtime::advice::Setup;
-use paxos_runtime::node::vitals::{Contact, HealthReading};
+use paxos_runtime::node::health_samples::{Contact, HealthReading};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -32,7 +32,8 @@ pub(super) struct Status {
     pub(super) restoring: bool,
     pub(super) too_full_to_vote: bool,
     pub(super) memory: Memory,
-    pub(super) vitals: Option<Vitals>,
+    #[serde(rename = "vitals")]
+    pub(super) health_samples: Option<ReportedHealth>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -86,7 +87,7 @@ impl NodeSummary {
 /// the fields.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Vitals {
+pub(crate) struct ReportedHealth {
     #[serde(flatten)]
     pub(crate) reading: HealthReading,
     pub(crate) connected: Vec<u64>,
@@ -157,12 +158,12 @@ impl Status {
     /// 0.4.0 do not report this, so for them it is inferred from whether the reason for the fence
     /// mentions `--force`.
     pub(super) fn can_unfence(&self) -> bool {
-        let reported = self.vitals.as_ref().and_then(|it| it.can_unfence);
+        let reported = self.health_samples.as_ref().and_then(|it| it.can_unfence);
         reported.unwrap_or_else(|| self.fenced.as_ref().is_some_and(|why| why.contains("--force`")))
     }
 
     pub(super) fn setup(&self) -> Setup {
-        self.vitals.as_ref().and_then(|it| it.setup.clone()).unwrap_or_else(|| {
+        self.health_samples.as_ref().and_then(|it| it.setup.clone()).unwrap_or_else(|| {
             let mut setup = Setup::unknown(self.node);
             setup.rpc = self.own_member_entry().map_or(setup.rpc, |it| it.rpc.clone());
             setup
@@ -175,7 +176,7 @@ impl Status {
     }
 
     pub(super) fn node_summary(&self) -> NodeSummary {
-        let keys = self.vitals.as_ref().and_then(|it| it.keys);
+        let keys = self.health_samples.as_ref().and_then(|it| it.keys);
         NodeSummary { address: self.setup().rpc, cluster_id: self.cluster_id.clone(), revision: self.revision, keys }
     }
 
@@ -185,7 +186,7 @@ impl Status {
     }
 
     pub(super) fn contact(&self, peer: u64) -> Option<&Contact> {
-        self.vitals.as_ref()?.reading.peers.iter().find(|contact| contact.node == peer)
+        self.health_samples.as_ref()?.reading.peers.iter().find(|contact| contact.node == peer)
     }
 
     /// Returns whether both nodes may belong to the same cluster. A node that has applied nothing

@@ -70,7 +70,7 @@ impl<M: Hosted> Job<M> {
             Job::Commit(batch) => commit(batch, store, router, clock),
             Job::Probe(unsaved) => {
                 let has_room = if let Some(value) = &unsaved { store.has_room_for(value) } else { store.has_room() };
-                router.vitals.set_too_full_to_vote(unsaved.is_some() && !has_room);
+                router.health_samples.set_too_full_to_vote(unsaved.is_some() && !has_room);
                 router.space_credit().refresh(store, None);
                 (Outcome::Probed { has_room }, clock())
             }

@@ -49,8 +49,9 @@ impl<M: Hosted> ReplicaDriver<M> {
             }
             ReplicaInput::Timer(Timer::Resend) => {
                 let admitted = self.router.clients().admitted();
-                let vitals = &self.router.vitals;
-                measured.flow = self.flow.as_mut().map(|flow| flow.tick(&self.replica, state, admitted, vitals, now));
+                let health_samples = &self.router.health_samples;
+                measured.flow =
+                    self.flow.as_mut().map(|flow| flow.tick(&self.replica, state, admitted, health_samples, now));
                 measured.saves_decisions |=
                     self.unsaved.must_save_on_tick(self.replica.mode(), &self.stored, &state.durable);
                 measured.takes_snapshot = std::mem::take(&mut self.is_snapshot_requested);

@@ -148,7 +148,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         seed: u64,
         now: Instant,
     ) -> ReplicaDriver<M> {
-        router.vitals.set_timeouts(super::Timeouts::configured(&settings.options), Default::default());
+        router.health_samples.set_timeouts(super::Timeouts::configured(&settings.options), Default::default());
         router.space_credit().update_from_usage(usage);
         let space_credit = *router.space_credit();
         let flow = router.peers.links().map(|links| {
@@ -299,7 +299,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.space.space_credit = *self.router.space_credit();
         self.reports.record_report(self.id, self.space.space_credit.grant.report);
         self.free_at_quorum = None;
-        self.router.vitals.set_space(usage, self.space.space_credit.room);
+        self.router.health_samples.set_space(usage, self.space.space_credit.room);
     }
 
     /// Sets the replica's `mode`, which selects the protocol variant. Tests use this to reproduce a
@@ -341,7 +341,7 @@ impl<M: Hosted> ReplicaDriver<M> {
     fn publish_request_constraints(&mut self) {
         let request_constraints = M::request_constraints(self.applied());
         if std::mem::replace(&mut self.request_constraints, request_constraints) != request_constraints {
-            self.router.vitals.set_request_constraints(request_constraints);
+            self.router.health_samples.set_request_constraints(request_constraints);
             self.router.space_credit().entry_bytes = request_constraints.command_bytes;
         }
     }
@@ -455,7 +455,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         if room::Report::goes_with::<M>(&message) {
             self.reports.record_report(src, report.unwrap_or(room::Report::UNLIMITED));
             if is_learner(self.state(), src) {
-                self.router.vitals.note_learner(src, report.is_some_and(|report| report.free == 0));
+                self.router.health_samples.note_learner(src, report.is_some_and(|report| report.free == 0));
             }
             self.free_at_quorum = None;
         }
@@ -468,7 +468,9 @@ impl<M: Hosted> ReplicaDriver<M> {
     pub fn hand_over(&mut self, mut to: Option<Id>, now: Instant) {
         if let (Some(flow), Some(state)) = (&mut self.flow, &self.state) {
             flow.begin_handover(to, state, now);
-            let Some(first) = to.or_else(|| flow.next_successor(state, &self.router.vitals, now)) else { return };
+            let Some(first) = to.or_else(|| flow.next_successor(state, &self.router.health_samples, now)) else {
+                return;
+            };
             to = Some(first);
         }
         self.deliver(Id::from(CLIENT_SENDER_ID), Message::HandOver { to }, now);
@@ -593,7 +595,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.flow.iter_mut().for_each(|flow| flow.end_commit(completion.at));
         let was_refusing = self.space.free_bytes() == 0;
         let was_full = self.space.is_full();
-        self.update_space(completion.usage.unwrap_or_else(|| self.router.vitals.space().0));
+        self.update_space(completion.usage.unwrap_or_else(|| self.router.health_samples.space().0));
         match completion.outcome {
             Outcome::Committed(to_self, stored) => {
                 self.to_self.ready.extend(to_self);
@@ -609,7 +611,7 @@ impl<M: Hosted> ReplicaDriver<M> {
             Outcome::Probed { has_room } => self.space.record_probe(has_room, now),
             Outcome::Failed(why) => return Err(why),
         }
-        let Usage { used, limit } = self.router.vitals.space().0;
+        let Usage { used, limit } = self.router.health_samples.space().0;
         if self.space.free_bytes() > 0 && was_refusing {
             tracing::info!("the store has free space again");
         } else if self.space.free_bytes() == 0 && (!was_refusing || was_full && !self.space.is_full()) {

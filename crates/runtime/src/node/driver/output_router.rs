@@ -9,8 +9,8 @@ use super::space_credit::SpaceCredit;
 use crate::machine::Hosted;
 use crate::memory::Gauge;
 use crate::node::flow::{Addressed, Links, SharedOutbound};
+use crate::node::health::health_samples::HealthSamples;
 use crate::node::health::round_trips::RoundTrips;
-use crate::node::health::vitals::Vitals;
 use crate::node::requests::pending_requests::{ClientAnswer, PendingRequests};
 use crate::storage::Store;
 use crate::telemetry::group;
@@ -87,16 +87,16 @@ pub struct OutputRouter<M: Hosted = Kv> {
     trace: Option<Trace<M>>,
     pub(crate) round_trips: RoundTrips,
     pub(crate) keepalive: Keepalive,
-    pub(crate) vitals: Arc<Vitals>,
+    pub(crate) health_samples: Arc<HealthSamples>,
     space_credit: Mutex<SpaceCredit>,
     pub(super) commit_seconds: metrics::Histogram,
 }
 
 impl<M: Hosted> OutputRouter<M> {
     pub(crate) fn with_memory(id: Id, peers: Arc<dyn Peers<M>>, trace: Option<Trace<M>>, memory: Gauge) -> Self {
-        let vitals = Arc::<Vitals>::default();
+        let health_samples = Arc::<HealthSamples>::default();
         let clients = Arc::new(PendingRequests::new(memory));
-        let round_trips = RoundTrips::new(id, vitals.clone());
+        let round_trips = RoundTrips::new(id, health_samples.clone());
         let (outbound, keepalive, space_credit) = Default::default();
         let commit_seconds = metrics::histogram!("paxos_commit_seconds", group::labels(&[]));
         OutputRouter {
@@ -108,7 +108,7 @@ impl<M: Hosted> OutputRouter<M> {
             clients,
             trace,
             round_trips,
-            vitals,
+            health_samples,
             keepalive,
             space_credit,
         }

@@ -73,7 +73,7 @@ impl<M: Hosted> ReplicaDriver<M> {
     pub(super) fn tick_requests(&self, now: Instant) {
         let can_store_entries = !self.space.is_full() && self.pressure != Pressure::Exhausted;
         let is_receiving = can_store_entries && self.flow.as_ref().is_some_and(|flow| flow.is_receiving(self.state()));
-        self.router.clients().tick(self.timeouts(), &self.router.vitals.write_queues, is_receiving, now);
+        self.router.clients().tick(self.timeouts(), &self.router.health_samples.write_queues, is_receiving, now);
     }
 
     /// Asks the cluster to raise the setting `replies_max` if it limits this node's write rate. The

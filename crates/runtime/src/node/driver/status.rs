@@ -28,7 +28,7 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// Returns the current timeouts.
     #[doc(hidden)]
     pub fn timeouts(&self) -> Timeouts {
-        self.router.vitals.timeouts()
+        self.router.health_samples.timeouts()
     }
 
     /// Adds the operations that were just applied, in slot `first` and later slots, to the node's
@@ -41,7 +41,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         for operation in entries.flat_map(Entry::operations) {
             if let Operation::InSession { id, by_node, act: Act::Apply(command), .. } = operation {
                 let reply = if let Some(Done::Applied(it)) = executor.answer(id, *by_node) { Some(it) } else { None };
-                M::count_operations(command, reply, &self.router.vitals.operations);
+                M::count_operations(command, reply, &self.router.health_samples.operations);
             }
         }
     }

@@ -8,7 +8,7 @@ use super::FlowControl;
 use super::links::time_since;
 use super::probe::PeerRole;
 use crate::machine::Hosted;
-use crate::node::health::vitals::Vitals;
+use crate::node::health::health_samples::HealthSamples;
 use paxos_model::replica::ballot::Ballot;
 use paxos_model::replica::{Role, State};
 use stateright::actor::Id;
@@ -46,35 +46,40 @@ impl<M: Hosted> FlowControl<M> {
 
     /// Returns the voter that should now be asked to take over the leadership, if any. The handover
     /// ends once every voter has been asked and has timed out.
-    pub(in crate::node) fn next_successor(&mut self, state: &State<M>, vitals: &Vitals, now: Instant) -> Option<Id> {
+    pub(in crate::node) fn next_successor(
+        &mut self,
+        state: &State<M>,
+        health_samples: &HealthSamples,
+        now: Instant,
+    ) -> Option<Id> {
         let handover = self.handover.take()?;
         let Role::Leading(leader) = &state.role else { return None };
         let handover = Some(handover).filter(|it| it.ballot == leader.ballot)?;
         self.refresh_conditions(now);
-        self.advance_handover(handover, state.executor.settings.as_ref()?.latest().voters(), vitals)
+        self.advance_handover(handover, state.executor.settings.as_ref()?.latest().voters(), health_samples)
     }
 
     fn advance_handover(
         &mut self,
         mut handover: Handover,
         voters: impl Iterator<Item = Id>,
-        vitals: &Vitals,
+        health_samples: &HealthSamples,
     ) -> Option<Id> {
         let own = self.conditions.id;
         let now = self.conditions.now;
-        if handover.asked.last().is_some_and(|(voter, at)| now < *at + self.takeover_timeout(*voter, vitals)) {
+        if handover.asked.last().is_some_and(|(voter, at)| now < *at + self.takeover_timeout(*voter, health_samples)) {
             self.handover = Some(handover);
             return None;
         }
         let is_unasked = |voter: &Id| *voter != own && handover.asked.iter().all(|(asked, _)| asked != voter);
-        let best = voters.filter(is_unasked).min_by_key(|voter| self.successor_rank(*voter, vitals));
+        let best = voters.filter(is_unasked).min_by_key(|voter| self.successor_rank(*voter, health_samples));
         let next = best.filter(|_| !handover.has_named_successor)?;
         handover.asked.push((next, now));
         self.handover = Some(handover);
         Some(next)
     }
 
-    fn successor_rank(&self, voter: Id, vitals: &Vitals) -> SuccessorRank {
+    fn successor_rank(&self, voter: Id, health_samples: &HealthSamples) -> SuccessorRank {
         let conditions = &self.conditions;
         let link = self.conditions.link(voter);
         // Use the time of the last received byte instead of `LinkAndDiskConditions::reaches`. That
@@ -85,27 +90,28 @@ impl<M: Hosted> FlowControl<M> {
             || link.role() == Some(PeerRole::Hanging);
         let is_behind = self.outbound.lock().peers_by_lag(true).any(|peer| peer == voter)
             || conditions.is_congested(voter, self.capacity.backlog);
-        let write_latency = self.write_latency(voter, vitals).unwrap_or(Duration::MAX);
+        let write_latency = self.write_latency(voter, health_samples).unwrap_or(Duration::MAX);
         SuccessorRank { is_down, is_behind, write_latency }
     }
 
     /// Returns the round-trip time to `voter` plus the latency of its disk. Both would delay each
     /// write if that voter became the leader.
-    fn write_latency(&self, voter: Id, vitals: &Vitals) -> Option<Duration> {
+    fn write_latency(&self, voter: Id, health_samples: &HealthSamples) -> Option<Duration> {
         let link = self.conditions.link(voter);
         match link.probe().filter(|_| link.confirmed_sent_at.is_some()) {
             Some(probe) => Some(link.base_round_trip + probe.load.disk.latency.get()),
             // Releases up to 0.3.0 send no probes.
-            None => vitals.last_round_trip(voter),
+            None => health_samples.last_round_trip(voter),
         }
     }
 
     /// Returns how long to wait for `voter` to take over. The request may wait for a commit at each
     /// end, and the voter then syncs its own promise.
-    fn takeover_timeout(&self, voter: Id, vitals: &Vitals) -> Duration {
+    fn takeover_timeout(&self, voter: Id, health_samples: &HealthSamples) -> Duration {
         let conditions = &self.conditions;
         let syncs = 2 * (conditions.sync_time(conditions.id) + conditions.sync_time(voter));
-        let latency = self.write_latency(voter, vitals).unwrap_or_default().min(conditions.options.election.end);
+        let latency =
+            self.write_latency(voter, health_samples).unwrap_or_default().min(conditions.options.election.end);
         TAKEOVER_TIME_MIN + latency + syncs + conditions.link(voter).queue_time(conditions.now)
     }
 }
@@ -115,7 +121,7 @@ mod tests {
     use super::super::probe::{NodeLoad, Probe};
     use super::*;
     use crate::node::driver::timers::now;
-    use crate::node::health::vitals::RoundTripKind;
+    use crate::node::health::health_samples::RoundTripKind;
     use paxos_model::kv::Kv;
     use paxos_model::replica::message::{Entry, Message};
     use paxos_model::replica::{Replica, configuration::Configuration};
@@ -125,7 +131,7 @@ mod tests {
     fn voters_are_asked_one_at_a_time_the_nearest_first_and_those_that_lag_or_are_down_last() {
         let start = now();
         let ms = Duration::from_millis;
-        let vitals = Vitals::default();
+        let health_samples = HealthSamples::default();
         let (options, links, outbound, memory) = Default::default();
         let mut flow = FlowControl::<Kv>::new(0.into(), options, links, outbound, memory, 0, start);
         let [down, behind, far, old, near] = [1, 2, 3, 4, 5].map(Id::from);
@@ -133,7 +139,7 @@ mod tests {
             flow.links.connected(peer, peer != old);
             flow.links.next_probes(1, NodeLoad::default(), start);
             if peer == old {
-                vitals.note_round_trip(peer, RoundTripKind::Vote, start, start + ms(trip));
+                health_samples.note_round_trip(peer, RoundTripKind::Vote, start, start + ms(trip));
             } else {
                 flow.links.record_probe(peer, Probe { echo: 1, ..Probe::default() }, start + ms(trip));
             }
@@ -149,7 +155,7 @@ mod tests {
             (1..6).for_each(|peer| flow.links.arrived(peer.into(), 1, 1, Duration::ZERO, start + ms(at)));
             flow.refresh_conditions(start + ms(at));
             let handover = flow.handover.take()?;
-            Some((at, flow.advance_handover(handover, (0..6).map(Id::from), &vitals)?))
+            Some((at, flow.advance_handover(handover, (0..6).map(Id::from), &health_samples)?))
         }));
         assert_eq!(asked, [(100, near), (200, old), (350, far), (550, behind), (650, down)]);
         assert!(flow.handover.is_none());

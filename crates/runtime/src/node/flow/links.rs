@@ -2,8 +2,8 @@
 //! loop reads the results on each resend tick.
 
 use super::probe::{Micros, NodeLoad, PeerRole, Probe};
+use crate::node::health::health_samples::{LinkReading, in_ms};
 use crate::node::health::timeouts::ASSUMED_BANDWIDTH;
-use crate::node::health::vitals::{LinkReading, in_ms};
 use crate::util::mutex::Mutex;
 use crate::wire::side_frame::SideFrame;
 use paxos_model::kv::Kv;

@@ -25,8 +25,8 @@ pub use outbound::Addressed;
 pub(super) use outbound::SharedOutbound;
 
 use super::Timeouts;
+use super::health::health_samples::HealthSamples;
 use super::health::timeouts::{ASSUMED_BANDWIDTH, WRITES_IN_FLIGHT_MIN};
-use super::health::vitals::Vitals;
 use super::requests::pending_requests::AdmittedWrites;
 use crate::MessageOf;
 use crate::machine::Hosted;
@@ -248,7 +248,7 @@ impl<M: Hosted> FlowControl<M> {
         replica: &Replica<M>,
         state: &State<M>,
         admitted: AdmittedWrites,
-        vitals: &Vitals,
+        health_samples: &HealthSamples,
         now: Instant,
     ) -> Flow {
         self.refresh_conditions(now);
@@ -260,7 +260,8 @@ impl<M: Hosted> FlowControl<M> {
         let conditions = &self.conditions;
         self.writes_wanted = timeouts.writes_in_flight_max().min(conditions.options.requests_max / 4 * 3);
         let readings = conditions.links.iter().filter(|(peer, _)| conditions.reaches(**peer));
-        vitals.set_timeouts(timeouts, readings.filter_map(|(peer, link)| Some((*peer, link.reading()?))).collect());
+        health_samples
+            .set_timeouts(timeouts, readings.filter_map(|(peer, link)| Some((*peer, link.reading()?))).collect());
 
         let mut flow = Flow {
             requests_below: self.route.due_resends(state, conditions, &timeouts, admitted.bytes),
@@ -274,7 +275,10 @@ impl<M: Hosted> FlowControl<M> {
         if is_leaving_leader(conditions.id, state) {
             self.begin_handover(None, state, now);
         }
-        Flow { successor: self.next_successor(state, vitals, now).map_or(Successor::Nobody, Successor::Voter), ..flow }
+        Flow {
+            successor: self.next_successor(state, health_samples, now).map_or(Successor::Nobody, Successor::Voter),
+            ..flow
+        }
     }
 
     /// Recomputes the limits on unanswered writes and the spacing of batches and read rounds, and

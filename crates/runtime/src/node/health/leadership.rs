@@ -4,8 +4,8 @@
 //! This module only observes. After each turn of the node loop, it compares the replica's view of
 //! the leader with the view after the previous turn.
 
+use super::health_samples::{EventKind, HealthSamples};
 use super::timeouts::Timeouts;
-use super::vitals::{EventKind, Vitals};
 use crate::telemetry::group;
 use crate::telemetry::log_throttle::ChangeLimit;
 use metrics::Counter;
@@ -120,12 +120,12 @@ impl LeadershipLog {
     }
 
     /// Logs what has changed since the last call.
-    pub(crate) fn observe(&mut self, view: LeaderView, vitals: &Vitals, now: Instant) {
+    pub(crate) fn observe(&mut self, view: LeaderView, health_samples: &HealthSamples, now: Instant) {
         if view.following.is_none() {
-            self.timeouts = vitals.timeouts();
+            self.timeouts = health_samples.timeouts();
         }
         if let Some(event) = self.detect_change(view, now) {
-            self.record_for_console(event, vitals);
+            self.record_for_console(event, health_samples);
             if self.limit.should_log(now) {
                 self.log(event);
             }
@@ -202,14 +202,14 @@ impl LeadershipLog {
     }
 
     /// Records the event for the console's list of recent events.
-    fn record_for_console(&self, event: LeadershipEvent, vitals: &Vitals) {
+    fn record_for_console(&self, event: LeadershipEvent, health_samples: &HealthSamples) {
         let elected = |ballot: Ballot| {
             let text = format!("node {} was elected with ballot {ballot}", usize::from(ballot.node));
-            vitals.note_event(EventKind::Elected, text);
+            health_samples.note_event(EventKind::Elected, text);
         };
         let lost = |ballot: Ballot, how: &str| {
             let text = format!("node {} {how} of ballot {ballot}", usize::from(self.id));
-            vitals.note_event(EventKind::LeaderLost { ballot: ballot.to_string() }, text);
+            health_samples.note_event(EventKind::LeaderLost { ballot: ballot.to_string() }, text);
         };
         match event {
             LeadershipEvent::LeaderFound(ballot, LeaderDiscovery::Elected) | LeadershipEvent::Moved(_, ballot) => {

@@ -6,11 +6,11 @@ pub mod cluster_settings;
 pub mod differing_state;
 #[doc(hidden)]
 pub mod gauges;
+#[doc(hidden)]
+pub mod health_samples;
 pub(crate) mod leadership;
 pub(crate) mod member_events;
 pub(crate) mod peer_contact;
 mod retention;
 pub(crate) mod round_trips;
 pub(crate) mod timeouts;
-#[doc(hidden)]
-pub mod vitals;

@@ -1,7 +1,7 @@
 //! Measures the leader's round-trip time to each peer, from a proposal to its vote, and from a new
 //! round of heartbeats to its acknowledgement. This needs no extra messages.
 
-use super::vitals::{RoundTripKind, Vitals};
+use super::health_samples::{HealthSamples, RoundTripKind};
 use crate::MessageOf;
 use crate::machine::Hosted;
 use crate::telemetry::group;
@@ -21,7 +21,7 @@ const MEASUREMENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Times round trips to the peers. At most one proposal per peer is timed at once.
 pub(crate) struct RoundTrips {
     node: Id,
-    vitals: Arc<Vitals>,
+    health_samples: Arc<HealthSamples>,
     peers: Mutex<BTreeMap<Id, PeerMeasurement>>,
 }
 
@@ -37,8 +37,8 @@ struct PeerMeasurement {
 }
 
 impl RoundTrips {
-    pub(crate) fn new(node: Id, vitals: Arc<Vitals>) -> Self {
-        RoundTrips { node, vitals, peers: Mutex::default() }
+    pub(crate) fn new(node: Id, health_samples: Arc<HealthSamples>) -> Self {
+        RoundTrips { node, health_samples, peers: Mutex::default() }
     }
 
     /// Starts a measurement if `message`, which is being sent to `peer`, is a proposal or a
@@ -74,13 +74,13 @@ impl RoundTrips {
                 .take_if(|(awaited_ballot, awaited_slot, _)| (*awaited_ballot, *awaited_slot) == (ballot, slot))
         {
             measured.seconds.get_or_insert_with(|| self.histogram(peer)).record(now.saturating_duration_since(sent));
-            self.vitals.note_round_trip(peer, RoundTripKind::Vote, sent, now);
+            self.health_samples.note_round_trip(peer, RoundTripKind::Vote, sent, now);
         }
         if let Message::HeartbeatAck { round, .. } = *message
             && let Some((awaited, sent)) = measured.awaited_round.take_if(|(awaited, _)| *awaited <= (ballot, round))
             && awaited == (ballot, round)
         {
-            self.vitals.note_round_trip(peer, RoundTripKind::Heartbeat, sent, now);
+            self.health_samples.note_round_trip(peer, RoundTripKind::Heartbeat, sent, now);
         }
     }
 

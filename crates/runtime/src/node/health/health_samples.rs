@@ -45,7 +45,7 @@ const EVENTS_MAX: usize = 32;
 
 /// The health samples of one node, and other state that its threads publish to each other.
 #[derive(Default)]
-pub struct Vitals {
+pub struct HealthSamples {
     measured: Mutex<LockedMeasurements>,
     /// The limits that the applied state puts on client requests. Every request reads this field
     /// and `timeouts` several times, so reading them must not take a lock.
@@ -68,7 +68,7 @@ pub struct Vitals {
     pub(crate) is_registering: watch::Sender<bool>,
 }
 
-/// The measurements that [`Vitals`] keeps behind its lock.
+/// The measurements that [`HealthSamples`] keeps behind its lock.
 #[derive(Default)]
 struct LockedMeasurements {
     syncs: DurationSamples,
@@ -198,7 +198,7 @@ pub const fn in_ms(time: Duration) -> f64 {
     time.as_micros() as f64 / 1000.0
 }
 
-impl Vitals {
+impl HealthSamples {
     /// Runs `commit`, and records its duration as a sync time.
     pub(crate) fn time_commit<T>(&self, commit: impl FnOnce() -> T) -> T {
         let begin = *self.measured.lock().committing_since.insert(now());
