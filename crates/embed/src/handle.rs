@@ -116,8 +116,8 @@ impl<M: Hosted> Handle<M> {
     /// feature level that it needs in time.
     pub(crate) async fn prepare_command(&self, command: M::Command) -> Result<Act<SizedCommand<M::Command>>, Error> {
         check_command::<M>(&command).map_err(Error::NotDone)?;
-        let no_snapshot = self.node.health_samples().no_snapshot.borrow().clone();
-        if let Some(failure) = no_snapshot.filter(|failure| failure.is_log_full && M::brings_values(&command)) {
+        let snapshot_failure = self.node.health_samples().snapshot_failure.borrow().clone();
+        if let Some(failure) = snapshot_failure.filter(|failure| failure.is_log_full && M::brings_values(&command)) {
             let remedy = "If this command repairs the state, make `Hosted::brings_values` return false for it";
             return Err(Error::NotDone(format!(
                 "the log is full, and no snapshot can replace it: {}. {remedy}",

@@ -178,16 +178,20 @@ impl<M: Hosted> Monitor<M> {
     fn warnings(&self, is_full: bool) -> Vec<Warning> {
         let health_samples = self.handle.node.health_samples();
         let reading = health_samples.read();
-        let no_snapshot = health_samples.no_snapshot.borrow().clone();
+        let snapshot_failure = health_samples.snapshot_failure.borrow().clone();
         let own_warnings = [
             is_full.then_some(Warning::StoreFull),
-            no_snapshot.as_ref().map(|failure| Warning::NoSnapshot(failure.why.clone())),
-            no_snapshot.filter(|failure| failure.is_log_full).map(|_| Warning::LogFull),
+            snapshot_failure.as_ref().map(|failure| Warning::NoSnapshot(failure.why.clone())),
+            snapshot_failure.filter(|failure| failure.is_log_full).map(|_| Warning::LogFull),
             health_samples.disagreement.load().map(|_| Warning::StatesDiffer),
             reading.damage.map(Warning::Damaged),
         ];
-        let silent =
-            health_samples.missed.borrow().clone().into_iter().map(|peer| Warning::Silent(usize::from(peer) as u64));
+        let silent = health_samples
+            .silent_peers
+            .borrow()
+            .clone()
+            .into_iter()
+            .map(|peer| Warning::Silent(usize::from(peer) as u64));
         own_warnings.into_iter().flatten().chain(silent).collect()
     }
 

@@ -235,7 +235,7 @@ impl<M: Hosted> Running<M> {
         let (node, thread) =
             node::launch(settings, Some(configured), node::NodeIo { store, stored, peers, trace }, admission, config)?;
         pins.follow(node.view.clone());
-        pins.timeouts.follow(node.health_samples());
+        pins.timeouts.set_source(node.health_samples());
         let remedy = if M::IS_EMBEDDED { EMBEDDED_LOST_DISK_ADVICE } else { "`kv doctor` says what to do" };
         let scrubbing =
             scrub.map(|scrub| ScrubThread::start(scrub, node.health_samples(), number, remedy)).transpose()?;

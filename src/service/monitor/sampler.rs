@@ -50,7 +50,7 @@ impl Sampler {
         let health_samples = self.node.health_samples().clone();
         let about = self.node.about.clone();
         // Ignore a timeout. If the disk probe hangs, the health samples report it as a slow sync.
-        let _ = timeout(PROBE_TIMEOUT, spawn_blocking(move || health_samples.probe_if_idle(&about.data))).await;
+        let _ = timeout(PROBE_TIMEOUT, spawn_blocking(move || health_samples.probe_disk_if_idle(&about.data))).await;
     }
 
     pub(super) fn set_link_gauges(&self, members: impl Iterator<Item = u64>) {

@@ -249,7 +249,7 @@ pub async fn run(node: &NodeHandle<Mvcc>, mut policy: Policy, limits: Limits) ->
         for (command, shortage) in due {
             let is_applied = submit(node, Act::Apply(command.clone().into())).await.is_some();
             if let (true, Maintenance::Trim(revision), Some(shortage)) = (is_applied, command, shortage) {
-                node.health_samples().note_forced_trim(revision, shortage == Shortage::Memory);
+                node.health_samples().record_forced_compaction(revision, shortage == Shortage::Memory);
                 if shortage == Shortage::Space {
                     tracing::info!(revision, "the store is nearly full: compacted the history");
                 }

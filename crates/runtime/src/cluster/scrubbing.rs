@@ -56,7 +56,7 @@ impl ScrubThread {
 
 fn run(scrub: &Scrub, health_samples: &HealthSamples, remedy: &str, passes: &metrics::Counter, stop: &Receiver<()>) {
     let pause = |time| {
-        health_samples.set_files_aside(scrub.has_files_aside());
+        health_samples.set_has_files_aside(scrub.has_files_aside());
         stop.recv_timeout(time) == Err(RecvTimeoutError::Timeout)
     };
     let mut wait = SCRUB_PAUSE_MIN;

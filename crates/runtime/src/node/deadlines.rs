@@ -32,7 +32,7 @@ impl Timeouts {
     /// Returns how long a node may be without a leader during an ordinary failover. The node's
     /// peers can keep following the old leader for twice the maximum election timeout. That equals
     /// four of etcd's election timeouts, whereas etcd itself waits for three.
-    pub fn leaderless(&self) -> Duration {
+    pub fn leaderless_time_max(&self) -> Duration {
         self.extend(LEADERLESS_TIME_MIN.max(2 * self.election))
     }
 
@@ -50,7 +50,7 @@ pub(crate) struct TimeoutSource(OnceLock<Arc<HealthSamples>>);
 
 impl TimeoutSource {
     /// Makes [`Self::get`] return the timeouts that the running node measures.
-    pub(crate) fn follow(&self, health_samples: Arc<HealthSamples>) {
+    pub(crate) fn set_source(&self, health_samples: Arc<HealthSamples>) {
         self.0.get_or_init(|| health_samples);
     }
 

@@ -215,7 +215,7 @@ impl<M: Hosted> EventLoop<M> {
             self.memory_guard.update(&self.signals.is_fenced_for_memory, now);
             let has_long_log =
                 M::IS_EMBEDDED && !M::IS_BUILT_IN && self.log_limiter.is_due(self.driver.state(), &self.options, now);
-            self.router.health_samples.no_snapshot.send_replace(self.log_limiter.snapshot_failure.clone());
+            self.router.health_samples.snapshot_failure.send_replace(self.log_limiter.snapshot_failure.clone());
             if has_long_log || pressure >= Pressure::Tight || self.stale_snapshot.is_due(self.driver.state(), now) {
                 self.driver.request_snapshot();
             }
@@ -383,12 +383,12 @@ impl<M: Hosted> EventLoop<M> {
     fn publish_health_samples(&mut self, now: Instant) {
         if now >= self.next_health_sample_at {
             self.next_health_sample_at = now + CHECK_INTERVAL;
-            self.router.health_samples.missed.send_replace(self.contact.silent_peers());
+            self.router.health_samples.silent_peers.send_replace(self.contact.silent_peers());
             self.router.health_samples.disagreement.store(self.disagreement.update(self.driver.state()));
             if self.driver.state().following.is_some() {
                 self.router.health_samples.leader_known_at.store(Some(now));
             }
-            self.contact.silent_time = self.driver.timeouts().leaderless();
+            self.contact.silent_time = self.driver.timeouts().leaderless_time_max();
             let durable = &self.driver.state().durable;
             let heard = self.contact.last_heard();
             let silent_time = self.contact.silent_time;

@@ -57,11 +57,11 @@ pub struct HealthSamples {
     /// wake that task on every request.
     pub leader_changed: tokio::sync::Notify,
     /// Why the node cannot take a snapshot, if it cannot.
-    pub no_snapshot: watch::Sender<Option<SnapshotFailure>>,
+    pub snapshot_failure: watch::Sender<Option<SnapshotFailure>>,
     /// The slot at which this node, as the leader, has found that no quorum has the same state.
     pub disagreement: AtomicCell<Option<Slot>>,
     /// The peers that are silent although this node expects messages from them.
-    pub missed: watch::Sender<Vec<Id>>,
+    pub silent_peers: watch::Sender<Vec<Id>>,
     pub operations: OperationCounts,
     pub write_queues: WriteQueues,
     /// Whether the node has just started, and is about to register its store in the log.
@@ -211,7 +211,7 @@ impl HealthSamples {
 
     /// Measures the sync time of an idle disk, by syncing an unnamed file in `directory`. This
     /// blocks.
-    pub fn probe_if_idle(&self, directory: &Path) {
+    pub fn probe_disk_if_idle(&self, directory: &Path) {
         let start = now();
         {
             let mut measured = self.measured.lock();
@@ -308,13 +308,13 @@ impl HealthSamples {
     }
 
     /// Notes that this node has dropped the history up to `revision` for lack of memory or space.
-    pub(crate) fn note_forced_trim(&self, revision: i64, lacked_memory: bool) {
+    pub(crate) fn record_forced_compaction(&self, revision: i64, lacked_memory: bool) {
         self.measured.lock().retention.record_forced_compaction(RetentionLoss { revision, lacked_memory }, now());
     }
 
     /// Records whether the data directory has the subdirectory `damaged`, into which a repair moves
     /// damaged files.
-    pub(crate) fn set_files_aside(&self, exist: bool) {
+    pub(crate) fn set_has_files_aside(&self, exist: bool) {
         self.measured.lock().has_files_aside = exist;
     }
 

@@ -180,8 +180,9 @@ impl LeadershipLog {
                 {
                     return Some(LeadershipEvent::Lost(last, why));
                 }
-                (leaderless_time >= self.timeouts.leaderless() && !std::mem::replace(&mut self.quorum_lost, true))
-                    .then_some(LeadershipEvent::QuorumLost(leaderless_time))
+                (leaderless_time >= self.timeouts.leaderless_time_max()
+                    && !std::mem::replace(&mut self.quorum_lost, true))
+                .then_some(LeadershipEvent::QuorumLost(leaderless_time))
             }
         }
     }
