@@ -50,6 +50,7 @@ mod notifier;
 pub(crate) mod requests;
 mod run;
 mod shared_loop;
+pub(crate) mod side_frame;
 mod stale_snapshot;
 
 pub use crate::compat::driver::{Ended, Order, Report, start};

@@ -3,6 +3,5 @@
 pub(crate) mod client_limits;
 pub mod codec;
 pub(crate) mod rejection;
-pub(crate) mod side_frame;
 pub(crate) mod tcp_frames;
 pub mod versions;

@@ -1,7 +1,7 @@
 //! Reads and writes frames on a TCP connection. `codec.rs` defines the frame format.
 //!
 //! The first frame in each direction is the handshake. Each later frame carries one message of the
-//! replica, or one side frame (`side_frame.rs`).
+//! replica, or one side frame (`node/side_frame.rs`).
 
 use super::codec::{self, HEADER, Seal};
 use std::io;

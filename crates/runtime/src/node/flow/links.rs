@@ -4,8 +4,8 @@
 use super::probe::{Micros, NodeLoad, PeerRole, Probe};
 use crate::node::health::health_samples::{LinkReading, in_ms};
 use crate::node::health::timeouts::ASSUMED_BANDWIDTH;
+use crate::node::side_frame::SideFrame;
 use crate::util::mutex::Mutex;
-use crate::wire::side_frame::SideFrame;
 use paxos_model::kv::Kv;
 use stateright::actor::Id;
 use std::collections::BTreeMap;

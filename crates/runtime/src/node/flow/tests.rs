@@ -1,6 +1,6 @@
 use super::*;
 use crate::node::driver::timers::now;
-use crate::wire::side_frame::SideFrame;
+use crate::node::side_frame::SideFrame;
 use paxos_model::kv::Kv;
 use probe::Probe;
 use retry::Retry;

@@ -8,10 +8,10 @@
 
 use super::pending_requests::ClientAnswer;
 use crate::machine::Hosted;
+use crate::node::side_frame::{DELEGATION_BYTES_MAX, Delegation, SideFrame};
 use crate::node::{NodeHandle, Peers};
 use crate::telemetry::log_throttle::count_dropped;
 use crate::util::mutex::Mutex;
-use crate::wire::side_frame::{DELEGATION_BYTES_MAX, Delegation, SideFrame};
 use paxos_model::mvcc::delegation::{Delegations, Ticket};
 use paxos_model::replica::message::{Act, Done, OperationId, Outcome, Request};
 use stateright::actor::Id;
