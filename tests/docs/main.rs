@@ -30,7 +30,7 @@ const ETCD_OPTIONS: &str = "--advertise-client-urls --bump-revision --data-dir -
 /// The same for Docker, Helm and kubectl.
 const CONTAINER_OPTIONS: &str = "--cluster --detach --for --from --from-file --from-literal --rm --set --tag \
     --timeout --values --volumes";
-const EXTERNAL_NAMES: &str = "RangeStream RESOURCE_EXHAUSTED INVALID_ARGUMENT HttpClient HttpURLConnection net/http proxy_next_upstream retryPost \
+const EXTERNAL_NAMES: &str = "ClientTLSInfo RESOURCE_EXHAUSTED INVALID_ARGUMENT HttpClient HttpURLConnection net/http proxy_next_upstream retryPost \
     mem_limit OWNER/REPO ETCD_DATA_DIR member/fixtures member/paxos member/restore member/snap member/snap/db member/wal member/forced \
     member/before-swap member/paxos.new member/abandoned-recovery member.paxos/member/before-swap member/before-recovery";
 /// The first directories of absolute paths. Any other path that begins with `/` is a route.
@@ -413,8 +413,8 @@ fn every_route_that_a_page_names_is_served() {
         for line in page.command_lines().iter().map(String::as_str).chain(page.quoted()) {
             let mut method = None;
             for word in line.split_whitespace() {
-                // The Explorer serves `/walk`. `/CN=` begins a subject.
-                let is_of_node = !word.contains("/walk") && !word.contains("/CN=") && !word.contains("/v3");
+                // The Explorer serves `/walk`. `/CN=` begins a subject, and `/_etcd` a key.
+                let is_of_node = !["/walk", "/CN=", "/v3", "/_etcd"].iter().any(|other| word.contains(other));
                 if let Some(path) = path_of_request(word).filter(|_| is_of_node) {
                     let serves = |route: &&paxos::http::Route| match route.path.split_once('{') {
                         Some((before, _)) => path.strip_prefix(before).is_some_and(|rest| !rest.is_empty()),

@@ -9,7 +9,7 @@
 //! - a commit that changes this node's own snapshot, unless a checkpoint can write the snapshot.
 //!
 //! If the journal is a ring and space is ample, checkpoints write the node's own snapshots in the
-//! background, and empty the journal when it is half full: see `checkpoint.rs`.
+//! background, and free the journal's space when it is half full: see `checkpoint.rs`.
 //!
 //! A sync can fail for lack of space, for example on a thin-provisioned volume. It is then unknown
 //! whether the commit reached the disk, and storage is *unsettled*. It refuses commits until it has

@@ -40,8 +40,8 @@ enum DbOrigin {
 }
 
 /// The paths of an etcd data directory. `paxos-etcd` keeps all its state below `member`, since
-/// operators' procedures for etcd move, copy and erase that subdirectory. `docs/reference/files.md`
-/// lists the files.
+/// operators' procedures for etcd treat that subdirectory as the member's data.
+/// `docs/reference/files.md` lists the files.
 #[derive(Clone)]
 pub struct EtcdDirectory {
     pub path: PathBuf,

@@ -35,7 +35,7 @@ fn each_error_of_a_configuration_is_one_line_that_names_the_field() {
     for (text, index, words) in [
         (changed("/colour", json!("red")), "0", &["unknown field `colour`"][..]),
         (changed("/nodes/1/colour", json!("red")), "0", &["nodes[1]", "unknown field `colour`"]),
-        (changed("/nodes/1/rpc", rpc), "0", &["nodes[1].rpc", "also nodes[0].rpc"]),
+        (changed("/nodes/1/rpc", rpc), "0", &["nodes[1].rpc", "also used as nodes[0].rpc"]),
         (changed("/nodes/1/store", json!("nowhere")), "0", &["nodes[1].store", "host:port"]),
         (changed("/nodes", json!([])), "0", &["nodes", "there are 0"]),
         (changed("/nodes/1/store", json!("http://db:4000")), "0", &["nodes[1].store", "is a URL", "write \"db:4000\""]),

@@ -199,7 +199,7 @@ fn messages_show_how_to_create_the_certificate_of_a_new_node() {
     let output = assert_prints(&cluster, &join, 1, "node certs config.json --node 1=127.0.0.1");
     assert!(output.contains("home/tls/node1.pem"), "{output}");
     for url in ["https://127.0.0.1", "https://127.0.0.1:3000", "127.0.0.1:3000/"] {
-        assert_prints(&cluster, &format!("node certs config.json --node 1={url}"), 2, "no URL");
+        assert_prints(&cluster, &format!("node certs config.json --node 1={url}"), 2, "not a URL");
     }
     assert_eq!(node(&cluster, &["certs", "config.json", "--node", "1=127.0.0.1:3000"]), "tls/node1.pem");
 }

@@ -272,8 +272,15 @@ fn a_file_may_use_all_of_the_yaml_that_etcd_accepts() {
 #[test]
 fn a_configuration_file_with_invalid_yaml_is_refused() {
     let members = super::swap::Members::new(1);
-    for (yaml, why) in [("a: &a [*a]", "check its aliases"), ("name: \"m\\", "not valid YAML"), ("- m", "must consist")]
-    {
+    // Each line has ten times as many values as the one before.
+    let line = |n: usize| format!("a{n}: &a [{}]\n", ["*a"; 10].join(","));
+    let multiplying = format!("a: &a 1\n{}", String::from_iter((0..9).map(line)));
+    for (yaml, why) in [
+        (&*multiplying, "check its aliases"),
+        ("a: &a [*a]", "no complete value"),
+        ("name: \"m\\", "not valid YAML"),
+        ("- m", "must consist"),
+    ] {
         fs::write(members.cluster.directory.path().join("etcd.yaml"), yaml).unwrap();
         let mut command = members.etcd();
         command.arg("--config-file=etcd.yaml");

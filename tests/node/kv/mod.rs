@@ -338,7 +338,10 @@ fn a_permanently_refused_restore_does_not_suggest_resume() {
     };
     let (status, out, err) = kv(&[failing_proxy("413 Content Too Large", 1)], &["restore", "--resume", file]);
     assert_eq!((status, out.as_str()), (2, ""), "{err}");
-    assert!(err.contains("0 entries") && err.contains("for good: so it is") && !err.contains("--resume"), "{err}");
+    assert!(
+        err.contains("0 entries") && err.contains("refuses the next entries: so it is") && !err.contains("--resume"),
+        "{err}"
+    );
     // After status 408 a second attempt may succeed.
     let (status, out, err) = kv(&[failing_proxy("408 Request Timeout", 2)], &["restore", "--resume", file]);
     assert_eq!((status, err.as_str()), (0, ""));

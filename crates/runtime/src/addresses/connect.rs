@@ -37,9 +37,11 @@ pub(crate) async fn connect_by_name(peer: &str, source: Option<IpAddr>) -> io::R
     Err(last_error)
 }
 
-// Other systems have only one loopback address by default.
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
 mod tests {
+    // Other systems have only one loopback address by default.
+    #![cfg(target_os = "linux")]
+
     use super::*;
     use tokio::net::TcpListener;
 

@@ -42,7 +42,7 @@ fn a_duration_may_have_units() {
     };
     let counts = with(["1000", "100", "90000", "5400000", "86400000"]);
     assert_eq!(with([r#""1s""#, r#""100ms""#, r#""1m30s""#, r#""1.5h""#, r#""1d""#]), counts);
-    for (time, words) in [(r#""soon""#, "90s"), ("-1", "90s"), (r#""1us""#, "whole number"), (r#""99d""#, "too many")] {
+    for (time, words) in [(r#""soon""#, "90s"), ("-1", "90s"), (r#""1us""#, "whole number"), (r#""99d""#, "too long")] {
         let why = parse_error(&config_json(GO_PROGRAM_CONFIG, &format!(r#", "request_timeout_ms": {time}"#)));
         assert!(why.starts_with("request_timeout_ms: ") && why.contains(words), "{why}");
     }
