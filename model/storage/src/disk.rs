@@ -208,5 +208,5 @@ pub trait Disk<S: StateMachine> {
     /// transaction should apply to the stored snapshot.
     fn gradual_step(&self, stored: &Durable<S>, value: &Durable<S>) -> Option<u64>;
     /// Reports an event, for logs and metrics.
-    fn report_event(&mut self, event: Event);
+    fn note(&mut self, event: Event);
 }

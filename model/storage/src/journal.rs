@@ -91,10 +91,10 @@ impl Journal {
         let next_record = scan.next_record_number();
         let rest = &scan.contents[scan.end..];
         if rest.iter().any(|content| matches!(content, SectorContent::Part(..))) {
-            disk.report_event(Event::Torn);
+            disk.note(Event::Torn);
         }
         if rest.contains(&SectorContent::Unreadable) {
-            disk.report_event(Event::DeadSector);
+            disk.note(Event::DeadSector);
         }
         let to_erase: Vec<usize> =
             (end..start.sectors).filter(|at| scan.contents[*at] != SectorContent::Older).collect();
@@ -151,7 +151,7 @@ impl Journal {
         self.end += count;
         self.next_record += 1;
         if at + bytes >= self.capacity() {
-            disk.report_event(Event::Wrapped);
+            disk.note(Event::Wrapped);
         }
         Ok(true)
     }

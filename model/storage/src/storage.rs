@@ -190,7 +190,7 @@ impl<S: StateMachine> Storage<S> {
         match disk.end_checkpoint() {
             Ok(()) => {
                 self.journal.advance(disk.start());
-                disk.report_event(Event::Checkpointed);
+                disk.note(Event::Checkpointed);
             }
             Err(Fault::Full(_)) => self.needs_database_commit = true,
             Err(fault) => return Err(self.record_fault(fault)),
@@ -232,7 +232,7 @@ impl<S: StateMachine> Storage<S> {
         };
         self.committed = replay(stored, &records, |record| disk.decode(record)).map_err(journal_damage_fault)?;
         if std::mem::take(&mut self.is_unsettled) {
-            disk.report_event(Event::Settled);
+            disk.note(Event::Settled);
         }
         Ok(())
     }
@@ -263,7 +263,7 @@ impl<S: StateMachine> Storage<S> {
         if self.journal.used_bytes() > self.limits.linear
             || disk.snapshot_slot().is_some_and(|at| at != before.snapshot.applied)
         {
-            disk.report_event(Event::LongCommit);
+            disk.note(Event::LongCommit);
         }
         let class = disk.class(&before, &next);
         let advanced =
@@ -334,11 +334,11 @@ impl<S: StateMachine> Storage<S> {
             Ok(true) => {
                 self.early_snapshots.bytes =
                     self.limits.early_snapshot.min(self.early_snapshots.bytes + record.bytes.len());
-                disk.report_event(Event::Appended);
+                disk.note(Event::Appended);
                 Ok(true)
             }
             Err(Fault::Full(why)) => {
-                disk.report_event(Event::SyncFull(record.bytes.len()));
+                disk.note(Event::SyncFull(record.bytes.len()));
                 Err(Fault::Unsettled(why))
             }
             other => other,
@@ -354,11 +354,11 @@ impl<S: StateMachine> Storage<S> {
         if sectors <= self.next_sectors || !self.may_fill_journal(disk, bytes) {
             return Ok(false);
         }
-        disk.report_event(Event::LongCommit);
+        disk.note(Event::LongCommit);
         match self.journal.extend(disk, self.next_sectors..sectors) {
             Ok(()) => {
                 self.next_sectors = sectors;
-                disk.report_event(Event::Grown);
+                disk.note(Event::Grown);
             }
             // Ignore the failure: the commit to the database will find out how full the disk is.
             Err(Fault::Full(_)) => {}

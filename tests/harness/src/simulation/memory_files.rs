@@ -223,7 +223,7 @@ impl Disk<Mvcc> for Files {
         None
     }
 
-    fn report_event(&mut self, event: Event) {
+    fn note(&mut self, event: Event) {
         self.events.push(event);
     }
 }

@@ -220,7 +220,7 @@ impl<M: Hosted> Disk<M> for StoreFiles<M> {
         gradual::log_bytes_per_part(stored, value, self.snapshot_in_parts_bytes_min)
     }
 
-    fn report_event(&mut self, event: Event) {
+    fn note(&mut self, event: Event) {
         self.events.iter_mut().for_each(|events| events.push(event));
         match event {
             Event::Appended => self.lmdb.budget.count_commit(),

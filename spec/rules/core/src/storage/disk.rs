@@ -385,7 +385,7 @@ impl Disk<Kv> for DiskRun<'_> {
         (value.snapshot.applied > stored.snapshot.applied + 1).then_some(1)
     }
 
-    fn report_event(&mut self, event: Event) {
+    fn note(&mut self, event: Event) {
         self.actions.push(Action::Note(event));
     }
 }
