@@ -14,8 +14,8 @@ use std::path::PathBuf;
 /// The options that print a text instead of running the command.
 const HELP_OPTIONS: [&str; 4] = ["-h", "-V", "--help", "--version"];
 
-/// Parses the command line like [`Parser::parse`], but exits with status 2 if an argument that
-/// looks like a request for help may be data.
+/// Parses the command line like [`Parser::parse`]. Exits with status 2 if an argument is ambiguous,
+/// because it could be either a help option or data, such as the password `-hunter2`.
 pub fn parse<Cli: Parser>() -> Cli {
     command_manual::write_if_asked::<Cli>();
     let arguments: Vec<OsString> = std::env::args_os().collect();
@@ -44,8 +44,8 @@ fn with_home_expansion(command: Command) -> Command {
     })
 }
 
-/// Returns whether the first argument that looks like a request for help may have been meant as
-/// data.
+/// Finds the first argument that begins like a help or version option, and returns whether it may
+/// have been meant as data instead, such as the password `-hunter2`.
 fn may_be_data<Cli: Parser>(arguments: &[OsString]) -> bool {
     let asks_for_help =
         |word: &OsString| HELP_OPTIONS.iter().any(|option| word.as_encoded_bytes().starts_with(option.as_bytes()));

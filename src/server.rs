@@ -147,7 +147,8 @@ impl Server {
         )?)
     }
 
-    /// Like [`Server::start_mvcc`], for a node that supports feature level 1 at most.
+    /// Like [`Server::start_mvcc`], but runs the legacy key-value state machine, which has no
+    /// revisions (feature levels 0 and 1).
     pub fn start<S: Store>(
         config: &Config,
         index: usize,
@@ -168,7 +169,8 @@ impl Server {
         )?)
     }
 
-    /// Like [`Server::join_mvcc`], for a node that supports feature level 1 at most.
+    /// Like [`Server::join_mvcc`], but runs the legacy key-value state machine, which has no
+    /// revisions (feature levels 0 and 1).
     pub fn join<S: Store>(
         config: &Config,
         joins: (u64, u64),
@@ -219,7 +221,7 @@ impl Server {
         let is_on_loopback = sockets.are_on_loopback();
         let NodeSockets { peers, datagrams, clients } = sockets;
         let client_ports = || config.serving.ports.iter().filter(|it| it.audience != PortAudience::Peers);
-        // This is `Some` only if clients have no TCP port.
+        // The Unix socket at which clients connect, if the node has no TCP port for clients.
         let unix_socket = client_ports().next().filter(|_| client_ports().all(|it| it.is_unix));
         let address = match unix_socket {
             Some(_) => SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),
@@ -275,7 +277,9 @@ impl Server {
             let finished = timeout(time, &mut self.http).await.is_ok();
             let ended = self.running.stop().await;
             if !finished {
-                tracing::warn!("some requests were still open, and were answered with an error");
+                tracing::warn!(
+                    "the wait for client requests timed out at shutdown: those still open were answered with an error"
+                );
                 let _ = timeout(LAST_ERRORS_TIMEOUT, self.http).await;
             }
             ended

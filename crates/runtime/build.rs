@@ -1,7 +1,9 @@
 //! Computes a digest of the protocol's source code. A node writes this digest into every trace of
-//! its steps. The build script of `paxos` verifies that the protocol with this digest was
-//! model-checked. If this script did so, every new result of the model check would rebuild this
-//! crate.
+//! its steps.
+//!
+//! The build script of the `paxos` crate verifies that the protocol with this digest was
+//! model-checked. That verification is not done here, because every new result of the model checker
+//! would then rebuild this crate.
 
 #[cfg(feature = "checked")]
 fn digest() -> Option<String> {

@@ -80,7 +80,7 @@ impl StateMachine for Counters {
 
 const REPLICAS: usize = 3;
 
-/// The client's number as an actor: any number that no replica has.
+/// The actor ID from which client requests are sent. It only has to differ from the replicas' IDs.
 const CLIENT: usize = 100;
 
 /// The runtime. It gives inputs to the replicas, one at a time, and carries out their outputs.
@@ -109,7 +109,7 @@ impl Cluster {
         cluster
     }
 
-    /// Lets one replica take one step.
+    /// Passes `input` to the replica on `node`, and carries out the outputs of that step.
     fn input(&mut self, node: usize, input: Input<MessageOf<Counters>, Timer>) {
         let id = Id::from(node);
         let done = step(&self.replica, id, self.states.get(node), &self.disks[node], &input);
@@ -132,7 +132,8 @@ impl Cluster {
                     self.replies.insert(number, outcome);
                 }
                 Command::Send(to, message) => self.network.push_back((id, to, message)),
-                // A real runtime draws a delay from the range and lets the timer fire after it.
+                // A real runtime would choose a random delay from the timer's range, and fire the
+                // timer after that delay.
                 Command::SetTimer(timer, _) => {
                     self.timers[node].insert(timer);
                 }
@@ -140,7 +141,7 @@ impl Cluster {
                     self.timers[node].remove(&timer);
                 }
                 Command::Save(_) => {}
-                Command::ChooseRandom(..) => unreachable!("a replica draws nothing"),
+                Command::ChooseRandom(..) => unreachable!("a replica should never ask for a random choice"),
             }
         }
     }
@@ -208,7 +209,7 @@ fn main() -> ExitCode {
         println!("all three agree");
         ExitCode::SUCCESS
     } else {
-        println!("they do not agree");
+        println!("the replicas do not all have the expected counters");
         ExitCode::FAILURE
     }
 }

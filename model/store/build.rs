@@ -1,4 +1,5 @@
-//! Exports the sources that this crate is compiled from.
+//! Build script that exports a copy of this crate's sources. Dependent crates compute the
+//! protocol's digest from that copy.
 
 fn main() -> std::io::Result<()> {
     source_snapshot::export("model/store")

@@ -1,4 +1,5 @@
-//! `agreement`: prints the core result of the model check, or opens its model in stateright's UI.
+//! `agreement`: model-checks that Paxos chooses at most one value in a slot, or opens that model in
+//! stateright's UI.
 
 use paxos_agreement::scopes::{SCOPES, Scope};
 use paxos_agreement::search::{Options, Verdict, search, serve};
@@ -38,12 +39,12 @@ Next: step through it in a browser: cargo run --bin agreement explore
                                     first `if` of `on_accept`, and run this again
 ";
 
-/// The time limit for searching one scope. A search normally takes seconds, but a bug in the
-/// replica can make the number of states infinite.
+/// The time limit for searching all states of one scope (a bounded configuration of the model). A
+/// search normally takes seconds, but a bug in the replica can make the number of states infinite.
 const TIME_LIMIT: Duration = Duration::from_secs(60);
-/// The preferred port of stateright's UI, next to the port of this project's own Explorer.
-/// Stateright's examples use 3000, but the sample cluster in `conf/kvstore.json` uses that port
-/// too.
+/// The preferred port of stateright's web UI. Stateright's examples use 3000, but the sample
+/// cluster in `conf/kvstore.json` has that port. This port is next to that of the project's own
+/// state explorer.
 const UI_PORT: u16 = 8301;
 
 fn main() -> ExitCode {
@@ -54,7 +55,10 @@ fn main() -> ExitCode {
         [.., "-h" | "--help"] | ["help"] => writeln!(out, "{USAGE}").map(|()| 0),
         ["explore"] => explore(SCOPES[0].name, out),
         ["explore", scope] => explore(scope, out),
-        _ => Err(io::Error::other(format!("unexpected {:?}; `agreement --help` shows the usage", arguments.join(" ")))),
+        _ => Err(io::Error::other(format!(
+            "unexpected arguments {:?}; `agreement --help` shows the usage",
+            arguments.join(" ")
+        ))),
     };
     ExitCode::from(status.unwrap_or_else(|error| {
         eprintln!("agreement: {error}");
@@ -62,7 +66,8 @@ fn main() -> ExitCode {
     }))
 }
 
-/// Searches the default scopes until one fails, and returns the exit status.
+/// Model-checks each default scope (a bounded configuration of the model), and stops at the first
+/// failure. Returns the exit status.
 fn check(out: &mut dyn Write) -> io::Result<u8> {
     // Print only the first panic: the search triggers it several times to find the steps that lead
     // to it.

@@ -27,16 +27,16 @@ pub(super) const CHUNK_BYTES: usize = 32 << 10;
 /// Maximum number of bytes of a value that are copied or encoded at once. It must be a multiple of
 /// 3, so that the pieces of a longer value can be encoded in base64 separately.
 const VALUE_PIECE_BYTES_MAX: usize = 12 << 10;
-/// Maximum number of parts or list items that are processed to fill one chunk. This bounds the work
-/// per chunk even if the items produce no output.
+/// Maximum number of queued body parts or list elements that are processed to fill one chunk of a
+/// response. This bounds the work per chunk even if they produce no output.
 const PARTS_PER_CHUNK_MAX: usize = 256;
 /// [`total_bytes`] yields to other tasks each time it has scanned this many bytes.
 const YIELD_AFTER_BYTES: usize = 1 << 20;
-/// A response that has been sending for longer than this is aborted when memory is short, because
+/// When memory is short, a response that has been sending for longer than this is aborted, because
 /// it keeps an old version of the store in memory.
 ///
-/// A response that is counted towards its connection's memory (see [`Body::pending`]) is aborted
-/// only if that connection also uses more than its fair share of memory.
+/// Exception: a response whose size is charged to its connection (see [`Body::pending`]) is spared
+/// while that connection stays within its fair share of memory.
 const SLOW_RESPONSE_THRESHOLD: Duration = Duration::from_secs(10);
 
 /// A closure that appends the next piece of a body on each call, and returns whether more follows.
@@ -56,8 +56,8 @@ enum BodyPart {
     External(Arc<dyn ChunkSource>),
 }
 
-/// Supplies the chunks of a response whose unsent remainder another task may copy or discard while
-/// the client is not reading. See `etcd/slow_reader.rs`.
+/// A source of response chunks that is shared with another task. While the client is not reading,
+/// that task may copy the unsent data or discard it. See `etcd/slow_reader.rs`.
 pub(super) trait ChunkSource: Send + Sync {
     /// Returns the next chunk, of about `bytes` bytes, and whether more chunks follow.
     fn next_chunk(&self, bytes: usize) -> (Bytes, bool);
@@ -80,14 +80,15 @@ impl Clone for BodyPart {
 #[derive(Clone, Default)]
 pub(super) struct Body {
     parts: VecDeque<BodyPart>,
-    /// The total length of `parts` in bytes. It is exact only if the encoded length of each lazy
-    /// part was supplied when that part was queued.
+    /// The total length of `parts` in bytes. A part that is encoded only when it is sent counts
+    /// with the length that was supplied when it was queued, which may be 0.
     length: usize,
     /// The encoded bytes that follow `parts`.
     pub(super) tail: Vec<u8>,
     /// When sending began. `None` before that, and for a body that fits in one chunk.
     started_at: Option<Instant>,
-    /// What the lazy parts keep in memory until they are sent, such as a version of the store.
+    /// What this body keeps in memory for the parts that it has not encoded yet, such as an old
+    /// version of the store.
     pub(super) pinned_resource: PinnedResource,
     /// The node's memory gauge. It is set when sending begins.
     pub(super) memory: Option<Gauge>,
@@ -129,7 +130,8 @@ pub(super) async fn total_bytes<P: Paged>(items: &P, mut item_bytes: impl FnMut(
     let mut sum = 0;
     let mut work = 0;
     while let Some(page) = items.next_page() {
-        // Count each page towards the next yield, so that a long run of empty pages also yields.
+        // Count each page as some work even if it is empty, so that this task also yields during a
+        // long run of empty pages.
         work += YIELD_AFTER_BYTES / 16;
         for item in page.iter().map(Some).chain([None]) {
             if work >= YIELD_AFTER_BYTES {
@@ -162,7 +164,8 @@ impl Body {
     }
 
     /// Returns the body's length in bytes. The result is correct only before the first chunk is
-    /// taken, and only if the encoded length of each lazy part was supplied when it was queued.
+    /// taken. It also requires that each part that is encoded later was queued with its encoded
+    /// length.
     pub(super) fn len(&self) -> usize {
         self.length + self.tail.len()
     }
@@ -171,7 +174,7 @@ impl Body {
         self.is_fully_buffered() && self.tail.is_empty()
     }
 
-    /// Whether the whole body is in `tail`, with no queued parts.
+    /// Whether the whole body is already encoded and lies in one contiguous buffer.
     pub(super) fn is_fully_buffered(&self) -> bool {
         self.parts.is_empty()
     }
@@ -215,12 +218,14 @@ impl Body {
             let start = to.len();
             if !is_text {
                 to.resize(start + part.len().div_ceil(3) * 4, 0);
-                STANDARD.encode_slice(part, &mut to[start..]).expect("the buffer was resized to fit");
+                STANDARD
+                    .encode_slice(part, &mut to[start..])
+                    .expect("the base64 text should fit, because the buffer was resized for it");
                 return part.len();
             }
             // A UTF-8 character that straddles the boundary is left for the next part.
             let text = part.utf8_chunks().next().map_or("", |chunk| chunk.valid());
-            serde_json::to_writer(&mut *to, text).expect("text can be written as JSON");
+            serde_json::to_writer(&mut *to, text).expect("writing a string to memory as JSON should not fail");
             // Remove the quotes that serde_json has put around this piece.
             to.pop();
             to.remove(start);
@@ -343,7 +348,9 @@ impl Body {
             && self.memory.is_some_and(|memory| memory.pressure() >= Pressure::Short)
             && self.pending.as_ref().is_none_or(|pending| pending.share.bytes_over_fair_share() > 0);
         if is_too_slow || matches!(self.parts.front(), Some(BodyPart::External(chunks)) if chunks.is_aborted()) {
-            return Err("the client reads slowly, and the node is short of memory".into());
+            return Err(
+                "the response was aborted, because the client reads slowly and the node is short of memory".into()
+            );
         }
         yield_now().await;
         Ok(())
@@ -414,7 +421,7 @@ struct CachedBatch {
 impl EventEncodingCache {
     /// Maximum total size of the records in one cached batch, in bytes.
     pub(super) const BATCH_BYTES_MAX: usize = 2 * CHUNK_BYTES;
-    /// The number of batches in the cache.
+    /// The maximum number of encoded batches of watch events that the cache holds.
     const CACHED_BATCHES_MAX: usize = 16;
 
     pub(super) const fn new() -> EventEncodingCache {

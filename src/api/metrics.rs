@@ -26,7 +26,7 @@ pub enum Kind {
 pub struct Metric {
     /// The metric's name.
     pub name: &'static str,
-    /// The metric's type.
+    /// Whether the metric is a counter, a gauge or a histogram.
     pub kind: Kind,
     /// The names of the metric's labels, separated by commas.
     pub labels: &'static str,
@@ -72,17 +72,22 @@ pub const METRICS: &[Metric] = &[
         "paxos_failures_tolerated",
         Kind::Gauge,
         "node",
-        "at the leader, how many more reachable voters can fail; NaN at a follower; -1 without a leader",
+        "how many more voters can fail before the quorum is lost; NaN at a follower; -1 without a leader",
     ),
-    metric("paxos_slots_decided", Kind::Gauge, "node", "length of the decided log prefix"),
-    metric("paxos_slots_applied", Kind::Gauge, "node", "length of the applied log prefix"),
+    metric(
+        "paxos_slots_decided",
+        Kind::Gauge,
+        "node",
+        "number of log slots that are decided, counted from the start up to the first gap",
+    ),
+    metric("paxos_slots_applied", Kind::Gauge, "node", "number of log slots that this node has applied"),
     metric(
         "paxos_feature_level",
         Kind::Gauge,
         "node",
         "the cluster's feature level, as far as this node has applied the log",
     ),
-    metric("paxos_snapshot_slot", Kind::Gauge, "node", "the snapshot covers all log slots below this one"),
+    metric("paxos_snapshot_slot", Kind::Gauge, "node", "first log slot that this node's snapshot does not cover"),
     metric("paxos_log_slots", Kind::Gauge, "node", "number of slots in this node's log"),
     metric("paxos_sessions", Kind::Gauge, "node", "open sessions"),
     metric(
@@ -97,7 +102,7 @@ pub const METRICS: &[Metric] = &[
         "node",
         "the latest revision that this node has applied; 0 below feature level 2",
     ),
-    metric("paxos_compacted_revision", Kind::Gauge, "node", "the revisions below this one cannot be read or watched"),
+    metric("paxos_compacted_revision", Kind::Gauge, "node", "oldest revision that can still be read or watched"),
     metric("paxos_history_bytes", Kind::Gauge, "node", "bytes used only by old revisions"),
     metric("paxos_leases", Kind::Gauge, "node", "number of leases in the cluster"),
     metric("paxos_watches", Kind::Gauge, "node", "open watches at this node"),
@@ -142,7 +147,12 @@ pub const METRICS: &[Metric] = &[
         "writes that were not decided in time, or were rejected for lack of space",
     ),
     metric("paxos_peer_connect_failures_total", Kind::Counter, "node, peer", "failed attempts to connect to a peer"),
-    metric("paxos_election_timeout_seconds", Kind::Gauge, "node", "the longest election timeout in force"),
+    metric(
+        "paxos_election_timeout_seconds",
+        Kind::Gauge,
+        "node",
+        "upper end of the election timeout that this node currently uses",
+    ),
     metric(
         "paxos_link_round_trip_seconds",
         Kind::Gauge,
@@ -212,7 +222,7 @@ const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Installs the metrics recorder for this process. Must be called within a tokio runtime.
 pub fn install() -> Result<PrometheusHandle, String> {
-    let failed = |error| format!("cannot record metrics: {error}");
+    let failed = |error| format!("cannot install the Prometheus metrics recorder: {error}");
     let builder = PrometheusBuilder::new().set_buckets(&HISTOGRAM_BUCKETS_SECONDS).map_err(failed)?;
     let handle = builder.install_recorder().map_err(failed)?;
     for Metric { name, kind, help, .. } in METRICS {

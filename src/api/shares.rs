@@ -30,8 +30,9 @@ pub(super) const SMALL_REQUEST_BYTES_MAX: usize = 16 << 10;
 /// Requests of up to this many bytes wait for memory in a separate queue, so that they never wait
 /// behind larger requests of other connections.
 const MEDIUM_REQUEST_BYTES_MAX: usize = 256 << 10;
-/// The time that a client may take to send a large request, plus [`UPLOAD_TIME_PER_BYTE`] for each
-/// byte received. The limit is enforced only while other requests are waiting for memory.
+/// The base time that a client has for sending a large request. Each byte received extends the
+/// deadline by [`UPLOAD_TIME_PER_BYTE`]. The deadline is enforced only while other requests are
+/// waiting for memory.
 const UPLOAD_BASE_TIMEOUT: Duration = Duration::from_secs(2);
 const UPLOAD_TIME_PER_BYTE: Duration = Duration::from_micros(4);
 /// A request that has waited this long for memory may be demoted, which means that newer requests
@@ -50,9 +51,11 @@ pub(super) struct MemoryPools {
     pub(super) memory: Gauge,
     reserved_bytes: AtomicUsize,
     connections: AtomicUsize,
-    /// The queue for requests of up to [`MEDIUM_REQUEST_BYTES_MAX`].
+    /// The queue in which requests of up to [`MEDIUM_REQUEST_BYTES_MAX`] bytes wait for the memory
+    /// to be received.
     medium_uploads: UploadQueue,
-    /// The queue for requests of more than [`MEDIUM_REQUEST_BYTES_MAX`].
+    /// The queue in which requests of more than [`MEDIUM_REQUEST_BYTES_MAX`] bytes wait for the
+    /// memory to be received.
     large_uploads: UploadQueue,
     /// Each request that waits for upload memory holds a receiver, so the number of receivers is
     /// the number of waiters.
@@ -86,7 +89,8 @@ impl UploadQueue {
 }
 
 impl MemoryPools {
-    /// Returns the pools that belong to the `memory` gauge, and creates them on first use.
+    /// Returns the one set of pools for the process whose memory usage `memory` tracks. Creates the
+    /// pools on first use.
     pub(super) fn for_gauge(memory: Gauge) -> &'static MemoryPools {
         memory.pool(|| MemoryPools {
             memory,
@@ -114,8 +118,8 @@ impl MemoryPools {
         self.memory.share(shares::LARGE_UPLOADS, 256 << 20)
     }
 
-    /// Returns the number of permits of `large_window_memory` that a connection needs for an HTTP/2
-    /// receive window of `bytes`.
+    /// Returns how many permits a connection has to take from the semaphore `large_window_memory`
+    /// in order to use an HTTP/2 receive window of `bytes` bytes.
     pub(super) fn permits_for_window(&self, bytes: u32) -> u32 {
         permits_for(bytes as usize, self.reservable_bytes() / 2)
     }
@@ -141,13 +145,14 @@ impl MemoryPools {
         self.reserved_bytes.load(Relaxed) > self.reservable_bytes() / 4 * 3
     }
 
-    /// Waits for `count` permits of `queue`.
+    /// Waits in `queue` until memory for receiving a request is free, and takes `count` permits of
+    /// that memory.
     ///
     /// A client that has stopped sending is detected only when its request reaches the front of the
     /// queue and times out, so thousands of such clients would block the queue for a long time.
-    /// Therefore, once one has been detected, the requests that have waited for [`WAIT_BEFORE_DEMOTION`] are
-    /// demoted, except for the newest ones. A demoted request leaves the queue, and demoted
-    /// requests rejoin it only one at a time.
+    /// Once one such client has been detected, the requests that have waited for
+    /// [`WAIT_BEFORE_DEMOTION`] therefore lose their place in the queue, except for the newest
+    /// ones. These *demoted* requests rejoin the queue only one at a time.
     async fn wait_for_upload_memory<'a>(&self, queue: &'a UploadQueue, count: u32) -> Option<SemaphorePermit<'a>> {
         let _waits = self.upload_waiters.subscribe();
         self.waiter_added.notify_waiters();
@@ -178,10 +183,12 @@ pub(super) struct ConnectionShare {
     /// client's flow-control window.
     unread_bytes: AtomicUsize,
     largest_upload_bytes: AtomicUsize,
-    /// Reads and writes have separate limits, so that a read never waits for a write.
+    /// Limits this connection's concurrent read calls. Writes have a separate limit, so that a read
+    /// never waits for a write.
     read_permits: Semaphore,
     write_permits: Semaphore,
-    /// Limits this connection to half of the node's memory for receiving large requests.
+    /// Limits this connection to half of the memory that the node sets aside for receiving large
+    /// requests.
     uploads: Arc<Semaphore>,
 }
 
@@ -248,8 +255,8 @@ impl ConnectionShare {
         reservation.grow(bytes).then_some(reservation)
     }
 
-    /// Counts a message of `bytes`, which the client is still sending or reading, towards this
-    /// connection's memory use until the returned guard is dropped.
+    /// Adds `bytes` to this connection's memory use until the returned guard is dropped. `bytes` is
+    /// the size of a message that the client is still sending or reading.
     pub(super) fn count_pending_message(self: &Arc<Self>, bytes: usize) -> PendingMessage {
         self.pending_bytes.fetch_add(bytes, Relaxed);
         PendingMessage { share: self.clone(), bytes }

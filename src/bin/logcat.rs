@@ -92,7 +92,9 @@ fn why_unreadable(directory: &Path, error: &OpenError) -> String {
                 format!("{path} is not the data directory of a node: it has no file {STORE_FILE}. Name {suggestion}")
             }
         },
-        OpenError::InUse(_) => format!("{path} is written faster than it can be read: try again, or stop the node"),
+        OpenError::InUse(_) => {
+            format!("the running node changes {path} faster than logcat can read it: try again, or stop the node")
+        }
         other => other.to_string(),
     }
 }
@@ -182,7 +184,8 @@ fn describe_operation(operation: &Operation<Command>, in_words: bool) -> String 
     }
 }
 
-/// Describes a session's action in plain words, the same as the model checker `check` prints.
+/// Describes a session's action in plain words. The wording matches the output of the model
+/// checker's `check` command.
 fn describe_action(act: &Act<Command>) -> String {
     match act {
         Act::OpenSession => "open a session".into(),
@@ -233,8 +236,8 @@ fn describe_maintenance(maintenance: &Maintenance) -> String {
         Maintenance::Expire(expiries) => {
             format!("expire the leases {}", shortened_debug(&expiries.iter().map(|it| it.lease).collect::<Vec<_>>()))
         }
-        Maintenance::Ages(_) => "report the ages of leases".into(),
-        Maintenance::Declare(node, _) => format!("declare the limits of node {node}"),
+        Maintenance::Ages(_) => "report how long ago the leases were last renewed".into(),
+        Maintenance::Declare(node, _) => format!("record the memory quota and request size limit of node {node}"),
         Maintenance::Sweep => "free compacted history".into(),
         Maintenance::Trim(revision) => format!("drop the history up to revision {revision}"),
         Maintenance::Forget(_) => "forget old idempotency keys".into(),
@@ -263,7 +266,8 @@ fn describe_put(put: &Put) -> String {
     }
 }
 
-/// Describes an item of a snapshot.
+/// Describes in plain words which part of a snapshot, such as a record or a session, `key`
+/// identifies.
 fn describe_item(key: &SnapshotKeyOf<Mvcc>) -> String {
     match key {
         SnapshotKey::Item(ItemKey::Floor) => "the floor".into(),

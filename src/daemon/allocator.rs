@@ -94,7 +94,10 @@ pub(crate) async fn release_free_memory_periodically() {
         };
         // Use a blocking thread, because unmapping many pages can take a long time.
         if let Ok(error @ 1..) = tokio::task::spawn_blocking(decay).await {
-            return tracing::warn!(error, "the allocator does not return free memory while the node is idle");
+            return tracing::warn!(
+                error,
+                "jemalloc failed to release free pages, so the node will keep them while it is idle"
+            );
         }
     }
 }

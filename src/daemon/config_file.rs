@@ -21,7 +21,7 @@ fn expand_home(mut config: Options) -> Options {
         let folder = node.data.iter().next().unwrap_or_default().to_string_lossy();
         if folder.trim_start().starts_with(['~', '$']) {
             tracing::warn!(
-                "the data directory {} is in a folder named {folder} in the working directory, not in the home \
+                "{folder} is not expanded, so the data directory {} is inside the working directory, not the home \
                  directory. Write its absolute path in the configuration file",
                 node.data.display()
             );
@@ -34,8 +34,8 @@ fn expand_home(mut config: Options) -> Options {
     config
 }
 
-/// Applies [`typed::path`] to a path that may contain the placeholder `{node}`. Only the directory
-/// before the placeholder is expanded.
+/// Expands `~` in a path that may contain the placeholder `{node}`, using [`typed::path`]. Only the
+/// directory before the placeholder is expanded.
 fn expand_path_template(file: &Path) -> PathBuf {
     let folder = file.ancestors().find(|it| !it.to_string_lossy().contains("{node}")).unwrap_or(file);
     match file.strip_prefix(folder) {

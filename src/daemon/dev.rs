@@ -197,8 +197,8 @@ impl DevCluster {
         }
         log.push(&format!(r#"Write a first key: curl {url}/kvstore/hello -X PUT -d '{{"val": "world"}}'"#));
         let endpoint = if first == DEFAULT_ADDRESS { String::new() } else { format!(" --endpoint {}", word(&url)) };
-        // The log writer replaces `kv` in backquotes with the name under which that binary is
-        // installed, such as `paxos-kv`.
+        // If the `kv` binary is installed under another name, such as `paxos-kv`, `log.push`
+        // substitutes that name in this hint.
         log.push(&format!("Read it with `kv get hello{endpoint}`."));
     }
 
@@ -240,7 +240,11 @@ fn enable_tls(config: &mut Options, root: &Path, host: IpAddr) -> Result<String,
         peers: TlsMode::Required,
         clients: TlsMode::Required,
     });
-    let first = &config.nodes.first().ok_or("there is no node")?.data;
+    let first = &config
+        .nodes
+        .first()
+        .ok_or("cannot create the administrator token, because the configuration lists no nodes")?
+        .data;
     create_directory(first).map_err(|error| format!("{}: {error}", first.display()))?;
     first_token::make(first, "admin")
 }

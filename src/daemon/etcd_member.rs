@@ -13,8 +13,9 @@ use tokio::sync::watch;
 /// How long a removed member keeps running, so that the client that removed it can finish.
 const EXIT_DELAY: Duration = Duration::from_secs(1);
 
-/// Creates the placeholders for etcd's files. A failure, as on a full disk, is only logged: the
-/// member can run without them, and the next start tries again.
+/// Creates stand-ins for `member/snap/db` and `member/wal`, by which tools recognise an etcd
+/// member. A failure, as on a full disk, is only logged: the member can run without these files,
+/// and the next start tries again.
 async fn create_placeholders(data: &Path) {
     let member = data.parent().unwrap_or(data).to_owned();
     if let Ok(Err(error)) = tokio::task::spawn_blocking(move || placeholders::create(&member)).await {
@@ -22,9 +23,9 @@ async fn create_placeholders(data: &Path) {
     }
 }
 
-/// Notifies the service manager once the member serves clients. Also creates the placeholders for
-/// etcd's files once the cluster's feature level has reached [`placeholders::FIRST_LEVEL_WITH_PLACEHOLDERS`]. Never
-/// returns.
+/// Notifies the service manager once the member serves clients. Once the cluster's feature level
+/// has reached [`placeholders::FIRST_LEVEL_WITH_PLACEHOLDERS`], also creates stand-ins for
+/// `member/snap/db` and `member/wal`, which etcd's tools look for. Never returns.
 async fn announce_readiness(
     mut phase: watch::Receiver<LifecyclePhase>,
     mut status: watch::Receiver<Status>,
@@ -50,8 +51,10 @@ async fn announce_readiness(
 }
 
 /// Returns a future that resolves when this `paxos-etcd` member has been removed from its cluster
-/// and the process should exit. Meanwhile it reports readiness, and creates the placeholders beside
-/// the data directory `data`. In the `node` binary, the future never resolves.
+/// and the process should exit. In the `node` binary, the future never resolves.
+///
+/// While it waits, the future reports readiness to the service manager. It also creates stand-ins
+/// for etcd's files beside the data directory `data`.
 pub(super) fn until_removed(server: &Server, data: PathBuf) -> impl Future<Output = ()> + use<> {
     let phase = server.phase.clone();
     let status = server.status();

@@ -39,8 +39,8 @@ const RENAMED_MODULES: &[(&str, &[&str])] = &[
     ("upkeep", &["paxos_runtime::cluster::maintenance"]),
 ];
 
-/// Modules below `paxos_runtime::` that log and have moved: the path in an earlier release, and the
-/// current path.
+/// The modules of `paxos_runtime` that write log lines and have moved since an earlier release.
+/// Each pair holds the old path and the current path, so that existing log filters keep working.
 const MOVED_RUNTIME_MODULES: &[(&str, &str)] = &[
     ("identity::introduction", "identity::verification"),
     ("identity::pin_files", "identity::identity_files"),
@@ -70,7 +70,9 @@ pub fn start(level: &str, json: bool) -> Result<(), String> {
     // `EnvFilter` treats an unknown word as a module name, so a mistyped level would silence the
     // log. A single word is therefore accepted only if it is a level.
     if directives.chars().all(char::is_alphanumeric) {
-        directives.parse::<LevelFilter>().map_err(|_| failed(&"it must be off, error, warn, info, debug or trace"))?;
+        directives
+            .parse::<LevelFilter>()
+            .map_err(|_| failed(&"the level must be off, error, warn, info, debug or trace"))?;
     }
     let filter = EnvFilter::try_new(with_moved_modules(&with_current_module_names(&directives)))
         .map_err(|error| failed(&error))?;

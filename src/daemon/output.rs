@@ -55,7 +55,7 @@ pub fn start_with(binary: &'static str, stream: impl AsFd, files: Vec<File>) -> 
 }
 
 fn outputs() -> &'static Outputs {
-    OUTPUTS.get().expect("the program begins with `start`")
+    OUTPUTS.get().expect("`output::start` should have been called before anything is logged or printed")
 }
 
 /// Returns the name of the running binary, as passed to [`start`]: `node` or `paxos-etcd`.

@@ -13,8 +13,8 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-/// The feature level from which the placeholders `snap/db` and `wal` are created. It is the first
-/// level that release 0.3.0, which rejects these paths, does not support.
+/// The cluster feature level from which the placeholders `snap/db` and `wal` are created. Release
+/// 0.3.0 refuses to start if these paths exist, but it cannot run at this level anyway.
 pub(super) const FIRST_LEVEL_WITH_PLACEHOLDERS: u32 = 4;
 
 /// The name of the first segment of a WAL.
@@ -56,7 +56,8 @@ pub(super) fn create(member: &Path) -> io::Result<()> {
         files::write(&new.join("db"), DB_CONTENTS.as_bytes())?;
         match renameat_with(CWD, &new, CWD, &snap, RenameFlags::EXCHANGE) {
             Ok(()) => files::remove(&new)?,
-            // Not every file system can exchange two names.
+            // Not every file system can swap two paths atomically. Fall back to removing the old
+            // file and then renaming the new directory.
             Err(_) => files::remove(&snap).and_then(|()| files::rename(&new, &snap))?,
         }
     }

@@ -156,7 +156,7 @@ pub async fn run_node_with_signals(
     let index = local_node.index();
     origin::refuse_retired(&config.node(index).map_err(|error| error.to_string())?.data)?;
     // Binding may wait a long time for a host name to resolve. The operator can still stop the
-    // process, because a signal ends it at once until the node serves.
+    // process: until the node starts serving, a stop signal ends the process immediately.
     let mut sockets = NodeSockets::of_node(&config, index).await?;
     if !sockets.are_on_loopback() {
         refuse_insecure(&config, local_node, overrides.insecure)?;
@@ -225,9 +225,9 @@ pub async fn run_node_with_signals(
                     None,
                 )?,
             )];
-            // Wait until the memory limit exceeds the limit under which loading failed. That is the
-            // lower of the limits before and after the attempt, since it may have been lowered
-            // meanwhile.
+            // Wait until the memory limit is higher than it was when loading the store failed. The
+            // limit may have been lowered during loading, so compare with the lower of its values
+            // before and after.
             let raised = config.memory.wait_for_limit_above(memory_limit.min(config.memory.system_limit()));
             if run_until_stopped(&mut idle, &mut signals, |_| {}, raised).await?.is_none() {
                 return Ok(());
@@ -270,8 +270,9 @@ pub fn check_start(config: &Options, local_node: LocalNode, overrides: SafetyOve
     })
 }
 
-/// Retries `take` until it succeeds or [`RELEASE_TIMEOUT`] has passed. The tasks of a stopped node
-/// release its ports and trace files as they end, and there is no event to wait for.
+/// Retries `take`, which acquires ports or trace files that a stopped node may still hold, until it
+/// succeeds or [`RELEASE_TIMEOUT`] has passed. Polling is needed because no event signals their
+/// release.
 async fn retry_until_released<T>(take: impl AsyncFn() -> Result<T, String>) -> Result<T, String> {
     let end = Instant::now() + RELEASE_TIMEOUT;
     loop {
@@ -282,11 +283,14 @@ async fn retry_until_released<T>(take: impl AsyncFn() -> Result<T, String>) -> R
     }
 }
 
-/// Refuses to run a node that allows unencrypted connections from peers or clients. Call this only
-/// if other hosts can reach the node. It warns instead of failing in three cases: `--insecure` was
-/// given (`allows_insecure`); the node is listed in a configuration file that uses only options of
-/// this program's first release; or TLS is configured but not required everywhere, as during a
-/// migration.
+/// Fails if the node allows unencrypted connections from peers or clients. Call this only if other
+/// hosts can reach the node.
+///
+/// Only logs a warning if any of these holds:
+///
+/// - `--insecure` was given (`allows_insecure`).
+/// - The node's configuration file uses only options of this program's first release.
+/// - TLS is configured but not required everywhere, as during a migration.
 fn refuse_insecure(config: &Options, local_node: LocalNode, allows_insecure: bool) -> Result<(), String> {
     if config.requires_tls() {
         return Ok(());
@@ -311,7 +315,9 @@ pub(super) fn limit_connections(config: &mut Options, nodes: usize) -> Result<()
     let connections_per_node =
         usize::try_from(limit.saturating_sub(RESERVED_DESCRIPTORS)).unwrap_or(usize::MAX) / nodes;
     if connections_per_node == 0 {
-        return Err(format!("this process may have only {limit} open files: raise the limit (`ulimit -n`)"));
+        return Err(format!(
+            "this process may have only {limit} open files, too few to serve any client: raise the limit (`ulimit -n`)"
+        ));
     }
     if config.connections_max == Options::default().connections_max {
         config.serving.nodes_sharing_connections = Some(nodes);
@@ -321,7 +327,8 @@ pub(super) fn limit_connections(config: &mut Options, nodes: usize) -> Result<()
         tracing::warn!(
             limit,
             connections = connections_per_node,
-            "connections_max is lowered: the limit of open files is too low"
+            "connections_max is lowered: the limit of open files is too low for that many client connections. \
+             Raise the limit (`ulimit -n`) to allow more"
         );
         config.connections_max = connections_per_node;
     }
@@ -339,7 +346,8 @@ pub(super) fn open_trace(
     flags.trace.as_ref().map(create).transpose()
 }
 
-/// Starts a node on an open `store`. `pins` holds the disk IDs that the node knows for its peers.
+/// Starts a node on a store that is already open. The parameter `pins` holds the disk ID that the
+/// node has recorded for each peer.
 pub(super) fn start(
     config: &Options,
     local_node: LocalNode,

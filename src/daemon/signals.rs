@@ -24,7 +24,7 @@ const NON_FATAL_SIGNALS: [(SignalKind, &str); 3] = [
     (SignalKind::user_defined2(), "SIGUSR2"),
 ];
 
-/// Handles the signals of this process, from the moment it is created.
+/// Handles the signals that this process receives. Handling begins when this value is created.
 pub struct Signals {
     serving: Arc<AtomicBool>,
     stop_requested: oneshot::Receiver<()>,
@@ -42,7 +42,7 @@ impl Signals {
                     if kind == SignalKind::hangup() && tls::read_again() {
                         continue;
                     }
-                    tracing::info!("{name} does nothing: restart the node to have it read its configuration again");
+                    tracing::info!("{name} does nothing: to reload the configuration, restart the node");
                 }
             });
         }

@@ -15,7 +15,7 @@ fn checksum(bytes: &[u8]) -> [u8; 4] {
 fn write_unless_equal(path: &Path, bytes: &[u8]) -> bool {
     !files::has_contents(path, bytes)
         && files::write(path, bytes)
-            .inspect_err(|error| tracing::warn!(%error, "{} cannot be written", path.display()))
+            .inspect_err(|error| tracing::warn!(%error, "{} cannot be written; the node continues without updating it", path.display()))
             .is_ok()
 }
 

@@ -8,7 +8,7 @@ use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
 const STARTED_WITH_FILE: &str = "started_with.json";
-const CONFIG_FLAG_HINT: &str = "Name the file with the node's options: --config FILE";
+const CONFIG_FLAG_HINT: &str = "Specify the node's configuration file with --config FILE";
 
 /// The options with which a node was last started.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -153,10 +153,12 @@ impl Service {
         self.node.wake_loop().await;
     }
 
-    /// Refuses the caller unless `check` accepts its identity. `check` may be called twice.
+    /// Authenticates the caller, and returns an error unless `check` accepts the caller's identity.
+    /// `check` may be called twice.
     ///
     /// Every operation of the service authorizes its caller anyway. An API needs this method only
-    /// if it must report a missing permission in preference to a malformed request.
+    /// to check permissions before it parses a request, so that a request that is both unauthorized
+    /// and malformed is reported as unauthorized.
     pub(crate) async fn admit<E: From<Error>>(
         &self,
         context: &Context<'_>,
@@ -209,7 +211,8 @@ impl Service {
         })
     }
 
-    /// Returns how many writes this node needs in flight to keep the cluster busy.
+    /// Returns the limit on this node's concurrent writes, which is chosen high enough to keep the
+    /// cluster busy.
     pub(crate) fn writes_in_flight_max(&self) -> usize {
         self.node.timeouts().writes_in_flight_max()
     }
@@ -231,8 +234,9 @@ impl Service {
         &self.node.deployment.serving.allowed_http_hosts
     }
 
-    /// Returns the consistency to use for a call that etcd would answer from the member's local
-    /// state. A node started with etcd's flags falls back to a local read if no quorum responds.
+    /// Returns the read consistency for an RPC that etcd answers from the member's local state.
+    /// This is normally linearizable. But a node started with etcd's flags falls back to a local
+    /// read if no quorum responds, so that it still answers, as etcd would.
     pub(crate) async fn consistency_of_local_call(&self, context: &Context<'_>) -> Consistency {
         if self.is_like_etcd() { self.node.best_consistency(context).await } else { Consistency::Linearizable }
     }

@@ -31,7 +31,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long an oversized request waits for this node to learn whether the limits were raised.
+/// How long a request that exceeds this node's request limits waits for the node to catch up with
+/// the log, in case the cluster has just raised those limits.
 const LIMITS_CATCH_UP_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Routes permission checks, requests and reads to the state machine, in the form that the current
@@ -63,14 +64,15 @@ impl LevelGate {
         }
     }
 
-    /// Whether this node has applied the upgrade to level 2. The cluster may be ahead of this node.
+    /// Whether this node has applied the upgrade to feature level 2, which introduced revisions.
+    /// Other nodes may have applied the upgrade even if this returns false.
     fn has_revisions(&self) -> bool {
         self.node.status().borrow().level >= mvcc::LEVEL
     }
 
-    /// Calls `form`, which executes an operation with the commands of feature levels 0 and 1.
-    /// Returns `None` if nothing was executed because the cluster has reached level 2. The caller
-    /// must then execute the operation with the commands of the newest level.
+    /// Executes an operation with the commands of feature levels 0 and 1, by calling the closure
+    /// `form`. Returns `None` if nothing was executed because the cluster has reached level 2. The
+    /// caller then has to execute the operation with the commands of the newest level.
     async fn try_legacy<'a, T>(
         &'a self,
         form: impl FnOnce(&'a Legacy) -> BoxFuture<'a, LegacyResult<T>>,
@@ -135,10 +137,13 @@ impl LevelGate {
         self.admit(context, consistency, check).await
     }
 
-    /// Executes `request` through the log for an authorized caller, at most once per sequence
-    /// number or idempotency key. A failure is returned as `Err`, so the `result` in the reply is
-    /// always `Ok`. If the client reuses a sequence number of its session, it gets the cached reply
-    /// to the first request with that number.
+    /// Executes `request` through the log. The caller has to be authorized already.
+    ///
+    /// The request is executed at most once per session sequence number or idempotency key: a
+    /// client that reuses a sequence number gets the cached reply to the first request with that
+    /// number.
+    ///
+    /// A failure is returned as `Err`, so the `result` in the reply is always `Ok`.
     pub(crate) async fn submit(
         &self,
         context: &Context<'_>,
@@ -149,7 +154,8 @@ impl LevelGate {
         if let Some(returned) = self.try_legacy(|legacy| legacy.submit(context, &request, key).boxed()).await? {
             return Ok(returned);
         }
-        // This may be the retry of a write that was executed before the upgrade to level 2.
+        // The request may be the retry of a write that was executed before the upgrade to feature
+        // level 2. If so, return the reply that was recorded then.
         if let (Request::Write(write), Some(key)) = (&request, key)
             && let Some(earlier) = Box::pin(self.legacy.reply_before_level_2(context, key, write)).await?
         {
@@ -170,8 +176,9 @@ impl LevelGate {
     ) -> Result<Arc<Returned>, Error> {
         self.check_session_origin(context).await?;
         self.require_revisions(context).await?;
-        // The stored idempotency key includes a checksum of the request. Compute it with the lease
-        // ID 0, because a retry picks a different ID, or reaches a node that picks no ID.
+        // The stored idempotency key includes a checksum of the request. Compute the checksum with
+        // the lease ID set to 0, so that a retry has the same checksum even though it picks another
+        // lease ID, or none.
         let key = key.map(|key| key.to_stored_key(context, &Request::Grant { id: 0, ttl })).transpose()?;
         let mut context = context.clone();
         loop {
@@ -218,9 +225,9 @@ impl LevelGate {
         let command =
             Command::from(Call { caller: context.caller.to_store_caller(), attempt, idempotency_key, request });
         let mut reply = self.node.apply(context, command.clone()).await?;
-        // The reply `Outdated` belongs to a legacy command that has the same sequence number and
-        // reached the log first. Submit `command` again. Its first copy may still be applied, so if
-        // the retry is refused, report the outcome as unknown.
+        // The reply `Outdated` means that a command of feature level 0 or 1 with the same sequence
+        // number reached the log first. So submit `command` again. If this retry is refused, report
+        // the outcome as unknown, because the first submission of `command` may still be applied.
         while reply == Reply::Outdated {
             reply = self.node.apply(context, command.clone()).await.map_err(Error::into_unknown_outcome)?;
         }
@@ -295,9 +302,9 @@ impl LevelGate {
         UserChangeResult::from_reply(self.submit_call(context, request, None).await)
     }
 
-    /// Returns whether the cluster's feature level supports users. If it does not, tries to raise
-    /// the cluster above level 0 and returns false, so the caller must call this method again. An
-    /// error says what the operator must do.
+    /// Returns true if the cluster's feature level supports users. Otherwise tries to raise the
+    /// feature level above 0 and returns false; the caller should then call this method again. An
+    /// error tells the operator what to do.
     pub(crate) async fn prepare_for_users(&self) -> Result<bool, Error> {
         Ok(self.try_legacy(|legacy| legacy.leave_level_0().boxed()).await?.unwrap_or(true))
     }
@@ -327,9 +334,9 @@ impl LevelGate {
         in_log.unwrap_or_else(|| self.legacy.settings_from_config_file())
     }
 
-    /// Returns settings whose configuration lists the cluster's members. `in_log` holds the
-    /// replicated settings. It is `None` at feature level 0, where the members are the voters that
-    /// the node was started with.
+    /// Returns settings from which the cluster's members can be read. These are the replicated
+    /// settings `in_log`, if present. Feature level 0 has no replicated settings, so the result
+    /// then lists the voters that the node was started with.
     pub(crate) fn membership(&self, in_log: Option<Arc<Settings>>) -> Arc<Settings> {
         in_log.unwrap_or_else(|| self.legacy.settings_with_initial_members())
     }
@@ -347,7 +354,8 @@ impl LevelGate {
         if session.may_be_issued_by(self.cluster_id(), &self.auth.local_users().unwrap_or_default(), &caller) {
             return Ok(true);
         }
-        // This node may lag behind the one that opened the session.
+        // This node may lag behind the node that opened the session, so catch up with the log and
+        // check again.
         let state = Box::pin(self.node.confirmed_state(context, Consistency::Linearizable)).await?;
         Ok(session.may_be_issued_by(cluster_id_in(&state), &self.auth.users_of(&state.machine.permissions()), &caller))
     }
@@ -380,9 +388,9 @@ fn into_result(returned: Arc<Returned>) -> Result<Arc<Returned>, Error> {
     }
 }
 
-/// Like [`into_result`], for a read that [`LevelGate`] has already found to be at feature level 2
-/// or higher. The error `LevelTooLow` can then only mean that the replica has since restarted from
-/// an older state, so it is reported as a restart.
+/// Converts the reply to a read into a `Result`, like [`into_result`], but reports the error
+/// `LevelTooLow` as a restart of the replica. The caller has already seen feature level 2 or
+/// higher, so a lower level can only mean that the replica has since restarted from an older state.
 pub(crate) fn into_read_result(returned: Arc<Returned>) -> Result<Arc<Returned>, Error> {
     if returned.result == Err(mvcc::Error::LevelTooLow) { Err(Error::restarted()) } else { into_result(returned) }
 }
@@ -393,8 +401,9 @@ pub(crate) fn revision_in(returned: &Returned) -> Option<Revision> {
     (returned.revision != NO_REVISION).then_some(returned.revision)
 }
 
-/// Returns the feature level `supported`, or the level below it if `supported` is an unreleased
-/// draft. Operators are never advised to upgrade to a draft level.
+/// Returns the highest released feature level, given `supported`, the highest level that a node
+/// supports. If that level is still an unreleased draft, returns the level below it, so that
+/// operators are never advised to upgrade to a draft.
 pub(crate) fn highest_released_level(supported: u32) -> u32 {
     supported - u32::from(supported == mvcc::NEWEST_LEVEL && mvcc::DRAFT != 0)
 }
@@ -429,9 +438,9 @@ pub(crate) fn fits_backup_format_1(store: &Mvcc) -> bool {
     store.released().is_some()
 }
 
-/// Returns the replicated settings `in_log`, or refuses the operation at feature level 0, which has
-/// no replicated settings. The error message reads "`what` once the feature level is 1", so `what`
-/// must say what becomes possible after the upgrade.
+/// Unwraps the replicated settings `in_log`. Fails at feature level 0, which has no replicated
+/// settings. `what` is the beginning of the error message: a phrase that says what becomes possible
+/// after an upgrade to level 1.
 pub(crate) fn require_settings(in_log: Option<Arc<Settings>>, what: &str) -> Result<Arc<Settings>, Error> {
     let why = || format!("{what} once the feature level is {LEVEL}: run `kv upgrade finish`");
     in_log.ok_or_else(|| Rejection::LevelTooLow.because(why()))

@@ -19,7 +19,8 @@ use tokio::time::{Instant, sleep};
 
 /// The pause between readiness checks while the member has a leader but is not serving yet.
 const READINESS_POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The pause between checks of whether this member is fenced or removed.
+/// The pause between checks of whether this member was removed, or has a disk ID or cluster ID that
+/// its peers reject.
 const REMOVAL_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a starting member waits for its name and client URLs to appear in the member list
 /// before it serves anyway. They may never appear, because a full store may refuse the write that
@@ -90,8 +91,8 @@ impl Service {
         let node = &self.node;
         let start = async {
             until_serving(node).await;
-            // Scripts treat this line as proof of membership, so it is logged only now, and not
-            // when a peer connects.
+            // Scripts written for etcd take the following log line as proof that this node is a
+            // member. So log it only once the node serves, and not whenever a peer connects.
             if node.members.all().len() > 1 {
                 tracing::info!("established TCP streaming connection with remote peer");
             }

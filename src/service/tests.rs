@@ -261,8 +261,8 @@ fn the_default_timeout_grows_in_a_slow_cluster_but_a_configured_one_does_not() {
 #[tokio::test]
 async fn a_node_without_a_leader_allows_a_local_backup_only_after_waiting_for_one() {
     // The node belongs to a cluster of three voters and has no peers, so it never finds a leader.
-    // If the service is given only one member, it considers a quorum to be connected, and then
-    // waits longer for a leader.
+    // In the second case the service is told that the cluster has only one member. The service then
+    // considers a quorum to be connected, and waits longer for a leader.
     for (voters, wait) in [(3, Duration::from_secs(4)), (1, Duration::from_secs(30))] {
         let (service, _stop) = service_with_members(voters, Link::from(start_with_voters(3)));
         let ask = async |uptime| {

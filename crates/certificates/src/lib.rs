@@ -71,9 +71,13 @@ pub fn check_pair(
         return Err(("certificate", why));
     }
     Err(match error {
-        Error::InconsistentKeys(_) => {
-            ("key", format!("it does not belong to the certificate {}: copy both files again", chain_path.display()))
-        }
+        Error::InconsistentKeys(_) => (
+            "key",
+            format!(
+                "the private key does not belong to the certificate {}: copy both files again",
+                chain_path.display()
+            ),
+        ),
         other => ("certificate", describe_rejection(&other)),
     })
 }

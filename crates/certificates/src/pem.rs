@@ -19,7 +19,7 @@ const DASHES: &str = "-----";
 const DER_NAME_PREFIX: [u8; 4] = [0x06, 0x03, 0x55, 0x04];
 const ENCRYPTED_KEY_LABEL: &str = "ENCRYPTED PRIVATE KEY";
 
-/// A PEM block: the text from a `BEGIN_MARKER` line to its `END` line.
+/// A PEM block: the text from a `-----BEGIN` line to its `-----END` line.
 #[doc(hidden)]
 #[derive(Clone)]
 pub struct PemBlock {
@@ -28,12 +28,12 @@ pub struct PemBlock {
 }
 
 impl PemBlock {
-    /// Returns whether the block is a certificate.
+    /// Returns whether the block's label marks it as an X.509 certificate.
     pub fn is_certificate(&self) -> bool {
         self.label == "CERTIFICATE"
     }
 
-    /// Returns whether the block is a revocation list.
+    /// Returns whether the block's label marks it as a certificate revocation list (CRL).
     pub fn is_revocation_list(&self) -> bool {
         self.label == "X509 CRL"
     }
@@ -112,7 +112,7 @@ pub fn blocks(bytes: &[u8]) -> Result<Vec<PemBlock>, String> {
     // encodings.
     let text: String = bytes.iter().filter(|byte| (1..0x80).contains(*byte)).map(|byte| char::from(*byte)).collect();
     if bytes.windows(DER_NAME_PREFIX.len()).any(|window| window == DER_NAME_PREFIX) {
-        return Err(not_pem_error(if text.contains(BEGIN_MARKER) { "a part of it" } else { "it" }));
+        return Err(not_pem_error(if text.contains(BEGIN_MARKER) { "a part of the file" } else { "it" }));
     }
     let line_error = |offset: usize, why: &str| format!("line {}: {why}", 1 + text[..offset].matches('\n').count());
     let mut blocks = Vec::new();
@@ -153,7 +153,8 @@ fn is_base64(char: char) -> bool {
 }
 
 /// Searches `comment`, the text between two PEM blocks, for the remains of a damaged block: a piece
-/// of a `BEGIN_MARKER` or `END` line, or a line of base64. Returns the offset of the first one found.
+/// of a `-----BEGIN` or `-----END` line, or a line of base64. Returns the offset of the first one
+/// found.
 fn find_block_fragment(comment: &str) -> Option<usize> {
     let marks = ["-----BEG", "-----END", "BEGIN CERTIFICATE", "END CERTIFICATE", "BEGIN X509", "END X509", "KEY---"];
     let capitals = comment.to_ascii_uppercase();

@@ -88,7 +88,9 @@ fn describe_webpki_error(name: &str) -> String {
              -extfile FILE` with `extendedKeyUsage=serverAuth,clientAuth` and a node's `subjectAltName` in FILE"
         }
         "end entity used as ca" => "its issuer is not a CA: give the issuer's certificate `basicConstraints=CA:TRUE`",
-        "path len constraint violated" => "its chain is longer than a CA allows (pathlen): issue it from a higher CA",
+        "path len constraint violated" => {
+            "its chain is longer than a CA allows (pathlen): issue it from a CA closer to the root"
+        }
         "name constraint violation" => {
             "it has a name that its CA may not certify (name constraints): issue it with permitted names only"
         }
@@ -112,7 +114,9 @@ pub fn describe_rejection(error: &Error) -> String {
 /// Explains an alert with which the other side ended the handshake.
 fn describe_alert(alert: AlertDescription) -> String {
     let why = match alert {
-        AlertDescription::CertificateExpired => "it has expired, or is not valid yet: renew it, or set the clock",
+        AlertDescription::CertificateExpired => {
+            "it has expired, or is not valid yet: renew it, or correct the other side's clock"
+        }
         AlertDescription::CertificateRevoked => &format!("{REVOKED}: get a new one"),
         AlertDescription::UnknownCA => {
             "it was signed by no CA that the other side trusts: make the other side trust its CA, or add the \

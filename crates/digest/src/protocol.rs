@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 #[cfg(feature = "toml")]
 pub use super::legacy::versions;
 
-/// The path of the record of the last successful check: `spec/record.json`, or a package's copy.
+/// The path of the JSON file that the last successful model check wrote: `spec/record.json`, or the
+/// copy of that file in a published package.
 pub const RECORD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/", env!("RECORD"));
 
 /// The result of comparing the protocol's sources with the record of the last model check.
@@ -29,9 +30,10 @@ pub struct Judged {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Scopes {
-    /// The number of scopes that passed: all default scopes, plus the larger ones that were run.
+    /// The number of scopes (bounded models) that passed: all that run by default, plus those of
+    /// the optional larger scopes that were run.
     pub checked: usize,
-    /// The number of scopes that exist, whether or not they were run.
+    /// The total number of scopes (bounded models), whether or not they were run.
     pub total: usize,
 }
 
@@ -98,7 +100,7 @@ pub fn judge(packages: &[(&str, PathBuf)], record: &Path, rustc: Option<OsString
                     version_and_host(recorded)
                 )
             }
-            _ => "; whether the compiler differs from the record's is unknown".into(),
+            _ => "; whether the compiler differs from the one used for that check is unknown".into(),
         };
         format!("checked, {}as spec/record.json records{note}", coverage.unwrap_or_default())
     } else {
@@ -107,7 +109,9 @@ pub fn judge(packages: &[(&str, PathBuf)], record: &Path, rustc: Option<OsString
         };
         let changed: Vec<_> = crates.into_iter().filter(differs).map(|(name, _)| name).collect();
         let other = if changed.is_empty() { "one".into() } else { changed.join(" and ") };
-        format!("NOT checked, since spec/record.json records another {other}; `check --record` checks this one")
+        format!(
+            "NOT checked, since spec/record.json records another {other}; run `check --record` to model-check these sources"
+        )
     };
     Judged { digest, checked, verdict }
 }
@@ -118,8 +122,9 @@ fn version_and_host(compiler: &str) -> String {
     format!("{} on {}", compiler.split("; ").next().unwrap_or_default(), host.unwrap_or("an unknown host"))
 }
 
-/// Returns a SHA-256 digest, in hexadecimal, of the code of the protocol's `packages`. `_compiler`
-/// has no effect. An error is a one-line message.
+/// Returns a SHA-256 digest, in hexadecimal, of the source code of `packages`, the crates that
+/// implement the protocol. The parameter `_compiler` is ignored. On failure, returns a one-line
+/// message.
 pub fn protocol(packages: &[(&str, PathBuf)], _compiler: &str) -> Result<String, String> {
     Ok(sha256(&crates(&sources(packages, |_| true)?)?))
 }

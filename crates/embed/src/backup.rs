@@ -21,8 +21,9 @@ const FILE_MAGIC: &[u8] = b"paxos-embed backup 1\n";
 #[derive(Clone, Debug)]
 pub struct Backup<M> {
     pub(crate) state: Arc<M>,
-    /// The feature level of `state`. A restored cluster starts at this level or above, because
-    /// `raise_level` must not be called on the state machine twice for the same level.
+    /// The feature level (version of operations and formats) of `state`. A restored cluster starts
+    /// at this level or above, so that the state machine's `raise_level` is never called twice for
+    /// the same level.
     pub(crate) level: u32,
 }
 
@@ -33,7 +34,8 @@ impl<M: Hosted> Handle<M> {
         loop {
             let level = self.level();
             let state = self.state().await?;
-            // Retry if the level rose during the read, since it might then not match the state.
+            // Retry if the cluster's feature level was raised during the read, because the level
+            // that was read before might then not match the state.
             if level == self.level() {
                 return Ok(Backup { state, level });
             }
@@ -80,7 +82,11 @@ impl<M: Hosted> Backup<M> {
         let is_special = path.as_ref().metadata().is_ok_and(|metadata| !metadata.is_file());
         with_path_in_error(
             path.as_ref(),
-            if is_special { Err(invalid_data("the path is not a regular file")) } else { save() },
+            if is_special {
+                Err(invalid_data("cannot save the backup: the path is not a regular file"))
+            } else {
+                save()
+            },
         )
     }
 

@@ -7,8 +7,9 @@ use paxos_runtime::machine::Hosted;
 use paxos_runtime::options::{CLUSTER_NAME_MAX, NodeConfig, Options};
 use std::path::{Path, PathBuf};
 
-/// How long the leader waits before it raises the cluster's feature level. The delay can be short:
-/// no embedded node runs the project's first release, which supports only level 0.
+/// How long the leader waits before it raises the cluster's feature level (protocol version), in
+/// milliseconds. The delay can be short, because no embedded node runs the project's first release,
+/// which supports only level 0.
 const RAISE_LEVEL_AFTER_MS: u64 = 1000;
 
 /// The configuration that all nodes of a cluster are started with.
@@ -75,13 +76,15 @@ impl Config {
         Options::from(&self.options).cluster_of::<M>()
     }
 
-    /// Returns the options of the node that joins with `ticket`. The options list only that node.
+    /// Returns the options of a node that joins a running cluster. `ticket` is what the cluster
+    /// returned when the node was added. The options list no other node.
     pub(crate) fn joining_options<M: Hosted>(&self, ticket: &Ticket, directory: &Path) -> Result<Options, String> {
         let full_name = self.full_cluster_name::<M>();
         let options = Options::from(&self.options);
         check_name_length(&full_name)?;
-        // A recovery appends a suffix to the cluster's name, and truncates a long name to make the
-        // suffix fit. So also compare the ticket with the name that a recovery would produce.
+        // Recovering a cluster after the loss of its majority appends a suffix to its name, and
+        // truncates a long name to make the suffix fit. So also compare the cluster name in the
+        // ticket with the name that a recovery would produce.
         let is_related =
             [&full_name, &recovered_cluster_name(&full_name, 0)].iter().any(|name| are_related(&ticket.cluster, name));
         if ticket.machine != M::NAME || !is_related {

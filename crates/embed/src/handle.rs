@@ -1,4 +1,5 @@
-//! Writes, reads and subscriptions. `members.rs` and `backup.rs` have the handle's other methods.
+//! The [`Handle`] through which an application writes to, reads from and subscribes to an embedded
+//! node. `members.rs` and `backup.rs` have the handle's other methods.
 
 use crate::session::into_reply;
 use crate::shared::{Answer, ProcessLocal, Query, SharedMachine, SizedCommand};
@@ -84,7 +85,8 @@ impl<M: Hosted> Handle<M> {
         self.submit_read(Request::Read(Query::State)).await.map(into_state)
     }
 
-    /// Subscribes to the state of this node.
+    /// Returns a subscription that is notified whenever this node applies more log entries to its
+    /// state machine.
     pub fn states(&self) -> States<M> {
         States { handle: self.clone(), status: self.node.status(), last_applied: 0 }
     }
@@ -120,7 +122,7 @@ impl<M: Hosted> Handle<M> {
         if let Some(failure) = snapshot_failure.filter(|failure| failure.is_log_full && M::brings_values(&command)) {
             let remedy = "If this command repairs the state, make `Hosted::brings_values` return false for it";
             return Err(Error::NotDone(format!(
-                "the log is full, and no snapshot can replace it: {}. {remedy}",
+                "the log is full, and cannot be truncated because taking a snapshot fails: {}. {remedy}",
                 failure.why
             )));
         }
@@ -129,7 +131,7 @@ impl<M: Hosted> Handle<M> {
             let wait_max = self.timeout.for_request(self.node.timeouts(), 0);
             let mut status = self.node.status();
             if timeout(wait_max, status.wait_for(|status| status.level >= level)).await.is_err() {
-                let remedy = "The level rises once all members are up, and run a version that supports it";
+                let remedy = "The feature level is raised once all members are up and run a version that supports it";
                 return Err(Error::NotDone(format!(
                     "the command needs feature level {level}, but this node is at level {}. {remedy}",
                     self.level()
@@ -155,13 +157,15 @@ impl<M: Hosted> Handle<M> {
 }
 
 fn into_query_answer<A>(answer: Answer<A>) -> A {
-    let Answer::Of(answer) = answer else { unreachable!("a query gets a query's answer") };
+    let Answer::Of(answer) = answer else { unreachable!("the answer to a `Query::Of` should be an `Answer::Of`") };
     answer
 }
 
 fn into_state<M: Hosted>(answer: Answer<M::Answer>) -> Arc<M> {
-    let Answer::State(ProcessLocal(state)) = answer else { unreachable!("a request for the state gets the state") };
-    state.downcast().expect("the state has the type of this node's machine")
+    let Answer::State(ProcessLocal(state)) = answer else {
+        unreachable!("the answer to a `Query::State` should be an `Answer::State`")
+    };
+    state.downcast().expect("the returned state should be an `M`, because the node runs that state machine")
 }
 
 /// A subscription to changes of a node's state. It only sends notifications, so it never causes a
@@ -176,9 +180,9 @@ pub struct States<M: Hosted> {
 }
 
 impl<M: Hosted> States<M> {
-    /// Waits until the node has applied more entries than at the last call, and returns its
-    /// position in the log. The machine's state may be unchanged. Fails once the node has ended.
-    /// This method is cancel safe.
+    /// Waits until the node has applied more log entries than at the previous call, and returns the
+    /// log position up to which it has applied them. The new entries need not have changed the
+    /// state machine. Fails once the node has ended. This method is cancel safe.
     pub async fn changed(&mut self) -> Result<u64, Error> {
         let applied =
             self.status.wait_for(|status| status.applied > self.last_applied).await.map(|status| status.applied);

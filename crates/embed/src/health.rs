@@ -35,7 +35,7 @@ pub struct Health {
     pub warnings: Vec<Warning>,
 }
 
-/// A node's role, or why it has ended. Each message gives the cause and the remedy.
+/// A node's role, or why it has ended. The string in a variant describes the cause and the remedy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum NodeState {
@@ -87,10 +87,11 @@ impl fmt::Display for NodeState {
 pub enum Warning {
     /// The member with this number does not respond. Followers do not report this warning.
     Silent(u64),
-    /// The disk is nearly full, so commands that [bring values](Hosted::brings_values) are refused.
+    /// The disk is nearly full, so commands that add data (see [`Hosted::brings_values`]) are
+    /// refused.
     StoreFull,
-    /// The node takes no snapshots, because an item of the state or a reply cannot be stored. The
-    /// string says why. The node keeps its whole log instead.
+    /// The node takes no snapshots, because a part of the state, or a reply that a session has
+    /// cached, cannot be stored. The string says why. The node keeps its whole log instead.
     NoSnapshot(String),
     /// The log that is kept instead of a snapshot has reached its size limit, so commands that add
     /// values are refused.
@@ -103,8 +104,8 @@ pub enum Warning {
     Damaged(String),
 }
 
-/// Formats `failure`, with a remedy that refers to this library rather than to the server's
-/// commands.
+/// Returns the error message for `failure`. Any advice in it refers to this library's API, not to
+/// the commands of the server binary.
 pub(crate) fn describe_failure(mut failure: Failure) -> String {
     let cause = failure.message_mut().clone();
     match failure {
@@ -115,7 +116,7 @@ pub(crate) fn describe_failure(mut failure: Failure) -> String {
     }
 }
 
-/// Owns a running node until it has ended.
+/// Supervises a running node: publishes its health, and shuts it down once it can no longer serve.
 pub(crate) struct Monitor<M: Hosted> {
     running: Mutex<Option<Running<SharedMachine<M>>>>,
     handle: Handle<M>,

@@ -1,4 +1,5 @@
-//! A self-describing encoding for one value.
+//! A wrapper that encodes a value as JSON, with its field names, inside the otherwise compact
+//! binary encoding.
 
 use serde::de::{self, DeserializeOwned};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};

@@ -74,7 +74,7 @@ impl<M: Hosted> Handle<M> {
         check_advertised(address).map_err(Error::NotDone)?;
         if self.members().iter().any(|member| split(&member.address).is_some_and(|(_, port)| port == 0)) {
             return Err(Error::NotDone(
-                "other nodes cannot connect to port 0: restart this node with a fixed port first".into(),
+                "cannot add a member, because it could not connect to port 0: restart this node with a fixed port first".into(),
             ));
         }
         let (node, settings) = self
@@ -83,7 +83,8 @@ impl<M: Hosted> Handle<M> {
         if settings.registration(node).is_some_and(|registration| registration.promotion == Promotion::Never) {
             let number = usize::from(node);
             return Err(Error::NotDone(format!(
-                "node {number} has this address. If its disk is lost, call `Handle::replace`"
+                "cannot add a member, because node {number} has this address. If that node has lost its disk, call \
+                 `Handle::replace`"
             )));
         }
         let host =
@@ -101,8 +102,8 @@ impl<M: Hosted> Handle<M> {
     /// Carries out the change `desired`. Returns the affected member, and the settings that include
     /// the change.
     async fn change_members(&self, desired: &Desired) -> Result<(Id, Arc<Settings>), Error> {
-        // Catch up with a linearizable read first. Stale settings could wrongly appear to match
-        // `desired`.
+        // Catch up with a linearizable read first. Otherwise this node's outdated view of the
+        // membership could suggest that the change is already complete.
         self.read(M::probe()).await?;
         let time_max = CHANGE_TIMEOUT_FACTOR * self.timeout.for_admin(self.node.timeouts());
         let mut has_begun = false;
@@ -117,7 +118,8 @@ impl<M: Hosted> Handle<M> {
         loop {
             let Common { settings, is_complete } = changes.borrow_and_update().clone();
             let settings = settings.ok_or(
-                "changing members requires feature level 1, which is reached once all nodes have been running",
+                "changing members requires feature level 1, which the cluster has not reached yet: start all nodes, \
+                 and try again",
             )?;
             match desired.step(&settings, is_complete, |node| format!("Handle::remove({node})")) {
                 Step::Done(node) => return Ok((node, settings)),
@@ -133,11 +135,12 @@ impl<M: Hosted> Handle<M> {
                         );
                     }
                     *has_begun = true;
-                    // The write takes effect only if the cluster still has these `settings`, so it
-                    // is safe to repeat.
+                    // The write takes effect only if the cluster's settings have not changed in the
+                    // meantime, so it is safe to repeat.
                     let request = Request::Write {
                         session: None,
-                        act: for_other_machine(act).expect("a membership step contains no state machine command"),
+                        act: for_other_machine(act)
+                            .expect("a membership step should convert, because it contains no state machine command"),
                     };
                     self.submit_with_retries(request, |_| true)
                         .await

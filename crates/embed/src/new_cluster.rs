@@ -1,10 +1,10 @@
 //! Creates a single-node cluster from a backup, or from the data directory of a surviving node.
 //!
-//! All checks are made before anything is changed. A recovery at the survivor's address retires the
-//! survivor's directory: it writes a marker file that prevents any node from starting there. The
-//! new node's ticket is saved only after that, so an interruption never leaves two directories that
-//! can both start. If the survivor's disk is read-only, its directory cannot be retired, and a
-//! warning is logged.
+//! All checks are made before anything is changed. A recovery at the survivor's address first
+//! *retires* the survivor's directory: it writes a marker file that prevents any node from starting
+//! there. Only then does it save the file that the new node needs to start (its ticket). So an
+//! interruption never leaves two directories that can both start. If the survivor's disk is
+//! read-only, its directory cannot be retired, and a warning is logged.
 
 use crate::node::{inspection_error, listen, open_error, refuse_retired};
 use crate::shared::SharedMachine;
@@ -176,8 +176,8 @@ impl<M: Hosted> Node<M> {
     }
 }
 
-/// Marks the survivor's directory as retired, so that the old cluster cannot start again at
-/// `address`. Does nothing if the survivor had another address, as in a recovery drill.
+/// Writes a marker file into the surviving node's directory, so that the old cluster cannot start
+/// again at `address`. Does nothing if that node had another address, as in a recovery drill.
 fn retire_survivor<M: Hosted>(old: &OldStore<M>, address: &str, successor: &Path) -> io::Result<()> {
     let registration =
         old.voted.settings.as_ref().and_then(|settings| settings.registration(Id::from(old.identity.node as usize)));
@@ -189,7 +189,8 @@ fn retire_survivor<M: Hosted>(old: &OldStore<M>, address: &str, successor: &Path
         return Ok(());
     }
     match replace_file_with_line(&old.data.join(RETIRED_FILE), successor.display()) {
-        // A failing disk may never be writable again, and must not prevent the recovery.
+        // Continue without the marker file if the old disk is read-only. A failing disk may never
+        // become writable again, and that should not block the recovery.
         Err(why) if why.kind() == ErrorKind::ReadOnlyFilesystem => {
             tracing::warn!(%why, "the survivor's directory is read-only, so it cannot be marked as replaced: do \
                                   not start a node on it");

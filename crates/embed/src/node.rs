@@ -27,7 +27,8 @@ use tracing::Instrument;
 pub enum StartError {
     /// The configuration or the node's number is wrong, or exceeds the limits of this process.
     Config(String),
-    /// The node cannot listen at its address. A retry may succeed if the port is still in use.
+    /// The node cannot listen at its address. If another process has the port, a retry may succeed
+    /// once that process has released it.
     Listen(String),
     /// The data directory cannot be opened: for example, it is in use, damaged, or another node's.
     Storage(String),
@@ -94,7 +95,8 @@ impl<M: Hosted> Node<M> {
                     return Node::start(config, owner.node as usize, directory).await;
                 }
                 Err(StartError::Storage(format!(
-                    "{} belongs to node {} of {:?}, which is not in the configuration, and has no file `ticket`. If \
+                    "{} belongs to node {} of the cluster {:?}. That node is not in the configuration, and the \
+                     directory has no file `ticket` from joining the cluster. If \
                      `Node::join` created the directory, call `Node::join` again. If an interrupted restore or \
                      recovery created the directory, move it aside, and repeat the restore or recovery",
                     directory.display(),
@@ -105,7 +107,8 @@ impl<M: Hosted> Node<M> {
         }
     }
 
-    /// Opens the data directory of node `index` of `options`, and starts the node and its monitor.
+    /// Opens the data directory of the node `options.nodes[index]`. Then starts that node, and the
+    /// background task that monitors its health.
     pub(crate) fn launch(
         config: &Config,
         mut options: Options,
@@ -150,27 +153,29 @@ impl<M: Hosted> Node<M> {
         Ok(Node { handle, monitor, task })
     }
 
-    /// Returns a handle, through which a service uses the node. Clone it for each task.
+    /// Returns a handle through which the application reads and writes. Clone the handle for each
+    /// task that needs one.
     pub fn handle(&self) -> Handle<M> {
         self.handle.clone()
     }
 
-    /// See [`Handle::session`].
+    /// Opens a client session. Shorthand for [`Handle::session`].
     pub async fn session(&self) -> Result<Session<M>, Error> {
         self.handle.session().await
     }
 
-    /// See [`Handle::write`].
+    /// Applies `command` through the replicated log. Shorthand for [`Handle::write`].
     pub async fn write(&self, command: M::Command) -> Result<M::Reply, Error> {
         self.handle.write(command).await
     }
 
-    /// See [`Handle::read`].
+    /// Answers `query` with a linearizable read. Shorthand for [`Handle::read`].
     pub async fn read(&self, query: M::Query) -> Result<M::Answer, Error> {
         self.handle.read(query).await
     }
 
-    /// See [`Handle::read_local`].
+    /// Answers `query` from this node's own state, which may be stale. Shorthand for
+    /// [`Handle::read_local`].
     pub async fn read_local(&self, query: M::Query) -> Result<M::Answer, Error> {
         self.handle.read_local(query).await
     }
@@ -181,7 +186,8 @@ impl<M: Hosted> Node<M> {
         self.handle.node.status()
     }
 
-    /// See [`Handle::ended`].
+    /// Waits until the node has stopped running, and returns the reason as text. See
+    /// [`Handle::ended`].
     pub async fn failed(&mut self) -> String {
         self.handle.ended().await.to_string()
     }

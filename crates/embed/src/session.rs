@@ -28,7 +28,7 @@ const STORE_FULL_MESSAGE: &str = "the disk of this node is full, or a majority l
 pub enum Error {
     /// The request was not executed, and never will be.
     NotDone(String),
-    /// The outcome is unknown: the request is executed once, or not at all.
+    /// The outcome is unknown: the request may or may not take effect, but never more than once.
     Unknown(String),
 }
 
@@ -36,7 +36,7 @@ impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Error::NotDone(why) => write!(f, "not done: {why}"),
-            Error::Unknown(why) => write!(f, "it is unknown whether it was done: {why}"),
+            Error::Unknown(why) => write!(f, "it is unknown whether the request was executed: {why}"),
         }
     }
 }
@@ -76,8 +76,8 @@ impl<M: Hosted> Handle<M> {
                 }
                 Err(_) => Ok(Ok(ClientAnswer::Outcome(Outcome::Refused(Refusal::Busy)))),
             };
-            // `uncertainty` is `Some` if this attempt's outcome is unknown, and holds the reason if
-            // there is one.
+            // `uncertainty` is `None` if this attempt was certainly not executed. Otherwise its
+            // outcome is unknown, and the inner `Option` holds the reason, if the node gave one.
             let (why, uncertainty) = match answer {
                 Ok(Ok(ClientAnswer::Outcome(Outcome::Refused(reason)))) => (describe_refusal(reason), None),
                 Ok(Ok(ClientAnswer::Full))
@@ -90,7 +90,10 @@ impl<M: Hosted> Handle<M> {
                     (describe_uncertainty(reason), Some(Some(reason)))
                 }
                 Ok(Ok(ClientAnswer::Outcome(outcome))) => return Ok(outcome),
-                Ok(Ok(ClientAnswer::Interrupted) | Err(_)) | Err(_) => ("the node was interrupted", Some(None)),
+                Ok(Ok(ClientAnswer::Interrupted) | Err(_)) | Err(_) => (
+                    "the node restarted its replica, stopped, or was blocked by its disk before it could answer",
+                    Some(None),
+                ),
             };
             may_have_executed |= uncertainty.is_some();
             let gives_up =
@@ -114,10 +117,12 @@ fn describe_refusal(reason: Refusal) -> &'static str {
 fn describe_uncertainty(reason: Uncertainty) -> &'static str {
     match reason {
         Uncertainty::Deadline => "the cluster did not answer in time",
-        Uncertainty::SessionExpired => "the session has ended",
-        Uncertainty::Acknowledged => "the reply is no longer stored",
+        Uncertainty::SessionExpired => "the write's session has ended, so its result can no longer be looked up",
+        Uncertainty::Acknowledged => {
+            "the reply to this write was already acknowledged, so the cluster no longer stores it"
+        }
         Uncertainty::BeyondWindow => "the session has too many writes in flight",
-        Uncertainty::Superseded => "the request was sent again in the meantime",
+        Uncertainty::Superseded => "a retry of the same write replaced this request while it was waiting",
     }
 }
 
@@ -155,7 +160,9 @@ impl<M: Hosted> Session<M> {
         if self.needs_reopening || self.last_used.elapsed() >= self.handle.session_idle_max {
             // End the old session first, so that its last write cannot be applied after this one.
             if submit(&self.handle.node, Act::ExpireSession(self.id)).await.is_none() {
-                return Err(Error::NotDone("the previous session could not be closed yet: try again".into()));
+                return Err(Error::NotDone(
+                    "the write needs a new session, but the previous session could not be closed yet: try again".into(),
+                ));
             }
             let id = open_session(&self.handle).await.map_err(|error| Error::NotDone(error.to_string()))?;
             self.id = id;

@@ -22,9 +22,9 @@ use std::collections::BTreeSet;
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, OnceLock};
 
-/// The minimum cost of one item when the cost of a snapshot is estimated: visiting an item takes
-/// about as long as copying this many bytes. A snapshot may cost [`SLOT_BYTES`] for each log slot
-/// that it replaces, which pays for 32 small items per slot.
+/// When the cost of a snapshot is estimated in bytes, each item (an entry of the state machine)
+/// counts as at least this many. Visiting an item takes about as long as copying that many bytes.
+/// The budget of [`SLOT_BYTES`] per log slot thus covers 32 small items.
 const ITEM_COST_BYTES: u64 = 512;
 
 /// A user's state machine, shared by copy-on-write.
@@ -91,7 +91,7 @@ pub(crate) enum Query<Q> {
     State,
 }
 
-/// The answer to the [`Query`] variant of the same name.
+/// The answer to a [`Query`]. Each variant answers the `Query` variant of the same name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) enum Answer<A> {
     Of(A),
@@ -151,16 +151,16 @@ impl<M: Hosted> StateMachine for SharedMachine<M> {
         }
     }
 
-    /// Makes the leader hold back every command that a full store would refuse, until a quorum has
-    /// reported enough free disk space. Otherwise the leader could propose a command that no quorum
-    /// can store, which would also block all later deletes.
+    /// Whether `command` adds data, so that a full store would refuse it. The leader holds back
+    /// such a command until a quorum has reported enough free disk space. Otherwise it could
+    /// propose a command that no quorum can store, which would also block all later deletes.
     fn adds_data(command: &Self::Command) -> bool {
         Self::brings_values(command)
     }
 
-    /// Returns whether the state is small enough to take a snapshot every `slots` slots: a snapshot
-    /// may cost [`SLOT_BYTES`] per slot. Stops adding up the items once they exceed that budget, so
-    /// that this check is never more expensive than the snapshot may be.
+    /// Returns whether the state is small enough to be worth a snapshot after the given number of
+    /// log slots. The budget for the snapshot's size is [`SLOT_BYTES`] per slot. The check stops as
+    /// soon as the budget is exceeded, so it never costs more than such a snapshot.
     fn affords_snapshot(&self, slots: u64) -> bool {
         let spend =
             |budget: u64, (place, item)| budget.checked_sub(ITEM_COST_BYTES.max(encoded_bytes(&(place, item)) as u64));
@@ -190,15 +190,15 @@ impl<M: Hosted> StateMachine for SharedMachine<M> {
                 None => {}
             }
         }
-        // A snapshot is restored by putting its items into `M::default()`. An item that exists by
-        // default and was deleted could therefore reappear.
+        // A restore starts from `M::default()` and inserts the snapshot's entries. So an entry that
+        // the default state contains would reappear, even though it was deleted. Check for that.
         if deleted.is_empty() {
             return Ok(());
         }
         let mut restored = M::default();
         state.machine.items(None).for_each(|(place, item)| restored.put(place, item));
         let Some((place, _)) = restored.items(None).find(|(place, _)| deleted.contains(place)) else { return Ok(()) };
-        let remedy = "Insert the item again, or store an item at that place that marks it as deleted";
+        let remedy = "Insert the item again, or store a deletion marker under the same key (`Place`)";
         Err(format!(
             "the deleted item at {place:?} would come back after a restore, because the machine's \
              `Default` contains it. {remedy}"
@@ -234,9 +234,9 @@ impl<M: Hosted> Hosted for SharedMachine<M> {
         (!Arc::ptr_eq(&self.0, &before.0)).then(|| self.0.changes(&before.0)).into_iter().flatten()
     }
 
-    /// Returns an empty machine, unless background tasks need the real state: that is, for the
-    /// built-in store, or if there are tombstones to remove. Sharing the real state forces the next
-    /// write to copy it.
+    /// Returns the state that background tasks get to see. This is normally an empty machine,
+    /// because sharing the real state would force the next write to copy it. The real state is
+    /// returned only for the built-in key-value store, or if there are tombstones to remove.
     fn clone_for_background_tasks(&self) -> Self {
         if M::IS_BUILT_IN || self.tombstones() > 0 { self.clone() } else { SharedMachine::default() }
     }

@@ -40,10 +40,12 @@ fn version_from_dep_file(name: &str, rule: &str) -> Option<String> {
     })
 }
 
-/// Returns a note such as "; dependencies differ from the record's: imbl 7.0.3", or an empty string
-/// if no version differs. `linked` holds the crates of this build, and `recorded` those of the last
-/// model check, as `NAME VERSION,…`. Only crates that appear in both are compared, because the set
-/// of crates varies with the platform and with features.
+/// Compares the crate versions of this build (`linked`) with those that the last model check used
+/// (`recorded`, in the form `NAME VERSION,…`). Returns a note that lists the crates whose versions
+/// differ, or an empty string if there are none.
+///
+/// Only crates that appear in both lists are compared, because the set of crates varies with the
+/// platform and with features.
 pub(crate) fn difference_note(linked: &CrateVersions, recorded: &str) -> String {
     let recorded: Vec<_> = recorded.split(',').filter_map(|entry| entry.split_once(' ')).collect();
     let shared: Vec<_> = linked.iter().filter(|(name, _)| recorded.iter().any(|(other, _)| other == name)).collect();

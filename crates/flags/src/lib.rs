@@ -14,7 +14,9 @@ use proc_macro::{Literal, TokenStream, TokenTree};
 /// value is `None` if the compiler's flags can't be read.
 #[proc_macro]
 pub fn overflow_checks(_: TokenStream) -> TokenStream {
-    overflow_checks_expression(&compiler_flags()).parse().expect("it is an expression")
+    overflow_checks_expression(&compiler_flags())
+        .parse()
+        .expect("the expansion should parse, because it is one of a few fixed Rust expressions")
 }
 
 /// Expands to a string with the crates that the named direct dependency was compiled with, as in

@@ -6,8 +6,8 @@ use clap_complete::Shell;
 use std::path::Path;
 use std::{env, fs, io, process};
 
-/// If `--write-manual DIRECTORY` is the only argument, writes the files and exits. The files use
-/// the name under which the binary was invoked.
+/// If `--write-manual DIRECTORY` is the only argument, writes the man pages and shell completions
+/// there, and exits. The files use the name under which the binary was invoked.
 pub fn write_if_asked<Cli: CommandFactory>() {
     let arguments: Vec<_> = env::args_os().collect();
     let [binary, option, directory] = &arguments[..] else { return };
@@ -50,7 +50,8 @@ fn with_subcommand_first(command: &Command, script: String) -> String {
     let Some((head, tail)) = script.split_once(&format!("\n\":: :_{name}_commands\"")).filter(|_| count > 0) else {
         return script;
     };
-    // Drop the positional arguments: each takes one line, at the end of `head`.
+    // Remove the lines that complete positional arguments. They are the last lines of `head`, one
+    // for each argument.
     let options = head.rsplitn(count + 1, '\n').last().unwrap_or(head);
     let tail = tail.replace(&format!("$line[{}]", count + 1), "$line[1]");
     format!("{options}\n\":: :{{_{name}_commands; _files}}\"{tail}")

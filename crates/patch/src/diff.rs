@@ -21,7 +21,7 @@ pub(super) struct Hunk {
     pub(super) lines: Vec<(LineKind, String)>,
 }
 
-/// The kind of a line in a hunk.
+/// Whether a line of a hunk is unchanged context, removed or added.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LineKind {
     Context,
@@ -36,7 +36,8 @@ impl Hunk {
         Hunk { line: self.line, lines: lines.collect() }
     }
 
-    /// Returns whether the hunk creates a new file.
+    /// Returns whether the hunk has only added lines and no context, as in a diff that creates a
+    /// new file.
     pub(super) fn only_adds_lines(&self) -> bool {
         self.lines.iter().all(|(kind, _)| *kind == LineKind::Added)
     }

@@ -202,10 +202,10 @@ fn matching_line_count(wanted: &str, lines: &[&str]) -> Option<usize> {
     None
 }
 
-/// Finds the hunk's comments and blank lines in `lines`, the text being patched. `matched_lines[i]` is
-/// the range of `lines` that matches the hunk's line `old[i]`, and this function fills in the
-/// missing entries where it can. Each search starts next to a line that is already matched, and
-/// stops at the next line of code.
+/// Locates the hunk's comments and blank lines in `lines`, the text being patched. `old` holds the
+/// hunk's context lines and removed lines, and `matched_lines` holds the position at which each was
+/// found so far. This function fills in the missing positions where it can. Each search starts next
+/// to a line that is already matched, and stops at the next line of code.
 fn find_comments(old: &[&str], lines: &[&str], matched_lines: &mut [Option<Range<usize>>]) {
     let find = |index: usize, line: usize| (lines[line].trim() == old[index].trim()).then_some(line..line + 1);
     for index in 1..old.len() {

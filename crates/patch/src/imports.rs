@@ -7,9 +7,12 @@
 use super::diff::{Hunk, LineKind};
 
 impl Hunk {
-    /// Returns a hunk that inserts this hunk's new imports above the first `use` line of `text`.
-    /// The new hunk removes no imports, since a spare import does no harm. Returns `None` if this
-    /// hunk changes lines other than imports, or if `text` has no `use` line.
+    /// Converts this patch hunk, which changes only `use` lines, to a hunk that inserts the added
+    /// imports above the first `use` line of `text`. The new hunk removes no imports, since an
+    /// unused import does no harm.
+    ///
+    /// Returns `None` if this hunk changes lines other than imports, or if `text` has no `use`
+    /// line.
     pub(super) fn as_new_imports(&self, text: &str) -> Option<Hunk> {
         let imports_of_kind = |wanted: LineKind| -> Option<Vec<String>> {
             let lines = self.lines.iter().filter(|(kind, _)| *kind == wanted).map(|(_, line)| imported_paths(line));

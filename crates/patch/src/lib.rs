@@ -93,7 +93,7 @@ fn write_changes(changes: &[Change], root: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// Sources that a patch is being applied to.
+/// The source files of a workspace, with the changes of the hunks that have been applied so far.
 struct PatchedSources<'a> {
     root: &'a Path,
     /// The new text of each file that a hunk has changed so far.

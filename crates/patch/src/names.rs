@@ -1,8 +1,11 @@
-//! Names that the sources had in earlier releases, so that patches written for them still apply.
+//! Maps the file paths and identifiers of earlier releases to the current ones, so that a patch
+//! written for an earlier release still applies.
 
 use std::path::{Path, PathBuf};
 
-/// Renamed files: the path in the first release, and the path before the moves of [`CRATE_SPLIT_MOVES`].
+/// The files that were renamed after the first release, as pairs of old and new path. Both paths
+/// date from before the model was split into two crates: [`CRATE_SPLIT_MOVES`] is applied
+/// afterwards.
 pub(super) const RENAMED_FILES: [(&str, &str); 4] = [
     ("model/src/mark.rs", "model/src/coverage.rs"),
     ("model/src/replica/gateway.rs", "model/src/replica/client_requests.rs"),
@@ -69,20 +72,22 @@ pub(super) const RENAMED_IDENTIFIERS: [(&str, &str); 18] = [
     ("settle", "answer_writes_in_snapshot"),
 ];
 
-/// Expressions of the model that were rewritten: the old text, and the current text.
+/// Source expressions in the model that have changed since an earlier release, as pairs of the old
+/// text and the text that replaces it in a patch.
 const REWRITTEN_EXPRESSIONS: [(&str, &str); 3] = [
     ("message::fitting", "operation::fitting"),
-    // The call that applies a log entry with the limits of feature level 0.
+    // Rewrites the call that applies a log entry, so that it passes the configuration that the
+    // replica was started with.
     (
         "apply(slot, &entry, self.all_configurations().at(slot))",
         "apply(slot, &entry, self.replica.configurations.at(slot))",
     ),
-    // The check that a quorum has confirmed the leadership for waiting reads.
+    // Rewrites the slot range in the check that a quorum has confirmed the leader before a read.
     ("leader.next..leader.next, &confirmed", "*slot..*slot, &confirmed"),
 ];
 
-/// The expressions that read a replicated setting: the text in the first release, and the current
-/// text.
+/// Source expressions that read a replicated setting, as pairs of the text in the first release and
+/// the text that replaces it in a patch.
 const SETTING_EXPRESSIONS: [(&str, &str); 10] = [
     ("self.replica.configurations.at(slot)", "self.all_configurations().at(slot)"),
     ("self.replica.configurations.at(*slot)", "self.all_configurations().at(*slot)"),
@@ -107,9 +112,9 @@ fn with_current_setting_expressions(line: &str) -> String {
     })
 }
 
-/// Translates `file`, a path in a patch, to the file's current path in the workspace at `root`.
-/// [`CRATE_SPLIT_MOVES`] is applied only if that workspace has `model/consensus`, and the file no longer exists
-/// at its old path.
+/// Translates `file`, a path in a patch, to the file's current path in the workspace at `root`. The
+/// moves in [`CRATE_SPLIT_MOVES`] are applied only if the workspace has the directory
+/// `model/consensus`, and the file no longer exists at its old path.
 pub(super) fn current_path(file: &Path, root: &Path) -> PathBuf {
     let file = renamed_file(file);
     if root.join(&file).exists() || !root.join("model/consensus").is_dir() {

@@ -60,8 +60,9 @@ pub(super) fn refreshed(patch: &str, root: &Path) -> Result<Option<String>, Stri
     }
     let header = patch.split_inclusive('\n').take_while(|line| !line.starts_with("diff ") && !line.starts_with("--- "));
     let new: String = header.map(String::from).chain(mutant.iter().map(unified_diff)).collect();
-    // Verify that the new patch has the same effect. `changes` translates the identifiers of
-    // earlier releases, and could mistake a current identifier in the new patch for an old one.
+    // Verify that the new patch has the same effect as the old one. It might not: the function
+    // `changes` maps identifiers of earlier releases to current ones, and could mistake a current
+    // identifier in the new patch for an old one.
     if is_fresh(&new) && changes(&new, root).as_ref() == Ok(&mutant) {
         Ok(Some(new))
     } else {

@@ -46,10 +46,11 @@ pub struct Entry {
     /// Whether the model checker checks only `property`, and ignores all other properties.
     #[serde(default)]
     pub alone: bool,
-    /// A text that the failure report must contain when the `must_fail` tool tests this mutant.
+    /// The text that is expected in the failure report when the `must_fail` tool runs the fault
+    /// tests on a node built with this mutant.
     pub verdict: Option<String>,
-    /// The test that the `must_fail` tool runs for this mutant, instead of its usual fault
-    /// injection.
+    /// The test with which the `must_fail` tool tries to detect this mutant. If it is `None`, the
+    /// tool runs its usual fault injection.
     pub run: Option<Run>,
     /// The mutant's edits; there is at least one. If the TOML file gives `find` and `replace`
     /// directly in the `[[mutant]]` section, `read_table` moves them here.
@@ -59,13 +60,14 @@ pub struct Entry {
     replace: Option<String>,
 }
 
-/// A `must_fail` test that changes the members of a cluster.
+/// A test that changes the members of a cluster. The `must_fail` tool, which checks that the fault
+/// tests detect each mutant, can run it instead of the usual fault injection.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq)]
 #[serde(rename_all = "lowercase")]
 pub enum Run {
-    /// The cluster moves to other nodes.
+    /// A test in which the cluster's membership moves to other nodes.
     Moves,
-    /// Nodes lose their disks.
+    /// A test in which nodes lose their disks.
     Accidents,
 }
 
@@ -80,7 +82,8 @@ pub struct Edit {
     replace: String,
 }
 
-/// Reads the mutants of all tables below `directory` of the workspace at `root`, sorted by name.
+/// Reads the mutants of all TOML files below `directory` of the workspace at `root`, sorted by
+/// name.
 pub fn read_all(root: &Path, directory: &str) -> Result<Vec<Entry>, String> {
     let mut entries = Vec::new();
     for table in files(root, Path::new(directory))?.iter().filter(|file| is_table(file)) {
@@ -98,7 +101,8 @@ pub fn is_table(file: &Path) -> bool {
     file.extension().is_some_and(|extension| extension == "toml")
 }
 
-/// Reads the mutants of one table. An error is one line that names the table.
+/// Reads the mutants that the TOML file `table` defines. An error message is a single line that
+/// includes the file's path.
 pub fn read_table(root: &Path, table: &Path) -> Result<Vec<Entry>, String> {
     let text = read_source(root, table)?;
     let MutantTable { file, mutant: mut entries } = toml::from_str(&text).map_err(|error| {
@@ -124,7 +128,8 @@ pub fn read_table(root: &Path, table: &Path) -> Result<Vec<Entry>, String> {
 }
 
 impl Entry {
-    /// Formats a one-line error that names the table and this mutant, followed by `why`.
+    /// Formats a one-line error message: the path of the mutant's TOML file, the mutant's name, and
+    /// the reason `why`.
     pub fn error(&self, why: &str) -> String {
         format!("{}: mutant `{}`: {why}", self.table.display(), self.name)
     }
@@ -141,7 +146,8 @@ impl Entry {
 }
 
 impl Edit {
-    /// Returns the line, counted from 1, at which the edit changes its file below `root`.
+    /// Returns the number of the source line, counted from 1, at which this edit begins. `root` is
+    /// the workspace root.
     pub fn line(&self, root: &Path) -> Result<usize, String> {
         let text = read_source(root, &self.file)?;
         Ok(line_at(&text, self.locate_replacement(&text, &tokens(&text))?.0.start))
@@ -162,9 +168,9 @@ impl Edit {
                 return Err(failed(&format!("`find` matches lines {}", lines.collect::<Vec<_>>().join(", "))));
             }
         };
-        // Do not touch the leading and trailing tokens that `find` and `replace` have in common.
-        // Otherwise a function signature that `find` quotes only to locate the edit would count as
-        // changed, and the mutant could not be compiled in one build with other mutants.
+        // Replace only the tokens in which `find` and `replace` differ. `find` may quote a function
+        // signature just to locate the edit. If that signature counted as changed, the mutant could
+        // not be compiled in one build with other mutants.
         let new = tokens(&self.replace);
         let is_same = |(old, new): &(&Token<'_>, &Token<'_>)| old.text == new.text;
         let head = old.iter().zip(&new).take_while(is_same).count();

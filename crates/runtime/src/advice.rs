@@ -28,8 +28,9 @@ pub fn word(text: &str) -> String {
     if needs_no_quotes { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
-/// The addresses and paths of a node, which the advised commands need as arguments. The default
-/// holds placeholders, for a node that does not report its own.
+/// The addresses and paths of a node, from which the recovery commands in its error messages are
+/// built. The default value has placeholders such as `HOST:PORT`, for a node whose addresses and
+/// paths are unknown.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Setup {
@@ -80,7 +81,8 @@ impl Default for Setup {
 }
 
 impl Setup {
-    /// Returns a setup in which everything but the node's number is a placeholder.
+    /// Returns the settings of node `node` with placeholders, such as `HOST:PORT`, for all its
+    /// addresses and paths.
     pub fn unknown(node: u64) -> Setup {
         Setup { node, ..Setup::default() }
     }
@@ -134,8 +136,9 @@ impl Setup {
         format!("{}://{address}", if self.has_tls { "https" } else { "http" })
     }
 
-    /// Returns the path of a new directory, next to the data directory. etcd's `--data-dir` is
-    /// usually a mounted volume, so there the new directory is placed inside it.
+    /// Returns an unused path for a directory that is named after `purpose`, such as
+    /// `data.aside-1`. The path is next to the data directory. For `paxos-etcd` it is inside
+    /// `--data-dir` instead, because that is usually a mounted volume.
     fn new_directory(&self, purpose: &str) -> String {
         format!("{}{}{purpose}-{}", self.data, if self.is_etcd() { '/' } else { '.' }, self.directory_suffix)
     }
@@ -150,7 +153,7 @@ impl Setup {
         format!("`kv backup --data {} -`", word(&self.data))
     }
 
-    /// Returns the steps that initialize this node's data directory.
+    /// Returns instructions for the operator to initialize this node's data directory.
     pub fn init(&self) -> String {
         format!("stop it, run `node init {}`, and start it", self.node_arguments())
     }
@@ -178,7 +181,8 @@ impl Setup {
         format!("`node certs {} --renew`", word(self.file.as_deref().unwrap_or("CONFIG")))
     }
 
-    /// Returns the steps that replace this member with a new one.
+    /// Returns instructions for the operator to remove this member and add the node as a new
+    /// member.
     pub fn replace(&self) -> String {
         self.join_steps(true)
     }
@@ -217,7 +221,8 @@ impl Setup {
         )
     }
 
-    /// Returns the steps that give this node a new disk without a membership change.
+    /// Returns instructions for the operator to give this node a new disk while it keeps its node
+    /// number, so that no membership change is needed.
     pub fn replace_keeping_number(&self) -> String {
         let file = word(self.file.as_deref().unwrap_or("CONFIG"));
         let node = self.node;
@@ -225,7 +230,7 @@ impl Setup {
         let commands = peers.map(|peer| format!("`node replace {file} {peer} {node}`"));
         let command_list = commands.reduce(|list, command| list + ", " + &command);
         format!(
-            "stop it, run {}, and start it; then stop each other node in turn, run its command, and start it: {}",
+            "stop it, run {}, and start it; then stop each other node in turn, run the command for that node, and start it: {}",
             self.move_aside_command(),
             command_list.unwrap_or_else(|| format!("`node replace {file} INDEX {node}`"))
         )
@@ -243,7 +248,7 @@ impl Setup {
         };
         format!(
             "If the cluster serves your data without this node, {}.{alternative} If most voters are lost or fenced, \
-             replace none: `kv doctor` names the node for `node recover`",
+             replace none: run `kv doctor`, which names the node on which to run `node recover`",
             self.replace()
         )
     }

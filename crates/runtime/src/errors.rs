@@ -12,7 +12,7 @@ pub(crate) const LOST_VOTES_EXPLANATION: &str = "a node that has lost its record
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
     /// The data directory is damaged. The node's peers may be able to repair it.
-    #[error("{0}. It is left as it is. Replace the node (`node replace`): {LOST_VOTES_EXPLANATION}")]
+    #[error("{0}. The damaged data is left as it is. Replace the node (`node replace`): {LOST_VOTES_EXPLANATION}")]
     Damaged(String),
     /// The file that holds the peers' disk IDs is damaged.
     #[error("{0}")]
@@ -23,7 +23,7 @@ pub enum Failure {
     /// The data does not fit into the memory.
     #[error("{0}")]
     OutOfMemory(String),
-    /// The operator must fix the cause, and start the node again.
+    /// Any other fatal error. The operator must fix the cause, and start the node again.
     #[error("{0}")]
     Other(String),
 }

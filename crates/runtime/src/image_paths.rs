@@ -8,7 +8,8 @@ use crate::storage::{STORE_FILE, data_directory};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
-/// The environment variable that holds the image's working directory. Only the image sets it.
+/// The environment variable that holds the working directory of the container image. It is set only
+/// inside that image.
 const WORKDIR_VARIABLE: &str = "PAXOS_IMAGE_WORKDIR";
 
 /// Identifies a file, even if the file is mounted at several places.
@@ -18,19 +19,19 @@ struct FileId {
     inode: u64,
 }
 
-/// Returns the identity of the file at `path`, if the file exists.
+/// Returns the device and inode numbers of the file at `path`, if the file exists.
 fn file_id(path: impl AsRef<Path>) -> Option<FileId> {
     path.as_ref().metadata().ok().map(|metadata| FileId { device: metadata.dev(), inode: metadata.ino() })
 }
 
-/// Returns the identity of the database file in `directory`, if there is one.
+/// Returns the device and inode numbers of the database file in `directory`, if there is one.
 fn database_file_id(directory: &Path) -> Option<FileId> {
     file_id(data_directory(directory).join(STORE_FILE))
 }
 
-/// Returns the location below `/` that `path` had in the image of release 0.3.0. Returns `None`
-/// unless `path` is relative, this process runs in the image's working directory, and the location
-/// appears to be in use.
+/// Resolves `path` against `/`, which was the working directory of the container image of release
+/// 0.3.0. Returns `None` unless `path` is relative, this process runs in the image's working
+/// directory, and the location appears to be in use.
 pub(crate) fn legacy_path_below_root(path: &Path) -> Option<PathBuf> {
     if path.is_absolute() || file_id(std::env::var_os(WORKDIR_VARIABLE)?)? != file_id(".")? {
         return None;

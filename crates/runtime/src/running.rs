@@ -85,9 +85,9 @@ pub fn open_directory<M: Hosted>(
         let (pins, is_edited) = match joins {
             true => (Pins::read(Some(data), 0, is_store_used, true)?, false),
             false => match Pins::read(Some(data), nodes as u64, is_store_used && !is_first_start, false) {
-                // The saved disk IDs may not match the number of nodes in the configuration file,
-                // because the file was edited. That is tolerated if the log already defines the
-                // membership.
+                // The cluster size saved in the data directory may differ from the number of nodes
+                // in the configuration file, because that file was edited. Tolerate this if the log
+                // already defines the membership.
                 Err(_) if store.names_members()? => (Pins::read(Some(data), 0, is_store_used, true)?, true),
                 pins => (pins?, false),
             },
@@ -125,19 +125,21 @@ pub struct PeerSockets {
     pub datagrams: Vec<Arc<UdpSocket>>,
 }
 
-/// A running node.
+/// A node that has been started. Holds the handles with which to use the node and to stop it.
 pub struct Running<M: Hosted> {
     /// The handle to the node loop.
     pub node: NodeHandle<M>,
     /// The members with their addresses.
     pub members: Members,
-    /// The node's handshake message, and the addresses of its peers.
+    /// The address book for peer connections: the peers' addresses, and the handshake message that
+    /// this node sends to them.
     pub book: Arc<AddressBook>,
     /// What the node knows about the disk IDs and versions of its peers.
     pub pins: Arc<Pins>,
     /// The node's certificates, if it uses TLS.
     pub tls: Option<Arc<Tls>>,
-    /// The certificates for peer connections, if they are configured separately.
+    /// The certificates for connections between nodes, if they are configured separately from the
+    /// certificates in `tls`.
     #[doc(hidden)]
     pub peer_tls: Option<Arc<Tls>>,
     /// The settings in the configuration file.
@@ -190,8 +192,8 @@ impl<M: Hosted> Running<M> {
         let other_members =
             (0..).zip(&file).filter(|(node, _)| *node != number && !serving.outdated_peers.contains(node));
         let member_addresses = other_members.map(|(node, member)| (node, member.rpc.clone()));
-        // If the data did not fit into memory (`stays_out`), the node runs on an empty placeholder
-        // store. No peer must see that store, so the node gets no peer addresses.
+        // `stays_out` is set if the node's data did not fit into memory. The node then runs on an
+        // empty placeholder store. Give it no peer addresses, so that no peer ever sees that store.
         let stays_out = config.stays_out;
         let addresses = member_addresses.chain(config.details(index).peers).filter(|_| !stays_out).collect();
         pins.roster = Roster::new(OwnNode {
@@ -207,9 +209,9 @@ impl<M: Hosted> Running<M> {
         pins.versions.update_capabilities(number, |it| it.snapshot_every_max = Some(config.snapshot_every_max()));
         pins.versions.update_capabilities(number, |it| it.digests = digest_kind::<M>());
         pins.versions.set_supported(M::highest_level(), M::draft());
-        // Load the store before `begin_run` records a new incarnation (a numbered run of this
-        // node). If the store is damaged, no incarnation may be recorded, because peers verify a
-        // store by comparing its incarnations with those that they have seen.
+        // Load the store before `begin_run` records this start of the node. A start on a damaged
+        // store must not be recorded, because peers verify a store by comparing its recorded starts
+        // with the starts that they have seen.
         let stored = store.load().map_err(|error| classify_load_failure(error.into(), config))?;
         pins.begin_run(number, store_id, cluster_id);
         let book = Arc::new(AddressBook { me: hello, addresses });
@@ -217,7 +219,7 @@ impl<M: Hosted> Running<M> {
         let transport_kind = own.transport.unwrap_or(config.transport);
         let peer_thread = PeerThread::start()?;
         let datagrams = datagrams.into_iter().map(|socket| peer_thread.adopt(&socket)).collect::<Result<Vec<_>, _>>();
-        let datagrams = datagrams.map_err(|error| format!("cannot listen for datagrams: {error}"))?;
+        let datagrams = datagrams.map_err(|error| format!("cannot listen for UDP datagrams from peers: {error}"))?;
         let peer_runtime = peer_thread.runtime.clone();
         let entered = peer_runtime.enter();
         let queues = [tcp::queues(&book, &pins, config.memory), udp::queues(&book, (&datagrams).into(), config.memory)];
@@ -240,8 +242,8 @@ impl<M: Hosted> Running<M> {
         let scrubbing =
             scrub.map(|scrub| ScrubThread::start(scrub, node.health_samples(), number, remedy)).transpose()?;
         let members = Members::new(&file, &node);
-        // The client address to register in the log. It is empty if the state machine has no HTTP
-        // API.
+        // The client address that this node publishes to the cluster through the log. The address
+        // is empty if the state machine has no HTTP API.
         let http = file.get(index).map_or(&own.store, |member| &member.store);
         let registration = Registration {
             rpc: own.rpc.as_str().into(),
@@ -381,7 +383,8 @@ impl<M: Hosted> Running<M> {
         Ok(self.shut_down().await?)
     }
 
-    /// Like [`Running::stop`], but returns a typed error.
+    /// Hands over the leadership if the node leads, ends the node loop, and closes the store.
+    /// Unlike [`Running::stop`], reports an error as a [`Failure`].
     #[doc(hidden)]
     pub async fn shut_down(&mut self) -> Result<(), Failure> {
         self.hand_over().await;
@@ -389,17 +392,17 @@ impl<M: Hosted> Running<M> {
         let close_timeout = self.node.timeouts().extend(CLOSE_TIMEOUT);
         match timeout(close_timeout, self.wait_for_result()).await {
             Ok(ended) => ended,
-            Err(_) => {
-                Err(format!("the store was not closed within {close_timeout:.0?}; no acknowledged write is lost")
-                    .into())
-            }
+            Err(_) => Err(format!(
+                "at shutdown, the store was not closed within {close_timeout:.0?}; no acknowledged write is lost"
+            )
+            .into()),
         }
     }
 }
 
 /// Returns a channel that receives the result of the node loop's `thread` when the thread ends. If
-/// the node's state was found to differ from the majority's, a marker file is first written to the
-/// data directory `data`.
+/// the node's state was found to differ from that of the majority of nodes, this is first recorded
+/// in a marker file in the data directory `data`.
 fn watch_thread_end(
     thread: JoinHandle<Result<(), Failure>>,
     status: watch::Receiver<Status>,

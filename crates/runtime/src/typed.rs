@@ -14,17 +14,17 @@ use std::time::Duration;
 /// A unit of time.
 #[derive(Clone, Copy, Debug)]
 pub struct Unit {
-    /// The unit's name, or the suffix that stands for the unit in a duration.
+    /// Either the unit's full name, such as `seconds`, or its suffix in a duration, such as `s`.
     pub name: &'static str,
     /// The unit's length in seconds.
     seconds: f64,
 }
 
-/// Milliseconds.
+/// The unit for options that are counted in milliseconds.
 pub const MILLISECONDS: Unit = Unit { name: "milliseconds", seconds: 1e-3 };
-/// Seconds.
+/// The unit for options that are counted in seconds.
 pub const SECONDS: Unit = Unit { name: "seconds", seconds: 1.0 };
-/// Days.
+/// The unit for options that are counted in days of 24 hours.
 pub const DAYS: Unit = Unit { name: "days", seconds: 86400.0 };
 
 /// The units that Go's `time.ParseDuration` accepts.
@@ -92,7 +92,8 @@ pub fn duration<T: TryFrom<u64>>(unit: Unit, range: RangeInclusive<u64>) -> impl
     }
 }
 
-/// Reads a count of `unit` from JSON: either a whole number, or a string that [`duration`] accepts.
+/// Deserializes a duration from JSON, and returns it as a whole number of the time unit `unit`. The
+/// JSON value is either that number, or a string such as `"90s"` (see [`duration`]).
 pub fn duration_in_json<'de, D: Deserializer<'de>, T: TryFrom<u64>>(unit: Unit, json: D) -> Result<T, D::Error> {
     struct DurationVisitor(Unit);
 
@@ -133,11 +134,11 @@ pub fn lease_id(text: &str) -> Result<i64, String> {
     id.ok_or_else(|| "it must be a signed 64-bit integer, in decimal or in hexadecimal such as 0x1f".into())
 }
 
-/// Parses `text` as the 16 hexadecimal digits that etcdctl prints for a lease ID. [`lease_id`] may
-/// read the same digits as a decimal number.
+/// Parses `text` as the 16 hexadecimal digits that etcdctl prints for a lease ID. Unlike
+/// [`lease_id`], this function reads the digits as hexadecimal even if none of them is a letter.
 pub fn parse_etcdctl_lease_id(text: &str) -> Option<i64> {
-    // etcdctl pads an ID to 16 characters. A minus sign counts as one of them, unless the ID has 16
-    // digits anyway.
+    // etcdctl pads an ID with zeros to 16 characters, including any minus sign. So a negative ID
+    // has 15 digits, or 16 if its value needs them all.
     let text = text.trim();
     i64::from_str_radix(text, 16).ok().filter(|_| text.len() == 16 || text.trim_start_matches('-').len() == 16)
 }

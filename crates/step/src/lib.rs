@@ -52,12 +52,14 @@ pub fn step<A: Actor>(
     let after = match input {
         Input::Start => Some(actor.on_start(id, stored, &mut out)),
         Input::Deliver { src, msg } => {
-            let mut after = Cow::Borrowed(state.expect("a node has started before a message reaches it"));
+            let mut after =
+                Cow::Borrowed(state.expect("a node should have a state, because it starts before it gets messages"));
             actor.on_msg(id, &mut after, *src, msg.clone(), &mut out);
             state_if_changed(after)
         }
         Input::Timeout(timer) => {
-            let mut after = Cow::Borrowed(state.expect("a node has started before a timer runs out"));
+            let mut after =
+                Cow::Borrowed(state.expect("a node should have a state, because it starts before its timers fire"));
             actor.on_timeout(id, &mut after, timer, &mut out);
             state_if_changed(after)
         }

@@ -95,7 +95,7 @@ impl<R: Read> Utf8Reader<R> {
         let broken = || {
             io::Error::new(
                 io::ErrorKind::InvalidData,
-                "it begins as UTF-16, but contains bytes that are not valid UTF-16",
+                "the file begins like UTF-16 text, but contains bytes that are not valid UTF-16",
             )
         };
         if bytes.len() % 2 == 1 {

@@ -43,8 +43,9 @@ macro_rules! coverage_points {
                 }
             }
 
-            /// Records this point if `applies` is true. Use it for a rule that is a condition and
-            /// has no branch of its own.
+            /// Records that this point was reached, but only if `applies` is true. Use it where the
+            /// code evaluates a condition without branching on it, so that there is no place to
+            /// call `hit`.
             #[doc(hidden)]
             #[inline]
             pub fn hit_if(self, applies: bool) {
@@ -101,7 +102,8 @@ coverage_points! {
     /// The election timer of a learner (a non-voting member) fires, and the learner does not try to
     /// lead.
     LearnerWaits,
-    /// A client tries to end a node's session, and the session stays open.
+    /// A client tries to end a session that belongs to a node instead of a client, and the session
+    /// stays open.
     SessionNotClients,
     /// A leader that has not heard from a quorum steps down.
     LeaderLostQuorum,
@@ -265,7 +267,7 @@ coverage_points! {
     LogTruncated,
     /// A log entry is not truncated, because a member that is receiving a snapshot will need it.
     LogKeptForOther,
-    /// A replica adds no more items to a snapshot chunk, because the next one would exceed the byte
+    /// A replica adds no more data to a snapshot chunk, because the chunk would exceed the byte
     /// limit.
     PartFullOfBytes,
     /// A replica ignores a snapshot chunk, because it has already decided all slots that the
@@ -332,9 +334,9 @@ coverage_points! {
     RegistrationRefused,
     /// A leader proposes a no-op, so that a membership change takes effect.
     FilledUp,
-    /// A replica tells a candidate which ballot it has promised. The candidate might not learn that
-    /// otherwise, because the replica does not know both nodes as voters, and so asks it for no
-    /// pre-vote.
+    /// A replica sends its promised ballot to a candidate that might not learn it otherwise. A
+    /// pre-vote request would carry that ballot, but the replica sends such requests only if it
+    /// knows both itself and the receiver as voters.
     PromiseTold,
     /// A leader that is being removed or demoted hands over the leadership.
     LeaderLeaves,
@@ -346,11 +348,13 @@ coverage_points! {
     /// A leader does not propose a membership change, because a new voter has not reported that it
     /// has caught up.
     VoterBehind,
-    /// A change of settings is refused, because the level is too low or a value is not allowed.
+    /// A change of settings is refused, because the cluster's feature level is too low or a value
+    /// is not allowed.
     SettingsRefused,
     /// A member's report of its feature level arrives after the leader's ballot has ended.
     KnownLevelOutdated,
-    /// A leader does not hand over, because at feature level 0 another node may not understand it.
+    /// A leader does not transfer its leadership, because the cluster is at feature level 0, where
+    /// another node may not understand the request.
     HandOverTooEarly,
     /// A node is asked to lead by a node that it does not follow, and does nothing.
     TakeOverOutdated,
@@ -363,8 +367,8 @@ coverage_points! {
     /// A member's snapshot digest is ignored, because it answers an earlier request, or its
     /// receiver no longer leads.
     ComparedOutdated,
-    /// A node with a new disk finds that its previous disk had a higher incarnation number, and
-    /// continues above that number.
+    /// A node with a new disk finds that its previous disk had a higher incarnation number (which
+    /// grows with each start), and continues counting above that number.
     StoreReplaced,
 }
 

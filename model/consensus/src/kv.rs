@@ -29,16 +29,17 @@ use std::sync::Arc;
 /// all integers up to this one exactly.
 pub const VERSION_MAX: u64 = (1 << 53) - 1;
 
-/// The upper limit of the store's floor, which is the version of every absent key. Tombstones above
-/// this version are never collected, because that would raise the floor. So plenty of versions up
-/// to [`VERSION_MAX`] remain for a client that always writes the version it read plus one.
+/// The highest version that absent keys can have. All absent keys share one version
+/// ([`Kv::floor`]), which rises to the version of each tombstone that is removed. Tombstones above
+/// this limit are never removed, so a client that writes the version it read plus one has plenty of
+/// versions left below [`VERSION_MAX`].
 pub const FLOOR_MAX: u64 = VERSION_MAX / 2;
 
 /// A key with its value and version, as clients see it. An absent or deleted key has the empty
 /// value.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Entry {
-    /// The key.
+    /// The key that was read or written.
     pub key: Arc<str>,
     /// The value; empty if the key is absent or deleted.
     pub val: Arc<str>,
@@ -49,7 +50,7 @@ pub struct Entry {
 /// A write of one key, as part of a [`Command::Write`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Put {
-    /// The key.
+    /// The key to write.
     pub key: Arc<str>,
     /// The value. The empty value deletes the key.
     pub val: Arc<str>,
@@ -64,7 +65,7 @@ pub struct Put {
 pub enum Command {
     /// Writes several keys, in order.
     Write {
-        /// The writes.
+        /// The keys and values to write, in the order in which they are applied.
         puts: Vec<Put>,
         /// If true, a version conflict in any of the writes means that none of them is applied.
         atomic: bool,
@@ -75,8 +76,8 @@ pub enum Command {
         /// How many tombstones may stay.
         keep: u64,
     },
-    /// Raises the floor, which is the version of every absent key. This is needed after a backup
-    /// was restored.
+    /// Raises the version that all absent keys share. A restore uses this to bring back the version
+    /// that absent keys had in the backup.
     RaiseFloor {
         /// The new version of absent keys. A value below the current one changes nothing, and a
         /// value above [`FLOOR_MAX`] counts as [`FLOOR_MAX`].
@@ -84,7 +85,7 @@ pub enum Command {
     },
 }
 
-/// The result of one write.
+/// The result of one [`Put`]: applied, or refused because of a version conflict.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Written {
     /// The write was applied. This is the new entry.
@@ -93,10 +94,10 @@ pub enum Written {
     Conflict(Entry),
 }
 
-/// The reply to a command.
+/// The result of applying a [`Command`] to the key-value store.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Reply {
-    /// The result of every write, in their order.
+    /// The reply to [`Command::Write`]: one result for each put, in the order of the puts.
     Written(Vec<Written>),
     /// The reply to `Collect` and `RaiseFloor`: the version that absent keys have after the
     /// command.
@@ -108,7 +109,7 @@ pub enum Reply {
 pub enum Query {
     /// Asks for the entry of one key.
     Get(Arc<str>),
-    /// Asks for keys that have a value, in order.
+    /// Lists keys in ascending order. Deleted keys are left out.
     Keys {
         /// Only keys with this prefix are returned.
         prefix: Arc<str>,
@@ -119,26 +120,27 @@ pub enum Query {
     },
 }
 
-/// The answer to a query.
+/// The result of a [`Query`]: one entry, or a list of keys.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Answer {
-    /// The entry of the key.
+    /// The answer to [`Query::Get`]: the value and version of the requested key.
     Entry(Entry),
-    /// The keys, in order.
+    /// The answer to [`Query::Keys`]: the matching keys, in ascending order.
     Keys(Vec<Arc<str>>),
 }
 
-/// The key of a snapshot item of the store.
+/// Identifies one record (an *item*) in a snapshot of the store. A snapshot has one record for each
+/// key, and one for the version that all absent keys share.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum StoreKey {
-    /// The item that holds the store's floor, which is the version of every absent key. The item
-    /// has that version and the empty value.
+    /// The snapshot record that holds the version that all absent keys share. Its value is empty.
     Floor,
-    /// The item of one key. A deleted key has an item, too, until its tombstone is collected.
+    /// The snapshot record of one key. A deleted key has a record, too, until its tombstone is
+    /// removed.
     Key(Arc<str>),
 }
 
-/// A value with its version.
+/// The stored value of a key, with the version of the write that set it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Versioned {
     /// The value; empty if the key is deleted.
@@ -147,7 +149,8 @@ pub struct Versioned {
     pub ver: u64,
 }
 
-/// The key-value store below feature level 2: keys with values and versions, and no history.
+/// The key-value store that a cluster uses at feature levels 0 and 1. Each key has a value and a
+/// version, and earlier values are not kept.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Kv {
     entries: OrdMap<Arc<str>, Versioned>,
@@ -186,10 +189,12 @@ impl Kv {
         self.tombstones.len()
     }
 
-    /// Returns the snapshot items that changed since the state `before`, in key order. Each key
-    /// comes with its current value, or `None` if it was removed from the map. A deleted key stays
-    /// in the map as a tombstone until it is collected. The comparison skips the parts of the map
-    /// that both states share in memory, so it is fast when little has changed.
+    /// Returns the snapshot records that differ from those of the state `before`, in key order.
+    /// Each key comes with its current value, or with `None` if its record was removed. A deleted
+    /// key keeps its record, as a tombstone, until a `Collect` command removes it.
+    ///
+    /// The comparison skips the parts of the map that both states share in memory, so it is fast
+    /// when little has changed.
     pub fn changes<'a>(&'a self, before: &'a Kv) -> impl Iterator<Item = (StoreKey, Option<Versioned>)> + 'a {
         let floor = (self.floor != before.floor).then(|| (StoreKey::Floor, Some(self.floor_item())));
         let keys = before.entries.diff(&self.entries).map(|change| match change {
@@ -225,9 +230,10 @@ impl Kv {
         Written::Applied(Entry { key: put.key.clone(), val: put.val.clone(), ver })
     }
 
-    /// Removes tombstones, lowest version first, until at most `keep` are left. Tombstones above
-    /// [`FLOOR_MAX`] are never removed. Removing one would raise the floor, which is the version of
-    /// every absent key, and leave few higher versions for writes to those keys.
+    /// Removes tombstones, lowest version first, until no more than `keep` tombstones are left.
+    /// Removing a tombstone raises the version of all absent keys to its version. So tombstones
+    /// above [`FLOOR_MAX`] are kept: otherwise few higher versions would be left for writes to
+    /// absent keys.
     fn collect(&mut self, keep: u64) {
         while self.tombstones.len() as u64 > keep
             && let Some(((ver, key), ())) = self.tombstones.get_min().cloned()
@@ -240,7 +246,8 @@ impl Kv {
     }
 }
 
-/// Methods for the crate `paxos-store`, whose store is a `Kv` below feature level 2.
+/// These methods exist for the crate `paxos-store`, which keeps its data in a `Kv` while the
+/// cluster is at feature level 0 or 1.
 #[doc(hidden)]
 impl Kv {
     #[inline]
@@ -271,7 +278,8 @@ impl Kv {
         puts.iter().map(|put| put.key.len() + put.val.len() + 24).sum()
     }
 
-    /// Like [`StateMachine::items`], but takes `after` by value.
+    /// Yields the snapshot records that follow the record `after`, or all records if `after` is
+    /// `None`. Unlike [`StateMachine::items`], takes `after` by value.
     pub fn items_after(&self, after: Option<StoreKey>) -> impl Iterator<Item = (StoreKey, Versioned)> {
         let floor = (after.is_none() && self.floor > 0).then(|| (StoreKey::Floor, self.floor_item()));
         let from = match after {
@@ -354,8 +362,9 @@ impl StateMachine for Kv {
         }
     }
 
-    /// Yields the item with the version of absent keys ([`StoreKey::Floor`]), unless that version
-    /// is 0, and then the items of all keys.
+    /// Yields the records of a snapshot in order, starting after the record `after`. The first
+    /// record holds the version of absent keys ([`StoreKey::Floor`]), and is omitted if that
+    /// version is 0. One record for each key follows.
     fn items(&self, after: Option<&StoreKey>) -> impl Iterator<Item = (StoreKey, Versioned)> {
         self.items_after(after.cloned())
     }

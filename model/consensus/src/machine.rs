@@ -32,9 +32,10 @@ pub trait StateMachine: Clone + Debug + Default + Eq + Hash + Send + Sync + 'sta
     type Query: Value;
     /// The result of a query.
     type Answer: Value;
-    /// The key of an item in a snapshot. Snapshots are stored and sent in the order of these keys.
-    /// The type keeps the name `Place` because renaming it would break existing implementations:
-    /// the name is part of the released API, and Rust has no aliases for associated types.
+    /// The key of a snapshot item (a snapshot is a list of key-value pairs). Snapshots are stored
+    /// and sent in the order of these keys.
+    ///
+    /// The name `Place` is kept because it is part of the released API.
     type Place: Value;
     /// The value of an item in a snapshot: a part of the state that is small enough to be sent in
     /// one message.
@@ -58,13 +59,15 @@ pub trait StateMachine: Clone + Debug + Default + Eq + Hash + Send + Sync + 'sta
     /// Answers `query` from the present state.
     fn query(&self, query: &Self::Query) -> Self::Answer;
 
-    /// The items that make up the state, in the order of their keys, beginning with the first key
-    /// above `after`. Seek to that key instead of scanning up to it: a snapshot is sent in chunks,
-    /// and each chunk calls this once.
+    /// Returns the state as the key-value pairs (items) of a snapshot, in key order, beginning with
+    /// the first key above `after`.
+    ///
+    /// Implementations should seek to that key instead of scanning up to it, because this method is
+    /// called once for each chunk of a snapshot.
     fn items(&self, after: Option<&Self::Place>) -> impl Iterator<Item = (Self::Place, Self::Item)>;
 
-    /// Inserts one of the [`StateMachine::items`] under its key `place`, to rebuild a state from a
-    /// snapshot. Putting all items of a machine into a default machine must produce an equal copy.
+    /// Inserts one key-value pair of a snapshot, as returned by [`StateMachine::items`]. Inserting
+    /// all pairs of a machine into a default machine must produce an equal copy.
     fn put(&mut self, place: Self::Place, item: Self::Item);
 
     /// The approximate size of a reply in a message, in bytes.
@@ -72,7 +75,8 @@ pub trait StateMachine: Clone + Debug + Default + Eq + Hash + Send + Sync + 'sta
         encoded_bytes(reply)
     }
 
-    /// The approximate size of an item and its key in a message, in bytes.
+    /// Returns the approximate size in bytes that one key-value pair of a snapshot takes in a
+    /// message.
     fn item_size(place: &Self::Place, item: &Self::Item) -> usize {
         encoded_bytes(&(place, item))
     }
@@ -104,23 +108,25 @@ pub trait StateMachine: Clone + Debug + Default + Eq + Hash + Send + Sync + 'sta
         crate::replica::settings::LEVEL
     }
 
-    /// While the highest feature level is still in development, returns the number of its current
-    /// draft; otherwise 0. A node refuses peers and data directories that have a different draft
-    /// number.
+    /// Returns the draft number of the newest feature level while that level is still in
+    /// development, and 0 once it is final. Drafts may be incompatible, so a node refuses peers and
+    /// data directories that have a different draft number.
     #[doc(hidden)]
     fn draft() -> u32 {
         0
     }
 
-    /// The feature level that introduced `command`. No leader proposes the command at a lower
-    /// level.
+    /// Returns the feature level (the cluster's replicated version number) that introduced
+    /// `command`. A leader does not propose the command while the cluster is at a lower level.
     fn command_level(_command: &Self::Command) -> u32 {
         0
     }
 
-    /// The feature level that a node must support to read this state's snapshot items. While a
-    /// state is rebuilt, the result rises as soon as an item of a higher level is
-    /// [put](StateMachine::put).
+    /// Returns the feature level (the cluster's replicated version number) that a node must support
+    /// to read a snapshot of this state.
+    ///
+    /// While a state is rebuilt from a snapshot, the result rises as soon as [`StateMachine::put`]
+    /// inserts data that needs a higher level.
     fn level(&self) -> u32 {
         0
     }
@@ -139,10 +145,11 @@ pub trait StateMachine: Clone + Debug + Default + Eq + Hash + Send + Sync + 'sta
         0
     }
 
-    /// Whether `reply` is the final result of its operation, which the session then keeps. After a
-    /// reply that is not final, the operation may be retried with another command. A command with
-    /// such a reply must have changed nothing, and must get the same reply whenever it is applied
-    /// again.
+    /// Whether `reply` is the final result of its operation, so that the client's session caches
+    /// it. After a non-final reply, the client may retry the operation with a different command.
+    ///
+    /// Implementations must ensure that a command with a non-final reply changes nothing, and gets
+    /// the same reply whenever it is applied again.
     fn is_final(_reply: &Self::Reply) -> bool {
         true
     }

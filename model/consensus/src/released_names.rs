@@ -33,12 +33,13 @@ pub(crate) mod replica {
     }
 }
 
-/// Types of [`crate::kv`]: `Place` is now `StoreKey`.
+/// Aliases for renamed types of [`crate::kv`]: `Place` is the former name of `StoreKey`.
 pub(crate) mod kv {
     pub use crate::kv::StoreKey as Place;
 }
 
-/// Types of [`crate::replica::snapshot`]: `Serving` is now `OutgoingTransfer`.
+/// Aliases for renamed types of [`crate::replica::snapshot`]: `Serving` is the former name of
+/// `OutgoingTransfer`.
 pub(crate) mod snapshot {
     pub use crate::replica::snapshot::OutgoingTransfer as Serving;
 }

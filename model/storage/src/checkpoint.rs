@@ -14,8 +14,8 @@ use paxos_consensus::replica::executor::Executor;
 use paxos_consensus::replica::operation::entry_bytes;
 use std::sync::Arc;
 
-/// Returns `value` with a shortened log: of the entries that its snapshot covers, at most
-/// `bytes_max` bytes remain.
+/// Returns a copy of the replica's stored state `value` with a shorter log. Of the log entries that
+/// the snapshot already covers, at most `bytes_max` bytes are kept.
 pub(crate) fn with_shortened_log<S: StateMachine>(value: &Stored<S>, bytes_max: usize) -> Stored<S> {
     let mut bytes = 0;
     let last_left_out = value.log.range(..value.snapshot.applied).rev().find(|(_, entry)| {
@@ -37,14 +37,16 @@ pub(crate) struct EarlySnapshots<S: StateMachine> {
     /// The bytes of journal records since the last snapshot, capped at
     /// [`crate::Limits::early_snapshot`].
     pub(crate) bytes: usize,
-    /// An applied state that the replica has offered as a snapshot. It may cover slots that are not
-    /// yet stored as decided, and then has to wait for a later commit.
+    /// A copy of the applied state that the replica has handed over, to be saved as a snapshot. If
+    /// the copy includes slots that the disk does not yet record as decided, it waits here for a
+    /// later commit.
     pub(crate) offered: Option<Box<Executor<S>>>,
 }
 
 impl<S: StateMachine> EarlySnapshots<S> {
-    /// Returns `value` with the offered state as its snapshot, if that state is newer, can be
-    /// stored, and covers only decided slots. Otherwise returns `value` unchanged.
+    /// Replaces the snapshot in the stored state `value` with the applied state that the replica
+    /// has offered. Returns `value` unchanged unless the offered state is newer, can be stored, and
+    /// covers only decided slots.
     pub(crate) fn with_offered_snapshot(&mut self, value: Stored<S>) -> Stored<S> {
         match self.offered.take_if(|offered| offered.applied <= value.decided) {
             Some(snapshot) if S::check_snapshot(&snapshot, &value.snapshot).is_err() => value,

@@ -26,9 +26,9 @@ use std::sync::Arc;
 /// How a store writes the snapshots of its replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SnapshotPace {
-    /// Each snapshot is written in one transaction. This is used when the disk is nearly full,
-    /// because the snapshot frees space for new values. It is also used when checkpoints write
-    /// snapshots in the background, because no commit waits for them.
+    /// Each snapshot is written in one transaction. This mode is used when the disk is nearly full,
+    /// because a snapshot frees space. It is also used when snapshots are written in the
+    /// background, because then no commit waits for them.
     AtOnce,
     /// A snapshot with many changes is written over several transactions.
     InParts,
@@ -37,13 +37,16 @@ pub(crate) enum SnapshotPace {
     Compacting(u64),
 }
 
-/// Tracks how the stored snapshot and log differ from those that the replica saved.
+/// Lets the store advance its snapshot and truncate its log at its own pace, independently of the
+/// replica. Tracks how the state on disk therefore differs from the state that the replica asked to
+/// save.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Compaction<S: StateMachine> {
     /// The cluster configurations, which are needed to apply entries.
     configurations: Configurations,
-    /// The last committed durable state, as the replica saved it: without the store's own changes
-    /// to the snapshot and the log. `None` until the replica has loaded or committed a state.
+    /// The last committed durable state, exactly as the replica asked to save it. The state on disk
+    /// may have a different snapshot and a shorter log. `None` until the replica has loaded or
+    /// committed a state.
     saved: Option<Stored<S>>,
     /// The replica's snapshot that is being written over several transactions, if any.
     gradual: Option<GradualSnapshot>,
@@ -53,7 +56,7 @@ pub(crate) struct Compaction<S: StateMachine> {
 /// snapshot in each transaction.
 #[derive(Clone, Debug, Hash)]
 struct GradualSnapshot {
-    /// The slot of the replica's snapshot.
+    /// The slot that the stored snapshot must reach, which is that of the replica's own snapshot.
     to: Slot,
     /// About how many bytes of the log each transaction moves into the stored snapshot.
     step: u64,
@@ -73,10 +76,10 @@ impl<S: StateMachine> Compaction<S> {
     /// Returns the durable state to write when the replica saves `value` and the store holds
     /// `stored`.
     ///
-    /// Usually this is `value` itself. But the result keeps the stored snapshot in two cases.
-    /// Either that snapshot is newer than the one in `value`, or it is older and
-    /// [`Self::with_advanced_snapshot`] will bring it up to date in steps. The result also omits
-    /// log entries that the store has already dropped.
+    /// Usually the result is `value` itself. But if the stored snapshot is newer than the one in
+    /// `value`, the result keeps the stored snapshot. It also keeps an older stored snapshot if
+    /// [`Self::with_advanced_snapshot`] will bring that up to date in steps. Log entries that the
+    /// store has already dropped are left out.
     pub(crate) fn state_to_store(
         &mut self,
         disk: &dyn Disk<S>,
@@ -168,8 +171,10 @@ impl<S: StateMachine> Compaction<S> {
         let mut moved = 0;
         while next.snapshot.applied < to && moved < bytes {
             let slot = next.snapshot.applied;
-            let entry =
-                value.log.get(&slot).expect("the log holds every slot from the snapshot to the first undecided slot");
+            let entry = value
+                .log
+                .get(&slot)
+                .expect("the log should hold every slot from the snapshot to the first undecided slot");
             moved += entry_bytes::<S>(entry) as u64;
             next.snapshot.apply(slot, entry, self.configurations.at(slot));
         }

@@ -50,7 +50,7 @@ impl<S: StateMachine> Delta<S> {
         Delta { promised, promised_at, decided, incarnation, log, votes }
     }
 
-    /// Applies the change to `value`.
+    /// Applies this delta to the durable state `value`.
     pub(crate) fn apply(self, value: &mut Durable<S>) {
         let Delta { promised, promised_at, decided, incarnation, log, votes } = self;
         value.promised = promised;

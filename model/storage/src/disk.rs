@@ -32,16 +32,18 @@ pub enum Format {
     Checksummed,
 }
 
-/// How much disk space is left for a node's database. The level decides how commits are written.
+/// How much disk space is left for a node's database. Storage chooses how to write each commit by
+/// this value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Space {
     /// There is enough space for checkpoints, which write the database in the background.
     Ample,
-    /// Space is too low for checkpoints. Each snapshot is written during its commit, so that the
-    /// commit fails at once if the snapshot does not fit.
+    /// Space is too low to write snapshots in the background (checkpoints). Each snapshot is
+    /// written during its commit instead, so that the commit fails at once if the snapshot does not
+    /// fit.
     Scarce,
-    /// Every commit must bypass the journal and go to the database, because only a database
-    /// transaction shows whether the commit fits.
+    /// Space is so low that commits skip the journal and go directly to the database. Only a
+    /// database transaction shows for certain whether a commit still fits.
     NearlyFull,
 }
 
@@ -50,18 +52,20 @@ pub enum Space {
 /// it. A commit that fits several classes belongs to the last of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SpaceClass {
-    /// Only ballots, slot numbers and counts change.
+    /// The commit adds no log entries. It changes only ballots, slot numbers and counts.
     Marks,
-    /// The log gets entries without values: deletes, operations on sessions, or no-ops.
+    /// The commit adds only log entries that carry no values: deletes, session operations or
+    /// no-ops.
     Entries,
-    /// The snapshot changes, or an incoming snapshot grows. A newer snapshot frees space by
-    /// replacing part of the log.
+    /// The commit replaces the snapshot, or stores a further part of a snapshot that is being
+    /// received. A newer snapshot frees space, because it replaces part of the log.
     Snapshot,
-    /// The log gets entries with values.
+    /// The commit adds log entries that carry clients' values.
     Values,
 }
 
-/// An event that storage reports to the disk, for logs and metrics.
+/// An event in the storage layer. It is passed to [`Disk::note`], which may log it or count it in a
+/// metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Event {
     /// A record was appended to the journal and synced.
@@ -82,7 +86,8 @@ pub enum Event {
     /// Recovery has ignored an unreadable journal sector, because no committed record can have been
     /// stored in it.
     DeadSector,
-    /// Storage has found out whether a commit with a failed sync reached the disk.
+    /// After a failed sync had left the outcome of a commit unknown, storage has found out whether
+    /// that commit reached the disk.
     Settled,
 }
 
@@ -91,10 +96,10 @@ pub enum Event {
 pub struct Limits {
     /// The size of a sector.
     pub sector: usize,
-    /// The fixed size of a [`Format::Linear`] journal. The database always has enough free space to
-    /// take over this many bytes of journal records.
+    /// The size of a journal in the old, fixed-size format ([`Format::Linear`]). The database
+    /// always keeps enough free space to store this many bytes of journal records.
     pub linear: usize,
-    /// The initial size of the journal's ring buffer. It must not exceed `linear`.
+    /// The initial size of the journal's ring buffer. It must not exceed [`Limits::linear`].
     pub ring: usize,
     /// The factor by which the journal's ring buffer grows when it is half full.
     pub growth: usize,
@@ -105,15 +110,17 @@ pub struct Limits {
     /// promise. When the database is full, the journal may be the only place where such a record
     /// fits.
     pub for_marks: usize,
-    /// The maximum size of the log entries that a checkpoint stores although its snapshot covers
-    /// them. Such entries serve only to catch up lagging peers after this node restarts. Storing
-    /// all of them would write each value twice, to the log and to the snapshot.
+    /// The maximum total size of the log entries that a checkpoint writes to the database even
+    /// though the new snapshot already includes their effects. These entries are kept only so that
+    /// lagging peers can catch up after this node restarts. Keeping all of them would write each
+    /// value twice, to the log and to the snapshot.
     pub tail: usize,
     /// After this many bytes of journal records, storage takes an extra snapshot instead of waiting
     /// for the replica's next one.
     pub early_snapshot: usize,
-    /// When the disk is full, storage compacts the log in a series of transactions. After a
-    /// successful transaction, the next one compacts at least this many bytes.
+    /// The minimum number of bytes of log that one transaction compacts after the previous one has
+    /// succeeded. This applies when the disk is full, and storage compacts the log in a series of
+    /// transactions.
     pub compaction_step: u64,
 }
 
@@ -145,8 +152,8 @@ impl Limits {
     };
 }
 
-/// The I/O interface to a journal file and a database. When an implementation opens these files, it
-/// must make sure that the database's last transaction is synced.
+/// The I/O interface to a journal file and a database. When an implementation opens these files,
+/// the implementation must sync the database's last transaction to disk.
 pub trait Disk<S: StateMachine> {
     /// Reads the whole journal, unsynced writes included.
     fn read(&mut self) -> Result<Vec<u8>, Fault>;
@@ -159,13 +166,15 @@ pub trait Disk<S: StateMachine> {
 
     /// Reads the database. Returns `None` if nothing was ever committed to it.
     fn load(&mut self) -> Result<Option<Stored<S>>, Fault>;
-    /// Commits `value` to the database and syncs it. The same transaction empties the journal, by
-    /// storing a higher [`Start::base`]. If the journal is a ring buffer, its new size is `sectors`
-    /// sectors.
+    /// Commits `value` to the database and syncs it. The same transaction empties the journal: it
+    /// raises [`Start::base`], which makes all existing journal records obsolete. If the journal is
+    /// a ring buffer, `sectors` is its new size in sectors.
     fn commit(&mut self, value: &Stored<S>, class: SpaceClass, sectors: usize) -> Result<(), Fault>;
-    /// Begins to commit `value` in the background, with `next` as the journal's new start. No other
-    /// transaction may begin before [`Disk::end_checkpoint`]. Returns false if the checkpoint
+    /// Begins a checkpoint: a commit of `value` to the database that runs in the background. Once
+    /// the checkpoint has finished, the journal starts at `next`. Returns false if the checkpoint
     /// cannot begin.
+    ///
+    /// No other transaction may begin until [`Disk::end_checkpoint`] has been called.
     fn begin_checkpoint(&mut self, value: &Stored<S>, next: Start) -> bool;
     /// Whether a checkpoint is still being written, so that [`Disk::end_checkpoint`] would block.
     fn is_writing(&mut self) -> bool;
@@ -183,25 +192,25 @@ pub trait Disk<S: StateMachine> {
     fn format(&self) -> Format;
     /// Returns the format that the journal would have after a commit of `value` to the database.
     fn format_with(&self, value: &Durable<S>) -> Format;
-    /// Encodes `delta` as a journal record. Returns `None` if a database commit must first raise
-    /// the store format.
+    /// Encodes `delta` as a journal record. Returns `None` if the delta needs a newer on-disk
+    /// format, which only a commit to the database can switch to.
     fn encode(&mut self, delta: &Delta<S>) -> Option<Vec<u8>>;
     /// Decodes a record that [`Disk::encode`] has produced.
     fn decode(&self, record: &[u8]) -> Result<Delta<S>, String>;
 
-    /// Returns how much space would be left if the journal had the contents `records_and_bytes`: a number of
-    /// records, and their total size in bytes.
+    /// Returns how much disk space would be left if the journal held the given number of records,
+    /// with the given total size in bytes.
     fn space(&self, records_and_bytes: (u64, usize)) -> Space;
     /// Returns the [`SpaceClass`] of a commit that changes the stored state from `before` to
     /// `value`.
     fn class(&self, before: &Durable<S>, value: &Durable<S>) -> SpaceClass;
     /// Returns the largest journal size that the store's size limit allows, in bytes.
     fn journal_max(&self) -> usize;
-    /// Reserves enough database space to take over the records of a full journal whose size is
-    /// `bytes`. Returns false if that space is not available.
+    /// Reserves enough space in the database to store all records of a full journal of `bytes`
+    /// bytes. Returns false if that space is not available.
     fn reserve(&mut self, bytes: usize) -> bool;
-    /// Returns how many bytes of log each transaction should compact. Returns `None` unless space
-    /// is so low that a new snapshot may not fit in addition to the log.
+    /// If disk space is so low that a new snapshot may not fit beside the log, returns how many
+    /// bytes of log each transaction should compact. Otherwise returns `None`.
     fn tight_step(&self) -> Option<u64>;
     /// Decides whether to write the snapshot of `value` in several transactions, because it differs
     /// too much from the snapshot of `stored`. If so, returns how many bytes of log entries each

@@ -26,17 +26,17 @@ pub struct Start {
     /// The journal's generation: the number of the database transaction that last emptied the
     /// journal. Recovery ignores sectors of earlier generations. Never 0.
     pub base: u64,
-    /// The number of the first record.
+    /// The sequence number of the first journal record that is not yet in the database.
     pub record: u32,
     /// The index in the file of the sector in which the first record begins.
     pub sector: usize,
-    /// The number of sectors in the ring.
+    /// The size of the journal's ring buffer, in sectors.
     pub sectors: usize,
 }
 
 impl Start {
-    /// Returns the start of a journal of `sectors` sectors that the database transaction with the
-    /// number `base` has just emptied.
+    /// Returns the start position of an empty journal. `base` is the number of the database
+    /// transaction that has emptied the journal, and `sectors` is the journal's size in sectors.
     pub fn after(base: u64, sectors: usize) -> Start {
         Start { base, record: 0, sector: 0, sectors }
     }
@@ -52,7 +52,7 @@ impl Start {
 pub(crate) struct Journal {
     pub(crate) sectors: SectorCodec,
     start: Start,
-    /// The number of the next record.
+    /// The sequence number that the next appended record will get.
     next_record: u32,
     /// The number of sectors in use, counted from the start.
     end: usize,

@@ -34,7 +34,7 @@ pub(crate) enum SectorContent<'a> {
     Unreadable,
 }
 
-/// The result of reading a journal file.
+/// What a scan of the journal file has found: the complete records, and the content of each sector.
 pub struct Scan<'a> {
     start: Start,
     /// The content of each sector, in ring order from the start.
@@ -54,10 +54,16 @@ impl<'a> Scan<'a> {
         // The file of a ring buffer may be longer than expected, if the node stopped while it was
         // growing the journal.
         if file.len() < length || file.len() > length && format == Format::Linear {
-            return Err(format!("the file has {} bytes, but should have {length}", file.len()));
+            return Err(format!(
+                "the file has {} bytes, but the journal's recorded size is {length} bytes",
+                file.len()
+            ));
         }
         if start.sector >= start.sectors {
-            return Err(format!("the first record should begin in sector {}, which does not exist", start.sector));
+            return Err(format!(
+                "the first record should begin in sector {}, which is beyond the end of the journal",
+                start.sector
+            ));
         }
         let mut scan = Scan { start, contents: Vec::new(), records: Vec::new(), end: 0 };
         for at in (0..start.sectors).map(|offset| start.index(offset)) {
@@ -131,7 +137,10 @@ impl<'a> Scan<'a> {
         let at = self.start.index(self.end + offset);
         let number = self.next_record_number();
         if (header.record, header.index as usize) != (number, offset) {
-            return Err(format!("sector {at} belongs to record {}, and record {number} is not whole", header.record));
+            return Err(format!(
+                "sector {at} belongs to record {}, but should continue journal record {number}, which is not whole",
+                header.record
+            ));
         }
         Ok(())
     }
@@ -181,7 +190,8 @@ pub fn check_durable_state<S: StateMachine>(value: &Durable<S>) -> Result<(), St
     let invalid_vote = value.accepted.keys().find(|slot| **slot < decided || !value.log.contains_key(*slot));
     if let Some(slot) = hole.or(invalid_vote.copied()) {
         return Err(format!(
-            "slot {slot} has no log entry, or is decided but still has a vote (the first undecided slot is {decided})"
+            "the stored log is inconsistent at slot {slot}: its entry is missing, or a vote is still stored \
+             for it although it is decided (the first undecided slot is {decided})"
         ));
     }
     match &value.arriving {

@@ -63,12 +63,14 @@ impl SectorCodec {
         let base = u64::from_le_bytes(sector[4..12].try_into().expect("eight bytes"));
         let header = Header { base, record: number(12), index: number(16), sectors: number(20) };
         let payload = sector[HEADER_BYTES..].get(..number(24) as usize)?;
-        // The second condition rejects a sector of zeros, even if its checksum happens to be 0.
+        // Comparing the index with the sector count rejects a sector of all zeros, even if its
+        // checksum happens to be 0.
         (sector[..4] == self.checksum(sector_index, sector) && header.index < header.sectors)
             .then_some((header, payload))
     }
 
-    /// Whether the sector with the index `sector_index` is intact.
+    /// Whether the header and the checksum of `sector` are valid. `sector_index` is its position in
+    /// the journal file, which the checksum also covers.
     pub fn is_intact(self, sector_index: usize, sector: &[u8]) -> bool {
         self.read(sector_index, sector).is_some()
     }

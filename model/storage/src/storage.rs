@@ -42,8 +42,9 @@ pub struct Storage<S: StateMachine> {
     /// The last committed state. `None` before the first load or commit. Until the next checkpoint,
     /// the disk may hold it as an older snapshot plus the log since then.
     committed: Option<Stored<S>>,
-    /// Lets storage keep a different snapshot and a shorter log than the replica saves. `None`
-    /// until [`Storage::allow_compaction`] is called.
+    /// The state of log compaction, by which storage saves space: it applies decided entries to the
+    /// stored snapshot and drops them from the stored log. `None` until
+    /// [`Storage::allow_compaction`] is called.
     compaction: Option<Compaction<S>>,
     early_snapshots: EarlySnapshots<S>,
     /// Whether a checkpoint has begun whose result has not been collected yet.
@@ -52,13 +53,14 @@ pub struct Storage<S: StateMachine> {
     /// checkpoint runs out of space. The disk has then released its reserved space, and the commit
     /// should use that space before other programs do.
     needs_database_commit: bool,
-    /// Whether it is unknown if the last failed commit reached the disk.
+    /// True after a commit has failed with an unknown outcome: it may or may not have reached the
+    /// disk.
     is_unsettled: bool,
     /// The fatal fault, if any, after which all commits are refused.
     fatal_fault: Option<Fault>,
 }
 
-/// A commit as the journal stores it.
+/// The encoded changes of one commit, ready to be appended to the journal.
 struct JournalRecord {
     bytes: Vec<u8>,
     has_entries: bool,
@@ -126,8 +128,8 @@ impl<S: StateMachine> Storage<S> {
     }
 
     /// Collects the result of a finished checkpoint, and begins the next one if it is due. Call
-    /// this while there are no commits. Otherwise the previous snapshot would occupy memory and
-    /// disk space until the next commit.
+    /// this function when the node has nothing to commit. Otherwise the previous snapshot would
+    /// occupy memory and disk space until the next commit.
     pub fn while_idle(&mut self, disk: &mut dyn Disk<S>) -> Result<(), Fault> {
         if self.fatal_fault.is_none() && !self.is_unsettled && !disk.is_writing() {
             self.end_checkpoint(disk)?;
@@ -136,9 +138,10 @@ impl<S: StateMachine> Storage<S> {
         Ok(())
     }
 
-    /// Lets storage keep a different snapshot and a shorter log than the replica saves. This is
-    /// safe because a starting replica applies all decided entries, and so reaches the same state
-    /// from either form.
+    /// Enables log compaction: storage may apply decided entries to the stored snapshot and drop
+    /// them from the stored log. The stored state then differs from the one that the replica saved.
+    /// This is safe because a starting replica applies all decided entries, and so reaches the same
+    /// state from either form.
     pub fn allow_compaction(&mut self, configurations: Configurations) {
         self.compaction = Some(Compaction::new(configurations, self.committed.clone()));
     }
@@ -163,9 +166,10 @@ impl<S: StateMachine> Storage<S> {
         self.compaction.is_some() && has_decided_entries && disk.space(self.records_and_bytes()) == Space::NearlyFull
     }
 
-    /// Returns the space class of a commit of `value`, and the smallest state that this commit can
-    /// store. That state has all decided entries moved from the log into the snapshot. The commit
-    /// falls back to it when space runs out.
+    /// Returns the [`SpaceClass`] of a commit of `value`, by which a nearly full disk accepts or
+    /// refuses the commit. Also returns the smallest state that this commit can store. That state
+    /// has all decided entries moved from the log into the snapshot. The commit falls back to it
+    /// when space runs out.
     pub fn smallest_commit(&mut self, disk: &dyn Disk<S>, value: &Stored<S>) -> (SpaceClass, Stored<S>) {
         let next = self.state_to_store(disk, value);
         (disk.class(&self.committed.clone().unwrap_or_default(), &next), self.fully_compacted(&next).unwrap_or(next))
@@ -198,8 +202,9 @@ impl<S: StateMachine> Storage<S> {
         Ok(true)
     }
 
-    /// Records whether later commits must be refused because of `fault`. Returns the fault to
-    /// report to the caller, in which [`Fault::Unsettled`] has become [`Fault::Full`].
+    /// Remembers `fault` if later commits must be refused because of it. Returns the fault to
+    /// report to the caller. [`Fault::Unsettled`] (a commit with an unknown outcome) is reported as
+    /// [`Fault::Full`].
     fn record_fault(&mut self, fault: Fault) -> Fault {
         match fault {
             Fault::Full(_) => {}
@@ -281,9 +286,10 @@ impl<S: StateMachine> Storage<S> {
         {
             written = self.write_to_database(disk, class, &compacted);
         }
-        // The database is full, but the journal may still have space for a commit without values.
-        // Use it only if the database transaction has certainly failed. A transaction with an
-        // unknown outcome may have emptied the journal, and recovery would then ignore the record.
+        // The database is full, but the journal may still have space for a commit that stores no
+        // client values, such as a delete or a promise. Use it only if the database transaction has
+        // certainly failed. A transaction with an unknown outcome may have emptied the journal, and
+        // recovery would then ignore the record.
         if is_out_of_space(&written)
             && class <= SpaceClass::Entries
             && let Some(record) = self.journal_record_for(disk, &next)
@@ -295,7 +301,8 @@ impl<S: StateMachine> Storage<S> {
         written
     }
 
-    /// Commits `value` to the journal. Returns false if it must go to the database.
+    /// Commits `value` to the journal. Returns false if the journal cannot take this commit; the
+    /// caller must then write `value` to the database.
     fn write_to_journal(&mut self, disk: &mut dyn Disk<S>, value: &Stored<S>) -> Result<bool, Fault> {
         let Some(record) = self.journal_record_for(disk, value) else { return Ok(false) };
         if self.is_journal_half_full(self.journal.bytes_on_disk(&record.bytes)) && self.try_grow_journal(disk)? {
@@ -318,7 +325,9 @@ impl<S: StateMachine> Storage<S> {
         Some(JournalRecord { bytes: disk.encode(&delta)?, has_entries: delta.entries().next().is_some() })
     }
 
-    /// Appends `record`, unless the database might have no space for the journal's content later.
+    /// Appends `record` to the journal, and returns whether it was appended. The journal's records
+    /// are later copied to the database, so `record` is refused if the database might lack the
+    /// space for them.
     fn append_if_database_has_space(&mut self, disk: &mut dyn Disk<S>, record: &JournalRecord) -> Result<bool, Fault> {
         let (records, bytes) = self.records_and_bytes();
         let bytes = bytes + self.journal.bytes_on_disk(&record.bytes);
@@ -396,9 +405,10 @@ impl<S: StateMachine> Storage<S> {
     fn write_to_database(&mut self, disk: &mut dyn Disk<S>, class: SpaceClass, value: &Stored<S>) -> Result<(), Fault> {
         let may_have_zeros = !self.journal.is_checksummed && disk.format() < Format::Checksummed;
         if may_have_zeros && disk.format_with(value) == Format::Checksummed {
-            // The new format needs a checksum in every sector of the journal, and there was no
-            // space to write them. The next load tries again.
-            return Err(Fault::Full("the journal could not be rewritten in the new store format".into()));
+            // This commit would upgrade the store to a format that needs a checksum in every
+            // journal sector. But the disk had no space to write those checksums when the journal
+            // was opened. The next call of `load` tries to write them again.
+            return Err(Fault::Full("no disk space to rewrite the journal in the new store format".into()));
         }
         disk.commit(value, class, self.next_sectors)?;
         self.journal.advance(disk.start());
@@ -406,7 +416,8 @@ impl<S: StateMachine> Storage<S> {
         Ok(())
     }
 
-    /// Returns the state to store when the replica saves `value`.
+    /// Returns the state to write to the disk when the replica saves `value`. With log compaction
+    /// enabled, that state may have a different snapshot and a shorter log than `value`.
     fn state_to_store(&mut self, disk: &dyn Disk<S>, value: &Stored<S>) -> Stored<S> {
         let pace = self.pace(disk);
         match (&mut self.compaction, &self.committed) {

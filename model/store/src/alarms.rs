@@ -23,9 +23,10 @@ pub enum AlarmKind {
 /// An active alarm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Alarm {
-    /// The ID of the member that the alarm is about. Any number is accepted.
+    /// The ID of the member that the alarm is about. It is not checked against the cluster's
+    /// members.
     pub member: u64,
-    /// The kind of the alarm.
+    /// Which alarm this is, which determines the requests that it blocks.
     pub kind: AlarmKind,
 }
 

@@ -10,8 +10,8 @@ use std::collections::VecDeque;
 
 /// The interval between compactions under [`HistoryRetention::Revisions`], in milliseconds.
 const COMPACTION_INTERVAL_MS: u64 = 300_000;
-/// How often the revision is sampled in each retention period. A revision may be kept up to one
-/// sampling interval longer than required.
+/// How many times the store's current revision is recorded in each retention period. A revision may
+/// be kept up to one sampling interval longer than required.
 const SAMPLES_PER_RETENTION: u64 = 10;
 
 /// How much history the operator wants to keep.
@@ -50,9 +50,9 @@ impl AutoCompaction {
         }
     }
 
-    /// Samples the revision of `store` if the sampling interval has passed, and then returns a
-    /// [`Maintenance::Trim`] if one is due. The caller must obtain `store` before it reads the
-    /// clock.
+    /// Returns the compaction to propose now (a [`Maintenance::Trim`]), if one is due. Once per
+    /// sampling interval, this records the current revision of `store`; between samples it returns
+    /// `None`. The caller must obtain `store` before it reads `now_ms` from the clock.
     pub fn due(&mut self, now_ms: u64, store: &Mvcc) -> Option<Maintenance> {
         let (interval_ms, min_age_ms, revisions_kept) = match self.retention {
             HistoryRetention::Time(ms) => (ms / SAMPLES_PER_RETENTION, ms, 0),

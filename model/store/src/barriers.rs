@@ -35,15 +35,16 @@ impl<R> Barriers<R> {
         self.next.retain(is_waiting);
     }
 
-    /// Assigns the queued reads to a new barrier, and returns its number and its reads. The caller
-    /// must begin the barrier only after this call.
+    /// Assigns the queued reads to a new read barrier, and returns the barrier's number and those
+    /// reads. The caller must send the barrier request only after this call, so that the barrier is
+    /// later than every read that it serves.
     pub fn begin(&mut self) -> (u64, &[R]) {
         let number = self.in_progress.last_key_value().map_or(0, |(last, _)| last + 1);
         (number, self.in_progress.entry(number).or_insert(std::mem::take(&mut self.next)))
     }
 
-    /// Ends a barrier, and returns the reads that get its result. Call it once, when the barrier
-    /// has passed or failed.
+    /// Removes the read barrier `number`, and returns the reads that were waiting for it. Call this
+    /// once, when the barrier has passed or failed.
     pub fn end(&mut self, number: u64) -> Vec<R> {
         StorePoint::ThirdBarrier.hit_if(self.in_progress.len() >= 3);
         self.in_progress.remove(&number).unwrap_or_default()

@@ -16,8 +16,8 @@ pub struct Bytes(BytesRepr);
 /// The storage of a [`Bytes`]. The enum is no larger than an `Arc<[u8]>`: two machine words.
 #[derive(Clone)]
 enum BytesRepr {
-    /// A short string that is stored without an allocation: its length, and its bytes padded with
-    /// zeros. It also has no reference count for threads to contend on.
+    /// A short string that is stored in place: its length, and its bytes padded with zeros. It
+    /// needs no allocation, and no reference count for threads to contend on.
     Inline(u8, Inline),
     Shared(Arc<[u8]>),
 }
@@ -136,9 +136,10 @@ impl fmt::Debug for Bytes {
     }
 }
 
-/// In JSON, writes a string if the bytes are valid UTF-8, and a list of numbers otherwise. In
-/// binary messages, always writes one byte string instead of a list, because the decoder would
-/// count each byte of a list as a separate element.
+/// In JSON, writes a string if the bytes are valid UTF-8, and a list of numbers otherwise.
+///
+/// In binary formats, always writes one byte string. With a list, the decoder would count each byte
+/// as a separate element.
 impl Serialize for Bytes {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if serializer.is_human_readable()

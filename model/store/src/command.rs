@@ -32,8 +32,8 @@ pub enum Command {
         /// How many tombstones may stay.
         keep: u64,
     },
-    /// The legacy [`kv::Command::RaiseFloor`]. From feature level 2 on the reply is
-    /// [`Reply::Outdated`].
+    /// Raises the version that absent keys have: see [`kv::Command::RaiseFloor`]. This is a command
+    /// of older releases. From feature level 2 on, the reply is [`Reply::Outdated`].
     RaiseFloor {
         /// The new version floor: the version that absent keys have. See [`super::Mvcc::floor`].
         to: u64,
@@ -57,9 +57,9 @@ pub enum Maintenance {
     /// Compacts all revisions up to and including this one, for example to free space on a nearly
     /// full disk. If this is the current revision, the store advances to a new, empty revision.
     Trim(Revision),
-    /// Forgets the idempotency keys whose serial numbers are at most the given number. The node
-    /// passes a value that [`super::Mvcc::last_serial`] had earlier, so keys used since then are
-    /// kept.
+    /// Forgets old idempotency keys: those whose serial number is at most the given number. Serial
+    /// numbers only grow, so a node passes an earlier value of [`super::Mvcc::last_serial`] to keep
+    /// the keys that were used since then.
     Forget(u64),
     /// Makes a user an administrator, with a token that was created by the command `node token`.
     FirstToken(FirstToken),
@@ -79,7 +79,7 @@ pub enum Maintenance {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Reply {
-    /// The reply to a [`Command::Write`]: see [`kv::Reply::Written`].
+    /// The result of each put of a [`Command::Write`]: see [`kv::Reply::Written`].
     Written(Vec<kv::Written>),
     /// The reply to a [`Command::Collect`] or a [`Command::RaiseFloor`]: see
     /// [`kv::Reply::Collected`].
@@ -99,9 +99,10 @@ pub enum Query {
     /// The read of older releases, [`kv::Query::Get`]. It does not identify its sender and so
     /// cannot be authorized. From feature level 2 on, the answer is [`Answer::Outdated`].
     Get(Arc<str>),
-    /// The legacy [`kv::Query::Keys`]. From feature level 2 on the answer is [`Answer::Outdated`].
+    /// Lists keys, like [`kv::Query::Keys`]. This is a query of older releases. From feature level
+    /// 2 on, the answer is [`Answer::Outdated`].
     Keys {
-        /// The prefix that the keys have.
+        /// Only keys that begin with this prefix are returned.
         prefix: Arc<str>,
         /// The lowest key that may be returned.
         start: Arc<str>,

@@ -38,20 +38,23 @@ pub struct Delegations<W> {
 }
 
 impl<W> Delegations<W> {
-    /// Creates an empty table. `run` must be a new number after each restart of the member, because
-    /// the outcomes of renewals that it delegated before the restart may still arrive.
+    /// Creates an empty set of pending renewals. `run` becomes part of each ticket. Pass a new
+    /// number after each restart of the member, so that a late outcome from before the restart
+    /// matches no new ticket.
     pub fn new(run: u64) -> Self {
         Delegations { last: Ticket { run, ..Ticket::default() }, waiting: BTreeMap::new() }
     }
 
-    /// Registers `waiter`, and returns the ticket to send with its renewal.
+    /// Records that the client behind `waiter` awaits a lease renewal that is passed to the leader.
+    /// Returns the ticket to send with the renewal, which the leader returns with the outcome.
     pub fn begin(&mut self, waiter: W) -> Ticket {
         self.last.number += 1;
         self.waiting.insert(self.last, waiter);
         self.last
     }
 
-    /// Ends the delegation with this `ticket`, and returns its waiter if it was still pending.
+    /// Stops waiting for the leader's answer to the lease renewal with this `ticket`. Returns the
+    /// renewal's waiter, or `None` if the renewal was no longer pending.
     pub fn end(&mut self, ticket: Ticket) -> Option<W> {
         self.waiting.remove(&ticket)
     }

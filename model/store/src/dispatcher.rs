@@ -15,7 +15,7 @@ use paxos_consensus::replica::executor::Executor;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The maximum number of events in a batch.
+/// The maximum number of events that one poll of a watch returns.
 pub const EVENTS_PER_PAGE_MAX: usize = 1024;
 
 /// The store after a prefix of the log was applied. Two states that have applied the same number of
@@ -27,7 +27,8 @@ pub type State = Arc<Executor<Mvcc>>;
 pub struct Dispatcher {
     newest: Option<State>,
     waiting: Waiting,
-    /// The next revision of each watch that was woken and has not resumed yet.
+    /// For each watch that was woken but has not called [`Dispatcher::resume`] yet, the next
+    /// revision that it must read. The key is the watch's number.
     woken: BTreeMap<u64, Revision>,
 }
 
@@ -100,9 +101,10 @@ impl Poll {
     }
 }
 
-/// Returns the progress revision of a stream, given the [`Batch::progress`] of each of its watches.
-/// Pass `None` for a watch that has failed or was not polled. The result is `None` unless all
-/// watches are at the same revision, because a client resumes all of them from the reported one.
+/// Returns the revision to report in a progress notification for a stream of several watches. The
+/// argument has the [`Batch::progress`] of each watch, or `None` for a watch that has failed or was
+/// not polled. Returns `None` unless all watches are at the same revision, because a client resumes
+/// all of them from the reported revision.
 pub fn stream_progress(progress_of_watches: impl IntoIterator<Item = Option<Revision>>) -> Option<Revision> {
     progress_of_watches.into_iter().reduce(|all, one| all.filter(|_| all == one)).flatten()
 }

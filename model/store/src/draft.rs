@@ -17,17 +17,17 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 
-/// From feature level 3 on, a write request may visit [`KEYS_MAX`] keys plus this multiple of the
-/// number of keys in the store. Deleting any one range is then always allowed, but a request with
-/// thousands of range deletions cannot stall the replica.
+/// Limits the work of one write request, from feature level 3 on. The request may examine
+/// [`KEYS_MAX`] keys, plus this factor times the number of keys in the store. So deleting any one
+/// range is always allowed, but thousands of range deletions in one request cannot stall the
+/// replica.
 const VISITS_PER_KEY: usize = 4;
 
 /// The kind of request that a draft evaluates, which determines the limits that apply.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum DraftMode {
-    /// A write below feature level 3, or a read with a limit on visited keys
-    /// ([`Draft::for_bounded_read`]). The request fails if it visits too many keys or if its reply
-    /// is too large.
+    /// The request fails if it examines too many keys or if its reply is too large. This mode is
+    /// used for writes below feature level 3, and also by [`Draft::for_bounded_read`].
     Write,
     /// A write from feature level 3 on. If the reply is too large or its ranges visit too many
     /// keys, the write succeeds and the reply omits the records.
@@ -44,19 +44,20 @@ pub(super) struct Draft<'a> {
     store: &'a Mvcc,
     /// The records written so far, in order.
     pub(super) records: Vec<Record>,
-    /// For each written key, the index of its last record in `records`. Only the first `indexed`
-    /// records are covered. The map is updated before an operation and not after it, because the
-    /// request's last operation may delete a million keys that are never read again.
+    /// Maps each written key to the index of its latest record in `records`. The map is updated
+    /// lazily, before each operation, and covers only the first `indexed` records. This saves work
+    /// when a request's last operation deletes many keys.
     written: BTreeMap<Bytes, usize>,
     indexed: usize,
     /// The net change that the writes make to each lease's number of keys.
     lease_key_changes: BTreeMap<LeaseId, isize>,
     mode: DraftMode,
-    /// The number of keys and old records that the request may still visit.
+    /// How many more records the request may examine, counting both current keys and their older
+    /// revisions.
     keys_left: Cell<usize>,
-    /// In a [`DraftMode::WriteAnySize`], the number of keys that the transaction's range reads may
-    /// still visit, or `None` once they have exceeded the limit. Further range reads are then
-    /// skipped: every node applies the write, but only one node needs the records for its client.
+    /// The number of keys that the transaction's range reads may still examine, in the mode
+    /// [`DraftMode::WriteAnySize`]. `None` once the limit is exceeded; later range reads are then
+    /// skipped, and the reply omits the records.
     range_keys_left: Option<usize>,
     /// The size of the records in the responses so far, in bytes.
     reply_bytes: usize,
@@ -83,7 +84,8 @@ impl ChosenBranch<'_> {
     }
 }
 
-/// Returns the record that results from writing `value` to a key whose current record is `present`.
+/// Returns a key's new record after a put of `value`. The parameter `present` is the key's current
+/// record.
 pub(super) fn record_after_put(present: &Record, value: Bytes, lease: LeaseId, revision: Revision, ver: u64) -> Record {
     let create_revision = if present.exists() { present.create_revision } else { revision };
     let key = present.key.clone();
@@ -96,9 +98,9 @@ pub(super) fn deletion_record(key: Bytes, revision: Revision, ver: u64) -> Recor
     Record { key, mod_revision: revision, ver, ..Record::default() }
 }
 
-/// Returns the next [`Record::ver`] of a key, for a write that does not choose one. The result
-/// stops at [`VERSION_MAX`] instead of overflowing, because etcd's API has no `ver`, and its writes
-/// must not fail because of it.
+/// Returns a key's next version in the HTTP API ([`Record::ver`]), for a write that does not
+/// specify a version. The result is capped at [`VERSION_MAX`], so that a write through etcd's API,
+/// which does not know this version, never fails on an overflow.
 pub(super) fn next_ver(present: &Record) -> u64 {
     present.ver.saturating_add(1).min(VERSION_MAX)
 }
@@ -131,8 +133,8 @@ impl<'a> Draft<'a> {
         Draft { mode: DraftMode::Read, ..Draft::for_bounded_read(store, usize::MAX) }
     }
 
-    /// Creates a draft for a read that fails once it has visited more than `visits` keys and older
-    /// records of keys.
+    /// Creates a draft for a read that fails if it examines too many records. `visits` is the
+    /// limit, and counts both current keys and their older revisions.
     pub(super) fn for_bounded_read(store: &'a Mvcc, visits: usize) -> Draft<'a> {
         let keys_left = visits.into();
         Draft { mode: DraftMode::Write, keys_left, reply_bytes_max: ANSWER_BYTES_MAX, ..Draft::for_write(store) }

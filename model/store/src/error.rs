@@ -16,7 +16,8 @@ use std::sync::Arc;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Error {
-    /// The cluster is below feature level 2.
+    /// The request needs a feature that is enabled only at feature level 2, and the cluster has not
+    /// been upgraded to that level.
     LevelTooLow,
     /// The caller has presented neither a token nor a certificate.
     NoCredentials,
@@ -42,7 +43,7 @@ pub enum Error {
     ValueProvided,
     /// A put sets `ignore_lease`, but also has a lease.
     LeaseProvided,
-    /// There is no such lease.
+    /// The request names a lease that does not exist, for example because it has expired.
     LeaseNotFound,
     /// A lease with this ID exists.
     LeaseExists,
@@ -56,7 +57,7 @@ pub enum Error {
     Compacted(Revision),
     /// The requested revision is higher than the current one.
     FutureRevision,
-    /// A write request visits more than [`KEYS_MAX`] keys.
+    /// A write request would have to examine more than [`KEYS_MAX`] keys.
     TooManyKeys,
     /// The records of the reply would take more than this many bytes.
     ReplyTooLarge(u64),
@@ -75,16 +76,18 @@ pub enum Error {
     InvalidBackup,
     /// A transaction that may write was submitted as a read.
     WriteInRead,
-    /// The named user is not the owner of this lease, and tried to attach a key that the owner may
-    /// not write. Or the user tried to revoke the lease while it has no keys, or after a non-owner
-    /// has attached a key.
+    /// A user tried to use another user's lease in a way that is not allowed. Holds the name of the
+    /// requesting user and the lease's ID. The forbidden uses are:
+    ///
+    /// - attaching a key that the lease's owner may not write;
+    /// - revoking the lease while it has no keys, or after a non-owner has attached a key.
     LeaseOfAnotherUser(Arc<str>, LeaseId),
     /// A restore or an import has begun and is not finished.
     RestoreUnfinished,
-    /// An alarm of this kind is raised.
+    /// The request is refused because an administrator has raised an alarm of this kind.
     #[doc(hidden)]
     Alarm(AlarmKind),
-    /// A change of roles or passwords is refused.
+    /// A change of roles or passwords was refused, for the enclosed reason.
     #[doc(hidden)]
     Roles(RoleError),
     /// A member of a new cluster tried to restore the etcd snapshot in its data directory, but the

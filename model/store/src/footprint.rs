@@ -9,17 +9,17 @@ use crate::coverage::StorePoint;
 
 /// The estimated memory of one lease, in bytes.
 const MEMORY_BYTES_PER_LEASE: u64 = 448;
-/// The memory that deleting a key allocates until the history is compacted, in bytes.
+/// The memory that the record of one deleted key takes until the history is compacted, in bytes.
 const MEMORY_BYTES_PER_DELETION: u64 = 448;
 /// Deleting a key of up to this many bytes costs [`MEMORY_BYTES_PER_DELETION`] of memory. A longer
 /// key costs more: see [`long_key_bytes`].
 const SHORT_KEY_BYTES_MAX: usize = 32;
-/// The bytes of memory that a deletion uses for each byte of its key beyond
-/// [`SHORT_KEY_BYTES_MAX`]. The factor is this large because the key is copied into two snapshot
-/// items, and these are held in half-empty pages until they are saved.
+/// The extra memory that deleting a long key needs, in bytes per key byte beyond
+/// [`SHORT_KEY_BYTES_MAX`]. The factor is this large because the key is copied twice for the next
+/// snapshot, and the copies are held in half-empty pages until they are saved.
 const DELETION_BYTES_PER_KEY_BYTE: u64 = 6;
-/// The memory that must remain free for the log and for other requests while one request deletes
-/// all keys, in bytes. If 3/8 of the memory quota is less, that amount applies instead.
+/// The memory to keep free for the log and for other requests while one request deletes all keys,
+/// in bytes. Under a small memory quota, the amount is capped at 3/8 of the quota.
 const WORKING_MEMORY_BYTES: u64 = 128 << 20;
 
 /// Returns how many more bytes of memory are needed to delete `key` than to delete a key of at most
@@ -74,11 +74,11 @@ impl Footprint {
         (2 * self.data).max(peak + WORKING_MEMORY_BYTES.min(peak * 3 / 5))
     }
 
-    /// Returns the most memory that the history may use, in bytes: normally a quarter of the memory
-    /// `quota`. Half of the quota is reserved for the current keys. If the operator has set a
-    /// history retention (`has_retention`), the history may instead use what is free of that half,
-    /// if that is more. In both cases, the limit is lowered to leave enough memory for deleting all
-    /// keys.
+    /// Returns the maximum memory for the history of revisions, in bytes.
+    ///
+    /// The limit is normally a quarter of the memory `quota`. With a configured history retention
+    /// (`has_retention`), it rises to half of the quota minus the current data, if that is more.
+    /// The limit is lowered if too little memory would remain to delete all keys.
     pub fn history_max(self, quota: u64, has_retention: bool) -> u64 {
         let unused = if has_retention { (quota / 2).saturating_sub(self.data) } else { 0 };
         let beside_deletion = quota.saturating_sub(self.data + self.deletion);

@@ -25,7 +25,7 @@ use std::sync::Arc;
 /// clone of the history must be copied before it is changed.
 const RECORDS_PER_PAGE_MAX: usize = 32;
 
-/// A record in the history.
+/// One version of a key, as it is stored in the history.
 #[derive(Clone, Debug, Eq)]
 pub(super) struct RecordVersion {
     pub(super) record: Record,
@@ -46,9 +46,9 @@ impl RecordVersion {
         Position { revision: self.record.mod_revision, index: self.index }
     }
 
-    /// Whether `linked`, the record found at position [`RecordVersion::previous`], really is the
-    /// record that `self` replaced. The replaced record may have been freed, and a restore may have
-    /// reused its position for another key.
+    /// Returns whether `self` replaced `linked`, the record that is now at the position
+    /// [`RecordVersion::previous`]. The position alone does not prove that: the replaced record may
+    /// have been freed, and a restore may have reused its position for another key.
     pub(super) fn is_successor_of(&self, linked: &RecordVersion) -> bool {
         self.previous < self.position() && linked.record.key == self.record.key
     }
@@ -221,8 +221,8 @@ impl PartialEq for History {
     }
 }
 
-/// Hashes the records but not their number, like the maps of `imbl`. The caller must hash
-/// [`History::len`] itself.
+/// Hashes only the records, as the maps of the `imbl` crate do. The number of records is not
+/// included, so the caller must hash [`History::len`] separately.
 impl Hash for History {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.all().for_each(|version| (version.position(), &version.record).hash(state));

@@ -34,8 +34,8 @@ pub struct Remembered {
     owner: u64,
     key: IdempotencyKey,
     revision: Revision,
-    /// The response to repeat to a retry. For a [`Request::Write`], the record's key and value are
-    /// omitted, because the retry supplies them again.
+    /// The response to send again if the request is retried. For a [`Request::Write`], the record's
+    /// key and value are omitted, because the retry supplies them again.
     response: Response,
 }
 
@@ -48,9 +48,11 @@ impl Remembered {
 /// The remembered results of requests with idempotency keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct IdempotencyTable {
-    /// The results by serial number, and so oldest first.
+    /// The remembered results, keyed by each request's serial number. The oldest request comes
+    /// first.
     pub(super) requests: OrdMap<u64, Arc<Remembered>>,
-    /// An index from the owner and the key's hash to the serial number.
+    /// Finds a request's serial number by the ID of the user who sent it and the hash of its
+    /// idempotency key.
     serials: OrdMap<(u64, (u64, u64)), u64>,
 }
 

@@ -1,8 +1,8 @@
-//! Converts the store to and from the items of a snapshot.
+//! Converts the store to and from the key-value pairs (*items*) of which a snapshot consists.
 //!
-//! The items of the base (the legacy store, see [`super::keyspace`]) come first, in their legacy
-//! format. Records are keyed by their position. A new snapshot therefore appends to the data on
-//! disk, and the keys on disk are short.
+//! The keys of the legacy store, which predates revisions (see [`super::keyspace`]), come first and
+//! keep their legacy format. Records of the history are keyed by their position in the history. A
+//! new snapshot therefore appends to the data on disk, and the keys on disk are short.
 
 use super::alarms::Alarm;
 use super::history::SharedVersion;
@@ -38,18 +38,19 @@ pub enum ItemKey {
     Floor,
     /// A key of the legacy store: see [`StoreKey::Key`].
     Key(Arc<str>),
-    /// The store's feature level, revision and other counters. This item comes before all other
-    /// items that feature level 2 adds.
+    /// Identifies the store's feature level, revision and other counters. In a snapshot, they come
+    /// directly after the data of the legacy store.
     Head,
-    /// The users.
+    /// Identifies the table of users, with their permissions and tokens.
     Users,
-    /// A record of the history.
+    /// Identifies one version of a key, by its position in the history.
     Record(Position),
-    /// A deleted key.
+    /// Identifies the tombstone of the given deleted key.
     Deleted(Bytes),
-    /// A lease.
+    /// Identifies the lease with the given ID.
     Lease(LeaseId),
-    /// A request with an idempotency key, by its serial number.
+    /// Identifies the saved result of a request with an idempotency key, by the request's serial
+    /// number.
     Remembered(u64),
     /// The owner of a lease, from feature level 3 on.
     #[doc(hidden)]
@@ -60,14 +61,15 @@ pub enum ItemKey {
     /// The cluster's request limits and each node's memory quota, from feature level 3 on.
     #[doc(hidden)]
     Quotas,
-    /// The last write that was so large that it does not count towards the size limit of the
-    /// history, from feature level 3 on.
+    /// Identifies the latest very large write, which is exempt from the size limit of the history.
+    /// Exists from feature level 3 on.
     #[doc(hidden)]
     Spared,
     /// The names and URLs of the members, from feature level 3 on.
     #[doc(hidden)]
     Labels,
-    /// The alarms, from feature level 3 on.
+    /// Identifies the cluster's active alarms, such as etcd's `NOSPACE`. Exists from feature level
+    /// 3 on.
     #[doc(hidden)]
     Alarms,
     /// The roles and the passwords, from feature level 3 on.
@@ -75,30 +77,31 @@ pub enum ItemKey {
     Roles,
 }
 
-/// An item of a snapshot.
+/// The value that a snapshot stores under one [`ItemKey`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Item {
     /// An item of the legacy store. It has the same binary and JSON encodings as [`Versioned`].
     Released(Versioned),
-    /// An item that exists only from feature level 2 on.
+    /// A value of the store with revisions, such as a record or a lease. Exists only from feature
+    /// level 2 on.
     Table(TableItem),
 }
 
-/// An item that exists from feature level 2 on. It is stored under the [`ItemKey`] of the same
-/// name.
+/// A value in a snapshot of the store with revisions, which exists from feature level 2 on. Each
+/// variant is stored under the [`ItemKey`] variant of the same name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum TableItem {
     /// The store's feature level, revision and other counters.
     Head(Arc<HeadItem>),
-    /// The users.
+    /// The table of users, with their permissions and tokens.
     Users(Arc<Users>),
-    /// A record of the history.
+    /// One version of a key in the history.
     Record(Arc<Record>),
     /// The last version ([`Record::ver`]) of a deleted key.
     Deleted(u64),
-    /// A lease.
+    /// The state of one lease. The lease's ID is in the [`ItemKey`].
     Lease(Lease),
     /// The remembered result of a request with an idempotency key.
     Remembered(Arc<Remembered>),
@@ -111,14 +114,13 @@ pub enum TableItem {
     /// The cluster's request limits and each node's memory quota.
     #[doc(hidden)]
     Quotas(Arc<Quotas>),
-    /// The last write that was so large that it does not count towards the size limit of the
-    /// history.
+    /// The latest very large write, which is exempt from the size limit of the history.
     #[doc(hidden)]
     Spared(ExemptWrite),
     /// The names and URLs of the members.
     #[doc(hidden)]
     Labels(Arc<Vec<Label>>),
-    /// The alarms.
+    /// The cluster's active alarms, such as etcd's `NOSPACE`.
     #[doc(hidden)]
     Alarms(Arc<Vec<Alarm>>),
     /// The roles and the passwords.
@@ -223,15 +225,16 @@ pub(super) fn size(place: &ItemKey, item: &Item) -> usize {
     item + 32 + if let ItemKey::Deleted(key) = place { key.len() } else { 0 }
 }
 
-/// The constructors that turn a table row's key and value into a snapshot item.
+/// Two functions that convert an entry of one of the store's maps to the key and the value under
+/// which a snapshot stores that entry.
 struct RowToItem<K, V> {
     place: fn(K) -> ItemKey,
     item: fn(V) -> TableItem,
 }
 
-/// Returns the rows of `table` as snapshot items, starting after the item key `after`. If `after`
-/// refers to a row of this table, `key` must be the key of that row in `table`, and otherwise
-/// `None`.
+/// Returns the entries of `table` in snapshot form, skipping those up to and including the snapshot
+/// key `after`. If `after` belongs to this table, pass the corresponding table key as `key`.
+/// Otherwise pass `None`.
 fn rows_after<'a, K: Ord + Clone, V: Clone>(
     table: &'a OrdMap<K, V>,
     RowToItem { place, item }: RowToItem<K, V>,
@@ -283,7 +286,8 @@ impl Mvcc {
         ]
     }
 
-    /// Returns the optional items of feature level 3, which come last in a snapshot.
+    /// Returns the six entries that come last in a snapshot, such as the quotas and the alarms.
+    /// They exist from feature level 3 on, and each is `None` if it has no data.
     fn trailing_items(&self) -> [(ItemKey, Option<Item>); 6] {
         let quotas = (*self.quotas != Quotas::default()).then(|| self.quotas.clone());
         let roles = (*self.users.roles != Roles::default()).then(|| self.users.roles.clone());

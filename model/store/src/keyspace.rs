@@ -1,8 +1,9 @@
 //! Stores all keys with their history.
 //!
-//! Each write adds a record to the history. Below the history lies the *base*: the legacy store as
-//! it was when the feature level was raised to 2. Its keys have revision 1. A key's records hide
-//! its entry in the base, so raising the level rewrites no data.
+//! Each write adds a record to the history. Keys that were written before the cluster reached
+//! feature level 2, which introduced revisions, stay in a separate map, the *base*. They all have
+//! revision 1. A key's records in the history take precedence over its entry in the base, so
+//! raising the level rewrites no data.
 //!
 //! An index holds the latest record of each key, and each record links to the one that it replaced.
 //! A write therefore searches only one tree, and a read of an old revision follows the links.
@@ -39,8 +40,8 @@ pub(super) struct HistoryCounters {
     pub(super) compacted: Revision,
     /// The highest revision that a client has compacted to.
     pub(super) compacted_by_client: Revision,
-    /// The position at which [`Keyspace::sweep`], which frees compacted records, continues. It has
-    /// visited all earlier records.
+    /// The position in the history at which [`Keyspace::sweep`] continues to free compacted
+    /// records. All earlier records have been processed.
     pub(super) swept: Position,
     /// The total size of the records that are not the current value of a key, in bytes.
     pub(super) history_bytes: u64,
@@ -69,12 +70,12 @@ pub struct ExemptWrite {
     bytes: u64,
 }
 
-/// The latest record of a key.
+/// An entry of the index from each key to its newest record in the history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct LatestRecord {
     version: SharedVersion,
-    /// The record's revision, or `None` if the record is a deletion. With this copy,
-    /// [`Keyspace::count`] need not load the record itself.
+    /// The record's revision, or `None` if the record is a deletion. The revision is duplicated
+    /// here so that [`Keyspace::count`] need not load the record itself.
     exists_since: Option<NonZero<Revision>>,
 }
 
@@ -103,8 +104,8 @@ pub(super) struct KeyTotals {
     pub(super) keys: u64,
     /// The sum of [`record_memory_bytes`] over the keys' current records.
     pub(super) bytes: u64,
-    /// The sum of [`long_key_bytes`] over the keys: the extra memory needed to delete the long
-    /// ones.
+    /// The extra memory, in bytes, that deleting the long keys would need: the sum of
+    /// [`long_key_bytes`] over all keys.
     pub(super) long_key_bytes: u64,
 }
 
@@ -165,8 +166,8 @@ impl Keyspace {
         self.base.entries().get_key_value(&BytesKey(key)).map(|(key, entry)| record_from_legacy_entry(key, entry))
     }
 
-    /// Returns the current record of `key`. For an absent key, only the fields `key` and `ver` are
-    /// set.
+    /// Returns the current record of `key`. If the key does not exist, returns an empty record in
+    /// which only the key and its version in the HTTP API ([`Record::ver`]) are set.
     pub(super) fn get(&self, key: &Bytes) -> Record {
         match self.latest.get(key) {
             Some(LatestRecord { version, .. }) if version.record.exists() => version.record.clone(),
@@ -207,8 +208,9 @@ impl Keyspace {
         (found.len() <= LINKED_RECORDS_MAX).then_some(found)
     }
 
-    /// Returns the record of `key` as of position `until`, searching backwards from the key's later
-    /// record at `position`. Calls `visit` for each record that it examines.
+    /// Returns the record that `key` had at the history position `until`. The search starts from
+    /// the key's later record at `position`, and follows the links to older records. Calls `visit`
+    /// for each record that it examines.
     pub(super) fn older_record_as_of(
         &self,
         key: &Bytes,
@@ -221,7 +223,8 @@ impl Keyspace {
         found.unwrap_or_else(|| Record { key: key.clone(), ..Record::default() })
     }
 
-    /// Returns the record of a key as of position `until`, given the key's `latest` record.
+    /// Returns the record that a key had at the history position `until`. `latest` is the key's
+    /// newest record. Calls `visit` for each older record that it examines.
     fn record_as_of(&self, latest: &LatestRecord, until: Position, visit: impl Fn()) -> Record {
         let record = &latest.version.record;
         let position = latest.version.position();
@@ -231,7 +234,8 @@ impl Keyspace {
         self.older_record_as_of(&record.key, position, until, visit)
     }
 
-    /// Returns an upper bound on the number of keys. Deleted keys count, and a key may count twice.
+    /// Returns an upper bound on the number of keys. It includes deleted keys, and counts a key
+    /// twice if the key is both in the history and in the legacy store (`base`).
     pub(super) fn key_count_upper_bound(&self) -> usize {
         self.latest.len() + self.base.entries().len()
     }
@@ -242,8 +246,9 @@ impl Keyspace {
         self.scan_until(range, Position::last_of(revision), || ())
     }
 
-    /// Like [`Keyspace::scan`], but as of position `until`. Calls `visit` for each older record
-    /// that it examines.
+    /// Returns the record that each key in `range` had at the history position `until`, which may
+    /// lie within a revision. Like [`Keyspace::scan`], it may include keys that did not exist then.
+    /// Calls `visit` for each superseded record that it examines.
     pub(super) fn scan_until<'a>(
         &'a self,
         range: &'a KeyRange,
@@ -267,9 +272,9 @@ impl Keyspace {
             .map(|(key, entry)| record_from_legacy_entry(key, entry))
     }
 
-    /// Counts the keys in `range` that existed as of position `until`. It avoids loading records
-    /// where it can, because a client that lists keys page by page has all remaining keys counted
-    /// for each page.
+    /// Counts the keys in `range` that existed at the history position `until`. It avoids loading
+    /// records where it can, because a paginated list counts all remaining keys again for every
+    /// page.
     pub(super) fn count(&self, range: &KeyRange, until: Position) -> usize {
         let has_indexed_keys = || self.latest.get_next(&range.key).is_some_and(|(key, _)| range.contains(key));
         if range.is_one() || !has_indexed_keys() || self.base_records(range).next().is_some() {
@@ -285,9 +290,10 @@ impl Keyspace {
 
     /// Returns the current record of each key in `range` that exists or has a tombstone.
     pub(super) fn records_with_tombstones<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = Record> + 'a {
-        // Take deleted keys from the tombstones and not from the history, because a deletion can
-        // stay in the history after its tombstone was removed. The exception is a key deleted
-        // before feature level 2 (`mod_revision` 0): its entry in `base` is its tombstone.
+        // Skip the deletions in the history, and add deleted keys from the tombstones below,
+        // because a deletion can stay in the history after its tombstone was removed. Keep the keys
+        // that were deleted before feature level 2 (`mod_revision` 0), because their only tombstone
+        // is their entry in the legacy store (`base`).
         let found =
             self.scan(range, self.counters.revision).filter(|record| record.exists() || record.mod_revision == 0);
         let deleted = self.deleted.range::<_, Bytes>((Included(&range.key), Unbounded));
@@ -368,10 +374,11 @@ impl Keyspace {
         replaced.map(|replaced| replaced.version)
     }
 
-    /// Inserts a `record` that is older than the latest record of its key, which is at position
-    /// `latest`, and repairs the links between the key's records. Only the copies in `history` are
-    /// repaired. The copy in `self.latest` may keep an outdated link, so always read links from
-    /// `history`.
+    /// Inserts `record` at `position`, before the newest record of its key, which is at position
+    /// `latest`. Updates the links between the key's records.
+    ///
+    /// Only the records in `history` get the new links. The index `self.latest` may keep an
+    /// outdated link, so always read links from `history`.
     fn insert_older_record(&mut self, latest: Position, position: Position, record: Record) {
         let next =
             self.older_records(latest).map(|older| older.position()).take_while(|older| *older > position).last();
@@ -399,7 +406,8 @@ impl Keyspace {
         }
     }
 
-    /// Sets the tombstone of `key` to `ver`, or removes the tombstone if `ver` is `None`.
+    /// Records that `key` was deleted at version `ver` ([`Record::ver`]). If `ver` is `None`,
+    /// removes the key's tombstone instead.
     pub(super) fn set_tombstone(&mut self, key: &Bytes, ver: Option<u64>) {
         if self.base.tombstones() > 0 && self.base_record(key).is_some_and(|record| !record.exists()) {
             self.remove_from_base(key);
@@ -431,8 +439,8 @@ impl Keyspace {
         self.base.tombstones() + self.deleted.len()
     }
 
-    /// Removes the tombstones with the lowest `ver` until at most `keep` remain: see
-    /// [`paxos_consensus::kv::Command::Collect`].
+    /// Removes tombstones, those with the lowest version ([`Record::ver`]) first, until at most
+    /// `keep` remain. See [`paxos_consensus::kv::Command::Collect`].
     pub(super) fn collect_tombstones(&mut self, keep: u64) {
         while self.tombstones() as u64 > keep {
             let base_record = self.base.lowest_tombstone().map(|(ver, key)| (ver, key.into()));
@@ -450,9 +458,9 @@ impl Keyspace {
         self.counters.revision = self.counters.revision.max(revision);
     }
 
-    /// Returns the next record that [`Keyspace::sweep`] must visit, if any. Normally these are the
-    /// records below the compacted revision. While the history exceeds its size limit, they are all
-    /// records below the current revision.
+    /// Returns the next record that [`Keyspace::sweep`] should process to free old history, if any.
+    /// Normally only records below the compacted revision qualify. While the history exceeds its
+    /// size limit, every record below the current revision qualifies.
     pub(super) fn next_to_sweep(&self) -> Option<SharedVersion> {
         let HistoryCounters { revision, compacted, swept, history_bytes, history_bytes_max, .. } = self.counters;
         let exempt_bytes = self.exempt_write.filter(|write| write.revision >= compacted).map_or(0, |write| write.bytes);
@@ -463,10 +471,11 @@ impl Keyspace {
         self.history.since(swept).next().filter(|version| version.position().revision < end).cloned()
     }
 
-    /// Frees compacted history by visiting up to `budget` records, oldest first. A visit frees the
-    /// older records of the same key. The visited record itself stays, because it may be the
-    /// current value, or the previous value of an event that can still be watched. Only a deletion
-    /// is freed by its own visit.
+    /// Frees compacted history. Processes at most `budget` records, oldest first, and for each one
+    /// frees the older records of the same key.
+    ///
+    /// The processed record itself is freed only if it is a deletion. Any other record may still be
+    /// the key's current value, or the previous value of an event that can still be watched.
     pub(super) fn sweep(&mut self, budget: usize) {
         for _ in 0..budget {
             let Some(version) = self.next_to_sweep() else { return };
@@ -509,10 +518,11 @@ impl Keyspace {
         versions.map(|version| self.bytes_freed_by(version)).sum()
     }
 
-    /// Frees all records of a key that are older than its record `version`. `version` must come
-    /// from `history`, because the copy in `latest` may have an outdated link to its predecessor.
-    /// Once the history is at its size limit, this runs for every write, so each record is looked
-    /// up only once.
+    /// Frees the records of a key that are older than the record `version`.
+    ///
+    /// The caller must take `version` from `history`, because the copy in the index `latest` may
+    /// have an outdated link to its predecessor. Each record is looked up only once, because this
+    /// function runs for every write once the history is at its size limit.
     fn free_older_records(&mut self, mut version: SharedVersion) {
         while let Some(older) = self.free_if(version.previous, |older| version.is_successor_of(older)) {
             version = older;

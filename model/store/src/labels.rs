@@ -7,13 +7,14 @@ use super::Mvcc;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The maximum number of labels in the cluster. Beyond it, the oldest labels are dropped. A running
-/// member sets its labels again if they were dropped.
+/// The maximum number of labels (members' names and URL lists) that the cluster stores. Beyond this
+/// number, the oldest labels are dropped. A running member publishes its dropped labels again.
 const LABELS_MAX: usize = 256;
 /// The maximum length of a label's text, in bytes. A longer label is ignored.
 pub const LABEL_BYTES_MAX: usize = 2048;
 
-/// The attribute of a member that a label holds. Several URLs are separated by commas.
+/// Which attribute of a member a [`Label`] holds. A list of URLs is stored as one comma-separated
+/// text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum LabelKind {
     /// The member's name.
@@ -29,7 +30,7 @@ pub enum LabelKind {
 pub struct Label {
     /// The member's number.
     pub node: u64,
-    /// Which attribute this is.
+    /// Whether the label holds the member's name, peer URLs or client URLs.
     pub kind: LabelKind,
     /// The attribute's value.
     pub text: Arc<str>,
@@ -41,7 +42,7 @@ pub(super) fn size(labels: &[Label]) -> usize {
 }
 
 impl Mvcc {
-    /// Returns the text of the label of this `kind` for member `node`.
+    /// Returns the name, the peer URLs or the client URLs of member `node`, as selected by `kind`.
     #[doc(hidden)]
     pub fn label(&self, node: u64, kind: LabelKind) -> Option<&Arc<str>> {
         self.labels.iter().find(|label| (label.node, label.kind) == (node, kind)).map(|label| &label.text)

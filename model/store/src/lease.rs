@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 /// The start of automatically assigned lease IDs, far above the IDs that people usually choose.
 const FIRST_ASSIGNED_LEASE_ID: LeaseId = 1 << 40;
 
-/// A lease.
+/// The stored state of a lease: its TTL, and the serial number of its last grant or renewal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Lease {
     /// The time to live, in seconds.

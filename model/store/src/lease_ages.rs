@@ -14,7 +14,7 @@ use crate::coverage::StorePoint;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The maximum number of ages in a report.
+/// The maximum number of entries in a node's report of how long ago the leases were renewed.
 pub const AGES_PER_REPORT_MAX: usize = 1 << 14;
 /// How far a node's lease timers may fall behind, in milliseconds. A node whose timers have missed
 /// this much time reports them through the log. A node whose timers are this far ahead of a report
@@ -35,19 +35,19 @@ const LEASES_EXAMINED_PER_MS: u64 = 64;
 /// `ms` milliseconds ago.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Age {
-    /// The highest serial number to which the bound applies.
+    /// The serial number of the newest lease grant or renewal that this age applies to.
     pub serial: u64,
-    /// The minimum age, in milliseconds. Like the lease timers, it excludes time in which the
-    /// cluster had no quorum.
+    /// The minimum time since those grants and renewals, in milliseconds. As in the lease timers,
+    /// time in which the cluster had no quorum does not count.
     pub ms: u64,
 }
 
-/// The most recent report of lease ages in the log.
+/// The most recent report in the log in which a node states how long ago the leases were renewed.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct AgeReport {
     /// A serial number that distinguishes this report from earlier ones.
     pub(super) serial: u64,
-    /// The reported ages, ordered by serial number.
+    /// The reported times since the leases' renewals, ordered by the renewals' serial numbers.
     pub(super) ages: Vec<Age>,
 }
 
@@ -65,22 +65,22 @@ impl AgeReport {
 pub(super) struct AgeExchange {
     /// Whether the cluster has reached feature level 3, which age reports need.
     pub(super) is_enabled: bool,
-    /// How many more milliseconds may pass uncounted by the lease timers before the node must
-    /// report its timers. It is 0 when the node starts, so a restarted node reports at once.
+    /// How much more time the lease timers may miss, in milliseconds, before the node must report
+    /// them through the log. It is 0 when the node starts, so a restarted node reports at once.
     pub(super) ms_until_report: u64,
     /// Whether the node must propose a report of its lease timers, either because another node's
     /// report lags behind them, or because its own last report was not applied.
     must_report: bool,
-    /// By how many milliseconds the last report lagged behind this node's timers, beyond the lag
-    /// that is always tolerated. It is `Some` only while slow links or disks
-    /// ([`LeaseTimers::set_allowance`]) can explain that excess, so that the node need not answer
-    /// yet.
+    /// `Some` while this node postpones its answer to a report of lease ages that lagged behind its
+    /// own timers, because slow links or disks can explain the lag
+    /// ([`LeaseTimers::set_allowance`]). Holds the lag in milliseconds, minus the lag that is
+    /// always tolerated.
     tolerated_lag_ms: Option<u64>,
     /// The time on the lease timers' clock at which the node stops waiting for other nodes to
     /// answer its report. `None` until that report is applied.
     answer_deadline_ms: Option<u64>,
-    /// The serial number of the last report that the node has seen, or 0 if there was none. `None`
-    /// until the node first looks at the store.
+    /// The serial number of the last report of lease ages that the node has seen, or 0 if there was
+    /// none. `None` until the node first checks the store for a report.
     last_report_serial: Option<u64>,
 }
 
@@ -100,8 +100,8 @@ impl LeaseTimers {
     pub(super) fn exchange_ages(&mut self, missed_ms: u64, contact: Contact, store: &Mvcc) {
         let exchange = &mut self.exchange;
         exchange.is_enabled = store.head.level >= LEVEL_3;
-        // A read barrier has confirmed that the cluster has no leases, so this node cannot be
-        // missing any ages.
+        // A read barrier has confirmed that the cluster has no leases, so this node has no lease
+        // timer that could be behind those of other nodes.
         if contact == Contact::Quorum && store.leases.is_empty() {
             exchange.ms_until_report = TIMER_LAG_MS_MAX;
             exchange.answer_deadline_ms = Some(0);
@@ -118,8 +118,9 @@ impl LeaseTimers {
         }
     }
 
-    /// Shortens each lease timer that has more time left than `report` allows. If the report in
-    /// turn lags far behind this node's timers, schedules an answer with this node's own report.
+    /// Shortens each lease timer that has more time left than the lease ages in `report` allow. If
+    /// instead the report lags far behind this node's timers, schedules this node's own report, so
+    /// that the reporting node can catch up.
     fn adopt_report(&mut self, report: &AgeReport) {
         let lag_ms_max = TIMER_LAG_MS_MAX.saturating_add(resolution_ms(&self.ages()));
         let mut lag_ms = 0;
@@ -147,7 +148,7 @@ impl LeaseTimers {
         self.exchange.must_report |= self.exchange.tolerated_lag_ms.take_if(|ms| *ms >= self.allowance_ms).is_some();
     }
 
-    /// Returns the age of each lease's last renewal, newest first.
+    /// Returns how long ago each lease was last renewed, with the most recent renewal first.
     fn ages(&self) -> Vec<Age> {
         let age = |(id, lease): (&_, &Lease)| Age {
             serial: lease.serial,
@@ -203,8 +204,9 @@ impl LeaseTimers {
     }
 }
 
-/// Returns how many milliseconds apart two of the `ages` must be to get separate entries in a
-/// report, so that the report has at most [`AGES_PER_REPORT_MAX`] entries.
+/// Returns the granularity of a report of lease ages, in milliseconds: ages that are closer
+/// together share one entry. It is chosen so that the report has at most [`AGES_PER_REPORT_MAX`]
+/// entries.
 fn resolution_ms(ages: &[Age]) -> u64 {
     let oldest = ages.iter().map(|age| age.ms).max().filter(|_| ages.len() > AGES_PER_REPORT_MAX);
     AGE_RESOLUTION_MS.max(oldest.unwrap_or(0) / AGES_PER_REPORT_MAX as u64 + 1)

@@ -50,9 +50,11 @@ pub(super) enum LeaseOrigin {
     /// A client has asked for the lease, or has renewed it.
     #[default]
     Explicit,
-    /// A write created the lease for its own key, and nobody has renewed the lease since.
+    /// The lease was created as a side effect of a write, for the written key, and nobody has
+    /// renewed it since.
     Implicit,
-    /// An implicit lease that has lost all its keys. The store may remove it to make space.
+    /// The lease was created as a side effect of a write, and has since lost all its keys. The
+    /// store may remove it before it expires, to make space for other leases.
     Abandoned,
 }
 
@@ -124,10 +126,14 @@ impl Mvcc {
         }
     }
 
-    /// Returns the calling user and the owner of lease `id`, if the caller's use of the lease is
-    /// restricted because it belongs to another user. Returns `None` if permissions are not
-    /// enforced, if the caller is the owner or an administrator, or if the owner is unknown or
-    /// managed through etcd's API.
+    /// Returns the calling user and the owner of lease `id`, if the caller is using another user's
+    /// lease and is therefore restricted.
+    ///
+    /// Returns `None` if no restriction applies:
+    ///
+    /// - permissions are not enforced;
+    /// - the caller is the owner or an administrator;
+    /// - the owner is unknown, or is a user managed through etcd's API.
     fn non_owner_and_owner(&self, id: LeaseId, caller: &Caller) -> Option<LeaseUsers<'_>> {
         let serial = self.owners.get(id).owner.filter(|_| self.users.are_enforced())?;
         let is_non_owner = |user: &&User| user.serial != serial && !self.users.allow(user, &Required::Admin);
@@ -162,17 +168,18 @@ impl Mvcc {
         Ok(borrowed)
     }
 
-    /// Records which leases now have a key that a user other than their owner has attached.
-    /// `borrowed` lists the keys that the request might attach, and only those that it did attach
-    /// count.
+    /// Marks each lease to which the request just executed has attached a key, on behalf of a user
+    /// other than the lease's owner. `borrowed` lists the candidate pairs of lease and key; a pair
+    /// is ignored if the key was not actually attached.
     pub(super) fn mark_leases_lent(&mut self, borrowed: Vec<(LeaseId, Bytes)>) {
         for (id, _) in borrowed.into_iter().filter(|(id, key)| self.keyspace.get(key).lease == *id) {
             self.owners.set(id, Ownership { is_lent: true, ..self.owners.get(id) });
         }
     }
 
-    /// Returns the leases that gain or lose a key when `key` is written with `lease`, except those
-    /// of [`LeaseOrigin::Explicit`], which never count as abandoned.
+    /// Returns the leases that gain or lose a key when `key` is written with `lease`. Leases that a
+    /// client has explicitly requested or renewed are left out, because the store never removes
+    /// those early.
     pub(super) fn implicit_leases_touched_by(&self, key: &Bytes, lease: LeaseId) -> impl Iterator<Item = LeaseId> {
         let touched = (!self.owners.leases.is_empty()).then(|| [self.get(key).lease, lease]);
         touched.into_iter().flatten().filter(|id| self.owners.get(*id).origin != LeaseOrigin::Explicit)
@@ -192,14 +199,14 @@ impl Mvcc {
         }
     }
 
-    /// Removes the oldest lease of [`LeaseOrigin::Abandoned`]. Returns false if there is no such
-    /// lease.
+    /// Removes the oldest lease that was created as a side effect of a write and has since lost all
+    /// its keys. Returns false if there is no such lease.
     fn evict_oldest_abandoned_lease(&mut self) -> bool {
         self.owners.abandoned.remove_min().map(|id| self.remove_lease_entry(id)).is_some()
     }
 
     /// Returns whether the store can take another lease. If it already has [`LEASES_MAX`] leases,
-    /// tries to make space by removing one of [`LeaseOrigin::Abandoned`].
+    /// first tries to remove an unused one ([`LeaseOrigin::Abandoned`]).
     pub(super) fn make_space_for_lease(&mut self) -> bool {
         self.leases.len() < LEASES_MAX || self.evict_oldest_abandoned_lease()
     }

@@ -30,16 +30,17 @@ use std::hash::{Hash, Hasher};
 
 /// How much later than the leader the other nodes propose an expiry, in milliseconds.
 pub const FOLLOWER_DELAY_MS: u64 = 500;
-/// The most time that one tick adds to the lease timers, in milliseconds. If more time has passed
-/// since the last tick, the node was paused, and it cannot know whether clients were able to renew
-/// their leases during the pause.
+/// The maximum time, in milliseconds, by which one call of [`LeaseTimers::tick`] advances the lease
+/// timers. If more time has passed since the last tick, the node was paused, and it cannot know
+/// whether clients were able to renew their leases during the pause.
 pub const TICK_MS_MAX: u64 = 500;
 /// The longest time without evidence of a quorum (an applied slot or a passed read barrier) that
 /// still counts towards lease expiry, in milliseconds. A longer gap is treated as an outage, and
 /// none of it counts.
 const QUORUM_SILENCE_MS_MAX: u64 = 2000;
 
-/// What a node has heard from its cluster since its last tick.
+/// The evidence that a node has, since the lease timers were last advanced, that its cluster has a
+/// leader or a quorum.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Contact {
@@ -57,7 +58,8 @@ pub struct LeaseTimers {
     pub(super) lease_clock_ms: u64,
     /// The leases in the newest state that the timers have seen.
     pub(super) leases: OrdMap<LeaseId, Lease>,
-    /// The [`Mvcc::last_serial`] of the newest state that the timers have seen.
+    /// The highest serial number ([`Mvcc::last_serial`]) that the timers have seen. Each lease
+    /// grant or renewal raises it, so a lower number reveals an outdated state.
     last_serial: u64,
     deadlines: BTreeMap<LeaseId, u64>,
     by_deadline: BTreeSet<(u64, LeaseId)>,
@@ -71,8 +73,9 @@ pub struct LeaseTimers {
     pub(super) allowance_ms: u64,
 }
 
-/// `imbl` does not hash the length of `leases`. That is harmless, because `deadlines` has one entry
-/// for each lease and its length is hashed.
+/// Hashes the timers' state. The map type of `leases`, from the crate `imbl`, leaves its length out
+/// of its hash. That causes no collisions, because `deadlines` has the same length and does hash
+/// it.
 impl Hash for LeaseTimers {
     fn hash<H: Hasher>(&self, state: &mut H) {
         (self.lease_clock_ms, &self.deadlines, &self.leases, self.last_serial).hash(state);
@@ -81,8 +84,8 @@ impl Hash for LeaseTimers {
 }
 
 impl LeaseTimers {
-    /// Sets how many milliseconds longer a request currently may take than on fast links and disks.
-    /// The timers extend their limits by this allowance.
+    /// Sets the extra time, in milliseconds, that requests currently need because links or disks
+    /// are slow. The lease timers extend their time limits accordingly.
     #[doc(hidden)]
     pub fn set_allowance(&mut self, ms: u32) {
         self.allowance_ms = ms.into();
@@ -106,8 +109,8 @@ impl LeaseTimers {
             StorePoint::LongTickCounts.hit_if(elapsed_ms > TICK_MS_MAX && self.allowance_ms > 0);
             self.lease_clock_ms = self.lease_clock_ms.saturating_add(elapsed_ms.min(TICK_MS_MAX + self.allowance_ms));
         }
-        // After a full disk, the node can fall back to an older applied state. Ignore such a state,
-        // because its leases would look newly renewed, and their timers would restart.
+        // A node whose disk has filled up can revert to an older applied state. Ignore such a
+        // state, because its leases would look newly renewed, and their timers would restart.
         if store.head.last_serial < self.last_serial {
             return;
         }
@@ -141,10 +144,12 @@ impl LeaseTimers {
         }
     }
 
-    /// Whether the node must send a read barrier to confirm that there is a quorum. This is the
-    /// case if elapsed time cannot count towards expiry without that confirmation. It is also the
-    /// case if the timers have missed time, for example in a restart, so that the node may not know
-    /// all leases.
+    /// Returns whether the node should send a read barrier to confirm that there is a quorum. There
+    /// are two reasons to send one.
+    ///
+    /// First, elapsed time may be waiting for that confirmation before it counts towards expiry.
+    /// Second, the timers may have missed some time, for example in a restart, so that the node may
+    /// not know all leases.
     #[doc(hidden)]
     pub fn needs_barrier(&self) -> bool {
         self.unconfirmed_ms > 0 || self.exchange.is_enabled && self.exchange.ms_until_report == 0

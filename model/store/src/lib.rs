@@ -130,9 +130,12 @@ use std::sync::Arc;
 
 /// The first feature level at which the store has revisions.
 pub const LEVEL: u32 = 2;
-/// The feature level that adds lease owners, the exchange of lease ages between nodes, memory
-/// quotas, larger requests, member labels, alarms, roles and passwords. From this level on, the
-/// store also refuses clients while a restore is unfinished.
+/// Feature level 3. It adds:
+///
+/// - lease owners, and the exchange of lease ages between nodes;
+/// - memory quotas and larger requests;
+/// - member labels, alarms, roles and passwords;
+/// - the refusal of client requests while a restore is unfinished.
 #[doc(hidden)]
 pub const LEVEL_3: u32 = 3;
 /// From this feature level on, automatically assigned lease IDs depend on the cluster ID.
@@ -140,9 +143,9 @@ const LEVEL_4: u32 = 4;
 /// The highest feature level.
 #[doc(hidden)]
 pub const NEWEST_LEVEL: u32 = LEVEL_4;
-/// The value of [`StateMachine::draft`], which tells apart development builds of the same
-/// unreleased feature level. While [`NEWEST_LEVEL`] is unreleased, increment this number whenever
-/// the behaviour or the stored data of that level changes.
+/// A version number for the unreleased feature level, returned by [`StateMachine::draft`]. It tells
+/// apart development builds that implement that level differently. While [`NEWEST_LEVEL`] is
+/// unreleased, increment this number whenever the level's behaviour or stored data changes.
 #[doc(hidden)]
 pub const DRAFT: u32 = 0;
 /// Whether integer overflow panics in this crate. See `paxos_model::OVERFLOW_CHECKS`.
@@ -174,10 +177,10 @@ pub struct Mvcc {
 /// The store's feature level, serial number counter and restore flag.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 struct Head {
-    /// The store's feature level. It is 0 until the level is raised to [`LEVEL`].
+    /// The store's feature level. It is 0 until the cluster reaches feature level 2 ([`LEVEL`]).
     level: u32,
-    /// The last serial number assigned to a lease grant, a lease renewal, an age report or an
-    /// idempotency key.
+    /// The latest value of a counter that numbers lease grants, lease renewals, reports of lease
+    /// ages and idempotency keys.
     last_serial: u64,
     /// Whether a backup is being restored into a store that had no keys. The backup arrives in
     /// several requests, and the last one, which holds the users, clears this flag.
@@ -240,9 +243,10 @@ impl Mvcc {
         self.keyspace.counters.compacted_by_client
     }
 
-    /// Returns how many of the [`Mvcc::history_bytes`] belong to values that were overwritten or
-    /// deleted in revision [`Mvcc::compacted`]. No read can return these values any more, but they
-    /// stay in memory until the next compaction. The call visits each record of that revision.
+    /// Returns how many bytes of the history are taken by values that were overwritten or deleted
+    /// in the oldest readable revision ([`Mvcc::compacted`]). No read can return these values any
+    /// more, but they stay in memory until the next compaction. The call takes time proportional to
+    /// the number of records in that revision.
     #[doc(hidden)]
     pub fn compacted_revision_bytes(&self) -> u64 {
         self.keyspace.compacted_revision_bytes()
@@ -259,8 +263,9 @@ impl Mvcc {
         self.keyspace.next_to_sweep().is_some()
     }
 
-    /// Returns the version floor: the [`Record::ver`] that an absent key has, unless the store
-    /// still remembers the key's deletion. A write that creates the key must use a higher `ver`.
+    /// Returns the version ([`Record::ver`]) that is reported for a key that never existed, or
+    /// whose deletion the store has forgotten. A write that creates such a key must use a higher
+    /// version.
     pub fn floor(&self) -> u64 {
         self.keyspace.base.floor()
     }
@@ -325,7 +330,8 @@ impl Mvcc {
         if revision < self.compacted() { Err(Error::Compacted(self.compacted())) } else { Ok(()) }
     }
 
-    /// Applies the records of the next revision, and compacts if the history is too large.
+    /// Stores `records` as the changes of a new revision. Then compacts the history if it has grown
+    /// too large.
     fn commit(&mut self, records: Vec<Record>) {
         let count = records.len();
         let implicit_leases_touched =
@@ -382,9 +388,9 @@ impl Mvcc {
     /// that it was applied before.
     fn apply_call(&mut self, call: &Call) -> Returned {
         let Call { caller, attempt, idempotency_key, request } = call;
-        // In a session (`attempt` is not 0), compute the required permissions even while they are
-        // not enforced. They are cached with the reply, and `may_show` checks them when the client
-        // retries.
+        // If the request belongs to a session (`attempt` is not 0), compute its required
+        // permissions even while permissions are not enforced. The session caches them with the
+        // reply, so that `may_show` can check them when the client retries.
         let needs_permissions = self.users.are_enforced() || *attempt != 0;
         let required = if needs_permissions { self.required_for_request(caller, request) } else { Vec::new() };
         let allowed = self.check_level().and_then(|()| self.check_seed_caller(caller, request));
@@ -641,8 +647,9 @@ impl StateMachine for Mvcc {
             self.head.level = LEVEL;
         }
         if level >= LEVEL_3 && self.head.level < LEVEL_3 {
-            // Level 2 serves clients during a restore, so a cluster with an unfinished restore may
-            // already be in use. Clear the flag, or level 3 would lock those clients out.
+            // From level 3 on, clients are refused while `is_restoring` is set. Level 2 does not
+            // refuse them, so a cluster with an unfinished restore may already be in use. Clear the
+            // flag, so that the upgrade does not lock those clients out.
             self.head.level = LEVEL_3;
             self.head.is_restoring = false;
             Arc::make_mut(&mut self.quotas).is_upgraded =

@@ -4,21 +4,22 @@
 
 /// The maximum length of a key, in bytes.
 pub const KEY_BYTES_MAX: usize = 128 << 10;
-/// The maximum [`Request::size`](super::Request::size), in bytes.
+/// The maximum size of a request in bytes, as measured by [`Request::size`](super::Request::size).
 pub const REQUEST_BYTES_MAX: usize = 3 << 19;
-/// The maximum length of each list in a transaction: compares, `success` and `failure`. For a
-/// nested transaction, the longest list of each enclosing transaction is subtracted from the limit.
+/// The maximum length of each of a transaction's three lists: its compares, its `success`
+/// operations and its `failure` operations. A nested transaction has a lower limit: each enclosing
+/// transaction reduces it by the length of its own longest list.
 pub const OPERATIONS_MAX: usize = 128;
 /// The maximum total number of compares and operations in a transaction, including nested ones.
 pub const OPERATIONS_IN_ALL_MAX: usize = 2048;
 /// The maximum nesting depth of transactions. The outermost one has depth 1.
 pub const DEPTH_MAX: usize = 16;
-/// The maximum number of keys that one write request visits, and of keys attached to one lease. The
-/// limit exists because the replica does nothing else while it applies a command. When the request
-/// reads an old revision, each later record of a key counts as a visit, too.
+/// The maximum number of keys that one write request may visit. This bounds the time for which the
+/// replica is blocked while it applies the request. If the request reads an old revision, each
+/// newer version of a key counts as one more visit. From feature level 3 on, a request may
+/// additionally make four visits for each key in the store.
 ///
-/// From level 3 on, a lease may have any number of keys, and a request may additionally visit each
-/// key of the store four times.
+/// Below feature level 3, this is also the maximum number of keys attached to one lease.
 pub const KEYS_MAX: usize = 125_000;
 /// The maximum size of the records in the reply to a write, in bytes. The limit exists because
 /// sessions cache these replies. From level 3 on, a larger reply omits the records, and the node
@@ -30,15 +31,17 @@ pub const ANSWER_BYTES_MAX: usize = 2 << 30;
 pub const LEASES_MAX: usize = 100_000;
 /// The maximum number of leases that one command renews, expires or restores.
 pub const LEASE_BATCH_MAX: usize = 1024;
-/// The shortest time to live, in seconds. A shorter one is raised to it.
+/// The shortest time to live of a lease, in seconds. A lease that is requested with a shorter time
+/// gets this one.
 pub const TTL_MIN: i64 = 2;
-/// The longest time to live, in seconds.
+/// The longest time to live of a lease, in seconds.
 pub const TTL_MAX: i64 = 9_000_000_000;
-/// The maximum number of entries or records in one part of a restore.
+/// The maximum number of entries or records in one restore request. A larger backup is restored by
+/// several requests.
 pub const RESTORE_BATCH_MAX: usize = 4096;
-/// The default size of the history, in bytes. At feature level 2, the store compacts when the
-/// history exceeds this size. From level 3 on, revisions are dropped by age, but only while the
-/// history exceeds this size.
+/// The default size threshold for compacting the history of old revisions, in bytes. At feature
+/// level 2, the store compacts as soon as the history is larger. From feature level 3 on, a
+/// revision is dropped only if it is old enough and the history is larger than this.
 pub const HISTORY_BYTES: u64 = 64 << 20;
 /// The maximum number of idempotency keys that are remembered.
 pub const REMEMBERED_MAX: usize = 1 << 16;
@@ -50,6 +53,7 @@ pub const USERS_MAX: usize = 1000;
 pub const PERMISSIONS_MAX: usize = 64;
 /// The maximum total size of all users with their permissions, roles and passwords, in bytes.
 pub const USERS_BYTES_MAX: usize = 1 << 20;
-/// The highest value to which a restore or a recovery raises the revision or the serial number.
-/// JSON readers that use floating-point numbers are exact up to twice this value.
+/// The highest value to which a restore or a recovery may raise the store's revision, or the
+/// counter from which lease IDs are derived. It is half of 2^53, the limit up to which JSON parsers
+/// that use floating-point numbers represent integers exactly.
 pub const JUMP_MAX: i64 = 1 << 52;

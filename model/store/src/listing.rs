@@ -21,13 +21,15 @@ use std::sync::Arc;
 pub struct Listing {
     /// The number of records that remain to be read.
     left: usize,
-    /// The records, if they are in memory. The last `left` of them remain to be read.
+    /// All records of the result, if they have been loaded into memory. The field `left` says how
+    /// many at the end of this list are still unread.
     loaded_records: Option<Arc<Vec<Record>>>,
     /// The scan that will produce the records, if they have not been loaded into memory.
     pending_scan: Option<Box<PendingScan>>,
 }
 
-/// An unfinished scan of a clone of the keyspace.
+/// A range scan that has more records to return. It reads from its own clone of the keyspace, so
+/// later writes do not affect it.
 #[derive(Clone, Debug)]
 struct PendingScan {
     keyspace: Keyspace,
@@ -70,9 +72,10 @@ impl Listing {
         }
     }
 
-    /// Returns the next page of records, or `None` at the end. A page ends once `visits` keys and
-    /// older records of keys have been examined. If none of them belongs to the result, the page is
-    /// empty although more pages follow.
+    /// Returns the next page of records, or `None` at the end.
+    ///
+    /// `visits` bounds the work for one page: it is the number of records, current or historical,
+    /// after which the scan pauses. A page can therefore be empty although more pages follow.
     pub fn next_page(&mut self, visits: usize) -> Option<Vec<Record>> {
         self.sort();
         if self.left == 0 {
@@ -112,7 +115,8 @@ impl PendingScan {
 }
 
 impl TxnResponse {
-    /// Drops all records from the response. [`Mvcc::expand`] can find them again.
+    /// Removes all key-value records from the response. [`Mvcc::expand`] can later read them again
+    /// from the store's history.
     pub(super) fn drop_records(&mut self) {
         for response in &mut self.responses {
             match response {
@@ -135,9 +139,11 @@ struct ListingBuilder<'a> {
 }
 
 impl ListingBuilder<'_> {
-    /// Returns the position of the last record in the history that the current operation could see.
-    /// `revision` is the revision in the operation's response. `has_written` is true for a put or a
-    /// deletion, whose `revision` is that of its own write.
+    /// Returns the position in the store's history of the newest write that was visible to the
+    /// operation being processed.
+    ///
+    /// `revision` is the revision in that operation's response. `has_written` is true for a put or
+    /// a deletion, in which case `revision` already includes the operation's own write.
     fn last_visible_position(&self, revision: Revision, has_written: bool) -> Position {
         match self.writes.checked_sub(1) {
             Some(index) => Position { revision, index },
@@ -178,8 +184,8 @@ impl ListingBuilder<'_> {
 
     fn txn(&mut self, txn: &Txn, response: &mut TxnResponse) -> Result<(), Error> {
         let operations = if response.succeeded { &txn.success } else { &txn.failure };
-        // The response may not belong to this transaction, if a session has answered a retry with
-        // the cached response to a different request.
+        // The response may belong to a different transaction: if a client retries with a changed
+        // request, its session returns the cached response to the original one.
         if operations.len() != response.responses.len() {
             return Err(Error::IdempotencyKeyReused);
         }
@@ -221,8 +227,8 @@ impl Mvcc {
         self.keyspace.count(keys, Position::last_of(self.revision()))
     }
 
-    /// Like [`Mvcc::read`], but returns `None` if the read would examine more than `visits` keys
-    /// and older records of keys.
+    /// Like [`Mvcc::read`], but gives up and returns `None` if the read is too expensive. `visits`
+    /// is the maximum number of records, current or historical, that the read may examine.
     #[doc(hidden)]
     pub fn read_bounded(&self, caller: &Caller, read: &Read, visits: usize) -> Option<Returned> {
         Some(self.answer_with_draft(caller, read, Draft::for_bounded_read(self, visits)))
@@ -244,9 +250,11 @@ impl Mvcc {
         (Returned { result: expanded.and(returned.result), ..returned }, listing_builder.listings)
     }
 
-    /// Finds the records that the `response` to `txn` omits because they were too large: see
-    /// [`Response::Abridged`]. First checks the permissions of `caller` in this state. `revision`
-    /// is the revision of the reply, and must not be compacted.
+    /// Reads from the store's history the records that were left out of `response`, the result of
+    /// `txn`, because they were too large: see [`Response::Abridged`].
+    ///
+    /// First checks that `caller` still has the necessary permissions. `revision` is the revision
+    /// of the response. The call fails if that revision has been compacted.
     #[doc(hidden)]
     pub fn expand(
         &self,

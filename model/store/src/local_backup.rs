@@ -21,7 +21,8 @@ pub struct LocalBackupConditions {
     /// Whether the node was removed from the cluster, or is fenced (barred from voting and
     /// serving). Such a node never learns that a user was removed.
     pub is_excluded: bool,
-    /// Whether the node has passed a read barrier since it started.
+    /// Whether the node has caught up with the leader at least once since it started, as it does
+    /// for a linearizable read.
     pub has_caught_up: bool,
     /// The time since the node last knew a leader, or since it started if it has known none. Zero
     /// while it knows a leader.

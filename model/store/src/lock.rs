@@ -19,7 +19,7 @@ use super::{
 pub enum LockStatus {
     /// The contender holds the lock.
     Won,
-    /// The contender's key was deleted.
+    /// The client's key was deleted, so it neither holds the lock nor waits for it any more.
     Lost,
     /// Another contender is ahead in the queue. The array holds the key of the contender directly
     /// ahead and this contender's own key. Check again when either key changes.
@@ -91,10 +91,12 @@ pub fn status_from_response(own: &Record, response: TxnResponse) -> LockStatus {
         .map_or(LockStatus::Won, |predecessor| LockStatus::Wait([predecessor.key, own.key.clone()]))
 }
 
-/// Builds a transaction that deletes `own`, the key of a lock call that gives up. Calls with the
-/// same lease share one key, and none of them may hold the lock without that key. The key is
-/// therefore kept if a later call has put it again, or if an earlier call may have acquired the
-/// lock with it.
+/// Builds a transaction with which a client stops waiting for the lock `name`, by deleting its key
+/// `own`.
+///
+/// Retried lock requests with the same lease share that key, and one of them may still need it. So
+/// the transaction keeps the key if a later request has put it again, or if an earlier request may
+/// have acquired the lock with it.
 pub fn withdraw_txn(name: &[u8], own: &Record) -> Txn {
     let operation = if own.version > 1 {
         let target = Target::Create(own.create_revision - 1);

@@ -1,24 +1,26 @@
-//! Bounds the age of a login by its position in the log, so that the nodes' clocks need not agree.
+//! Bounds the age of a login token by its position in the log, so that the nodes' clocks need not
+//! agree.
 //!
-//! A login writes a log entry, and its token names the slot after that entry. Each node runs read
-//! barriers, and times them with its own monotonic clock. A token is younger than a barrier that
-//! did not see its entry, and older than one that did. Wall clocks only choose an age between these
-//! bounds.
+//! A login writes a log entry, and its token contains the slot after that entry. Each node runs
+//! read barriers (linearizable reads), and times them with its own monotonic clock. If a barrier
+//! did not see the entry, the login happened after that barrier began. If a barrier saw the entry,
+//! the login happened before that barrier ended. The age according to the wall clocks is clamped to
+//! these bounds.
 
 use super::LoginLifetime;
 use crate::coverage::StorePoint;
 use paxos_consensus::replica::ballot::Slot;
 use std::collections::VecDeque;
 
-/// A linearizable read barrier that has passed, with the times at which it began and ended, in
-/// milliseconds since the node's start.
+/// A completed linearizable read (a read barrier), with its start and end times in milliseconds
+/// since the node started.
 #[derive(Clone, Copy, Debug)]
 pub struct TimedBarrier {
     /// The time at which the barrier began.
     pub began: u64,
-    /// The time by which the barrier had passed.
+    /// The time by which the read barrier had completed.
     pub passed: u64,
-    /// The node's first unapplied slot when the barrier had passed.
+    /// The first slot that the node had not yet applied when the read barrier completed.
     pub applied: Slot,
 }
 
@@ -28,7 +30,8 @@ pub struct TimedBarrier {
 pub struct LoginAges(VecDeque<TimedBarrier>);
 
 impl LoginAges {
-    /// Appends `barrier`. Of the barriers that are older than `lifetime`, keeps only the newest.
+    /// Records a completed read barrier. Drops the barriers that are older than a login token's
+    /// `lifetime`, except the newest of them.
     pub fn record_barrier(&mut self, barrier: TimedBarrier, lifetime: LoginLifetime) {
         let expired = self.0.partition_point(|old| !lifetime.is_token_valid(barrier.passed - old.passed, None));
         StorePoint::OldBarriersDropped.hit_if(expired > 1);
@@ -36,10 +39,9 @@ impl LoginAges {
         self.0.push_back(barrier);
     }
 
-    /// Returns the age in milliseconds of a login token. `slot` is the slot after the login's log
-    /// entry, and `by_wall_clocks` is the age according to the nodes' wall clocks, which may be
-    /// wrong. That age is corrected if necessary: the login is younger than each read barrier that
-    /// ended before its entry was applied, and older than each later barrier.
+    /// Returns the age of a login token, in milliseconds. `by_wall_clocks` is the age according to
+    /// the nodes' wall clocks, which may be wrong. So it is clamped to the period in which this
+    /// node saw the login's log entry appear. `slot` is the slot after that entry.
     pub fn age(&self, now: u64, slot: Slot, by_wall_clocks: u64) -> u64 {
         let earlier = self.0.partition_point(|barrier| barrier.applied < slot);
         let least = self.0.get(earlier).map_or(0, |next| now - next.passed);

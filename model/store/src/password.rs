@@ -31,7 +31,8 @@ impl PasswordHash {
         (bytes.len() <= HASH_BYTES_MAX).then(|| PasswordHash { checksum, bytes: bytes.into() })
     }
 
-    /// Returns the hash itself. It is empty if this value was read from JSON.
+    /// Returns the secret bytes of the hash. They are empty if this value was deserialized from
+    /// JSON, which holds only the hash's checksum.
     pub fn reveal(&self) -> &Bytes {
         &self.bytes
     }

@@ -23,8 +23,8 @@ pub enum Caller {
     /// No credentials.
     #[default]
     Anonymous,
-    /// The token with this hash. Tokens are random, so the hash of a revoked token never identifies
-    /// another user later.
+    /// A bearer token, identified by its hash. Tokens are random, so the hash of a revoked token
+    /// never identifies another user later.
     Token(Arc<str>),
     /// A valid certificate of the user with this name.
     Certificate(Arc<str>),
@@ -53,7 +53,7 @@ pub enum Permission {
     Write(Arc<str>),
     /// See the status and the metrics of nodes.
     Health,
-    /// Do everything.
+    /// Perform any operation, including the administration of the cluster and its users.
     Admin,
 }
 
@@ -148,9 +148,9 @@ impl Users {
         }
     }
 
-    /// Fails unless `caller` may see password hashes. Whoever may set passwords may see them:
-    /// normally only administrators. If the cluster has no users, or if `is_open` is true and
-    /// permissions are not enforced, anybody may see them.
+    /// Fails unless `caller` may see password hashes. Normally only administrators may, since they
+    /// can also set passwords. Anybody may see the hashes if the cluster has no users. With
+    /// `is_open` set, anybody may also see them while permissions are not enforced.
     #[doc(hidden)]
     pub fn authorize_password_hashes(&self, caller: &Caller, is_open: bool) -> Result<(), Error> {
         let is_public = self.all().is_empty() || is_open && !self.are_enforced();

@@ -18,8 +18,9 @@ use std::sync::Arc;
 /// counted towards its size limit. This margin ensures that a request which etcd accepts under the
 /// same limit is accepted here, too.
 pub const FRAMING_BYTES_MAX: usize = 256 << 10;
-/// The maximum number of nodes whose declared limits ([`Declaration`]) are kept. Beyond it, those
-/// of the lowest-numbered node, which is the oldest, are dropped.
+/// The maximum number of nodes whose memory quota and request size limit ([`Declaration`]) the
+/// store remembers. If there are more, it forgets the node with the lowest number, which is the
+/// oldest.
 const DECLARATIONS_MAX: usize = 1024;
 
 /// How large a request may be: etcd's `--max-txn-ops` and `--max-request-bytes`.
@@ -57,14 +58,16 @@ impl RequestLimits {
 /// The limits that a node announces in the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Declaration {
-    /// The node's memory quota. `None` if that quota should not limit the cluster's data.
+    /// The node's memory quota, in bytes. `None` if this node puts no limit on the size of the
+    /// cluster's data.
     pub memory_bytes: Option<u64>,
     /// The size of the largest request that the node accepts. `None` if it uses the cluster's
     /// setting.
     pub request_bytes: Option<usize>,
 }
 
-/// The replicated limits: the cluster's request limits, and each node's declaration.
+/// The limits that are replicated through the log: the cluster's request limits, and the memory
+/// quota and request size limit of each node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Quotas {
     pub(super) requests: RequestLimits,
@@ -101,8 +104,8 @@ impl Mvcc {
         declared.fold(self.quotas.requests.bytes, usize::max).min(RequestLimits::CEILING.bytes)
     }
 
-    /// Whether the store already had data when it reached feature level 3. Until then, no memory
-    /// quota limited its size.
+    /// Whether the store already had data when it was upgraded to feature level 3. Such data may
+    /// exceed the memory quotas, which do not apply at lower feature levels.
     #[doc(hidden)]
     pub fn is_upgraded(&self) -> bool {
         self.quotas.is_upgraded
@@ -152,8 +155,9 @@ impl Mvcc {
         quotas.get(state.settings.as_ref()?.latest().may_fail()).copied().filter(|quota| *quota < u64::MAX)
     }
 
-    /// Whether the keys and leases have outgrown `node`: they fill its memory quota, and the
-    /// cluster's quota is larger, so the data may grow further.
+    /// Whether `node` has too little memory for the cluster's data. This is the case if the keys
+    /// and leases fill the node's memory quota, and the cluster's larger quota lets them grow
+    /// further.
     #[doc(hidden)]
     pub fn data_has_outgrown_node(state: &Executor<Mvcc>, node: u64) -> bool {
         let node_quota = state.machine.memory_quota_of(node);
@@ -162,9 +166,10 @@ impl Mvcc {
             && Mvcc::memory_quota(state).is_none_or(|quota| node_quota < quota)
     }
 
-    /// Whether `learner` has enough memory to become a voter. If the cluster has a memory quota,
-    /// the result is false until the learner has declared its own quota. The exception is a cluster
-    /// that was upgraded from feature level 2, whose nodes need not declare a quota.
+    /// Whether `learner` has enough memory to become a voter.
+    ///
+    /// If the cluster has a memory quota, the learner must first have announced its own quota in
+    /// the log. That is not required in a cluster that was upgraded from feature level 2.
     #[doc(hidden)]
     pub fn may_promote(state: &Executor<Mvcc>, learner: u64) -> bool {
         let will_declare = !state.machine.is_upgraded() && Mvcc::memory_quota(state).is_some();
@@ -173,8 +178,8 @@ impl Mvcc {
         !is_unknown && !Mvcc::data_has_outgrown_node(state, learner)
     }
 
-    /// Returns the other voters whose memory quota exceeds `quota`. A `leader` that is out of
-    /// memory may hand over to one of them.
+    /// Returns the voters other than `leader` whose memory quota exceeds `quota`. A leader that is
+    /// out of memory may transfer the leadership to one of them.
     #[doc(hidden)]
     pub fn voters_with_more_memory(state: &Executor<Mvcc>, leader: u64, quota: u64) -> Vec<u64> {
         StorePoint::LargerVotersSought.hit();

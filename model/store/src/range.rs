@@ -18,9 +18,9 @@ pub struct Range {
     pub sort_order: SortOrder,
     /// The field to sort by.
     pub sort_target: SortTarget,
-    /// Leaves out the values.
+    /// Returns the records without their values.
     pub keys_only: bool,
-    /// Returns only the count.
+    /// Returns only the number of keys in the range, and no records.
     pub count_only: bool,
     /// Leaves out keys that were last written before this revision. 0 disables the filter.
     pub min_mod_revision: Revision,
@@ -40,9 +40,9 @@ pub enum SortOrder {
     /// revision filters sorts only the first `limit` + 1 keys of the range, not all of them.
     #[default]
     None,
-    /// Ascending.
+    /// Sorts the records from the lowest value of the sort field to the highest.
     Ascend,
-    /// Descending.
+    /// Sorts the records from the highest value of the sort field to the lowest.
     Descend,
 }
 
@@ -63,7 +63,7 @@ pub enum SortTarget {
     Value,
 }
 
-/// The result of a [`Range`].
+/// The result of a range read ([`Range`]), like etcd's `RangeResponse`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct RangeResponse {
     /// The store's current revision, even if an older one was read.

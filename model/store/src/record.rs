@@ -14,7 +14,7 @@ const RECORD_METADATA_BYTES: usize = 56;
 /// The state of a key after one write. A deleted or absent key has `version` 0 and no value.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Record {
-    /// The key.
+    /// The key that was written.
     pub key: Bytes,
     /// The value, which may be empty.
     pub value: Bytes,
@@ -32,7 +32,7 @@ pub struct Record {
 }
 
 impl Record {
-    /// Whether the key exists.
+    /// Whether the key exists after this write, that is, the record is not a deletion.
     pub fn exists(&self) -> bool {
         self.version > 0
     }
@@ -98,7 +98,7 @@ impl KeyRange {
         self.end.is_empty()
     }
 
-    /// Whether the range contains `key`.
+    /// Whether `key` lies in the range, by etcd's rules for `key` and `range_end`.
     pub fn contains(&self, key: &[u8]) -> bool {
         if self.is_one() { *key == *self.key } else { *key >= *self.key && (*self.end == [0] || *key < *self.end) }
     }

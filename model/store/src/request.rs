@@ -34,7 +34,7 @@ pub struct Call {
     pub attempt: u64,
     /// If set, the request is executed only once, however often it is sent.
     pub idempotency_key: Option<IdempotencyKey>,
-    /// The request.
+    /// The operation to execute on behalf of `caller`.
     pub request: Request,
 }
 
@@ -75,8 +75,8 @@ pub enum Request {
     /// [`Response::Conflict`]. For [`Restore::Floor`] it is [`Response::Floor`], and for other
     /// parts [`Response::Done`].
     Restore(Restore),
-    /// Sets the request limits for nodes that have none of their own: [`Response::Done`]. It needs
-    /// feature level 3.
+    /// Sets the cluster-wide limits on requests, which apply at nodes that configure no limits
+    /// themselves. Needs feature level 3. The response is [`Response::Done`].
     #[doc(hidden)]
     LimitRequests(RequestLimits),
     /// Raises or disarms an alarm: [`Response::Done`]. It needs feature level 3.
@@ -152,7 +152,7 @@ pub enum Response {
     /// The TTL of each renewed lease in the order of the request, or `None` if the lease does not
     /// exist.
     Renewed(Vec<Option<i64>>),
-    /// The user after a change.
+    /// The user's account after it was added or changed.
     User(Account),
     /// Keys of a backup were restored.
     Restored {
@@ -162,18 +162,20 @@ pub enum Response {
         /// has expired.
         present: u64,
     },
-    /// The version floor after a [`Restore::Floor`]: the [`Record::ver`] that absent keys have.
+    /// The result of a [`Restore::Floor`]: the version ([`Record::ver`]) that absent keys now
+    /// report.
     Floor(u64),
     /// The current record of a key.
     Record(Record),
-    /// The result of a range.
+    /// The result of reading a range of keys.
     Range(RangeResponse),
     /// A lease if it exists, and its keys if they were asked for.
     Lease(Option<Lease>, Vec<Bytes>),
     /// The IDs of all leases.
     Leases(Vec<LeaseId>),
-    /// The result of a transaction without its records, which are too large for a session to cache:
-    /// see [`super::Mvcc::expand`]. It occurs only from feature level 3 on.
+    /// The result of a transaction with its key-value records left out, because they are too large
+    /// to cache in the client's session: see [`super::Mvcc::expand`]. Used only from feature level
+    /// 3 on.
     #[doc(hidden)]
     Abridged(TxnResponse),
 }
@@ -187,10 +189,12 @@ pub struct Returned {
     pub result: Result<Response, Error>,
     /// Whether this is the remembered reply to an earlier request with the same idempotency key.
     pub repeated: bool,
-    /// The [`Call::attempt`] of the call that produced this reply.
+    /// The random number that identifies the submission which produced this reply: see
+    /// [`Call::attempt`].
     pub attempt: u64,
-    /// The permissions that the request required, to be checked again before a session repeats this
-    /// reply. Empty if `attempt` is 0.
+    /// The permissions that the request needed. They are checked again before this reply is
+    /// returned from a session's cache to a retry. Empty outside a client's session, where
+    /// `attempt` is 0.
     pub required: Vec<Required>,
 }
 
@@ -269,8 +273,8 @@ impl Request {
                 permissions.iter().try_for_each(Permission::validate)?;
             }
             // A request may exceed the size limit by its encoding overhead, up to
-            // `FRAMING_BYTES_MAX`. Grant a restore this whole margin, because the put that wrote a
-            // key may have used some of the margin for its value.
+            // `FRAMING_BYTES_MAX`. Always allow a restore that full amount, so that any value that
+            // a put could write can also be restored.
             Request::Restore(part) => framing = part.validate().map(|()| FRAMING_BYTES_MAX)?,
             _ => {}
         }
@@ -381,8 +385,9 @@ impl Response {
 }
 
 impl Returned {
-    /// Whether a session cached this reply for a call with a different [`Call::attempt`]. If so,
-    /// [`super::Mvcc::may_show`] decides whether the caller may see it.
+    /// Whether this is a session's cached reply to an earlier submission of the request, and not to
+    /// the submission numbered `attempt`. If so, [`super::Mvcc::may_show`] decides whether the
+    /// caller may see the reply.
     #[doc(hidden)]
     pub fn is_from_other_attempt(&self, attempt: u64) -> bool {
         self.attempt != attempt

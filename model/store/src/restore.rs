@@ -36,16 +36,17 @@ const PLAUSIBLE_CLOCK_US_MIN: i64 = 1 << 50;
 /// January 1, 2025, in microseconds since 1970. A revision that must have at most 14 digits is
 /// derived from the time since this date: see [`RevisionJump::ticks_since_2025`].
 const START_OF_2025_US: i64 = 1_735_689_600_000_000;
-/// When a revision of at most 14 digits is derived from the time, it grows by one for this many
-/// microseconds. That is 100,000 revisions a second, more than any cluster creates on long-term
-/// average. At this rate, 14 digits last until 2056.
+/// The number of microseconds per revision, when a restore derives a revision of at most 14 digits
+/// from the time. This allows for 100,000 revisions a second, more than any cluster creates on
+/// long-term average. At this rate, 14 digits last until 2056.
 const MICROSECONDS_PER_TICK: i64 = 10;
 
 /// One of the requests by which a backup is restored, part by part.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Restore {
-    /// The first part, which raises the revision: see [`Mvcc::leave_revisions_behind`].
+    /// The first request of a restore. It raises the revision above any that the old cluster can
+    /// have reached: see [`Mvcc::leave_revisions_behind`].
     Begin {
         /// The revision of the backup.
         revision: Revision,
@@ -63,15 +64,19 @@ pub enum Restore {
     Entries(Vec<Entry>),
     /// The backup's version floor: the [`Record::ver`] that absent keys have. See [`Mvcc::floor`].
     Floor(u64),
-    /// The last part, which adds each user of the backup unless the cluster has a user of that
-    /// name. A cluster without users accepts these users only if it had no keys when the restore
-    /// began. Otherwise anybody could add an administrator to a cluster that is in use, and lock
-    /// its operator out. If `accounts` is empty, this part only ends the restore, and needs the
-    /// same permission as [`Restore::Begin`].
+    /// The last request of a restore. It adds each user of the backup, unless the cluster has a
+    /// user of that name.
+    ///
+    /// A cluster without users accepts these users only if it had no keys when the restore began.
+    /// Otherwise anybody could add an administrator to a cluster that is in use, and lock its
+    /// operator out.
+    ///
+    /// If `accounts` is empty, this request only ends the restore, and needs the same permission as
+    /// [`Restore::Begin`].
     Users {
         /// The users in the backup.
         accounts: Vec<Account>,
-        /// Whether permissions were enforced.
+        /// Whether the backed-up cluster enforced permissions.
         enforced: bool,
         /// A new random secret. It must differ from the old cluster's, so that the sessions of that
         /// cluster are not valid here.
@@ -82,11 +87,12 @@ pub enum Restore {
     Roles {
         /// The users in the backup.
         accounts: Vec<Account>,
-        /// Whether permissions were enforced.
+        /// Whether the backed-up cluster enforced permissions.
         enforced: bool,
-        /// A new random secret, as in [`Restore::Users`].
+        /// A new random secret, so that the sessions of the old cluster are not valid in this one.
         secret: Arc<str>,
-        /// The roles, and each user's roles and password. The passwords get new serial numbers.
+        /// The roles, and each user's roles and password. The passwords get new serial numbers,
+        /// which tie login tokens to a password.
         roles: Arc<Roles>,
     },
 }
@@ -189,8 +195,9 @@ fn revision_after_gap(known: Revision, clock: i64) -> Revision {
     known.saturating_add(REVISION_GAP).max(clock)
 }
 
-/// Options for choosing the first revision after a restore or a recovery. A node applies them
-/// before it proposes anything, so they do not affect how a log entry is applied.
+/// Options for choosing the first revision after a restore or a recovery. A node evaluates them
+/// before it proposes a log entry, so replicas with different options still apply each entry in the
+/// same way.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RevisionJump {
     /// Whether to choose a revision of at most 14 digits if possible, for clients that cannot
@@ -203,10 +210,12 @@ pub struct RevisionJump {
 }
 
 impl RevisionJump {
-    /// The lowest revision with 15 digits. Lua's JSON library preserves only 14.
+    /// The lowest revision with 15 digits. Clients that use Lua's JSON library preserve only 14
+    /// digits of a number.
     pub const FIRST_15_DIGIT_REVISION: Revision = 100_000_000_000_000;
 
-    /// Returns the highest value that is allowed for a backup's revision and for `floor`.
+    /// Returns the highest value that is allowed for a backup's revision, and for the operator's
+    /// minimum revision [`Self::floor`].
     pub fn known_revision_max() -> Revision {
         JUMP_MAX - REVISION_GAP
     }
@@ -224,25 +233,27 @@ impl RevisionJump {
         StorePoint::JumpFromFloor.hit_if(self.floor > known);
         let known = known.max(self.floor);
         let short = Self::ticks_since_2025(clock);
-        // The data's revision may already be above `short`, the revision derived from the time, for
-        // example after `--bump-revision`. In that case, add a whole multiple of `REVISION_GAP` to
-        // `short`. The target then still grows with the time, so a later restore gets a higher one,
-        // unless it needs a smaller multiple.
+        // `short` is the revision of at most 14 digits that is derived from the time. The restored
+        // data may already have a higher revision, for example after `--bump-revision`. Then add a
+        // whole multiple of `REVISION_GAP` to `short`. The sum still grows with the time, so a
+        // later restore starts higher, unless that restore needs a smaller multiple.
         let gaps = if short > known { 0 } else { known.saturating_sub(short).min(JUMP_MAX) / REVISION_GAP + 2 };
         let target = short + gaps * REVISION_GAP;
         StorePoint::ShortJumpAhead.hit_if(self.prefers_14_digits && gaps > 0);
         StorePoint::ShortJumpTooHigh.hit_if(self.prefers_14_digits && target >= Self::FIRST_15_DIGIT_REVISION);
-        // Pass the target as the clock, with revision 0. At every feature level, the store then
-        // raises its revision to exactly the target.
+        // To make the store raise its revision to exactly `target`, pass 0 as the backup's revision
+        // and `target` as the time. This works at every feature level.
         if self.prefers_14_digits && target < Self::FIRST_15_DIGIT_REVISION { (0, target) } else { (known, clock) }
     }
 }
 
 impl Mvcc {
-    /// Raises the revision and the serial numbers above any that a lost cluster can have used, and
-    /// compacts up to the new revision. `known` is the last known revision of that cluster. `clock`
-    /// is the time in microseconds since 1970; it makes a later restore of the same backup start
-    /// higher. Does nothing below feature level 2.
+    /// Raises the revision, and the counter from which lease IDs are derived, above any value that
+    /// a lost cluster can have used. Then compacts up to the new revision. Does nothing below
+    /// feature level 2.
+    ///
+    /// `known` is the last known revision of the lost cluster. `clock` is the time in microseconds
+    /// since 1970; using it makes a later restore of the same backup start at a higher revision.
     pub fn leave_revisions_behind(&mut self, known: Revision, clock: i64) {
         // Feature level 2 must behave as in older releases, which use `clock` only if it is at
         // least `REVISION_GAP` above `known`.
@@ -294,10 +305,10 @@ impl Mvcc {
         settings.iter_mut().for_each(|settings| Arc::make_mut(settings).begin_again(cluster_id, added));
         let (known, target) = jump.begin_fields(machine.revision(), clock);
         machine.jump_to_revision(first_safe_revision(known, target));
-        // Lease IDs are derived from the serial number counter, and must differ from those of the
-        // lost cluster. Normally the counter now equals the current time in microseconds, which
-        // ensures that. If it does not (the clock is wrong, or a 14-digit revision was chosen), add
-        // an offset taken from the new cluster ID.
+        // New lease IDs are derived from the counter `last_serial`, and must differ from those of
+        // the lost cluster. Normally the counter was just set to the current time in microseconds,
+        // which ensures that. But if the clock is wrong, or the revision was limited to 14 digits,
+        // the counter has another value. Then add an offset taken from the new cluster ID.
         if machine.last_serial() != clock.unsigned_abs() {
             StorePoint::RecoverySeeded.hit();
             machine.set_cluster_id(cluster_id);
@@ -397,8 +408,8 @@ impl Mvcc {
             }
         }
         if !to_write.is_empty() {
-            // Restored keys produce no watch events. Compact beyond the next revision, for which
-            // watchers are waiting, so that every watcher gets an error and learns that it has
+            // Restored keys produce no watch events. Watchers are waiting for the next revision, so
+            // compact past that revision. Every watcher then gets an error, and learns that it has
             // missed changes.
             self.keyspace.compact(self.revision() + 2);
         }

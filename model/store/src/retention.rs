@@ -25,7 +25,7 @@ const WATCHER_GRACE_MS: u64 = 1000;
 /// node is short of memory.
 const LOW_MEMORY_GRACE_MS: u64 = 100;
 
-/// The revision that the store had when a node looked at it, and the time at which the node looked.
+/// A sample of the store's revision, with the time at which the node took the sample.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct RevisionSample {
     /// The time on the node's clock, in milliseconds.
@@ -97,8 +97,8 @@ impl Retention {
 }
 
 impl Mvcc {
-    /// Returns the lowest revision up to which the history must be trimmed to free `bytes`. The
-    /// result is at most `last`.
+    /// Returns the lowest revision up to which the history must be trimmed to free the given number
+    /// of bytes. The result is at most `last`.
     #[doc(hidden)]
     pub fn revision_that_frees(&self, bytes: u64, last: Revision) -> Revision {
         self.keyspace.revision_that_frees(bytes, last)

@@ -29,7 +29,7 @@ pub enum RoleChange {
     TakeRole(Arc<str>, Arc<str>),
     /// Adds a role.
     AddRole(Arc<str>),
-    /// Removes a role, and takes it from all users.
+    /// Removes a role, and revokes it from all users.
     RemoveRole(Arc<str>),
     /// Grants a permission to a role, replacing any permission for exactly the same key range.
     Grant(Arc<str>, Grant),
@@ -207,9 +207,9 @@ impl Users {
         Ok(())
     }
 
-    /// Adds each role of `restored`, unless a role with its name exists. Also adds each of the
-    /// `accounts` for which `restored` has roles and a password (a [`RoleHolder`] entry), unless a
-    /// user with its name exists.
+    /// Restores roles and users, without changing those whose names already exist. Adds the roles
+    /// in `restored`. Then adds those `accounts` that have a [`RoleHolder`] entry in `restored`,
+    /// with the roles and the password of that entry.
     pub(super) fn restore_roles(&mut self, accounts: &[Account], restored: &Roles) -> Result<(), Error> {
         for Role { name, grants } in &restored.roles {
             if self.roles.role(name).is_none() {

@@ -77,7 +77,7 @@ pub struct RoleHolder {
 /// All roles, and the roles and password of each user. Both lists are ordered by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Roles {
-    /// The roles.
+    /// All roles that were added, ordered by name.
     pub roles: Vec<Role>,
     /// The users who were created or changed through etcd's API.
     pub holders: Vec<RoleHolder>,
@@ -102,7 +102,7 @@ impl KeyInterval {
         self.end.as_ref().is_some_and(|own| end.is_none_or(|end| own < end))
     }
 
-    /// Returns the span that contains `key`, if any. `spans` must be sorted.
+    /// Returns the interval in `spans` that contains `key`, if any. `spans` must be sorted.
     pub(super) fn find<'a>(spans: &'a [KeyInterval], key: &Bytes) -> Option<&'a KeyInterval> {
         let last = spans[..spans.partition_point(|span| span.start <= *key)].last();
         last.filter(|span| span.end.as_ref().is_none_or(|end| key < end))
@@ -154,9 +154,9 @@ impl Roles {
         spans
     }
 
-    /// Whether the roles of the user `name` meet the requirement. This method does not know the
-    /// keys of a lease, so only the role `root` meets [`Required::Lease`] and
-    /// [`Required::ReadLease`].
+    /// Returns whether the roles of the user `name` grant the permission `required`. This method
+    /// cannot look up the keys of a lease, so it grants [`Required::Lease`] and
+    /// [`Required::ReadLease`] only to the role `root`.
     pub fn allow(&self, name: &str, required: &Required) -> bool {
         let Some(holder) = self.holder(name) else { return false };
         let covers = |access, keys: &KeyRange| {

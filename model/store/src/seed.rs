@@ -16,7 +16,7 @@ pub struct EtcdWal {
     pub entries: Vec<(u64, u64, bool)>,
     /// The term and the commit index of the last Raft `HardState` in the WAL.
     pub committed: (u64, u64),
-    /// The index of the last snapshot.
+    /// The Raft index of the last snapshot that the WAL records.
     pub snapshot: u64,
 }
 
@@ -49,8 +49,8 @@ pub struct EtcdDirectory {
 }
 
 impl EtcdDirectory {
-    /// Whether this was the cluster's only member, so that no other member can have a write that
-    /// the WAL lacks.
+    /// Whether the etcd member that owns this directory was its cluster's only member. If so, no
+    /// other member can have a write that the WAL lacks.
     pub fn is_sole_member(&self) -> bool {
         self.members == [self.own]
     }
@@ -74,10 +74,11 @@ impl Mvcc {
         !self.head.is_restoring && (self.revision() > 1 || self.keyspace.key_count_upper_bound() > 0)
     }
 
-    /// Fails if a request of `caller` must wait, because the restore of the etcd snapshot from
-    /// which the cluster is bootstrapped has not begun. A node checks this before it proposes the
-    /// request. After a single client write, [`Mvcc::is_seeded`] would be true, and the snapshot
-    /// would never be restored.
+    /// Refuses a client's request while a cluster that is bootstrapped from an etcd snapshot has
+    /// not begun to restore that snapshot. Requests of an initial member pass.
+    ///
+    /// A node checks this before it proposes a request. Otherwise a single client write would make
+    /// the store non-empty ([`Mvcc::is_seeded`]), and the snapshot would never be restored.
     #[doc(hidden)]
     pub fn check_seeding_begun(&self, caller: &Caller) -> Result<(), Error> {
         let has_begun = self.head.is_restoring || self.is_seeded();

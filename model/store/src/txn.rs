@@ -1,5 +1,5 @@
 //! Transactions: their types, their required permissions, and the checks that do not depend on the
-//! store's state. [`super::draft`] evaluates them.
+//! store's state. The module [`super::draft`] executes transactions.
 
 use super::Bytes;
 use super::error::Error;
@@ -20,17 +20,18 @@ pub struct Txn {
     pub compares: Vec<Compare>,
     /// The operations to execute if all conditions hold.
     pub success: Vec<Operation>,
-    /// The operations to execute otherwise.
+    /// The operations to execute if any condition in `compares` does not hold.
     pub failure: Vec<Operation>,
 }
 
-/// A condition that every key in a range must meet. If the range has no keys, a condition on the
-/// value fails, and any other field is taken to be 0.
+/// A condition of a transaction, which holds if every key in a range meets it. If the range has no
+/// keys, a comparison of the value is false, and a comparison of any other field uses 0 for that
+/// field.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Compare {
     /// The keys whose records are compared.
     pub keys: KeyRange,
-    /// How the field of each key must relate to the target.
+    /// The comparison operator, which is applied to each key's field and the value in `target`.
     pub relation: Relation,
     /// The field of each record to compare, and the value to compare it with.
     pub target: Target,
@@ -84,17 +85,19 @@ pub enum Operation {
 /// A write of one key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Put {
-    /// The key.
+    /// The key to write.
     pub key: Bytes,
-    /// The value, which may be empty.
+    /// The value to store under the key. It may be empty.
     pub value: Bytes,
     /// The lease to attach the key to, or 0 for none.
     pub lease: LeaseId,
     /// Whether the response includes the key's previous record, like etcd's `prev_kv`.
     pub previous: bool,
-    /// Keeps the current value. The key must exist.
+    /// Keeps the key's current value instead of writing `value`. The put fails if the key does not
+    /// exist.
     pub ignore_value: bool,
-    /// Keeps the current lease. The key must exist.
+    /// Keeps the key's current lease instead of attaching `lease`. The put fails if the key does
+    /// not exist.
     pub ignore_lease: bool,
 }
 
@@ -184,8 +187,8 @@ impl Txn {
     /// Returns this transaction and all transactions nested in either branch, each with its depth.
     /// The traversal is iterative, so it is safe before the depth has been checked.
     fn self_and_nested_txns(&self) -> impl Iterator<Item = (&Txn, usize)> {
-        // The root is kept outside the stack, so that the common case without nesting allocates
-        // nothing.
+        // The outermost transaction is kept out of the traversal stack, so that a transaction
+        // without nested ones needs no allocation.
         let mut root = Some((self, 1));
         let mut stack = Vec::new();
         std::iter::from_fn(move || {
@@ -282,8 +285,8 @@ impl Txn {
         Ok(steps * (OPERATION_OVERHEAD_BYTES + KeyRange::default().size()))
     }
 
-    /// Checks the keys and flags of all compares and operations. Also fails if `compares`,
-    /// `success` or `failure` has more than `allowed` elements.
+    /// Checks the keys and flags of all compares and operations. Also fails if the list of
+    /// compares, or either branch, is longer than the limit `allowed`.
     fn validate_steps(&self, allowed: usize) -> Result<(), Error> {
         let longest = self.compares.len().max(self.success.len()).max(self.failure.len());
         let left = allowed.checked_sub(longest).ok_or(Error::TooManyOperations)?;
@@ -350,8 +353,9 @@ impl<'a> WriteSet<'a> {
     }
 
     fn add_delete(&mut self, keys: &'a KeyRange) {
-        // Computes where a range ends, for comparisons. The single key `k` ends at `(k, true)`,
-        // which is after `(k, false)`, the end of a range that excludes `k`.
+        // Returns the end of a range as a pair that can be compared: the end key, and whether the
+        // range includes that key. A range that includes its end key thus sorts after one that
+        // excludes the same key.
         let end = |keys: &'a KeyRange| if keys.is_one() { (&keys.key, true) } else { (&keys.end, false) };
         if self.furthest_deleted_range(&keys.key).is_some_and(|earlier| end(earlier) >= end(keys)) {
             return;

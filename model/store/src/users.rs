@@ -38,8 +38,8 @@ pub struct User {
     pub account: Account,
     /// A number that identifies this user, and is never reused.
     pub serial: u64,
-    /// The text that identifies this user as the owner in the names of its sessions. No other user
-    /// ever gets the same text.
+    /// A tag that is included in the names of this user's sessions, to show who owns them. No other
+    /// user ever gets the same tag.
     pub owner: Arc<str>,
 }
 
@@ -63,23 +63,24 @@ pub struct Users {
     /// The users that [`UserChange::RemoveAll`] removed, kept until a user is added so that their
     /// retried writes are recognised.
     former: Vec<User>,
-    /// Pairs of a node's number and the [`FirstToken::number`] of the last administrator token
-    /// created at that node. They keep a token from being applied twice.
+    /// The last administrator token created with `node token` at each node, as pairs of the node's
+    /// number and the token's identifier ([`FirstToken::number`]). This list keeps a token from
+    /// being applied twice.
     first_tokens: Vec<(u64, Arc<str>)>,
-    /// The roles and passwords of etcd's API. They are saved as a separate snapshot item, because
+    /// The roles and passwords of etcd's API. A snapshot stores them in a separate record, because
     /// adding a field would change the encoding of this struct, which older releases must be able
     /// to read.
     #[serde(skip)]
     pub(super) roles: Arc<Roles>,
 }
 
-/// A change of the users by an administrator.
+/// A change that an administrator makes to the user table.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum UserChange {
     /// Adds or changes a user.
     Set {
-        /// The user.
+        /// The name of the user to add or change.
         name: Arc<str>,
         /// The new permissions. `None` keeps those of an existing user.
         permissions: Option<Vec<Permission>>,
@@ -98,7 +99,7 @@ pub enum UserChange {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum TokenChange {
-    /// Keeps an existing user's tokens. A new user gets this token.
+    /// If the user exists, keeps the user's tokens. Otherwise gives the new user this token.
     KeepOr(Arc<str>),
     /// Replaces all tokens with this one.
     Replace(Arc<str>),
@@ -119,7 +120,8 @@ pub struct FirstToken {
     pub node: u64,
     /// Distinguishes this token from the node's earlier ones, so that it is applied only once.
     pub number: Arc<str>,
-    /// The user, who becomes an administrator and loses all other tokens.
+    /// The name of the user who gets the token. That user becomes an administrator, and loses all
+    /// other tokens.
     pub name: Arc<str>,
     /// The hash of the token.
     pub hash: Arc<str>,
@@ -167,8 +169,8 @@ impl Users {
         self.enforced
     }
 
-    /// Returns the cluster's random secret. Nodes use it to recognise the token that other nodes
-    /// present, and to check which user a session belongs to.
+    /// Returns the cluster's random secret. Nodes use it to verify the tokens with which other
+    /// nodes authenticate, and to check which user a session belongs to.
     pub fn secret(&self) -> &str {
         &self.secret
     }
@@ -311,7 +313,8 @@ impl Users {
         self.check_administrator(takes_certificates)
     }
 
-    /// Whether this token has already been applied.
+    /// Whether `token`, an administrator token created with `node token`, has already been added to
+    /// the user table.
     pub(super) fn has_applied_token(&self, token: &FirstToken) -> bool {
         self.first_tokens.iter().any(|(node, number)| *node == token.node && *number == token.number)
     }
@@ -332,7 +335,7 @@ impl Users {
         self.insert_if_name_valid(Account { name: token.name.clone(), permissions, tokens: vec![token.hash.clone()] })
     }
 
-    /// Adds those `accounts` whose names are not in use.
+    /// Restores users from a backup: adds each of `accounts`, unless a user with that name exists.
     pub(super) fn restore(&mut self, accounts: &[Account], enforced: bool, secret: &Arc<str>) -> Result<(), Error> {
         for account in accounts {
             if self.user_named(&account.name).is_none() {
@@ -356,13 +359,16 @@ impl Users {
     /// line holds the roles and a list of the password hashes. The list is needed because a
     /// `PasswordHash` serializes only its checksum to JSON.
     pub(super) fn to_json(&self) -> Arc<str> {
-        let users = serde_json::to_string(self).expect("users can be serialized as JSON");
+        let users = serde_json::to_string(self).expect("serializing the users as JSON should not fail");
         if *self.roles == Roles::default() {
             return users.into();
         }
         let hashes = Vec::from_iter(self.roles.holders.iter().flat_map(|it| &it.password).map(|it| it.reveal()));
-        format!("{users}\n{}", serde_json::to_string(&(&self.roles, hashes)).expect("roles can be serialized as JSON"))
-            .into()
+        format!(
+            "{users}\n{}",
+            serde_json::to_string(&(&self.roles, hashes)).expect("serializing the roles as JSON should not fail")
+        )
+        .into()
     }
 
     /// Parses a serialized user table that has two lines of JSON: the users, and then the roles
@@ -391,7 +397,8 @@ impl Users {
     }
 }
 
-/// The user table below feature level 2, where it is stored as the value of the empty key.
+/// The format of the user table while the cluster's feature level (protocol version) is below 2.
+/// The table is then stored in the key-value store, as the value of the empty key.
 #[derive(Deserialize)]
 struct LegacyUsers {
     users: BTreeMap<Arc<str>, LegacyUser>,

@@ -9,7 +9,8 @@ use super::watch::Cursor;
 use super::{Bytes, Mvcc};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The waiting watches of a node. The caller identifies each watch by a number of its choice.
+/// The watches of a node that have delivered all their events and wait for the next change. The
+/// caller identifies each watch by a number of its choice.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Waiting {
     /// No waiting watch has an undelivered event up to this revision.
@@ -19,8 +20,8 @@ pub struct Waiting {
     /// whose keys all have that prefix, and each range to the numbers of its watches. Only the
     /// entries for the changed key's own prefixes need to be examined.
     by_prefix: BTreeMap<Bytes, BTreeMap<KeyRange, BTreeSet<u64>>>,
-    /// For each length of a prefix in `by_prefix`, the number of watches filed under prefixes of
-    /// that length.
+    /// Maps each prefix length to the number of watches that `by_prefix` lists under prefixes of
+    /// that length. A lookup needs to try only these lengths.
     watches_per_prefix_length: BTreeMap<usize, usize>,
 }
 
@@ -50,8 +51,9 @@ impl Waiting {
         self.checked_revision
     }
 
-    /// Adds a waiting watch. If `cursor` has not yet passed [`Waiting::revision`], returns it as an
-    /// error: the watch may have missed events, and must first poll a newer state.
+    /// Adds the watch `number`, whose position is `cursor`. Returns the cursor as an error if it
+    /// has not passed [`Waiting::revision`] yet. Such a watch may have missed events, so it has to
+    /// poll the store again before it can wait.
     pub fn insert(&mut self, number: u64, cursor: Cursor) -> Result<(), Cursor> {
         if cursor.next <= self.checked_revision {
             return Err(cursor);

@@ -45,10 +45,10 @@ pub struct Batch {
     pub events: Vec<Event>,
     /// The cursor for the next poll.
     pub cursor: Cursor,
-    /// The store's revision, if `events` brings the watch up to date with it. `None` if more events
-    /// may follow, or if the store is behind the cursor.
+    /// The store's current revision, if the watch has caught up with the store after this batch.
+    /// `None` if more events may follow, or if the store has not yet reached the cursor's revision.
     pub progress: Option<Revision>,
-    /// If `events` holds only the first events of its last revision, the position of that
+    /// Where to continue if the batch ends in the middle of a revision: the position of that
     /// revision's next record. [`Mvcc::next_events_page`] fetches the remaining events.
     #[doc(hidden)]
     pub rest: Option<Position>,
@@ -119,9 +119,10 @@ impl Mvcc {
         Ok(Batch { events, cursor: Cursor { next, ..cursor.clone() }, progress, rest })
     }
 
-    /// Continues a revision that did not fit into `batch`: examines the next `visits` records from
-    /// position [`Batch::rest`], and replaces the events of `batch` with theirs. There may be no
-    /// events among them. `batch` must have been polled from this same store.
+    /// Replaces the events in `batch` with the next events of a revision that did not fit into one
+    /// batch. Starts at [`Batch::rest`], and `visits` limits the number of records examined. The
+    /// result may be empty if none of these records is watched. `batch` must come from this same
+    /// store.
     #[doc(hidden)]
     pub fn next_events_page(&self, batch: &mut Batch, visits: usize) {
         batch.events.clear();
@@ -143,8 +144,9 @@ impl Mvcc {
         None
     }
 
-    /// Whether this record's key was deleted again within the same revision, and a client has
-    /// compacted to that revision. etcd then keeps only the deletion.
+    /// Whether a watch must skip this record because of a compaction. That is so if a client has
+    /// compacted to the record's revision, and the key was deleted later in that same revision.
+    /// etcd keeps only the deletion in this case.
     fn is_hidden_by_compaction(&self, record: &Record) -> bool {
         let revision = record.mod_revision;
         revision == self.keyspace.counters.compacted_by_client

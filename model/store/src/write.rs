@@ -1,5 +1,5 @@
-//! The single-key write of the HTTP API `/kvstore/`. Its `ver` follows the rules of
-//! [`paxos_consensus::kv`].
+//! The single-key write of the HTTP API `/kvstore/`. It changes the key's version number (`ver`) by
+//! the same rules as [`paxos_consensus::kv`].
 
 use super::draft::{deletion_record, next_ver, record_after_put};
 use super::error::Error;
@@ -72,8 +72,8 @@ impl Write {
         self.key.len() + self.value.len() + listed[0] + listed[1]
     }
 
-    /// Returns the key's version ([`Record::ver`]) after this write. Returns `None` if the new
-    /// version would not be higher than that of `present`, the key's current record, or would
+    /// Returns the key's version ([`Record::ver`]) after this write. `present` is the key's current
+    /// record. Returns `None` if the new version would not be higher than the current one, or would
     /// exceed [`VERSION_MAX`].
     pub(super) fn ver_after(&self, present: &Record) -> Option<u64> {
         match self.ver {
@@ -94,8 +94,8 @@ impl Mvcc {
         let Some(ver) = write.ver_after(&present) else { return Ok(Response::Conflict(present)) };
         let revision = self.revision() + 1;
         if write.value.is_empty() && !present.exists() {
-            // Deleting an absent key only raises its `ver`. It creates no revision and no watch
-            // event.
+            // Deleting an absent key only raises the key's version (`ver`). The delete creates no
+            // revision and no watch event.
             self.keyspace.set_tombstone(&write.key, Some(ver));
             return Ok(Response::Written(Record { ver, ..present }));
         }

@@ -153,7 +153,8 @@ impl Cluster {
         self.run_until_idle();
     }
 
-    /// Fires the resend timer of each node 20 times, and delivers all messages after each firing.
+    /// Gives lost messages ample chance to be resent: fires each node's resend timer 20 times, and
+    /// delivers all messages after each firing.
     pub(crate) fn run_resend_rounds(&mut self) {
         for _ in 0..20 {
             for node in 0..self.nodes.len() {

@@ -184,8 +184,8 @@ fn a_learner_that_is_far_behind_is_not_promoted() {
     assert_eq!(cluster.reply(number), None);
 }
 
-/// The test removes all voters except node 0. Node 0 is then the only voter for `slot`, so its vote
-/// alone chooses the value. A new leader that has promises only from the removed nodes must not
+/// The test removes all voters except node 0, so that node 0's vote alone chooses the value of the
+/// log slot under test. A new leader that has promises only from the removed nodes must not
 /// overwrite that value.
 #[test]
 fn a_leader_needs_new_promises_after_voters_are_removed() {

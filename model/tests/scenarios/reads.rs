@@ -72,9 +72,9 @@ fn a_deposed_leader_serves_no_old_value() {
     }
 }
 
-/// A read waits for a slot whose proposal is lost when the leader is deposed. The idle cluster
-/// never fills that slot. The read must still be answered, using the lower read index that the new
-/// leader gives.
+/// The old leader gives a read an index that includes an undecided slot, and is then deposed, so
+/// the proposal for that slot is lost. The idle cluster never fills the slot. The test checks that
+/// the read is still answered, using the lower read index from the new leader.
 #[test]
 fn a_confirmed_read_is_answered_after_its_leader_is_deposed() {
     let mut cluster = Cluster::new(3, options());

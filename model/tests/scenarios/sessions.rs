@@ -114,7 +114,7 @@ fn an_older_sessions_expiry_does_not_end_the_new_one() {
     cluster.in_flight.extend(late);
     cluster.run_until_idle_with_resend();
     assert_eq!(cluster.reply(2), Some(&Outcome::Refused(Refusal::SessionExpired)));
-    // A further write must still be applied.
+    // The delayed write must not have ended node 1's new session, so the next write is applied.
     cluster.request(1, 6, write("a", "5"));
     cluster.run_resend_rounds();
     assert!(

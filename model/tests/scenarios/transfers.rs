@@ -43,7 +43,8 @@ fn deliver_fetch(cluster: &mut Cluster, member: usize, message: Msg) -> Option<M
     sent.into_iter().map(|Envelope { msg, .. }| msg).next()
 }
 
-/// Returns the `Fetch` that a member sends after it has received `part`.
+/// Returns the `Fetch` with which a member requests the next chunk of a snapshot, after it has
+/// received the chunk in the message `part`.
 fn next_fetch(part: &Msg) -> Msg {
     let Message::Part { slot, pieces, .. } = part else { panic!("not a chunk: {part:?}") };
     let after = pieces.last().map(|(place, _)| place.clone());
@@ -111,8 +112,8 @@ fn a_member_may_fall_behind_further_as_it_receives_more_of_a_snapshot() {
     for (behind, stays) in [(KEPT_LOG_BYTES + 40_000, true), (KEPT_LOG_BYTES + 60_000, false)] {
         let mut cluster = with_leader(3, &[2], Options { kept_bytes: KEPT_LOG_BYTES, ..small_limits() }, 80);
         deliver_fetch(&mut cluster, 2, fetch(0));
-        // Pretends that node 2 has received 50,000 bytes of the snapshot, and that the log has
-        // grown by `behind` bytes since the snapshot.
+        // Pretends that node 2 has received 50,000 bytes of the snapshot. `behind` is the number of
+        // bytes by which the log has supposedly grown since the snapshot.
         let served = cluster.nodes[0].serving.get_mut(&Id::from(2)).expect("a transfer to node 2 is under way");
         served.given = 50_000;
         served.behind = behind;
@@ -183,8 +184,9 @@ fn chunks_are_limited_in_bytes() {
     assert_eq!(cluster.nodes[2].executor, cluster.nodes[0].executor);
 }
 
-/// A later snapshot from another node replaces a partly received snapshot only after the first
-/// sender has sent no chunk for `source_patience` resend ticks.
+/// A node that is partway through receiving a snapshot switches to a newer one from another node
+/// only if the first sender has gone silent. The option `source_patience` sets that timeout, in
+/// firings of the resend timer.
 #[test]
 fn a_snapshot_that_arrives_slowly_is_not_replaced_by_a_later_one() {
     let mut cluster = with_leader(3, &[2], Options { source_patience: 3, bytes_max: 200, ..small_limits() }, 80);

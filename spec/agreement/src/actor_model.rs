@@ -188,9 +188,9 @@ impl BoundedReplica {
         }
     }
 
-    /// Runs one of the replica's handlers, and passes on to `out` its saves and those of its
-    /// messages that the bounds allow. Drops its timer commands, because the model lets an election
-    /// begin at any time anyway.
+    /// Runs one of the replica's handlers, and filters its output into `out`. Writes to disk are
+    /// kept. Messages are kept if the model's bounds allow them. Timer commands are dropped,
+    /// because the model lets an election begin at any time anyway.
     fn run_filtered<T>(&self, id: Id, out: &mut Out<Self>, handler: impl FnOnce(&mut Out<Replica<Kv>>) -> T) -> T {
         let mut all = Out::new();
         let result = handler(&mut all);

@@ -144,8 +144,8 @@ impl Server {
                     // assumes that an unanswered operation may or may not take effect.
                     _ => {}
                 },
-                // Drop acknowledgements of heartbeats with round 0. Such heartbeats confirm no
-                // read, so their acknowledgements only keep a leader from stepping down.
+                // Drop acknowledgements of heartbeats with round 0, which confirm no read. Their
+                // only effect would be to keep the leader from stepping down.
                 Output::Send(_, Message::HeartbeatAck { round: 0, .. }) => {}
                 Output::Send(dst, message) if !is_unreachable(dst) => {
                     out.send(dst, RegisterMsg::Internal(Msg(message)))

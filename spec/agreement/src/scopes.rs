@@ -4,7 +4,8 @@
 use crate::actor_model::Bounds;
 use crate::linearizable;
 
-/// A named set of bounds for a model.
+/// A named configuration for the model checker, with limits such as the number of slots and
+/// ballots.
 #[derive(Clone, Copy, Debug)]
 pub struct Scope<B = Bounds> {
     pub name: &'static str,
@@ -51,7 +52,8 @@ pub const SCOPES: [Scope; 5] = [
     },
 ];
 
-/// The scopes of the model with clients, which only the `check` binary searches.
+/// The bounded configurations (scopes) of the model that includes clients. Only the `check` binary
+/// searches them.
 pub const SCOPES_WITH_CLIENTS: [Scope<linearizable::Bounds>; 3] = [
     Scope {
         name: "actor-model-client",

@@ -127,7 +127,7 @@ fn outcome<M: Model>(checker: &impl Checker<M>, verdict: Verdict) -> Outcome {
 
 /// Returns the outcome of a search in which the replica panicked after `steps`, if they are known.
 fn panic_outcome(steps: Option<Vec<String>>) -> Outcome {
-    let steps = steps.unwrap_or_else(|| vec!["(the steps could not be determined)".into()]);
+    let steps = steps.unwrap_or_else(|| vec!["(the steps that lead to the panic could not be determined)".into()]);
     let verdict = Verdict::Violated { steps, reason: "the replica panics".into() };
     Outcome { unique_states: 0, generated_states: 0, depth: 0, verdict }
 }
@@ -141,15 +141,16 @@ fn steps_to_panic(cluster: &dyn Fn() -> Cluster, time_limit: Option<Duration>) -
     let began = Instant::now();
     let visitor = move |path: Path| {
         if time_limit.is_some_and(|limit| began.elapsed() >= limit) {
-            resume_unwind(Box::new("time limit reached; only unwinding stops a single-threaded checker"));
+            // Only unwinding stops a single-threaded checker.
+            resume_unwind(Box::new("the search for the steps that lead to the panic reached its time limit"));
         }
-        *visited.lock().expect("no thread panics while it holds the lock") = Some(path);
+        *visited.lock().expect("the lock should not be poisoned, because its holders cannot panic") = Some(path);
     };
     // Stateright stops once it has found an example or a counterexample for every property, which
     // might be before the panic. An invariant that always holds prevents that.
     let endless = cluster().property(Expectation::Always, "true", |_, _| true);
     let _ = catch_unwind(AssertUnwindSafe(|| endless.checker().visitor(visitor).spawn_bfs().join()));
-    let path = last.lock().expect("no thread panics while it holds the lock").take()?;
+    let path = last.lock().expect("the lock should not be poisoned, because its holders cannot panic").take()?;
     let cluster = cluster();
     let mut next = Vec::new();
     cluster.actions(path.last_state(), &mut next);

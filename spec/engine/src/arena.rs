@@ -67,6 +67,6 @@ pub fn stable_hash(item: &impl Hash) -> u64 {
 /// If the index is 2^30 or more. The two high bits must stay free, because the input of a step is
 /// encoded in one `u32`, whose high bits say whether the input is a message, a timer or a restart.
 pub(crate) fn index_to_u32(index: usize) -> u32 {
-    assert!(index < 1 << 30, "too many distinct items to intern");
+    assert!(index < 1 << 30, "the model checker has more than 2^30 distinct values of one kind, too many to number");
     index as u32
 }

@@ -15,7 +15,8 @@ pub type InitialNode<A> = (<A as Actor>::State, Option<<A as Actor>::Storage>, V
 pub struct Beginning<A: Subject, R> {
     /// The nodes, indexed by node ID.
     pub locals: Vec<InitialNode<A>>,
-    /// The recorded history that led to this state.
+    /// The checker's record of the events that led to this state, from which properties are
+    /// checked.
     pub record: R,
     /// The messages in flight, each with its source and its destination.
     pub network: Vec<(Id, Id, A::Msg)>,

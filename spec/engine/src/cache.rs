@@ -11,7 +11,7 @@ use std::rc::Rc;
 /// A cached step, with its classification if it delivers a message.
 #[derive(Clone, Copy)]
 pub(crate) struct CachedStep {
-    /// The index of the step in `Universe::steps`.
+    /// The index of the step in the shared table of all distinct steps (`Universe::steps`).
     pub(crate) step: u32,
     /// If the step delivers a message, whether that delivery has any effect.
     pub(crate) delivery_kind: DeliveryKind,
@@ -37,7 +37,7 @@ pub(crate) enum DeliveryKind {
     Ignored(Option<u32>),
 }
 
-/// The result of the last evaluation of predicates.
+/// A cached result of evaluating the checker's predicates on one state.
 pub(crate) struct CachedPredicates {
     /// The nodes' local states and the recorded history on which the predicates were evaluated.
     pub(crate) key: ComponentKey,
@@ -47,8 +47,8 @@ pub(crate) struct CachedPredicates {
     pub(crate) true_predicates: u64,
 }
 
-/// One thread's cache of lookups in one interner (`Universe`). It is cleared when the thread starts
-/// to use another interner.
+/// One thread's cache of lookups in a `Universe`, the shared tables that assign numbers to states,
+/// inputs and steps. The cache is cleared when the thread starts to use another `Universe`.
 #[derive(Default)]
 pub(crate) struct Cache {
     universe: u32,
@@ -57,8 +57,8 @@ pub(crate) struct Cache {
     /// of the same local state in a row.
     steps: Vec<FxHashMap<InputNumber, CachedStep>>,
     /// Caches the results of `Ghost::observe`, which checks a step and adds it to the recorded
-    /// history. The key packs two interned numbers into one integer: that of the history before the
-    /// step, and that of the step's `Ghost::Effect`.
+    /// history. Each key combines two IDs in one integer: the ID of the history before the step,
+    /// and the ID of the step's `Ghost::Effect`.
     pub(crate) observed: FxHashMap<u64, Observation>,
     /// For each local state, a bit mask of the single-node predicates that hold in it.
     pub(crate) predicate_results: FxHashMap<u32, u64>,
@@ -77,7 +77,8 @@ impl Cache {
         self.steps.get(local as usize)?.get(&input).copied()
     }
 
-    /// Caches a step.
+    /// Caches the step that a node takes on `input` when it is in the local state with the ID
+    /// `local`.
     #[inline]
     pub(crate) fn insert_step(&mut self, local: u32, input: InputNumber, cached: CachedStep) {
         let local = local as usize;
@@ -92,11 +93,13 @@ thread_local! {
     static CACHE: RefCell<Cache> = RefCell::default();
 }
 
-/// Calls `f` with this thread's cache for the interner with the number `universe`. `f` must not run
-/// a handler or do anything else that uses the cache.
+/// Calls `f` with this thread's cache for the `Universe` (the checker's shared tables) with the ID
+/// `universe`. The cache stays borrowed during the call, so `f` must not use it again, for example
+/// by running a node's message handler.
 #[inline]
 pub(crate) fn with_thread_cache<T>(universe: u32, f: impl FnOnce(&mut Cache) -> T) -> T {
-    // Unlike `with`, `try_with` is inlined across codegen units.
+    // Use `LocalKey::try_with` for speed: unlike `LocalKey::with`, it is inlined across codegen
+    // units.
     let result = CACHE.try_with(|cache| {
         let cache = &mut *cache.borrow_mut();
         if cache.universe != universe {
@@ -104,7 +107,7 @@ pub(crate) fn with_thread_cache<T>(universe: u32, f: impl FnOnce(&mut Cache) -> 
         }
         f(cache)
     });
-    result.expect("the cache is not used while its thread is exiting")
+    result.expect("the thread-local cache should exist, because it is not used during thread exit")
 }
 
 #[cold]

@@ -41,13 +41,14 @@ struct Search<A: Subject, G: Ghost<A>> {
     generated: AtomicUsize,
     /// The length of the longest path so far, in states.
     depth: AtomicUsize,
-    /// By property name, the first path found that violates the property, or that satisfies it if
-    /// it is a `Sometimes` predicate.
+    /// The first path found for each property, by the property's name. For a `Sometimes` property
+    /// it is an example that satisfies the property. For any other it is a counterexample.
     discoveries: Mutex<BTreeMap<&'static str, Vec<Action>>>,
     pool: Mutex<WorkPool>,
     /// Signals that the pool has new work, or that the search has ended.
     changed: Condvar,
-    /// Whether some thread is waiting for work that the pool does not have yet.
+    /// Whether an idle thread is waiting for states to visit. Busy threads check this flag, and
+    /// then give away some of their pending states.
     needs_work: AtomicBool,
     /// Whether the search has ended: every state is visited, or a rule is broken, or a thread
     /// panicked.
@@ -74,7 +75,8 @@ struct PendingWork {
 /// A state that has been reached but not yet visited.
 struct PendingState {
     state: State,
-    /// How many actions of the path lead to the predecessor of this state.
+    /// The number of actions, at the start of the thread's current path, that lead to this state's
+    /// predecessor.
     depth: usize,
     /// The action that leads from the predecessor to this state.
     action: Action,
@@ -127,7 +129,8 @@ impl<A: Subject, G: Ghost<A>> DepthFirst<A, G> {
         let mut number = 0;
         let mut runs: VecDeque<(usize, usize)> = VecDeque::new();
         move || {
-            // Ignore a panic in the `Ghost` here. The search itself reports it.
+            // Ignore a panic of the rule checker (the `Ghost`) during this random run. The search
+            // itself reports such a panic.
             let run = || random_run(&search.system, 0, number).take(STATES_PER_SAMPLE).collect::<Vec<_>>();
             let states = catch_unwind(AssertUnwindSafe(run)).ok()?;
             number += 1;
@@ -288,7 +291,8 @@ impl<A: Subject, G: Ghost<A>> Checker<System<A, G>> for DepthFirst<A, G> {
     fn discoveries(&self) -> std::collections::HashMap<&'static str, Path<State, Action>> {
         let system = &self.search.system;
         let path = |actions: &Vec<Action>| {
-            Path::from_actions(system, system.start().clone(), actions).expect("replaying a discovered path succeeds")
+            Path::from_actions(system, system.start().clone(), actions)
+                .expect("a path that the search has found should be replayable from the start state")
         };
         let discoveries = self.search.discoveries.lock().unwrap_or_else(|e| e.into_inner());
         discoveries.iter().map(|(name, actions)| (*name, path(actions))).collect()

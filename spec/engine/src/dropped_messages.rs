@@ -29,10 +29,11 @@ use actor_step::Input;
 use rustc_hash::FxHashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// The maximum number of violations for which a description is stored.
+/// The maximum number of descriptions that are kept of messages that the search dropped wrongly.
 const DESCRIBED_VIOLATIONS_MAX: usize = 16;
 
-/// The dropped messages and the local steps that a check has found so far, shared by all threads.
+/// The messages that the model checker has dropped as ineffective, and the nodes' state transitions
+/// that it has explored so far. All threads share these tables.
 pub(crate) type DroppedMessages = Mutex<DroppedMessageTables>;
 
 #[derive(Default)]
@@ -65,7 +66,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     pub(crate) fn record_dead(&self, local: u32, message: u32) -> bool {
         *self.step(self.find_or_run_step(local, message)).violates_dead_stays_dead.get_or_init(|| {
             let DeliveryEffect::Quiet(outputs) = self.delivery_effect(local, message) else {
-                unreachable!("a dropped message neither changes its receiver nor breaks a rule")
+                unreachable!("a dropped message should have no effect, because the search drops only such messages")
             };
             let tables = &mut *self.lock_dropped_messages();
             insert_dead(tables, local, message, outputs)
@@ -115,12 +116,12 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
         is_violated
     }
 
-    /// Checks that `message`, which has no effect on its receiver before `step`, has none after it
-    /// either. Returns true if the message does have an effect after the step.
+    /// Checks whether `message`, which has no effect on its receiver before the transition `step`,
+    /// has an effect after that transition. Returns true if so.
     ///
-    /// Otherwise records the message as dead in the local state that the step leads to. If that
-    /// changes the table, adds the message to `work`, because the steps from that local state must
-    /// be checked again.
+    /// Otherwise records that the message has no effect in the receiver's new state either. If that
+    /// changes the table, adds the message to the queue `work`, because the transitions from the
+    /// new state must be checked again.
     #[inline]
     fn propagate_over_step(
         &self,
@@ -153,9 +154,11 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
         true
     }
 
-    /// Describes a violation of `dead-stays-dead`: `message` was dropped as ineffective before
-    /// `step`, but has an effect after it. `new_output` is the new reply that its delivery sends.
-    /// It is `None` if the delivery changes the receiver, breaks a rule or panics.
+    /// Describes how the search dropped `message` wrongly: it had no effect before the transition
+    /// `step`, but has one afterwards. This violates the property `dead-stays-dead`.
+    ///
+    /// `new_output` is the new reply that delivering the message would send. It is `None` if the
+    /// delivery changes the receiver, breaks a rule or panics instead.
     #[cold]
     fn describe_violation(&self, step: u32, message: u32, new_output: Option<u32>) -> String {
         let describe = |message: &A::Msg| self.ghost.tell_message(message);
@@ -166,7 +169,9 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
         };
         let effect = match new_output {
             None => "is not ignored".to_string(),
-            Some(new) => format!("is answered with {}, which is new", describe(&self.envelope(new).msg)),
+            Some(new) => {
+                format!("is answered with {}, which was not in the network before", describe(&self.envelope(new).msg))
+            }
         };
         let envelope = self.envelope(message);
         format!(

@@ -25,14 +25,15 @@ pub trait Ghost<A: Subject>: Sized + Send + Sync + 'static {
     /// necessary.
     type Effect: Eq + Hash + Send + Sync + 'static;
 
-    /// The key by which [`Ghost::Facts`] are grouped, for the predicates that declare
-    /// [`Depends::Facts`]. A predicate compares only facts with the same key. In Paxos, for
-    /// example, one topic could group a node's promise with the votes that it has sent.
+    /// The type of a grouping key. Predicates that declare [`Depends::Facts`] look at small
+    /// extracts of a state ([`Ghost::Facts`]), and compare only extracts that have the same key. In
+    /// Paxos, for example, one key could group a node's promise with the votes that the node has
+    /// sent.
     type Topic: Copy + Ord + Hash + Send + Sync + 'static;
 
-    /// The data that predicates need from one node, one message or the recorded history, on one
-    /// `Topic`. The engine caches the result of predicates for equal facts, so this type should
-    /// hold no more data than necessary.
+    /// A small extract of one node, one message or the recorded history, which holds just the data
+    /// that predicates need. The engine caches the result of predicates for equal extracts, so this
+    /// type should hold no more data than necessary.
     type Facts: Eq + Hash + Send + Sync + 'static;
 
     /// Returns the empty history, before any node has started.
@@ -59,15 +60,16 @@ pub trait Ghost<A: Subject>: Sized + Send + Sync + 'static {
         0
     }
 
-    /// Returns alternative actors for `node`. The search tries each step of the node with each of
-    /// them, as well as with the node's own actor.
+    /// Returns other implementations of the actor `node`. The search runs each step of the node
+    /// once with the node's own actor, and once with each of these alternatives.
     #[doc(hidden)]
     fn variants(&self, node: usize) -> &[A] {
         &[]
     }
 
-    /// Like [`Self::breaks`], but also receives the index in [`Self::variants`] of the actor that
-    /// took the step. `None` means the node's own actor.
+    /// Returns the rules that `step` breaks as a bit mask, like [`Self::breaks`]. `variant` says
+    /// which actor took the step: an index into the alternative actors of [`Self::variants`], or
+    /// `None` for the node's own actor.
     #[doc(hidden)]
     fn breaks_as(&self, variant: Option<usize>, step: &StepView<'_, A>) -> u32 {
         self.breaks(step)
@@ -80,15 +82,16 @@ pub trait Ghost<A: Subject>: Sized + Send + Sync + 'static {
         String::new()
     }
 
-    /// Whether the search may remove `message` from the network if delivering it to `receiver` has
-    /// no effect. `by_kind` is the answer of [`Settings::reducible`](crate::Settings::reducible),
-    /// which looks only at the message.
+    /// Whether the search may remove `message` from the network when its delivery to `receiver` has
+    /// no effect. `by_kind` is the default answer, which
+    /// [`Settings::reducible`](crate::Settings::reducible) gave by looking at the message alone.
     #[doc(hidden)]
     fn may_remove(&self, receiver: &Local<A>, message: &A::Msg, by_kind: bool) -> bool {
         by_kind
     }
 
-    /// Returns whether a step is within bounds, and which limit it counts against.
+    /// Says whether the search may take `step`. If the step is of a kind that may occur only a
+    /// limited number of times in a run, also says which limit applies.
     fn cost(&self, step: &StepView<'_, A>) -> Cost {
         Cost::Free
     }
@@ -98,13 +101,13 @@ pub trait Ghost<A: Subject>: Sized + Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Returns the predicates on states.
+    /// Returns the properties that the checker evaluates on the states that it reaches.
     fn predicates(&self) -> Vec<Predicate> {
         Vec::new()
     }
 
-    /// Whether the predicate at `index` in [`Ghost::predicates`] holds. It may only look at the
-    /// components that it declared in [`Predicate::depends`].
+    /// Whether the predicate at `index` in [`Ghost::predicates`] holds in the state `view`. The
+    /// implementation may read only the parts of the state that [`Predicate::depends`] declares.
     fn evaluate(&self, index: usize, view: &View<'_, A, Self>) -> bool {
         true
     }
@@ -127,13 +130,16 @@ pub trait Ghost<A: Subject>: Sized + Send + Sync + 'static {
     }
 
     /// Extracts from the recorded history the data that predicates need: see [`Depends::Facts`].
-    /// The result may have at most one [`Part::Given`] element for each topic.
+    /// For each topic (grouping key), at most one returned element may be marked as context
+    /// ([`Part::Given`]).
     fn facts_of_record(&self, record: &Self::Record) -> Vec<TopicFactsOf<A, Self>> {
         Vec::new()
     }
 
-    /// Returns the IDs of the conditions that hold for the history `record`. Predicates see
-    /// conditional facts only if their condition is in this list: see [`TopicFacts::hinge`].
+    /// Returns the IDs of the conditions that are true of the history `record`. The implementation
+    /// defines these conditions and their IDs. Data extracted for predicates can be tagged with
+    /// such an ID ([`TopicFacts::hinge`]), and is then hidden from predicates unless the ID is in
+    /// this list.
     fn hinges(&self, record: &Self::Record) -> Vec<u64> {
         Vec::new()
     }
@@ -231,26 +237,26 @@ pub struct TopicFacts<T, F> {
     /// With `None`, predicates always see the facts. Use `None` for facts that come from the
     /// recorded history itself: predicates do not see such facts if they have a condition.
     pub hinge: Option<u64>,
-    /// The extracted data.
+    /// The data that was extracted from the node, message or history, and that predicates receive.
     pub facts: F,
 }
 
 /// The [`TopicFacts`] type of the [`Ghost`] `G`.
 pub type TopicFactsOf<A, G> = TopicFacts<<G as Ghost<A>>::Topic, <G as Ghost<A>>::Facts>;
 
-/// The role that extracted data ([`TopicFacts`]) has when a predicate is evaluated: the context, or
-/// the item to check.
+/// Says how a predicate uses a piece of data that was extracted from a state ([`TopicFacts`]): as
+/// the data to check, or as background for checking other data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Part {
-    /// The facts are context. Every evaluation for their topic receives all facts of this kind
-    /// together.
+    /// The data is background for checking other data. Every evaluation of the predicate receives
+    /// all background data with the same topic (grouping key).
     Given,
-    /// The facts are an item to check. The predicate is evaluated once for each such item, and also
-    /// receives all [`Part::Given`] facts of the same topic.
+    /// The data is what the predicate checks. The predicate is evaluated once for each such piece
+    /// of data, together with all background data ([`Part::Given`]) that has the same topic.
     Asked,
 }
 
-/// The result of [`Ghost::observe`].
+/// What [`Ghost::observe`] found for one step: the updated history, and the rules that were broken.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Observed<R> {
     /// The recorded history after the step, or `None` if the step left it unchanged.
@@ -265,7 +271,7 @@ impl<R> Default for Observed<R> {
     }
 }
 
-/// How a step counts against the bounds of the system.
+/// How a step counts against the limits that keep the model checker's search finite.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Cost {
     /// The step is out of bounds: it is not taken.
@@ -279,17 +285,17 @@ pub enum Cost {
     Counter(usize),
 }
 
-/// A rule that a step can break.
+/// A safety rule that is checked on each step (state transition), rather than on each state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rule {
     /// The name under which violations of the rule are reported.
     pub name: &'static str,
-    /// The rule's bit in [`Observed::broken`], one of the lowest [`RULES_MAX`](crate::RULES_MAX)
-    /// bits.
+    /// The bit that stands for this rule in the mask of broken rules, [`Observed::broken`]. Only
+    /// the lowest [`RULES_MAX`](crate::RULES_MAX) bits may be used.
     pub bit: u32,
 }
 
-/// A predicate on states.
+/// A named property that the checker evaluates on the states that it reaches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Predicate {
     /// The name under which the predicate is reported.
@@ -350,7 +356,8 @@ pub struct StepView<'a, A: Subject> {
     pub sends: &'a [(Id, &'a A::Msg)],
     /// Whether the step is a crash followed by a restart.
     pub restart: bool,
-    /// Whether this is the node's first start, which comes before the initial state.
+    /// Whether this step is the node's first start. The first starts of all nodes produce the
+    /// initial state of the search.
     pub first: bool,
 }
 
@@ -371,7 +378,8 @@ impl<'a, A: Subject, G: Ghost<A>> View<'a, A, G> {
         self.universe.local(self.state.locals[node])
     }
 
-    /// Returns the interned number of a node's local state. Equal local states have equal numbers.
+    /// Returns the ID under which the engine stores the local state of `node`. Equal local states
+    /// have the same ID.
     pub fn local_number(&self, node: usize) -> u32 {
         self.state.locals[node]
     }

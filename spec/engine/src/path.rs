@@ -30,7 +30,8 @@ pub struct StepRecord<A: Subject> {
     pub timers_set: Vec<A::Timer>,
     /// The timers that the step cancelled.
     pub timers_cancelled: Vec<A::Timer>,
-    /// Whether the handler asked for mutable access to the actor's state.
+    /// Whether the actor's handler may have changed the actor's state, because it took mutable
+    /// access to that state.
     pub touched: bool,
     /// Whether the handler wrote to storage.
     pub saved: bool,
@@ -40,7 +41,7 @@ pub struct StepRecord<A: Subject> {
     /// The messages that the search removed from the network after the step, because they can have
     /// no more effect. Each tuple holds the source, the destination and the message.
     pub removed: Vec<(Id, Id, A::Msg)>,
-    /// A bit mask of the rules that the step broke.
+    /// A bit mask of the checked safety rules that the step violated, with one bit for each rule.
     pub broken: u32,
     /// The text of the handler's panic, if it panicked.
     pub panicked: Option<String>,
@@ -118,7 +119,10 @@ pub fn encode<A: Subject, G: Ghost<A>>(system: &System<A, G>, actions: &[Action]
     for (state, action) in states.iter().zip(actions) {
         let mut possible = Vec::new();
         system.list_actions(state, &mut possible);
-        let index = possible.iter().position(|other| other == action).expect("the action is possible in its state");
+        let index = possible
+            .iter()
+            .position(|other| other == action)
+            .expect("each action of the path should be enabled in the state before it");
         indexes.push(index.to_string());
     }
     indexes.join("/")

@@ -20,15 +20,16 @@ pub const DEAD_STAYS_DEAD: &str = "dead-stays-dead";
 pub const NO_PANIC: &str = "no-panic";
 /// The name of the single property that combines all rules during an exhaustive search.
 pub(crate) const EVERY_RULE: &str = "every-rule";
-/// The maximum number of rules that a [`Ghost`] can define. They use the lowest bits of a mask of
-/// broken rules.
+/// The maximum number of rules that a specification (a [`Ghost`]) can define. Each rule takes one
+/// of the low bits in the `u32` mask of broken rules.
 pub const RULES_MAX: usize = 29;
-/// The maximum number of predicates that a [`Ghost`] can define.
+/// The maximum number of state predicates that a specification (a [`Ghost`]) can define.
 pub const PREDICATES_MAX: usize = 48;
 
-/// The bit of `dead-stays-dead` in `State::broken`.
+/// The bit in `State::broken` that is set if a message that was dropped as having no effect would
+/// have had one later (the rule [`DEAD_STAYS_DEAD`]).
 pub(crate) const DEAD_STAYS_DEAD_BIT: u32 = 1 << 31;
-/// The bit of `no-panic` in `State::broken`.
+/// The bit in `State::broken` that is set if a handler has panicked (the rule [`NO_PANIC`]).
 pub(crate) const PANIC_BIT: u32 = 1 << 30;
 /// A bit in `State::broken`, set if the step into the state exceeded the bounds of the search. The
 /// search takes such a step only to report a rule that the step breaks, so the state has no
@@ -83,10 +84,13 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         properties
     }
 
-    /// Evaluates the properties in `state`, and returns a flag and a list of names. The flag is
-    /// false if `state` is the first violation that this run finds. It is true if `state` violates
-    /// nothing, or if a violation was already found. The names are those of the `Sometimes`
-    /// predicates that hold in `state` and in no state visited earlier.
+    /// Evaluates the properties in `state`, and returns two values.
+    ///
+    /// The first is false only if `state` is the first violation that this run finds. Later
+    /// violations are not reported.
+    ///
+    /// The second lists the names of the `Sometimes` predicates that `state` is the first to
+    /// satisfy.
     #[inline]
     pub(crate) fn check_state(&self, state: &State) -> (bool, impl Iterator<Item = &'static str>) {
         let true_predicates = self.true_predicates(state, predicates_to_evaluate(self));
@@ -186,9 +190,9 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         true_predicates
     }
 
-    /// Evaluates the [`Depends::Facts`] predicates on one set of extracted data, and returns a bit
-    /// mask of those that hold. `numbers` are indexes in `Universe::facts`, and all belong to
-    /// `topic`.
+    /// Evaluates the predicates that read only data extracted from a state ([`Depends::Facts`]),
+    /// for the extracts of one `topic`. `numbers` are the indexes of those extracts in
+    /// `Universe::facts`. Returns a bit mask of the predicates that hold.
     #[cold]
     #[inline]
     fn evaluate_facts(&self, topic: G::Topic, numbers: &[u32]) -> u64 {
@@ -250,8 +254,8 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         true_predicates
     }
 
-    /// Evaluates the predicates whose `Predicate::depends` equals `depends`, and returns a bit mask
-    /// of those that hold in `state`.
+    /// Evaluates one group of predicates: those that read the part of a state that `depends` names.
+    /// Returns a bit mask of those that hold in `state`.
     #[inline]
     fn evaluate(&self, state: &State, depends: Depends) -> u64 {
         let view = View { universe: &*self.universe, state };

@@ -37,12 +37,13 @@ use crate::{Ghost, Subject, properties};
 use smallvec::SmallVec;
 use std::rc::Rc;
 
-/// The effect of delivering a message in a local state.
+/// What happens when a message is delivered to a node that is in a given state.
 pub(crate) enum DeliveryEffect {
-    /// The delivery changes the receiver or breaks a rule, now or after a restart.
+    /// The delivery has an effect: it changes the receiver's state or breaks a checked rule, either
+    /// now or after the receiver has restarted.
     Live,
-    /// The delivery leaves the receiver unchanged, and sends at most these messages. The list is
-    /// sorted.
+    /// The delivery leaves the receiver unchanged. The sorted list holds the IDs of all messages
+    /// that the receiver may send in response.
     Quiet(InternedNumbers),
 }
 
@@ -111,9 +112,8 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     }
 
     /// Looks up the step that delivers `message` to a node in the local state `local`. Returns the
-    /// number that identifies the step, and the messages that the node may send in response. The
-    /// responses are `None` unless the message is quiet (it leaves the node unchanged and breaks no
-    /// rule).
+    /// step's ID, and the messages that the node may send in response. Returns `None` in place of
+    /// these messages if the delivery changes the node or breaks a rule.
     #[inline]
     fn delivery(&self, local: u32, message: u32) -> (u32, Option<&InternedNumbers>) {
         let cached = cache::with_thread_cache(self.number, |cache| cache.step(local, message));
@@ -258,10 +258,9 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
         broken
     }
 
-    /// Records in this thread's cache that a node in the local state `local` ignores `message`,
-    /// provided that the node sends no reply. If it does reply, whether the message can be dropped
-    /// depends on the other messages in flight. A cached answer could then be wrong in another
-    /// state of the system.
+    /// Caches, for this thread, that `message` has no effect on a node in the local state `local`.
+    /// Caches nothing if the node replies to the message: whether the message can be dropped then
+    /// depends on the other messages in flight, which differ from state to state.
     #[inline]
     fn cache_ignored(&self, local: u32, message: u32) {
         if let (number, Some(outputs)) = self.delivery(local, message)

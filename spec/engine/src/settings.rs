@@ -3,7 +3,8 @@
 
 use stateright::actor::{Actor, Id};
 
-/// The bounds of a system, and whether the search removes messages that can have no more effect.
+/// The limits on the system that the model checker explores, and whether the search removes
+/// messages that can have no more effect.
 pub struct Settings<A: Actor> {
     /// A number that is mixed into the hash of every state. Runs with different salts must find the
     /// same number of states, so a difference reveals a hash collision.

@@ -6,15 +6,17 @@ use std::fmt::{self, Debug, Formatter};
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, RwLock, Weak};
 
-/// The key under which the results of predicates are cached: the interned number of each node's
-/// local state, and that of the recorded history.
+/// The key under which the results of predicates are cached. It consists of the numbers that
+/// identify each node's local state, and the number that identifies the recorded history of the
+/// run.
 pub(crate) type ComponentKey = (SmallVec<[u32; 8]>, u32);
 
 /// A state of the whole system.
 ///
-/// The `Hash` implementation writes the length of each collection before its items, so different
-/// states cannot be hashed as the same sequence. It also writes a salt. Different states may still
-/// get the same hash by accident, but a second run with another salt would expose that collision.
+/// The model checker identifies states by their hashes, so a collision would hide a state. The
+/// `Hash` implementation therefore writes the length of each collection before its elements, so
+/// that different states never feed the same bytes to the hasher. It also writes a salt, so that a
+/// second run with another salt exposes an accidental collision.
 #[derive(PartialEq, Eq)]
 pub struct State {
     /// Identifies the interner (`Universe`) that stores the values which the other fields refer to
@@ -25,9 +27,11 @@ pub struct State {
     pub(crate) locals: SmallVec<[u32; 8]>,
     /// The messages in flight, without duplicates, sorted by [`Universe::order`](crate::Universe).
     pub(crate) network: SmallVec<[u32; 24]>,
-    /// The interned number of the recorded history.
+    /// The number that identifies the history of the run, as recorded by the observer (`Ghost`)
+    /// that checks the rules.
     pub(crate) ghost: u32,
-    /// For each limit in `Settings::caps`, how many steps have counted against it so far.
+    /// Counters that bound a run. For each limit on a kind of step (`Settings::caps`), the number
+    /// of such steps so far.
     pub(crate) counters: SmallVec<[u8; 8]>,
     /// The number of restarts so far, if the system bounds them.
     pub(crate) restarts: u8,
@@ -36,10 +40,11 @@ pub struct State {
 }
 
 impl State {
-    /// A bit mask of the rules that the step into this state broke. One more bit is set if that
-    /// step was out of bounds. The search normally does not continue from a state with any bit set.
-    /// A search for one particular property does continue past violations of other properties, but
-    /// not past a step that was out of bounds.
+    /// Returns a bit mask of the rules that the step into this state broke. An extra bit is set if
+    /// that step exceeded the limits of the search.
+    ///
+    /// The search normally stops at a state with any bit set. A search for one particular property
+    /// ignores the bits of the other rules, but still stops at the extra bit.
     #[inline]
     pub fn broken(&self) -> u32 {
         self.broken
@@ -111,8 +116,8 @@ pub(crate) trait DescribeState: Send + Sync {
 /// `Debug` implementation looks up its interner here to print the actual values.
 static UNIVERSES: RwLock<Vec<Weak<dyn DescribeState>>> = RwLock::new(Vec::new());
 
-/// Adds an interner to [`UNIVERSES`], and returns the number that identifies it. Numbers start from
-/// 1.
+/// Adds `universe`, a table of interned values, to the process-wide list [`UNIVERSES`]. Returns the
+/// number that identifies the table. Numbers start from 1.
 #[inline]
 pub(crate) fn register_universe(universe: Weak<dyn DescribeState>) -> u32 {
     let mut universes = UNIVERSES.write().unwrap_or_else(|e| e.into_inner());

@@ -1,5 +1,6 @@
-//! Local steps: what a node does on one input in one local state. The engine runs the handler once
-//! for each such pair and remembers the step.
+//! Computes and caches local steps. A local step is what one node does when it gets one input in
+//! one state of its own. The model checker runs the node's handler only once for each such pair of
+//! state and input.
 
 use crate::arena::index_to_u32;
 use crate::universe::{InputNumber, InternedNumbers, RESTART_INPUT, TIMER_BIT, Universe};
@@ -15,11 +16,12 @@ use std::sync::OnceLock;
 #[derive(Default)]
 pub(crate) struct LocalStep {
     pub(crate) node: usize,
-    /// The interned number of the node's local state before the step. A node has no state before
-    /// its first start, so for that step this field equals `next`.
+    /// The ID of the node's state before the step, as an index into the table of all node states
+    /// seen. A node has no state before its first start, so for that step this field equals `next`.
     pub(crate) local: u32,
     pub(crate) input: InputNumber,
-    /// The interned number of the node's local state after the step.
+    /// The ID of the node's state after the step, as an index into the table of all node states
+    /// seen.
     pub(crate) next: u32,
     /// The messages that the step sends and that can be delivered, in the order of sending and
     /// without duplicates. Messages to unknown nodes and messages that the network always loses are
@@ -35,12 +37,13 @@ pub(crate) struct LocalStep {
     pub(crate) saved: bool,
     /// Whether the handler asked for mutable access to the actor's state.
     pub(crate) touched: bool,
-    /// The interned number of the step's `Ghost::Effect`: the data with which the checker updates
-    /// the recorded history. `None` if the step cannot affect the history.
+    /// The ID of the data (a `Ghost::Effect`) with which the model checker updates its record of
+    /// the execution's history after this step. `None` if the step cannot affect that record.
     pub(crate) effect: Option<u32>,
-    /// A bit mask of the rules that the step breaks regardless of the history.
+    /// One bit for each safety rule that this step violates by itself, whatever steps came before
+    /// it.
     pub(crate) breaks: u32,
-    /// The limit that the step counts against, if any.
+    /// Which bound on the search, if any, this step counts against: see [`Cost`].
     pub(crate) cost: Cost,
     /// The text of the handler's panic, if it panicked.
     pub(crate) panicked: Option<String>,
@@ -54,8 +57,8 @@ pub(crate) struct LocalStep {
     /// The rule is checked for steps that change their node, and for steps that deliver a dropped
     /// message. No step is of both kinds, so one field is enough.
     pub(crate) violates_dead_stays_dead: OnceLock<bool>,
-    /// Caches which alternative actors give this step a different result: see
-    /// [`Universe::distinct_variants`].
+    /// The search can run a node with alternative implementations (variants). This field caches
+    /// which variants give this step a different result: see [`Universe::distinct_variants`].
     pub(crate) distinct_variants: OnceLock<Box<[InputNumber]>>,
 }
 
@@ -70,7 +73,8 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
         index_to_u32(self.steps.push(step))
     }
 
-    /// Runs the handler for an input. `local` is `None` at the node's first start.
+    /// Runs the handler of `node` on `input`, and returns the resulting step. `local` is the ID of
+    /// the node's state before the step, or `None` at the node's first start.
     #[inline(never)]
     pub(crate) fn run_handler(&self, node: usize, local: Option<u32>, input: InputNumber) -> LocalStep {
         let before = local.map(|local| self.local(local));
@@ -99,7 +103,10 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
         step.next = if !step.touched && !step.saved && timers[..] == *timers_before {
             step.local
         } else {
-            let state = result.state.or_else(|| state.cloned()).expect("a start yields a state");
+            let state = result
+                .state
+                .or_else(|| state.cloned())
+                .expect("the node should have a state, because starting a node always creates one");
             self.intern_local(node, state, saved.or_else(|| stored.clone()), &timers)
         };
         step.local = local.unwrap_or(step.next);

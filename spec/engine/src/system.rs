@@ -20,8 +20,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 pub type Svg<A, G> = fn(&System<A, G>, &[StepRecord<A>]) -> Option<String>;
 
 /// The system to check, as a `stateright` model. It consists of actors that may crash, a network,
-/// and a [`Ghost`] (`G`) that checks the rules. The network loses, duplicates, delays and reorders
-/// messages.
+/// and an observer ([`Ghost`]) that records the history of a run and checks each step against the
+/// rules. The network loses, duplicates, delays and reorders messages.
 ///
 /// Clones share their caches, such as the results of handlers and predicates.
 pub struct System<A: Subject, G: Ghost<A>> {
@@ -41,22 +41,22 @@ pub(crate) struct PropertyTables {
     predicates: Vec<Predicate>,
     /// A bit mask of the invariants, the predicates that must hold in every state.
     pub(crate) always: u64,
-    /// Bit masks of predicates, indexed by [`Depends`](crate::Depends). Each mask has the
-    /// predicates that read that part of a state.
+    /// For each variant of [`Depends`](crate::Depends), which names a part of a state, a bit mask
+    /// of the predicates that read that part.
     pub(crate) masks_by_dependency: [u64; 6],
-    /// Cached results of predicates, as bit masks of those that hold. There is one cache for each
-    /// of the first three variants of [`Depends`](crate::Depends): predicates that read the
-    /// recorded history, the nodes' local states, or both. A cache's key holds the parts of a state
-    /// that its predicates read.
+    /// Three caches of predicate results: for predicates that read only the recorded history, only
+    /// the nodes' local states, or both (the first three variants of [`Depends`](crate::Depends)).
+    /// A key identifies those parts of a state. A value has a bit set for each predicate that
+    /// holds.
     pub(crate) predicate_results: [SharedMap<ComponentKey, u64>; 3],
     /// Cached results of the predicates that read only *facts*: small extracts of a state, such as
     /// its votes (see `facts.rs`). The key identifies all facts of one state, as
     /// [`Universe::facts_of_state`] returns them. The value has a bit set for each predicate that
     /// holds.
     pub(crate) results_by_state_facts: SharedMap<Box<[u32]>, u64>,
-    /// The second-level cache, used after a miss in `results_by_state_facts`. Its key is one group of
-    /// facts that a predicate compares with each other (a *topic*). Two different states often have
-    /// such a group in common.
+    /// A finer-grained cache of predicate results, used after a miss in `results_by_state_facts`.
+    /// Its key covers only one *topic*: a group of extracts of a state (such as votes) that a
+    /// predicate compares with each other. Different states often have such a group in common.
     pub(crate) results_by_topic_facts: SharedMap<Box<[u32]>, u64>,
 }
 
@@ -80,20 +80,22 @@ pub(crate) struct SearchControl {
     pub(crate) focus: Option<PropertyFilter>,
 }
 
-/// The single property that a search is restricted to. The struct has three bit masks, one for each
-/// kind of property. The mask of this property's kind has the property's bit set, and the other two
-/// are zero.
+/// Selects the single property that a search checks. There is one bit mask for each kind of
+/// property: rules on steps, invariants and `Sometimes` predicates. Only the selected property's
+/// bit is set.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PropertyFilter {
     /// The name of the property.
     pub(crate) name: &'static str,
-    /// If the property is a rule on steps, its bit. The search ends at a step that breaks the rule.
+    /// The bit of the selected property if that is a rule on steps, and otherwise 0. The search
+    /// ends at a step that breaks the rule.
     pub(crate) rule_mask: u32,
-    /// If the property is an invariant, its bit. The search ends in a state that violates the
-    /// invariant.
+    /// The bit of the selected property if that is an invariant, and otherwise 0. The search ends
+    /// in a state that violates the invariant.
     pub(crate) invariant_mask: u64,
-    /// If the property is a `Sometimes` predicate, its bit. The search ends in a state that
-    /// satisfies the predicate.
+    /// The bit of the selected property if that is a `Sometimes` predicate (one that some reachable
+    /// state must satisfy), and otherwise 0. The search ends in a state that satisfies the
+    /// predicate.
     pub(crate) witness_mask: u64,
 }
 
@@ -131,7 +133,11 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         let mut rules = ghost.rules();
         let used = rules.iter().fold(0u32, |used, rule| {
             let is_valid_bit = rule.bit.is_power_of_two() && rule.bit.trailing_zeros() < RULES_MAX as u32;
-            assert!(is_valid_bit && used & rule.bit == 0, "the bit of rule {} is invalid or already in use", rule.name);
+            assert!(
+                is_valid_bit && used & rule.bit == 0,
+                "the `bit` of rule {} must be one of the lowest {RULES_MAX} bits, and not be used by another rule",
+                rule.name
+            );
             used | rule.bit
         });
         assert!(used & (DEAD_STAYS_DEAD_BIT | PANIC_BIT | OUT_OF_BOUNDS_BIT) == 0);
@@ -152,7 +158,9 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
             match predicate.expectation {
                 Expectation::Always => always |= 1 << index,
                 Expectation::Sometimes => {}
-                Expectation::Eventually => panic!("predicate {}: `Eventually` is not supported", predicate.name),
+                Expectation::Eventually => {
+                    panic!("predicate {}: `Eventually` is not supported; use `Always` or `Sometimes`", predicate.name)
+                }
             }
         }
         let universe = Universe::new(actors, ghost, settings);
@@ -188,7 +196,12 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         let mut state = (*self.start).clone();
         for (index, action) in prefix.iter().enumerate() {
             let next = self.next_state(&state, *action);
-            state = next.unwrap_or_else(|| panic!("action {index} of the prefix does nothing: {}", self.name(action)));
+            state = next.unwrap_or_else(|| {
+                panic!(
+                    "action {index} passed to `System::after` changes nothing or is out of bounds: {}",
+                    self.name(action)
+                )
+            });
         }
         Arc::make_mut(&mut self.prefix).extend(prefix);
         state.counters.iter_mut().for_each(|counter| *counter = 0);
@@ -204,7 +217,8 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         self
     }
 
-    /// Returns a clone of this system that uses `control` for one search.
+    /// Returns a clone of this system with its own search options and stop flags, given by
+    /// `control`.
     #[inline]
     pub(crate) fn with_control(&self, control: SearchControl) -> Self {
         System { control: Arc::new(control), ..self.clone() }
@@ -217,7 +231,8 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         self.with_control(SearchControl { focus: Some(PropertyFilter::NOTHING), ..SearchControl::default() })
     }
 
-    /// Returns the interner that holds the components of all states.
+    /// Returns the table that stores each distinct node state, message and timer once. A [`State`]
+    /// refers to these values by number.
     #[inline]
     pub fn universe(&self) -> &Universe<A, G> {
         &self.universe
@@ -282,7 +297,8 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         text::describe_action(&self.universe, action)
     }
 
-    /// Returns the index in `Universe::steps` of the handler call that `action` causes in `state`.
+    /// Returns the index under which `Universe::steps` caches the result of running a node's
+    /// handler for `action` in `state`.
     #[inline]
     pub(crate) fn step_number(&self, state: &State, action: Action) -> u32 {
         let (node, input) = match action {
@@ -346,8 +362,8 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         }
     }
 
-    /// Returns the state that `action` leads to. Returns `None` if the action changes nothing, or
-    /// is out of bounds and breaks no rule.
+    /// Returns the state that `action` leads to. Returns `None` if the action changes nothing. Also
+    /// returns `None` if the action exceeds the limits of the search, unless it breaks a rule.
     #[inline]
     fn successor(&self, state: &State, expansion: Option<&Expansion>, action: Action) -> Option<State> {
         if state.broken & OUT_OF_BOUNDS_BIT != 0 {
@@ -412,8 +428,9 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
                 &mut next,
                 expansion.live_messages_except_to((changes_node || consumed).then_some(step.node)),
             );
-            // The step only sent messages that were removed again because they can have no effect.
-            // So it changed nothing.
+            // The step's only effect was to send messages, and those were just removed because they
+            // can never affect their receivers. So the state is unchanged, and there is no
+            // successor.
             if changes_nothing && broken == 0 && next.network == state.network {
                 return None;
             }

@@ -31,7 +31,7 @@ pub(crate) fn write_state<A: Subject, G: Ghost<A>>(
     writeln!(f, "record")?;
     write_fields(f, &universe.ghost.tell_record(universe.record(state.ghost)))?;
     if !state.counters.is_empty() {
-        writeln!(f, "steps counted against the scope's limits: {:?}", state.counters.as_slice())?;
+        writeln!(f, "steps counted against the limits of this bounded model: {:?}", state.counters.as_slice())?;
     }
     if universe.settings.restarts_max.is_some() {
         writeln!(f, "restarts: {}", state.restarts)?;
@@ -95,13 +95,14 @@ pub(crate) fn describe_step<A: Subject, G: Ghost<A>>(system: &System<A, G>, step
         let _ = writeln!(out, "  saves");
     }
     for (dst, msg, new) in &step.sends {
-        let note = if *new { "" } else { " (already in flight, lost, or without effect)" };
+        let note = if *new { "" } else { " (not added to the network: already in flight, lost, or without effect)" };
         let _ = writeln!(out, "  sends to {}: {}{note}", node_name(universe, (*dst).into()), ghost.tell_message(msg));
     }
     for (src, dst, msg) in &step.removed {
         let src = node_name(universe, (*src).into());
         let dst = node_name(universe, (*dst).into());
-        let _ = writeln!(out, "dropped, as it can have no more effect: {src} → {dst}: {}", ghost.tell_message(msg));
+        let _ =
+            writeln!(out, "message dropped, as it can have no more effect: {src} → {dst}: {}", ghost.tell_message(msg));
     }
     text
 }

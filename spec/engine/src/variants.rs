@@ -7,8 +7,9 @@ use crate::step::LocalStep;
 use crate::universe::{InputNumber, RESTART_INPUT, Universe};
 use crate::{Ghost, Subject, System};
 
-/// The bits of a message or timer number that select which of a node's alternative actors
-/// ([`Ghost::variants`]) takes the step. The value 0 selects the node's own actor.
+/// The bits of an input number (which identifies a message or a timer) that select the actor that
+/// takes the step. The value 0 selects the node's own actor, and other values select one of its
+/// alternative actors ([`Ghost::variants`]).
 pub(crate) const VARIANT_MASK: InputNumber = 0xf << VARIANT_SHIFT;
 const VARIANT_SHIFT: u32 = 27;
 
@@ -61,7 +62,10 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     /// Each variant is returned as the bits of `VARIANT_MASK` that select it.
     pub(crate) fn distinct_variants<'a>(&'a self, step: &'a LocalStep) -> &'a [InputNumber] {
         let count = if step.input == RESTART_INPUT { 0 } else { self.ghost.variants(step.node).len() as u32 };
-        assert!(count <= VARIANT_MASK >> VARIANT_SHIFT, "a node has at most 15 variants");
+        assert!(
+            count <= VARIANT_MASK >> VARIANT_SHIFT,
+            "a node should have at most 15 variants, because four bits select the variant"
+        );
         step.distinct_variants.get_or_init(|| {
             let step_by =
                 |variant: u32| self.step(self.find_or_run_step(step.local, step.input | variant << VARIANT_SHIFT));

@@ -88,7 +88,8 @@ impl<'a> FieldWriter<'a> {
         }
     }
 
-    /// Writes a scalar field, as `number` in protobuf or as `json` in JSON.
+    /// Writes a scalar field. Its value is `number` if the output format is protobuf, and `json` if
+    /// the format is JSON.
     fn write_scalar(&mut self, name: FieldId, number: i64, json: impl std::fmt::Display) {
         if number != 0 {
             self.write_field_prefix(name, None);
@@ -136,7 +137,7 @@ impl<'a> FieldWriter<'a> {
         }
     }
 
-    /// Writes a repeated field whose elements are encoded lazily.
+    /// Writes a repeated field whose elements are encoded later, as the client reads the response.
     fn write_lazy_list<P: Paged<Item: ListElement>>(
         &mut self,
         name: FieldId,
@@ -152,9 +153,10 @@ impl<'a> FieldWriter<'a> {
         }
     }
 
-    /// Writes a repeated field of records. If `inline` has records, they are encoded now. Otherwise
-    /// the records are taken from the next element of `lists`, and are encoded as the client reads
-    /// them.
+    /// Writes a repeated field of key-value records.
+    ///
+    /// If `inline` is not empty, its records are encoded now. Otherwise the function takes the next
+    /// list from `lists`, whose records are encoded later, as the client reads the response.
     fn write_records(
         &mut self,
         name: FieldId,

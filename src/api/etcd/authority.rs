@@ -149,15 +149,16 @@ enum NoOutputReason {
 struct Transcoder {
     /// The client's bytes that have not been forwarded yet: at most one header block plus one read.
     input: BytesMut,
-    /// The number of bytes that remain of the preface, or of a frame that is forwarded unchanged.
+    /// How many of the next input bytes are forwarded without inspection, because they are the rest
+    /// of the connection preface or of a frame that needs no rewriting.
     forward_bytes: usize,
     decoder: Decoder<'static>,
     has_replaced_authority: bool,
 }
 
 impl Transcoder {
-    /// Processes newly read `bytes`. Returns the length of the prefix that can be forwarded in
-    /// place, and buffers the rest.
+    /// Processes bytes that were just read from the client. Returns how many leading bytes can be
+    /// passed to `h2` unchanged, and buffers the rest for rewriting.
     fn receive(&mut self, bytes: &[u8]) -> usize {
         let passed = if self.input.is_empty() { bytes_before_header_block(bytes, &mut self.forward_bytes) } else { 0 };
         self.input.extend_from_slice(&bytes[passed..]);
@@ -214,9 +215,9 @@ impl Transcoder {
     }
 }
 
-/// Returns how many leading `bytes` can be forwarded unchanged: all up to the next `HEADERS` frame
-/// or incomplete frame header. If a frame extends beyond `bytes`, `forward_bytes` carries its
-/// remaining length to the next call.
+/// Returns the length of the prefix of `bytes` that can be forwarded unchanged. The prefix ends at
+/// the next `HEADERS` frame or incomplete frame header. If a frame extends beyond the input, its
+/// remaining length is stored in `forward_bytes` for the next call.
 fn bytes_before_header_block(bytes: &[u8], forward_bytes: &mut usize) -> usize {
     let mut end = *forward_bytes;
     while let Some(head) = bytes.get(end..).and_then(FrameHeader::parse).filter(|head| head.kind != HEADERS) {
@@ -369,7 +370,8 @@ fn put_literal(output: &mut Vec<u8>, name: &[u8], value: &[u8]) {
 }
 
 fn put_string(output: &mut Vec<u8>, string: &[u8]) {
-    encode_integer_into(string.len(), 7, 0, output).expect("writing to a Vec cannot fail");
+    encode_integer_into(string.len(), 7, 0, output)
+        .expect("encoding should succeed, because writing to a Vec cannot fail");
     output.extend_from_slice(string);
 }
 

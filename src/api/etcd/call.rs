@@ -82,7 +82,7 @@ pub(super) struct Call {
     deadline_inputs: Arc<DeadlineInputs>,
     needs_leader: bool,
     /// Whether the call occupies a whole connection for an unbounded time, as a watch or a lock
-    /// does at the gateway.
+    /// request does when it arrives through the JSON gateway.
     pub(super) occupies_connection: bool,
     /// The certificate that identifies a gRPC client.
     certificate: Option<ClientCertificate>,
@@ -92,8 +92,8 @@ pub(super) struct Call {
 /// [`Call::mark_long_lived`].
 pub(super) struct LongLivedGuard {
     _marker: LongLivedMarker,
-    /// Counts the call towards the limit on connections held by long-lived calls. It is set only at
-    /// the JSON gateway, where such a call occupies a whole connection.
+    /// A permit from the limited number of connections that long-lived calls may hold. Only calls
+    /// through the JSON gateway take one, because there such a call occupies a whole connection.
     _connection_permit: Option<OwnedSemaphorePermit>,
 }
 
@@ -213,7 +213,8 @@ impl Call {
         Ok(LongLivedGuard { _marker: self.activity.stalls.mark_long_lived(), _connection_permit: permit })
     }
 
-    /// Resolves when an idle stream must end to relieve a shortage of memory.
+    /// Resolves when the node, being short of memory, selects this idle streaming call for
+    /// termination.
     pub(super) async fn until_call_evicted(&self) {
         self.activity.stalls.until_call_evicted(Instant::now()).await;
     }
@@ -244,7 +245,7 @@ impl Call {
         }
     }
 
-    /// Records the caller in the connection's load statistics.
+    /// Records the calling user in the connection's load statistics.
     fn note_user(&self) {
         self.activity.load.note_user(self.caller.user_of_token(), || self.caller.user_of_certificate());
     }
@@ -270,7 +271,8 @@ impl Call {
         inbox
     }
 
-    /// Refuses a call on a connection beyond `connections_max`.
+    /// Fails if this call's connection exceeds the node's limit on client connections,
+    /// `connections_max`.
     pub(super) fn check_connection_limit(&self) -> Result<(), Status> {
         self.over_limit.as_ref().map_or(Ok(()), |why| Err(Code::Unavailable.with_message(why)))
     }

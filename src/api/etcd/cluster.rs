@@ -46,7 +46,8 @@ fn to_member(call: &Call, ListedMember { node, member_state, addresses, store, l
     // be outdated.
     let is_current = |urls: &Vec<String>| match peer_address(urls) {
         Ok(address) => address == addresses.rpc || addresses.rpc.is_empty(),
-        // The stored URL names a Unix socket. Such a member's address has port 0, or is empty.
+        // The stored URL has no `host:port`, so it names a Unix socket. It is still current if the
+        // member has no TCP address: the address is empty or has port 0.
         Err(_) => addresses.rpc.ends_with(":0") || addresses.rpc.is_empty(),
     };
     let derived = || vec![url(call.service().encrypts_peers().unwrap_or(call.is_encrypted), &addresses.rpc)];

@@ -23,8 +23,9 @@ const DEFAULT_LEASE_TTL_SECONDS: i64 = 60;
 const WITHDRAW_ATTEMPTS_MAX: usize = 12;
 const LEADER_FIELD_MISSING: Status = Code::Unknown.with_text("\"leader\" field must be provided");
 
-/// Collects all records of the next range result in a response: from `deferred_records` if they are yet to be
-/// read from the store, and otherwise from `listed`. Use this only for ranges with few records.
+/// Returns all records of the next range result in a response. If the response left them out to be
+/// read later, they come from `deferred_records`. Otherwise they are the records in `listed`. Use
+/// this only for ranges with few records.
 fn collect_records(deferred_records: &mut DeferredRecords, listed: Vec<Record>) -> Vec<Record> {
     let mut records = deferred_records.next_or(listed);
     std::iter::from_fn(|| records.next_page()).flatten().collect()
@@ -85,8 +86,8 @@ struct Acquisition {
 type AcquisitionResult = Result<Acquisition, Status>;
 
 /// Joins the queue of a lock or an election, waits to become the holder, and sends the outcome to
-/// `answer`. If that fails, or the receiver of `answer` is dropped, it deletes the client's key
-/// from the queue.
+/// `answer`. Deletes the client's key from the queue if the wait fails, or if the client has gone
+/// away (the receiver of `answer` is dropped).
 async fn compete_for_lock(call: Call, request: CampaignRequest, mut answer: oneshot::Sender<AcquisitionResult>) {
     let own = match call.retry_transient(|| !answer.is_closed(), || create_contender_key(&call, &request)).await {
         Ok(own) => own,

@@ -62,15 +62,15 @@ pub(super) fn fields_max(limits: RequestLimits) -> usize {
     REQUEST_FIELDS_MAX.max(8 * limits.total_operations_max())
 }
 
-/// A type that a field of a message can have.
+/// A Rust type that can be a field of an etcd message. Converts the field to and from JSON.
 pub(super) trait Field: Sized {
     fn write_json(&self, names: EnumNames, to: &mut String);
 
     fn from_json(value: Value, names: EnumNames) -> Result<Self, String>;
 
-    /// Counts the fields nested in `protobuf`, the encoding of one value of this type, and
-    /// subtracts their number from `fields`, the number that the request may still contain. Fails
-    /// if there are too many, or if they are nested too deeply.
+    /// Counts the fields nested in `protobuf`, which encodes one value of this type. `fields` is
+    /// the number of fields that the request may still contain, and is reduced by each field found.
+    /// Fails if there are too many fields, or if they are nested too deeply.
     fn count_nested_fields(_protobuf: &[u8], _depth: usize, _fields: &mut usize) -> Result<(), String> {
         Ok(())
     }
@@ -86,9 +86,9 @@ fn count_field(depth: usize, left: &mut usize) -> Result<(), String> {
     Ok(())
 }
 
-/// Counts the fields of the message `protobuf`, and subtracts their number from `fields`, the
-/// number that the request may still contain. Calls `inner` to count inside each field that may be
-/// a nested message.
+/// Counts the fields of the encoded message `protobuf` against a budget. `fields` is the number of
+/// fields that the request may still contain, and is reduced by each field found. Calls `inner` for
+/// each field that may be a nested message, to count the fields inside it.
 pub(super) fn count_fields(
     mut protobuf: &[u8],
     depth: usize,
@@ -333,7 +333,8 @@ pub(super) fn write_field<T: Field + Default + PartialEq>(name: &str, field: &T,
     }
 }
 
-/// Declares messages. A field is `TAG name: kind`, or `TAG name "its name in JSON": kind`.
+/// Declares the structs of etcd's messages. Each field is written as `TAG name: kind`, where `TAG`
+/// is its protobuf field number. If its name in JSON differs, write `TAG name "JSON name": kind`.
 ///
 /// The members of a protobuf `oneof` are declared as ordinary fields, since both have the same
 /// encoding.

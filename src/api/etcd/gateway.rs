@@ -63,7 +63,7 @@ fn error_response(error: Status, is_stream: bool) -> HttpResponse {
     let body = error_json(&error, is_stream);
     let mut response = with_json_headers(HttpResponse::new(body.into()));
     *response.status_mut() =
-        StatusCode::from_u16(error.code.http_status()).expect("each gRPC code maps to a valid HTTP status");
+        StatusCode::from_u16(error.code.http_status()).expect("each gRPC code should map to a valid HTTP status");
     response
 }
 
@@ -163,9 +163,9 @@ pub(in crate::api) async fn answer(
     };
     if !is_stream {
         let body = first.unwrap_or_default();
-        // Keep an unencoded copy of a large body, and send that copy instead of the chunks that
-        // `json_body` has begun to encode. Those chunks would stay in memory for as long as the
-        // client does not read.
+        // For a large body, keep a copy that is not encoded yet, and send that copy. `json_body`
+        // encodes the first chunks in advance, and those chunks would stay in memory for as long as
+        // the client does not read.
         let large = (!body.is_fully_buffered()).then(|| body.clone());
         let mut response = json_body(200, body);
         if let Some(large) = large.filter(|_| response.extensions().get::<Body>().is_some()) {

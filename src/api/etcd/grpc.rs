@@ -73,9 +73,9 @@ pub(in crate::api) async fn serve(
     client.closes_on_invalid_certificate =
         client.certificate.as_ref().is_some_and(|certificate| certificate.holder().is_some());
     let refusal = refusal.map(|why| Code::Unavailable.with_message(why));
-    // A node that was removed from the cluster or is fenced cannot serve calls, so it closes the
-    // connection. Otherwise clients would keep sending it calls, since they balance over all nodes
-    // that accept a connection, and they do not retry failed writes.
+    // A node that was removed from the cluster, or has stopped serving to protect the data (is
+    // fenced), closes the connection. Otherwise clients would keep sending it calls, since they
+    // balance over all nodes that accept a connection, and they do not retry failed writes.
     if service.monitor.is_excluded() {
         return;
     }
@@ -117,8 +117,8 @@ pub(in crate::api) async fn serve(
         let accept = poll_fn(|cx| {
             windows.adjust_sizes(cx, &mut connection, &client.share);
             let accepted = connection.poll_accept(cx);
-            // Adjust the window sizes again, since `poll_accept` may have received the client's
-            // acknowledgement of the previous size.
+            // Adjust the HTTP/2 flow-control windows again, since `poll_accept` may have received
+            // the client's acknowledgement of the previous window size.
             windows.adjust_sizes(cx, &mut connection, &client.share);
             let is_flushed = socket.send(cx)?;
             // Let `h2` read more from the socket only after all new streams have been accepted,
@@ -190,7 +190,10 @@ async fn serve_stream(
             (Some(_), _) => StatusCode::UNSUPPORTED_MEDIA_TYPE,
         };
         response.finish(None, |_| {
-            Response::builder().status(refusal).body(()).expect("a response with only a status code is valid")
+            Response::builder()
+                .status(refusal)
+                .body(())
+                .expect("building the response should succeed, because it has only a status code")
         });
         return false;
     }

@@ -25,8 +25,8 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 const MESSAGE_OVERHEAD_BYTES: usize = 512 << 10;
 /// The length of the prefix of a gRPC message, in bytes: a compression flag and the message length.
 pub(super) const GRPC_PREFIX_BYTES: usize = 5;
-/// An authorized client's large request may wait this long for memory before the wait begins to
-/// count as a stall. The call of a stalled client is ended when memory is short.
+/// How long an authorized client's large request may wait for memory before the client counts as
+/// stalled. When memory is short, the node ends the calls of stalled clients.
 const AUTHORIZED_UPLOAD_GRACE_PERIOD: Duration = Duration::from_secs(10);
 /// A client of etcd's API may take this many times as long per byte to send a large request as a
 /// client of the native HTTP API.
@@ -310,16 +310,17 @@ impl Inbox {
                 self.buffer.advance(GRPC_PREFIX_BYTES);
                 let message = self.buffer.split_to(length).freeze();
                 if self.buffer.is_empty() {
-                    // Drop the buffer's reference, so that the allocation is freed with the
-                    // message.
+                    // `message` shares its allocation with the buffer. Replace the empty buffer, so
+                    // that the allocation is freed together with the message.
                     self.buffer = BytesMut::new();
                 }
                 let message = if is_compressed { decompress(&message)? } else { message };
                 encoding::from_protobuf(message, fields).map(Some).map_err(unreadable_request_error)
             }
             RequestSource::Gateway(_, scanner) => {
-                // Skip leading white space. This keeps the scanner's offset valid, because the
-                // scanner has not started if the buffer begins with white space.
+                // Drop white space before the JSON object. This cannot shift bytes that the scanner
+                // has already examined: white space is at the front of the buffer only before the
+                // scanner starts on an object.
                 self.buffer.advance(self.buffer.len() - self.buffer.trim_ascii_start().len());
                 let length = scanner.scan_object_length(&self.buffer, fields).map_err(unreadable_request_error)?;
                 check_length(length.unwrap_or(self.buffer.len()), 2 * max)?;
@@ -331,8 +332,9 @@ impl Inbox {
         }
     }
 
-    /// Receives the request of a call that takes exactly one. At the gateway, the request may be
-    /// omitted, and anything after it is ignored.
+    /// Receives the request of a call that takes exactly one request message. At the JSON gateway,
+    /// an empty body counts as the default request, and anything after the first request is
+    /// ignored.
     pub(super) async fn receive_single<M: Message>(&mut self) -> Result<M, Status> {
         let message = self.receive().await?;
         if let RequestSource::Gateway(..) = self.source {

@@ -137,7 +137,7 @@ fn to_kv_response<T>(
 
 pub(super) async fn range(call: &Call, request: RangeRequest) -> Result<KvResponse, Status> {
     // `etcdctl endpoint health` reads the key "health". That is the only read that is served on a
-    // connection beyond `connections_max`.
+    // connection that exceeds the limit on client connections (`connections_max`).
     if *request.key != *b"health" || !request.range_end.is_empty() {
         call.check_connection_limit()?;
     }

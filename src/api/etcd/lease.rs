@@ -57,8 +57,9 @@ pub(super) async fn keep_alive(call: &Call, inbox: &mut Inbox, outbox: &Outbox) 
             match next {
                 Some(Ok(Some(LeaseId { id }))) => {
                     ids.push(id);
-                    // If this renewal must not be delayed, stop delaying the whole batch, because
-                    // the responses must stay in order.
+                    // The store may delay a renewal (see `delay_renewal`). If it does not delay
+                    // this one, stop delaying the whole batch, because the responses must stay in
+                    // order.
                     delay = delay.filter(|_| delay_of(id).is_some());
                 }
                 Some(last) => ended = Some(last.map(drop)),

@@ -94,8 +94,9 @@ pub(super) async fn alarm(call: &Call, request: AlarmRequest) -> Result<AlarmRes
     } else {
         let named = kind.map(|kind| Alarm { member: request.member_id, kind });
         let is_raised = request.action == ALARM_ACTION_ACTIVATE;
-        // Below feature level 3, where `request_limits` is `None`, no alarm can have been raised.
-        // So skip a request to clear one.
+        // Alarms exist only from feature level 3 on, which is also when `request_limits()` starts
+        // to return `Some`. Below that level no alarm can be active, so skip a request to clear
+        // one.
         if let Some(alarm) = named.filter(|_| is_raised || call.service().request_limits().is_some()) {
             call.service().monitor.set_alarm(&call.context(), alarm, is_raised).await?;
         }
@@ -147,12 +148,14 @@ fn snapshot_part(blob: Vec<u8>, remaining_bytes: u64) -> SnapshotResponse {
     SnapshotResponse { remaining_bytes, blob: blob.into(), version: MINOR_VERSION.into() }
 }
 
-/// Sends one message of a snapshot.
+/// Sends one message of a snapshot stream.
 ///
 /// A snapshot in progress keeps a whole version of the store in memory, and only a few may be in
-/// progress at a time. The snapshot is therefore aborted if the client reads nothing for
-/// [`READ_TIMEOUT`] and, in addition, either the store has been compacted meanwhile or the limit on
-/// concurrent backups is reached.
+/// progress at a time. So if the client reads nothing for [`READ_TIMEOUT`], the snapshot is aborted
+/// in either of two cases:
+///
+/// - the store has been compacted meanwhile;
+/// - the limit on concurrent backups is reached.
 async fn send_snapshot_part(call: &Call, outbox: &Outbox, blob: Vec<u8>, remaining_bytes: u64) -> Result<(), Status> {
     call.note_authorized();
     let until_too_slow = || async {

@@ -45,8 +45,9 @@ pub(super) enum Admission {
     /// A unary RPC that never writes. It counts towards its connection's limit on concurrent reads,
     /// and waits while that limit is reached.
     Read,
-    /// Like `Read`, but it reaches its handler even on a connection beyond `connections_max`. The
-    /// handler must then refuse every request except a health check.
+    /// Like [`Admission::Read`], but the handler also runs on a connection that exceeds the node's
+    /// connection limit (`connections_max`). On such a connection, the handler is responsible for
+    /// refusing every request except a health check.
     ReadOrHealthCheck,
     /// A unary RPC that may write. It counts towards its connection's limit on concurrent writes,
     /// and waits while that limit is reached.
@@ -61,7 +62,8 @@ pub(super) enum Admission {
 }
 
 impl Method {
-    /// Whether the handler runs even on a connection beyond `connections_max`.
+    /// Whether this RPC is served even on a connection that exceeds the node's connection limit
+    /// (`connections_max`).
     pub(super) fn runs_over_connection_limit(&self) -> bool {
         match self.admission {
             Admission::Admin | Admission::ReadOrHealthCheck => true,
@@ -83,7 +85,8 @@ impl Method {
 
 type Handler = for<'a> fn(&'a Call, &'a mut Inbox, &'a Outbox) -> BoxFuture<'a, Result<(), Status>>;
 
-/// Builds the table of RPCs. A row has the fields of a [`Method`], in their order.
+/// Builds the table of RPCs. Each entry of the macro's input lists the fields of one [`Method`], in
+/// declaration order.
 macro_rules! methods {
     ($($path:literal $gateway_paths:tt $shape:ident $(($streaming:ident))? $admission:ident $handler:path;)*) => {
         &[$(Method {
@@ -178,7 +181,7 @@ const UNSUPPORTED_RPCS: [UnsupportedRpc; 1] = [UnsupportedRpc {
 struct UnsupportedRpc {
     grpc_prefix: &'static str,
     gateway_prefix: &'static str,
-    /// What the user can do instead.
+    /// The text that the error message gives as an alternative to this RPC.
     advice: &'static str,
 }
 

@@ -83,7 +83,7 @@ pub(in crate::api) fn append_etcd_metrics(text: &mut String, figures: &EtcdMetri
         let _ = writeln!(added, "# HELP {etcd_name} the same as {native_name}\n# TYPE {etcd_name} {kind}");
         added.extend(text.lines().filter_map(|line| aliased_line(line, etcd_name, native_name, figures)));
     }
-    let (minor, _) = VERSION.rsplit_once('.').expect("a version has three parts");
+    let (minor, _) = VERSION.rsplit_once('.').expect("VERSION should have the form major.minor.patch");
     let id = member_id(figures.node);
     let none = String::new;
     let keys = figures.keys.map(|keys| ("etcd_debugging_mvcc_keys_total", "the keys that exist", none(), keys));
@@ -116,8 +116,8 @@ pub(super) struct RpcMetrics {
     seconds: LazyLock<Histogram, Box<dyn FnOnce() -> Histogram + Send>>,
 }
 
-/// The metrics of each RPC, by path. A linear search suffices, because [`METHODS`] lists the
-/// frequent RPCs first.
+/// The metrics of each RPC, by its gRPC path. A linear search is fast enough, because [`METHODS`]
+/// lists the most frequent RPCs first.
 static RPC_METRICS: LazyLock<Vec<(&'static str, RpcMetrics)>> =
     LazyLock::new(|| METHODS.iter().map(|method| (method.path, RpcMetrics::new(method))).collect());
 
@@ -133,7 +133,8 @@ pub(in crate::api) fn register_series() {
 
 impl RpcMetrics {
     fn new(method: &Method) -> RpcMetrics {
-        let (service, name) = method.path[1..].split_once('/').expect("a path has a service and a method");
+        let (service, name) =
+            method.path[1..].split_once('/').expect("a gRPC path should have the form /service/method");
         let labels = vec![("grpc_method", name), ("grpc_service", service), ("grpc_type", method.grpc_type())];
         let started = counter!("grpc_server_started_total", &labels);
         let succeeded = handled_counter(&labels, "OK".into());
@@ -144,7 +145,11 @@ impl RpcMetrics {
     }
 
     pub(super) fn for_method(method: &Method) -> &'static RpcMetrics {
-        &RPC_METRICS.iter().find(|(path, _)| *path == method.path).expect("each method is in the table").1
+        &RPC_METRICS
+            .iter()
+            .find(|(path, _)| *path == method.path)
+            .expect("every gRPC method should have an entry in RPC_METRICS")
+            .1
     }
 
     pub(super) fn record_result(&self, result: &Result<(), Status>, time: Duration) {

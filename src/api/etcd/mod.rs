@@ -44,8 +44,8 @@ pub(super) use inbox::AnyBody;
 /// Kubernetes relies on watch progress notifications from 3.5.13 on, and etcd's Go client can
 /// refuse an older cluster.
 pub const VERSION: &str = "3.7.1";
-/// The cluster version and storage version that etcd [`VERSION`] reports. This version must not be
-/// written to snapshot files, or older releases of etcd would refuse those files.
+/// The cluster version and storage version that this API reports, as etcd [`VERSION`] does. Do not
+/// write it to snapshot files, because older releases of etcd would refuse those files.
 pub(super) const MINOR_VERSION: &str = "3.7.0";
 /// The value of the metrics label `kind` for requests of this API.
 pub(super) const METRICS_KIND_LABEL: &str = "etcd";

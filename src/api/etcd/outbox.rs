@@ -92,9 +92,9 @@ impl Outbox {
                 line.push_str(if *is_stream { "{\"result\":" } else { "" });
                 line.append(message);
                 line.push_str(if *is_stream { "}\n" } else { "" });
-                // Estimate the size of a streamed line for memory accounting: base64 adds a third.
-                // The estimate is not used for a unary response, which `gateway.rs` measures
-                // exactly.
+                // Estimate the decoded size of a streamed JSON line, for memory accounting: base64
+                // makes data a third longer. A unary response does not use this estimate, because
+                // `gateway.rs` measures it exactly.
                 let bytes = line.len() / 3 * 4;
                 let line =
                     if *is_stream { guard_against_slow_reader(line, bytes, &self.service, &self.share) } else { line };
@@ -130,8 +130,8 @@ impl Outbox {
         stream.send(guard_against_slow_reader(messages, bytes, &self.service, &self.share)).await
     }
 
-    /// Aborts the call, possibly in the middle of a message. Returns the error that the handler
-    /// should return.
+    /// Aborts the gRPC call, even if a response message is only partly sent. Returns the error that
+    /// the call's handler should return.
     pub(super) fn abort(&self) -> Status {
         if let ResponseSink::Grpc(stream) = &self.sink { stream.reset() } else { STALLED }
     }

@@ -42,7 +42,8 @@ struct SocketState<S> {
     is_blocked: bool,
     /// Whether the last write by `h2` returned `Pending`, so that `h2` still has unsent data.
     h2_has_unsent_data: bool,
-    /// The bytes read while writes were blocked, minus the bytes written since.
+    /// How far reading has run ahead of writing: the bytes read while writes were blocked, minus
+    /// the bytes written since. Reading pauses at [`READ_AHEAD_BYTES_MAX`].
     read_ahead: usize,
 }
 
@@ -100,7 +101,8 @@ impl<S> PacedSocket<S> {
 
 impl<S: AsyncWrite + Unpin> PacedSocket<S> {
     /// Sends the buffered writes. Call this after each poll of `h2`. Returns true if no unsent data
-    /// remains, either here or in `h2`. Otherwise the task is woken when it can continue.
+    /// remains in this buffer or in `h2`. If it returns false, the task is woken when sending can
+    /// go on.
     pub(super) fn send(&self, cx: &mut Context<'_>) -> io::Result<bool> {
         let mut state = self.lock();
         if state.poll_send(cx)?.is_pending() {

@@ -16,9 +16,9 @@ use crate::service::{Paged, PinnedResource, Records};
 use paxos_model::mvcc::{OperationResponse, Record};
 use std::collections::VecDeque;
 
-/// etcd's enum values for the sort order `SORT_ORDER_ASCEND` and the sort target `KEY`. The sort order `NONE`
-/// is 0.
+/// The value of `ASCEND` in etcd's enum `RangeRequest.SortOrder`, in which `NONE` is 0.
 const SORT_ORDER_ASCEND: i32 = 1;
+/// The value of `KEY` in etcd's enum `RangeRequest.SortTarget`.
 const SORT_TARGET_KEY: i32 = 0;
 /// Maximum size of the records in one message of the stream, in bytes. A message with a single
 /// record may be larger.
@@ -127,7 +127,9 @@ pub(super) async fn range_stream(call: &Call, inbox: &mut Inbox, outbox: &Outbox
     let KvResponse { header, response, mut deferred_records } = kv::range(call, request).await?;
     inbox.release_upload_memory();
     let OperationResponse::Range(range) = response else {
-        return Err(Code::Internal.with_text("a range request returned a response of the wrong type"));
+        return Err(
+            Code::Internal.with_text("the state machine answered a range request with a response of the wrong type")
+        );
     };
     let records = deferred_records.next_or(range.records);
     let bytes = body::total_bytes(&records, record_field_len).await;

@@ -58,8 +58,9 @@ impl ReceiveState {
         polled
     }
 
-    /// Moves the received frames from `h2` to `chunks`. If `may_pause` is set, stops early once
-    /// more than half of [`MERGED_FRAMES_BYTES_MAX`] is buffered. Returns whether it stopped early.
+    /// Moves the received frames from the `h2` library into this stream's own buffer. If
+    /// `may_pause` is set, stops early once the buffer holds more than half of
+    /// [`MERGED_FRAMES_BYTES_MAX`]. Returns whether it stopped early.
     fn buffer_received_frames(&mut self, cx: &mut Context<'_>, may_pause: bool) -> bool {
         while self.end.is_none() {
             if may_pause && self.chunks.iter().map(BytesMut::len).sum::<usize>() > MERGED_FRAMES_BYTES_MAX / 2 {
@@ -107,8 +108,9 @@ impl RequestBody {
     /// else.
     pub(super) async fn run_while_receiving<T>(&self, mut call: Pin<&mut impl Future<Output = T>>) -> T {
         poll_fn(|cx| {
-            // As long as the call consumes all buffered bytes on each poll, buffer only one chunk
-            // at a time. Every connection can reserve that much memory, even in a shortage.
+            // As long as the call consumes all buffered bytes each time it is polled, buffer only
+            // one chunk at a time. One chunk always fits in the connection's memory budget, even
+            // when the node is short of memory.
             let mut keeps_up = true;
             loop {
                 let has_paused = self.lock().buffer_received_frames(cx, keeps_up);
@@ -134,8 +136,9 @@ impl RequestBody {
         self.lock().end.is_some()
     }
 
-    /// Returns the next bytes, or `None` at the end. No waker is registered, so the caller must run
-    /// inside [`Self::run_while_receiving`].
+    /// Returns the next buffered bytes, or `None` at the end of the stream. This method registers
+    /// no waker, so call it only from a future that is driven by [`Self::run_while_receiving`],
+    /// which does.
     pub(super) fn poll_next(&self) -> Poll<Result<Option<Bytes>, Status>> {
         self.lock().poll_next()
     }

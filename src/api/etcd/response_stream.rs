@@ -54,7 +54,7 @@ impl SendBudget {
         } else {
             let permit =
                 Box::pin(self.guaranteed_bytes_free.acquire_many(bytes.min(GUARANTEED_SEND_BUFFER_BYTES) as u32)).await;
-            permit.expect("the semaphore is never closed")
+            permit.expect("acquiring a permit should succeed, because the semaphore is never closed")
         };
         let bytes = permit.num_permits();
         permit.forget();

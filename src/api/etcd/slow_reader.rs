@@ -71,9 +71,9 @@ impl ChunkSource for SharedResponse {
     }
 }
 
-/// Resolves once a compaction may have discarded a significant part of the store's data as of this
-/// call. A response that still references that data then keeps it in memory. Also resolves once
-/// `should_stop`, which is checked periodically, returns true.
+/// Waits until compactions since the start of this call have discarded a significant amount of the
+/// store's history. A response that was begun before would keep that data in memory. Also returns
+/// as soon as the periodically called `should_stop` returns true.
 pub(super) async fn until_version_compacted(service: &Service, should_stop: impl Fn() -> bool) {
     let mut before = service.store_summary().await;
     loop {

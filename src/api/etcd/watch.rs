@@ -41,8 +41,9 @@ const CATCH_UP_BATCHES_MAX: usize = 16;
 /// The approximate size limit, in bytes, up to which the event batches of a lagging watch are
 /// merged into one response, if the client can accept large responses.
 const LARGE_MERGED_RESPONSE_BYTES: usize = 16 << 20;
-/// The size limit, in bytes, for merging the event batches of a lagging watch if its client may
-/// reject large responses, or if the node is under memory pressure.
+/// The size limit, in bytes, for a response that merges several event batches of a lagging watch.
+/// This lower limit applies if the client may reject large responses, or if the node is short of
+/// memory.
 const SMALL_MERGED_RESPONSE_BYTES: usize = 256 << 10;
 /// The approximate memory of an event, excluding its keys and values, in bytes.
 const EVENT_MEMORY_BYTES: usize = 2 * size_of::<Event>();
@@ -132,7 +133,8 @@ struct WatchStream<'a> {
     call: &'a Call,
     outbox: &'a Outbox,
     group: WatchGroup,
-    /// The stream's watches, keyed by the internal number that `group` has assigned to each.
+    /// The stream's watches, keyed by their internal numbers. These are assigned by the stream's
+    /// watch group, and differ from the watch IDs that the client sees.
     watches: BTreeMap<u64, Watch>,
     /// Maps each watch ID that the client sees to the watch's internal number, its key in
     /// `watches`.
@@ -220,9 +222,9 @@ impl WatchStream<'_> {
         WatchResponse { header: self.call.header(revision), watch_id, ..WatchResponse::default() }
     }
 
-    /// Whether the node runs as `paxos-etcd`, and the first of `events` happened before the watch
-    /// `number` was created. Such events are sent as etcd sends them: merged into large responses,
-    /// with the store's current revision in the header.
+    /// Whether to send `events` the way etcd sends past events: merged into large responses, with
+    /// the store's current revision in the header. True if the node runs as `paxos-etcd`, and the
+    /// first event happened before the watch with the internal number `number` was created.
     fn imitates_etcd_catch_up(&self, number: u64, events: &service::Events) -> bool {
         let first = events.batch.events.first().map(|event| event.record.mod_revision);
         self.call.service().is_like_etcd() && first.is_some_and(|first| first <= self.watches[&number].created)
@@ -316,9 +318,9 @@ impl WatchStream<'_> {
         self.outbox.send(WatchResponse { canceled: true, ..self.empty_response(id, revision) }).await
     }
 
-    /// Sends `events` to each of the watches `numbers`. If none of these watches filters events,
-    /// and the batch is small, the events are encoded once and the messages are combined into few
-    /// HTTP/2 frames.
+    /// Sends `events` to each watch whose internal number is in `numbers`. If the batch is small
+    /// and none of these watches filters events, the events are encoded only once, and the messages
+    /// are combined into a few HTTP/2 frames.
     async fn deliver_to_all(
         &mut self,
         numbers: Vec<u64>,
@@ -354,8 +356,8 @@ impl WatchStream<'_> {
         self.outbox.send_encoded(ids.into_iter().map(message)).await
     }
 
-    /// Sends `events` to the watch `number`, merged with further batches if the watch lags. If
-    /// `events` is an error, tells the client why the watch has ended.
+    /// Sends the polled events to their watch, merged with further batches if the watch lags. If
+    /// `polled` holds an error instead, tells the client why the watch has ended.
     ///
     /// If a watch starts at a past revision, etcd sends all its missed events in one response,
     /// which may exceed the client's size limit. `paxos-etcd` imitates that. The `node` binary
@@ -370,7 +372,7 @@ impl WatchStream<'_> {
             Err(error) => return self.end_watch_with_error(number, error).await,
         };
         // Merged events are encoded all at once, and stay in memory until the client has read them.
-        // So merge many only while memory is plentiful.
+        // So allow a large merged response only while the node has plenty of free memory.
         let allows_large_response =
             self.allows_large_response(number, &events) && self.call.service().memory().pressure() == Pressure::Low;
         let max_bytes = if allows_large_response { LARGE_MERGED_RESPONSE_BYTES } else { SMALL_MERGED_RESPONSE_BYTES };
@@ -397,8 +399,8 @@ impl WatchStream<'_> {
     async fn send_events(&mut self, number: u64, mut events: service::Events) -> Result<(), Status> {
         let is_large = events.batch.rest.is_some()
             || events.batch.events.iter().map(event_len).sum::<usize>() > FRAGMENT_BYTES_MAX;
-        // The batch may be too large for the client. Send all revisions but the last in a separate
-        // message, since the last revision alone may still be small enough.
+        // The batch may exceed the client's message size limit. Send the events of the earlier
+        // revisions in a separate message, since those of the last revision alone may fit.
         if is_large
             && !self.allows_large_response(number, &events)
             && let Some(earlier) = events.split_off_earlier_revisions()

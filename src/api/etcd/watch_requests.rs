@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 
 /// The approximate memory of a watch, excluding its keys, in bytes.
 const WATCH_MEMORY_BYTES: usize = 1 << 10;
-/// The approximate memory of any other queued request, in bytes.
+/// The approximate memory, in bytes, of a queued request that does not create a watch.
 const QUEUED_REQUEST_MEMORY_BYTES: usize = 256;
 /// Maximum number of watch requests that are read as one batch, and so share one read barrier.
 const REQUESTS_PER_BARRIER_MAX: usize = 1024;
@@ -31,9 +31,11 @@ pub(super) enum Request {
 }
 
 enum QueueEntry {
-    /// A read barrier that must complete before the requests behind it are processed. It runs in
-    /// its own task, so that it finishes even while the stream waits for a slow client. Otherwise
-    /// it would keep a version of the store in memory for that long.
+    /// A read barrier (a wait until this node has applied all completed writes), which must finish
+    /// before the requests behind it are processed.
+    ///
+    /// The barrier runs in its own task, so that a slow client cannot delay it. A delayed barrier
+    /// would keep an old version of the store in memory.
     Barrier(JoinSet<Result<BarrierPosition, Status>>),
     Request(WatchRequest, Reservation),
 }
@@ -42,7 +44,7 @@ pub(super) struct RequestQueue<'a> {
     call: &'a Call,
     inbox: &'a mut Inbox,
     waiting: VecDeque<QueueEntry>,
-    /// The result of the most recent barrier that was removed from `waiting`.
+    /// The result of the latest read barrier that has completed and left the queue.
     last_barrier: Option<BarrierPosition>,
     /// Set once the client has closed its side of the stream, or reading has failed. [`Self::next`]
     /// reports this after the queued requests.
@@ -98,7 +100,8 @@ impl<'a> RequestQueue<'a> {
                     return Some(Request::Create(
                         create,
                         reservation,
-                        self.last_barrier.expect("a read barrier is queued before each request to create a watch"),
+                        self.last_barrier
+                            .expect("a read barrier should have completed, because one precedes each create request"),
                     ));
                 }
                 WatchRequest { cancel_request: Some(cancel), .. } => return Some(Request::Cancel(cancel.watch_id)),

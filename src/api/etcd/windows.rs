@@ -60,9 +60,9 @@ impl ReceiveWindows {
         }
     }
 
-    /// Resizes the receive windows, based on the connection's recent request sizes and on the bytes
-    /// that its calls have not consumed yet, both of which `share` tracks. Wakes the task if `h2`
-    /// must announce a new size to the client.
+    /// Resizes the receive windows, based on two values that `share` tracks: the connection's
+    /// recent request sizes, and the received bytes that its calls have not read yet. Wakes the
+    /// task if `h2` must announce a new size to the client.
     pub(super) fn adjust_sizes<S>(
         &mut self,
         cx: &mut Context<'_>,

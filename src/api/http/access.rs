@@ -19,7 +19,7 @@ pub(super) enum Access {
     /// Any authenticated user. The caller is looked up in this node's local state, so the check
     /// works without a quorum.
     Identity,
-    /// The permission `health`.
+    /// The caller needs the `health` permission.
     Health,
     /// The permission `health`, unless the node's metrics are public.
     Metrics,
@@ -31,13 +31,13 @@ pub(super) enum Access {
     ReadAll,
     /// Write access to the requested key.
     WriteKey,
-    /// Write access to the keys in the body.
+    /// Write access to every key in the body of a restore request.
     Restore,
     /// Write access to at least one key.
     OpenSession,
     /// Write access to at least one key, and ownership of the session in the path.
     EndSession,
-    /// The permission `admin`.
+    /// The caller needs the `admin` permission.
     Admin,
 }
 
@@ -56,7 +56,8 @@ pub(super) async fn admit(
     let consistency = match access {
         // A node's status must be available even if the node cannot reach its peers.
         Access::Identity | Access::Health | Access::Metrics => Consistency::Local,
-        // A transaction is a POST, but may be read-only, and then it may ask for a local read.
+        // A transaction is sent as a POST even if it only reads. So respect the consistency that it
+        // asks for, as for any other read.
         _ if request.is_read() || access == Access::User => request.consistency().unwrap_or(Consistency::Linearizable),
         _ => Consistency::Linearizable,
     };

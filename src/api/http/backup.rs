@@ -18,16 +18,16 @@ use std::sync::Arc;
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum RestoreBody {
-    /// Entries to write with their versions.
+    /// Keys and values from a backup in format 1, each with its version number.
     Entries(Vec<Object<RestoredEntry>>),
-    /// The version floor: the version that a key without a record reports. This part is sent after
-    /// the keys.
+    /// The version number that the HTTP API reports for keys of which the store has no record. This
+    /// part of a restore is sent after the keys.
     Floor(u64),
     /// Begins a restore, and raises the store's revision.
     Begin(Object<BeginBody>),
     /// Leases to grant. They are sent before the keys that are attached to them.
     Leases(Vec<Object<Lease>>),
-    /// Keys to write with their revisions.
+    /// Keys and values from a backup in format 2, each with its revisions.
     Records(Vec<Object<Key>>),
     /// Restores the users, and ends the restore.
     End(Object<EndBody>),
@@ -63,7 +63,7 @@ pub(super) async fn backup(service: &Service, request: &HttpRequest, _: &str) ->
     let format = match request.number_parameter("format")? {
         None | Some(1) => BackupFormat::Keys,
         Some(2) => BackupFormat::Full,
-        Some(other) => return Err(bad(format!("format is {other}, and must be 1 or 2"))),
+        Some(other) => return Err(bad(format!("the parameter `format` must be 1 or 2, not {other}"))),
     };
     let is_local = request.consistency()? == Consistency::Local;
     let source = BackupSource { is_local, may_be_unfinished: request.bool_parameter("unfinished")? };
@@ -133,7 +133,7 @@ fn restored_batch_response(restored: RestoredBatch) -> HandlerResult {
         RestoredBatch::Conflict(Record { key, value, ver, .. }) => match key.as_text().zip(value.as_text()) {
             Some((key, val)) => Ok(entry_response(409, &Entry { key: key.into(), val: val.into(), ver })),
             None => {
-                let why = "which cannot be shown as text; nothing of this request was written";
+                let why = "and the key or its value cannot be shown as text; nothing of this request was written";
                 let message = format!("the key {key:?} has another value or a greater version ({ver}), {why}");
                 Err(HttpError::new(StoreCode::NotText, message))
             }

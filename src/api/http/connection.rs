@@ -35,7 +35,8 @@ use tokio::time::{sleep, timeout};
 use warp::http::{Method, Request, StatusCode, Uri};
 use warp::{Filter, Rejection};
 
-/// The time allowed for sending a final error and for the client to close the connection.
+/// How long the node waits, when it closes a connection, for its last response to be sent and for
+/// the client to close its side.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why a connection has ended.
@@ -136,7 +137,7 @@ pub(super) async fn serve(
         }
         return;
     }
-    // Whether the latest response is a watch.
+    // Whether the connection's latest response is a watch, which streams events without end.
     let is_watching = &AtomicBool::new(false);
     let service = service_fn(|request: Request<Incoming>| {
         is_watching.store(false, Relaxed);
@@ -144,8 +145,9 @@ pub(super) async fn serve(
         activity.begin_answer(matches!(*request.method(), Method::GET | Method::HEAD));
         let response = route(request.map(|body| BodyExt::boxed(body.map_err(|error| error.to_string()))));
         response.map(|response| {
-            // A watch counts as being answered for as long as it lasts, so that the connection is
-            // not considered idle between events.
+            // Mark the response as finished unless it is a watch stream. A watch stays in progress
+            // for as long as it lasts, so that the connection is not considered idle between
+            // events.
             if is_endless(&response) {
                 is_watching.store(true, Relaxed);
             } else {
@@ -224,7 +226,7 @@ pub(super) async fn serve(
 fn not_served_error(audience: PortAudience) -> HttpError {
     let message = match (audience.has_grpc(), audience.has_gateway()) {
         (true, _) => "this port is for gRPC: see --enable-grpc-gateway and --listen-client-http-urls",
-        (false, true) => "this port does not serve gRPC: use one of --listen-client-urls",
+        (false, true) => "this port does not serve gRPC: connect to one of the URLs in the node's --listen-client-urls",
         (false, false) => "this port serves only /metrics, /health, /livez and /readyz",
     };
     HttpError::new(ErrorCode::NotFound, message)
@@ -252,7 +254,7 @@ fn evicted_error() -> HttpError {
 /// Sends `error` as the last response of a connection, and closes it.
 async fn send_error_and_close(mut stream: impl AsyncRead + AsyncWrite + Unpin, error: &HttpError) -> io::Result<()> {
     let body = error.body();
-    let status = StatusCode::from_u16(error.code.status()).expect("a status");
+    let status = StatusCode::from_u16(error.code.status()).expect("every error code should have a valid HTTP status");
     let mut bytes = Vec::new();
     let length = body.len();
     write!(

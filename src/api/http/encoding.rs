@@ -18,9 +18,10 @@ impl Encoding {
         match request.parameter("encoding")? {
             None => Ok(Encoding::Text),
             Some("base64") => Ok(Encoding::Base64),
-            Some(other) => {
-                Err(HttpError::new(ErrorCode::BadParameter, format!("encoding is {other:?}, and can only be base64")))
-            }
+            Some(other) => Err(HttpError::new(
+                ErrorCode::BadParameter,
+                format!("the parameter encoding is {other:?}, but the only supported value is base64"),
+            )),
         }
     }
 

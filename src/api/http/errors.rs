@@ -78,7 +78,7 @@ error_codes! {
     Unauthorized = 401 "unauthorized";
     /// The user lacks the permission for this request.
     Forbidden = 403 "forbidden";
-    /// A web page of another site sent the write.
+    /// The write is a cross-site request: a browser sent it from a web page of another origin.
     ForeignPage = 403 "foreign_page";
     /// The cluster's feature level is too low for this request.
     LevelTooLow = 403 "level_too_low";
@@ -98,7 +98,7 @@ error_codes! {
     KeyReused = 422 "idempotency_key_reused";
     /// The request's headers are too large.
     HeadTooLarge = 431 "head_too_large";
-    /// The node has a bug.
+    /// An internal error occurred, which indicates a bug in the node.
     Internal = 500 "internal";
     /// The node has reached its limit on concurrent requests, bodies, responses or backups.
     Busy = 503 "busy";
@@ -147,7 +147,8 @@ error_codes! {
 }
 
 error_codes! {
-    /// The error codes that feature level 2 has added.
+    /// The error codes for revisions, transactions, leases and binary data. They were added with
+    /// feature level 2.
     #[non_exhaustive]
     StoreCode:
     /// The revision is higher than the store's current revision.
@@ -221,7 +222,7 @@ impl HttpError {
 
     pub(super) fn body(&self) -> Vec<u8> {
         let body = ErrorBody { error: &self.message, code: self.code.name(), oldest: self.oldest };
-        serde_json::to_vec(&body).expect("text can be written as JSON")
+        serde_json::to_vec(&body).expect("an error body should always serialize to JSON")
     }
 }
 

@@ -12,7 +12,7 @@ use crate::typed::{SECONDS, duration, lease_id};
 use paxos_model::mvcc::{Bytes, Record, Revision, WithLease};
 use warp::http::HeaderValue;
 
-/// A record in the JSON format of `/kvstore/`.
+/// A key with its value and version, to be written as the JSON body of a `/kvstore/` response.
 struct JsonEntry<'a> {
     record: &'a Record,
     encoding: Encoding,
@@ -82,7 +82,7 @@ pub(super) async fn get(service: &Service, request: &HttpRequest, rest: &str) ->
     }
 }
 
-/// `PUT` or `POST /kvstore/{key}`: writes an entry.
+/// `PUT` or `POST /kvstore/{key}`: writes the value in the request body to the key.
 pub(super) async fn put(service: &Service, request: &HttpRequest, rest: &str) -> HandlerResult {
     let key = request.key(rest)?;
     request.allow_parameters(&["encoding", "ttl", "lease"])?;
@@ -94,7 +94,7 @@ pub(super) async fn put(service: &Service, request: &HttpRequest, rest: &str) ->
 fn parse_lease_parameters(request: &HttpRequest) -> Result<WithLease, HttpError> {
     let seconds = |text| {
         duration(SECONDS, 0..=u64::MAX)(text)
-            .map_err(|why| HttpError::new(ErrorCode::BadParameter, format!("ttl is {text:?}: {why}")))
+            .map_err(|why| HttpError::new(ErrorCode::BadParameter, format!("the parameter ttl is {text:?}: {why}")))
     };
     match (request.parameter("ttl")?.map(seconds).transpose()?, request.parameter("lease")?.map(lease_id)) {
         (None, None) => Ok(WithLease::None),

@@ -15,7 +15,8 @@ use serde::Deserialize;
 use serde_json::json;
 
 fn parse_lease_id(text: &str) -> Result<LeaseId, HttpError> {
-    lease_id(text).map_err(|why| HttpError::new(ErrorCode::BadParameter, format!("the lease is {text:?}: {why}")))
+    lease_id(text)
+        .map_err(|why| HttpError::new(ErrorCode::BadParameter, format!("the lease ID {text:?} is invalid: {why}")))
 }
 
 fn lease_not_found_error() -> Error {

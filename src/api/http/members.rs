@@ -93,7 +93,9 @@ pub(super) async fn change(service: &Service, request: &HttpRequest, node: &str)
         request.parse_json(r#"{"role": "voter" or "learner"}, or {"rpc": "HOST:PORT"}"#)?;
     let bad_body = |why: &str| HttpError::new(ErrorCode::BadBody, why);
     let changed = match (role, (rpc, http)) {
-        (None, (None, None)) => return Err(bad_body("the body must contain role, rpc or http")),
+        (None, (None, None)) => {
+            return Err(bad_body("the request body must contain at least one of the fields role, rpc and http"));
+        }
         (Some(role), (None, None)) => service.cluster.set_role(&context, node, role.into(), options).await?,
         (None, (rpc, http)) => service.cluster.set_addresses(&context, node, rpc, http, options).await?,
         (Some(_), _) => return Err(bad_body("the role and the addresses must be changed in separate requests")),

@@ -77,9 +77,9 @@ pub(crate) async fn serve_with_connection_limit(mut service: Service, listeners:
     let api = move |connection| connection::serve(routes.clone(), etcd.clone(), connection);
     let listen = async {
         service.until_accepting_clients().await;
-        // A node that is removed or fenced (barred from voting and serving) closes HTTP/2
-        // connections, so that gRPC clients switch to another node. Such a node prefers HTTP/1.1 in
-        // the TLS handshake, so that health probes and metrics scrapes still reach it.
+        // A node that is removed, or barred from voting and serving, closes HTTP/2 connections, so
+        // that gRPC clients switch to another node. To stay reachable for health probes and metrics
+        // scrapes, such a node prefers HTTP/1.1 in the TLS handshake.
         let is_excluded = || service.monitor.is_excluded();
         listener::serve(listeners, limit, service.memory(), service.tls(), is_excluded, service.stop().clone(), api)
             .await;

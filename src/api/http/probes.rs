@@ -49,8 +49,12 @@ pub(super) async fn live_check(service: &Service, request: &HttpRequest, check: 
 }
 
 fn find_check(checks: &[&'static str], check: &str) -> Result<&'static str, HttpError> {
-    let unknown =
-        || HttpError::new(ErrorCode::NotFound, format!("unknown check; the checks are {}", checks.join(", ")));
+    let unknown = || {
+        HttpError::new(
+            ErrorCode::NotFound,
+            format!("unknown health check; the available checks are {}", checks.join(", ")),
+        )
+    };
     checks.iter().copied().find(|name| *name == check).ok_or_else(unknown)
 }
 
@@ -72,8 +76,8 @@ async fn run_checks(service: &Service, request: &HttpRequest, checks: &[&str]) -
                 Err(error @ Error::Rejected(..)) => return Err(error.into()),
                 ready => ready.err().map(|error| error.to_string()),
             },
-            // The liveness check always passes: restarting a node that still responds would not
-            // help.
+            // The remaining checks, including the liveness check `serializable_read`, pass.
+            // Restarting a node that still responds would not help.
             _ => None,
         };
         has_failed |= failure.is_some();

@@ -22,7 +22,7 @@ pub(super) fn key_range(
             Ok(KeyRange { key: encoding.decode("key", key)?, end: encoding.decode("end", end.unwrap_or(""))? })
         }
         (None, Some(prefix), None) => Ok(KeyRange::prefix(&encoding.decode("prefix", prefix)?)),
-        _ => Err("specify either a prefix, or a key with an optional end; the empty prefix means all keys".into()),
+        _ => Err("specify either `prefix`, or `key` with an optional `end`; an empty prefix means all keys".into()),
     }
 }
 
@@ -39,10 +39,10 @@ pub(super) fn check_text<'a>(encoding: Encoding, all: impl IntoIterator<Item = &
     Err(HttpError::new(StoreCode::NotText, "a key or a value is not UTF-8: repeat the request with ?encoding=base64"))
 }
 
-/// The parts of a listed item that must be UTF-8 to be sent as text.
+/// The key and the value of one entry in a response. Both must be UTF-8 to be sent as text.
 struct KeyAndValue<'a> {
     key: &'a Bytes,
-    /// `None` if only keys are listed.
+    /// The value, or `None` if the response lists only keys.
     value: Option<&'a Bytes>,
 }
 
@@ -124,8 +124,8 @@ pub(super) fn json_at_revision<T>(result: &AtRevision<T>, body: &Value) -> HttpR
     response_at_revision(result, body.to_string().into_bytes().into())
 }
 
-/// Builds a 200 response with the revision of `result`. Unlike in [`json_at_revision`], `body` is encoded
-/// only as the client reads it, so it may have any size.
+/// Builds a 200 response that carries the revision of `result`. The `body` is encoded only as the
+/// client reads it, so it may have any size.
 pub(super) fn response_at_revision<T>(result: &AtRevision<T>, body: Body) -> HttpResponse {
     let mut response = response::with_revision(json_body(200, body), result.revision);
     if result.repeated {

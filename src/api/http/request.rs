@@ -70,12 +70,14 @@ pub(super) struct HttpRequest {
     pub(super) received: Instant,
     /// The time by which the request must be answered.
     deadline: Instant,
-    /// Whether `deadline` may be extended. That depends on whether the client has set a timeout.
+    /// Whether the deadline is fixed or may be extended, which depends on whether the client has
+    /// set its own timeout.
     waiter: Waiter,
     /// Whether the key is in the parameter `key` rather than in the path: `/kvstore/?key=…`.
     pub(super) has_key_parameter: bool,
-    /// Whether the request has an idempotency key, or any header that [`super::conditions`] or
-    /// [`super::browsers`] must check. Most requests have none.
+    /// Whether the request has an idempotency key, a header that makes it conditional, or a header
+    /// that shows that a browser sent it. Most requests have none, and skip the checks in
+    /// [`super::conditions`] and [`super::browsers`].
     pub(super) has_special_headers: bool,
     caller: Caller,
     pub(super) connection: Option<Arc<ConnectionActivity>>,
@@ -185,7 +187,8 @@ pub(super) fn header<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'
     text.map_err(|_| HttpError::new(ErrorCode::BadHeader, format!("the header {name} is not text")))
 }
 
-/// Returns the request's token, or else the certificate of its connection.
+/// Returns the caller's credentials: the bearer token in `headers` if there is one, and otherwise
+/// the connection's client certificate.
 fn credentials(headers: &HeaderMap, certificate: Option<ClientCertificate>) -> Result<Credentials, HttpError> {
     let Some(text) = header(headers, AUTHORIZATION.as_str())? else {
         return Ok(certificate.map_or(Credentials::None, Credentials::Certificate));
@@ -257,8 +260,12 @@ async fn read_body<B: Buf, E: Display>(
             Some(()) = OptionFuture::from(too_slow) => return Err(body_timeout_error()),
         };
         let Some(chunk) = chunk else { break };
-        let mut chunk =
-            chunk.map_err(|error| HttpError::new(ErrorCode::Malformed, format!("the body broke off: {error}")))?;
+        let mut chunk = chunk.map_err(|error| {
+            HttpError::new(
+                ErrorCode::Malformed,
+                format!("the body broke off before the client had sent all of it: {error}"),
+            )
+        })?;
         length += chunk.remaining();
         if length > 4 * max {
             break;
@@ -304,7 +311,7 @@ fn parse_query(query: &str) -> Result<BTreeMap<String, String>, HttpError> {
         let name = decode(name, ErrorCode::BadParameter, "a parameter's name")?;
         if name == KEY_PARAMETER && value.contains('+') {
             // A `+` is ambiguous: it means a space in forms, but a plus in paths.
-            let message = "the parameter key has a +: write %20 for a space, and %2B for a plus";
+            let message = "the parameter key has a +, which is ambiguous: write %20 for a space, and %2B for a plus";
             return Err(HttpError::new(ErrorCode::BadParameter, message));
         }
         let value = decode(&value.replace('+', " "), ErrorCode::BadParameter, "a parameter")?;
@@ -416,11 +423,14 @@ impl HttpRequest {
         }
     }
 
-    /// Parses the parameter `ver`.
+    /// Parses the query parameter `ver`, which is a version of a key.
     pub(super) fn version(&self) -> Result<Option<u64>, HttpError> {
         let ver = self.number_parameter("ver")?;
         if ver.is_some_and(|ver| ver > VERSION_MAX) {
-            return Err(HttpError::new(ErrorCode::BadParameter, format!("ver may be at most {VERSION_MAX}")));
+            return Err(HttpError::new(
+                ErrorCode::BadParameter,
+                format!("the parameter ver may be at most {VERSION_MAX}"),
+            ));
         }
         Ok(ver)
     }

@@ -25,14 +25,14 @@ pub(in crate::api) type HttpResponse = warp::reply::Response;
 /// The result of a route's handler.
 pub(super) type HandlerResult = Result<HttpResponse, HttpError>;
 
-/// Returns the value of the header `cache-control`, which every response has.
+/// Returns `no-store`, the value of the `cache-control` header in every response.
 fn no_store() -> HeaderValue {
     HeaderValue::from_static("no-store")
 }
 
 /// Builds a response with `value` as its JSON body.
 pub(super) fn json_response<T: Serialize>(status: u16, value: &T) -> HttpResponse {
-    let body = serde_json::to_vec(value).expect("every answer can be written as JSON");
+    let body = serde_json::to_vec(value).expect("every response body should be serializable as JSON");
     build_response(status, "application/json", body)
 }
 
@@ -67,7 +67,10 @@ pub(super) fn with_cluster_id(mut response: HttpResponse, id: Option<u64>) -> Ht
 /// key without a value.
 pub(super) fn with_entity_tag(mut response: HttpResponse, ver: Option<u64>) -> HttpResponse {
     if let Some(tag) = ver.map(entity_tag) {
-        response.headers_mut().insert(ETAG, HeaderValue::try_from(tag).expect("a number is valid in a header"));
+        response.headers_mut().insert(
+            ETAG,
+            HeaderValue::try_from(tag).expect("an ETag should be a valid header value, because it is a quoted number"),
+        );
     }
     response
 }
@@ -88,7 +91,7 @@ pub(in crate::api) fn json_body(status: u16, mut body: Body) -> HttpResponse {
     whole.append(body);
     let mut response = stream(body::to_chunk_stream(iter([whole.clone()])));
     response.extensions_mut().insert(whole);
-    *response.status_mut() = StatusCode::from_u16(status).expect("a status");
+    *response.status_mut() = StatusCode::from_u16(status).expect("the HTTP status code should be valid");
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response
 }
@@ -146,7 +149,8 @@ impl HttpError {
     pub(super) fn into_response(self) -> HttpResponse {
         let mut response = build_response(self.code.status(), "application/json", self.body());
         if let Some((name, value)) = self.header.map(|header| *header) {
-            let value = HeaderValue::try_from(value).expect("methods and versions are valid in a header");
+            let value = HeaderValue::try_from(value)
+                .expect("HTTP method names and version numbers should be valid header values");
             response.headers_mut().insert(name, value);
         }
         response
@@ -156,5 +160,5 @@ impl HttpError {
 pub(super) fn build_response(status: u16, content_type: &'static str, body: Vec<u8>) -> HttpResponse {
     let builder =
         Response::builder().status(status).header(CONTENT_TYPE, content_type).header(CACHE_CONTROL, no_store());
-    builder.body(body.into()).expect("status and headers are valid")
+    builder.body(body.into()).expect("the response's status code and headers should be valid")
 }

@@ -32,7 +32,7 @@ pub struct Route {
     pub path: &'static str,
     /// The methods, in the order of the `Allow` header. `GET` implies `HEAD`.
     pub methods: &'static [&'static str],
-    /// The value of the metrics label `kind`.
+    /// The kind of request, such as `put`, under which the metrics count this route (label `kind`).
     pub kind: &'static str,
     access: Access,
     handler: Handler,
@@ -173,7 +173,7 @@ struct MatchedRoute<'a> {
 /// The result for a request that matches no route.
 struct RoutingError {
     error: HttpError,
-    /// The value of the metrics label `kind`.
+    /// The value of the label `kind` under which the metrics count the failed request.
     kind: &'static str,
 }
 
@@ -234,9 +234,10 @@ fn is_data_request(kind: &str, request: &HttpRequest) -> bool {
     !matches!(kind, "operator" | "backup" | UNMATCHED_KIND) && !matches!(request.parameter("wait_ver_gt"), Ok(Some(_)))
 }
 
-/// Returns the value of the metrics label `outcome` for an HTTP status. Status 403 yields
-/// `malformed`, because it has causes other than denied access. The caller detects denied access
-/// with [`denial_code`], and then uses the label `denied` instead.
+/// Returns the value of the metrics label `outcome` for an HTTP status.
+///
+/// Status 403 maps to `malformed`, because not every 403 is a denial of access. Callers detect real
+/// denials with [`denial_code`], and label those `denied`.
 pub(super) fn outcome(status: u16) -> &'static str {
     match status {
         200 | 304 => "done",

@@ -53,8 +53,9 @@ async fn send_with_headers(node: &FakeLoop, head: Builder, body: &str) -> (u16, 
     (status, serde_json::from_slice(&bytes).expect("the body is JSON"))
 }
 
-/// Fakes the node loop for one read, on a thread. The thread publishes `executor`, and answers
-/// the read, reporting all slots below `applied` as applied. It returns the read request.
+/// Spawns a thread that plays the node loop for one read. The thread publishes `executor` as the
+/// applied state, and answers that all slots below `applied` are applied. The thread's result is
+/// the read request that it received.
 fn fake_one_read(node: &Arc<FakeLoop>, applied: u64, executor: Executor<Kv>) -> JoinHandle<Request> {
     let node = node.clone();
     thread::spawn(move || {
@@ -75,7 +76,8 @@ async fn a_timeout_leaves_the_outcome_of_a_write_unknown_and_refuses_a_read() {
     assert!(status == 503 && body["error"].to_string().contains("nothing was changed"), "{status}: {body}");
 }
 
-/// A write without a client session uses the node's internal session, which can also expire.
+/// A client that sends no session writes through the node's internal session. If that session
+/// expires, the client should not be told that its own session has expired.
 #[tokio::test]
 async fn session_expiry_is_reported_only_to_a_client_that_uses_its_own_session() {
     for (in_session, code) in [(false, "outcome_unknown"), (true, "session_lost")] {

@@ -173,10 +173,11 @@ fn parse_transaction(request: &HttpRequest, encoding: Encoding, limits: RequestL
     body.parse(encoding).map_err(bad)
 }
 
-/// Writes the fields of the response `txn` as JSON, followed by the closing brace. `deferred_records`
-/// supplies the records that were left in the store instead of being copied into `txn`. The records
-/// of each range read are also added to `range_records`, so that the caller can check that they are valid
-/// text.
+/// Writes the fields of the response `txn` as JSON, followed by the closing brace.
+///
+/// Some records are not copied into `txn`; these are read from the store through
+/// `deferred_records`. The records of each range read are also added to `range_records`, so that
+/// the caller can check that they are valid text.
 fn write_txn(
     encoding: Encoding,
     txn: TxnResponse,

@@ -17,11 +17,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 use warp::http::header::{CONNECTION, HeaderValue};
 
-/// How often a watch without new events sends a progress line, which has the next revision to be
-/// watched.
+/// How often an idle watch sends a progress line, which tells the client the next revision that the
+/// watch will deliver.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Writes the fields of a record, without braces.
+/// Writes the fields of `record` as members of a JSON object, without the enclosing braces.
 fn write_record_fields(encoding: Encoding, record: &Record, to: &mut Body) {
     write_field(encoding, "key", &record.key, to);
     write_numeric_fields(record, to);

@@ -40,7 +40,7 @@ fn set_options(socket: &TcpStream, memory: Gauge) {
     );
 }
 
-/// Evaluates `$call` with `$socket` bound to the stream, whichever kind it is.
+/// Evaluates `$call` with `$socket` bound to the stream, whether that is a TCP or a Unix socket.
 macro_rules! on_stream {
     ($stream:expr, $socket:ident => $call:expr) => {
         match $stream {
@@ -50,7 +50,8 @@ macro_rules! on_stream {
     };
 }
 
-/// A socket that reports its reads and writes to a [`ConnectionActivity`].
+/// A client's socket. It reports each read and write to a [`ConnectionActivity`], which tracks the
+/// connection's traffic and whether it is idle.
 pub(in crate::api) struct ClientSocket {
     socket: ClientStream,
     host_check: UnresponsiveHostCheck,
@@ -139,7 +140,7 @@ impl AsyncWrite for ClientSocket {
 
     /// Checks whether the client is gone. hyper calls this each time it polls the connection.
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        // A socket has nothing to flush.
+        // A socket needs no flushing, so this call only checks that the client is still there.
         self.check_host_responds(cx)?;
         Poll::Ready(self.check_for_disconnect(cx))
     }

@@ -33,7 +33,7 @@ const EVICTION_CANDIDATES_MAX: usize = 256;
 /// own task reports activity.
 #[derive(Debug)]
 pub(in crate::api) struct ConnectionActivity {
-    /// The moment from which `unused_since_ms` is counted.
+    /// The reference time for the millisecond timestamp in the field `unused_since_ms`.
     start: Instant,
     /// When the connection became unused, in milliseconds since `start`. 0 while it is in use.
     unused_since_ms: AtomicU64,
@@ -101,8 +101,8 @@ impl ConnectionActivity {
         self.answering.load(Relaxed)
     }
 
-    /// Records a write of response data. `is_blocked` means that the write is waiting for the
-    /// client to read.
+    /// Records that the server has tried to send response data. `is_blocked` means that the socket
+    /// write is waiting for the client to read.
     pub(super) fn note_sent(&self, is_blocked: bool) {
         if !self.is_answering() {
             self.unused_since_ms.store(if is_blocked { 0 } else { self.now_ms() }, Relaxed);
@@ -175,7 +175,7 @@ impl ConnectionActivity {
     }
 }
 
-/// All open connections.
+/// The set of all open client connections, from which connections are chosen for eviction.
 #[derive(Debug)]
 pub(super) struct OpenConnections {
     pub(super) pools: &'static MemoryPools,
@@ -288,9 +288,9 @@ impl OpenConnections {
     pub(super) fn free_memory(&self, evict_all: bool) {
         let table = self.table();
         let mut ranked_candidates = table.ranked_candidates();
-        // Normally evict a connection only if it exceeds its fair share of memory. Drop that
-        // condition if the pool is nearly full, because many small connections can add up to too
-        // much.
+        // Normally evict a connection only if it exceeds its fair share of memory. If the memory
+        // pools are nearly full, evict smaller ones too, because many small connections can fill
+        // the pools together.
         let least = EvictionRank::Stalled(usize::from(!evict_all && !self.pools.are_nearly_full()));
         ranked_candidates.retain(|(rank, number)| *rank >= least && table.open[number].stalls.uses_etcd_api());
         let count_below = |rank| ranked_candidates.partition_point(|(other, _)| *other < rank);
@@ -315,7 +315,7 @@ impl OpenConnections {
         log_throttle::warn(
             "calls of stalled clients are ended",
             "stalled",
-            "the node needs the memory that these calls use",
+            "the node is short of memory, so it ends stalled calls to free their memory",
         );
     }
 

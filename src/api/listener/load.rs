@@ -106,7 +106,8 @@ pub(super) struct ClosedConnectionTotals {
 
 #[derive(Debug, Default)]
 struct ClosedClient {
-    /// The value of `ClosedConnectionTotals::count` when this client last closed a connection.
+    /// The sequence number, among all closed connections, of the one that this client closed last.
+    /// It shows which client has been inactive the longest.
     last_close: u64,
     totals: LoadTotals,
 }

@@ -35,8 +35,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-/// How long a connection may be silent before a handshake or a request. It exceeds the 60 s that is
-/// typical of load balancers, so that they never reuse a connection just as the node closes it.
+/// How long a connection may stay idle before its handshake or its next request. This is longer
+/// than the 60 s that is typical of load balancers, so that a load balancer never reuses a
+/// connection just as the node closes it.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(80);
 /// The idle timeout of a connection beyond `connections_max`.
 const OVER_LIMIT_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -68,7 +69,8 @@ pub(super) struct Connection {
     /// Records whether a request is being answered. The API keeps it up to date, so that a busy
     /// connection is not evicted as idle.
     pub(super) activity: Arc<ConnectionActivity>,
-    /// The value of `connections_max` if this connection exceeds the limit, and otherwise `None`.
+    /// Set if this connection was accepted although the node had reached its connection limit.
+    /// Holds that limit, `connections_max`.
     pub(super) over_limit: Option<usize>,
     /// Whether the port requires TLS but the client does not use it. The API then only responds
     /// with an error.
@@ -130,8 +132,9 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
             continue;
         }
         over_limit_tasks.retain(|(_, task)| !task.is_finished());
-        // Among the connections beyond `connections_max`, close the oldest that has no request in
-        // progress. Otherwise many refused clients could lock the operator out.
+        // If no further connection beyond `connections_max` is allowed, close the oldest such
+        // connection that has no request in progress. Otherwise a flood of refused clients could
+        // keep an operator from connecting.
         if over_limit_permits.available_permits() == 0
             && let Some(oldest) = over_limit_tasks.iter().position(|(activity, _)| !activity.is_answering())
             && let Some((_, task)) = over_limit_tasks.remove(oldest)
@@ -162,7 +165,7 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
     permits.until_all_free().await;
 }
 
-/// Ends the calls of stalled clients whenever memory is short. Never returns.
+/// Whenever memory is short, cancels the calls of clients that have stalled. Never returns.
 async fn evict_while_memory_is_short(open: Arc<OpenConnections>) {
     loop {
         sleep(MEMORY_CHECK_INTERVAL).await;
@@ -197,8 +200,8 @@ struct AcceptedConnection {
     tls: Option<Arc<Tls>>,
     prefers_http1: bool,
     audience: PortAudience,
-    /// The APIs that are served to a client without TLS, if the port accepts both TLS and plain
-    /// connections. For such a client it replaces `audience`.
+    /// The APIs that are served to a client that connects without TLS, if the port accepts both TLS
+    /// and plain connections. Clients with TLS get the APIs in `audience`.
     plain_audience: Option<PortAudience>,
     stop: watch::Receiver<bool>,
     registration: Registration,
@@ -272,7 +275,7 @@ impl AcceptedConnection {
             biased;
             () = api(connection) => {}
             () = registration.activity.force_close.notified() => {
-                log_throttle::warn("calls of stalled clients are ended", "stalled", "the node is at connections_max, and a new client is waiting");
+                log_throttle::warn("calls of stalled clients are ended", "stalled", "the node has reached connections_max, so a stalled connection was closed to admit a new client");
             }
             why = invalid => {
                 let message = "closed a client's connection because its certificate is no longer valid";

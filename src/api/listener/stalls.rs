@@ -101,7 +101,8 @@ impl StallTracker {
         let _ = self.stalled_calls.subscribe().changed().await;
     }
 
-    /// Returns the connection's eviction rank, or `None` if none of its calls may be ended.
+    /// Returns this connection's priority for eviction, or `None` if none of its calls may be
+    /// ended.
     pub(super) fn rank(&self) -> Option<EvictionRank> {
         match self.share.bytes_over_fair_share() {
             _ if self.stalled_calls.receiver_count() == 0 => None,

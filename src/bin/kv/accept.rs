@@ -64,7 +64,9 @@ fn parse_codes(source: &str, list: &str) -> Result<Vec<&'static str>, Failure> {
 fn find_acceptable_code(name: &str) -> Result<&'static str, String> {
     let name = name.to_lowercase().replace('-', "_");
     if OUTAGE_FINDINGS.contains(&name.as_str()) {
-        return Err("which cannot be accepted, because it means that the cluster does not serve".into());
+        return Err(
+            "which cannot be accepted, because this finding means that the cluster does not serve requests".into()
+        );
     }
     let mut known = [&POSSIBLY_INTENDED_FINDINGS[..], &OTHER_ACCEPTABLE_FINDINGS].concat();
     known.sort_unstable();

@@ -43,7 +43,7 @@ impl Source<'_> {
             Source::Node(client) => {
                 let stream = begin(client, "consistency=local").map_err(|failure| match failure {
                     Failure::Refused(why) if !Refusal::RestoreUnfinished.matches(&why) => {
-                        Failure::Refused(format!("{why}. `kv backup --data DIR` reads the disk of any node"))
+                        Failure::Refused(format!("{why}. Alternatively, `kv backup --data DIR` takes the backup directly from a node's data directory"))
                     }
                     other => other,
                 })?;
@@ -64,7 +64,7 @@ impl Source<'_> {
     }
 }
 
-/// Presents the parts of a backup as one continuous stream.
+/// Adapts [`Parts`], an iterator over the byte chunks of a backup, to the [`Read`] trait.
 struct PartsReader {
     parts: Parts,
     part: io::Cursor<Vec<u8>>,

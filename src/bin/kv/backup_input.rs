@@ -43,8 +43,8 @@ struct ArchiveFormat {
 /// The backup to restore, in a file that the restore can read several times.
 pub(crate) struct BackupInput {
     file: File,
-    /// The maximum number of bytes to read as text. This excludes the hash at the end of a
-    /// snapshot.
+    /// How many bytes at the start of the file are the backup's text. For a snapshot, this excludes
+    /// the hash at the end. For a plain backup it is `u64::MAX`.
     text_bytes: u64,
 }
 
@@ -108,8 +108,8 @@ impl BackupInput {
                 "is damaged: it is a snapshot of etcd, and does not end with the SHA-256 of its contents".into()
             );
         }
-        let backup =
-            tempfile::tempfile().map_err(|error| format!("cannot be converted in a temporary file: {error}"))?;
+        let backup = tempfile::tempfile()
+            .map_err(|error| format!("cannot be converted, because creating a temporary file failed: {error}"))?;
         etcd_snapshot::Snapshot::open(file, length)?.write_backup(BufWriter::new(&backup))?;
         Ok(backup.into())
     }

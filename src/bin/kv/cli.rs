@@ -541,9 +541,10 @@ pub(crate) enum LeaderTask {
 /// as decimal and `etcdctl` as hexadecimal.
 #[derive(Clone, Copy)]
 pub(crate) struct LeaseIdArgument {
-    /// The ID as `kv` reads it.
+    /// The lease ID as `kv` parses it: decimal, or hexadecimal after 0x.
     pub(crate) id: i64,
-    /// The ID as `etcdctl` would read it, if the text has the form that `etcdctl` prints.
+    /// The lease ID that the same text means in hexadecimal, as `etcdctl` parses it. `None` unless
+    /// the text has the form that `etcdctl` prints.
     pub(crate) etcdctl_id: Option<i64>,
 }
 
@@ -558,7 +559,7 @@ fn parse_node_number(text: &str) -> Result<u64, String> {
 
 /// Parses `NAME=VALUE`.
 fn parse_setting(text: &str) -> Result<(String, u64), String> {
-    let (name, value) = text.split_once('=').ok_or("it must be NAME=VALUE")?;
+    let (name, value) = text.split_once('=').ok_or("a setting must be NAME=VALUE")?;
     let value = value.trim().parse().map_err(|_| format!("{value:?} is not a whole number"))?;
     Ok((name.trim().replace('-', "_").to_lowercase(), value))
 }

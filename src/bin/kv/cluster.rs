@@ -61,7 +61,8 @@ pub(crate) fn print_versions(client: &Client) -> Result<(), Failure> {
     require_all_answered(&nodes)
 }
 
-/// Raises the feature level, which cannot be undone.
+/// Finishes an upgrade by raising the cluster's feature level (protocol version). This cannot be
+/// undone.
 pub(crate) fn finish_upgrade(client: &Client) -> Result<(), Failure> {
     let upgraded = client.once(client.request("POST", "/upgrade", is_upgrade_response))?;
     output::print(&upgraded.to_string())?;

@@ -79,7 +79,8 @@ pub(crate) struct Connection {
     cert_key: Option<PathBuf>,
 }
 
-/// The addresses in one `--endpoint`. Some may still lack their scheme.
+/// The node addresses given in one `--endpoint` option. An address may lack `http://` or
+/// `https://`.
 type Endpoints = Vec<String>;
 
 /// How much of the cluster must be available for a command to work. This decides how `kv` logs in
@@ -226,7 +227,7 @@ pub(crate) fn with_token_hint(why: String) -> String {
 fn parse_nonempty_endpoints(listed: &str) -> Result<Endpoints, String> {
     Some(parse_endpoints(listed)?)
         .filter(|all| !all.is_empty())
-        .ok_or_else(|| "it must be HOST:PORT or http://HOST:PORT".into())
+        .ok_or_else(|| "an endpoint must be HOST:PORT or http://HOST:PORT".into())
 }
 
 /// Parses endpoints that are separated by commas or spaces.
@@ -247,7 +248,7 @@ fn parse_host_and_port(text: &str) -> Result<String, String> {
     } else if text.contains("::") && !text.starts_with('[') {
         Err("an IPv6 address needs brackets and a port, as in [::1]:4000".into())
     } else {
-        Err("it must be HOST:PORT, http://HOST:PORT or https://HOST:PORT".into())
+        Err("an endpoint must be HOST:PORT, http://HOST:PORT or https://HOST:PORT".into())
     }
 }
 

@@ -21,8 +21,9 @@ pub(crate) enum Destination {
 }
 
 impl Destination {
-    /// Opens `file` for writing. `force` allows replacing an existing file. `command` is `backup`
-    /// or `save`, and becomes part of the temporary file's name.
+    /// Opens `file` for writing. If `force` is true, an existing file may be replaced. `command` is
+    /// the name of the subcommand (`backup` or `save`), and becomes part of the temporary file's
+    /// name.
     pub(crate) fn open(file: &Path, force: bool, command: &str) -> Result<Destination, Failure> {
         if is_standard_output(file) {
             return Ok(Destination::Stream(Box::new(io::stdout())));
@@ -63,8 +64,8 @@ impl StagedFile {
             _ => PathBuf::from("."),
         };
         let temporary = Builder::new().prefix(&format!(".{command}-")).suffix(".part").tempfile_in(&directory);
-        let temporary =
-            temporary.map_err(|error| file_failure("cannot create a temporary file beside", file, &error))?;
+        let temporary = temporary
+            .map_err(|error| file_failure("cannot create a temporary file in the directory of", file, &error))?;
         Ok(StagedFile { temporary, name: file.to_owned(), target, directory, force })
     }
 
@@ -85,7 +86,7 @@ impl StagedFile {
         renamed.map_err(|error| file_failure("cannot rename the temporary file to", &name, &error.error))?;
         // Sync the directory, so that the new name survives a power failure.
         let synced = File::open(&directory).and_then(|directory| directory.sync_all());
-        synced.map_err(|error| file_failure("cannot write the directory of", &name, &error))
+        synced.map_err(|error| file_failure("cannot sync the directory that contains", &name, &error))
     }
 }
 

@@ -30,8 +30,9 @@ fn query_all_nodes(client: &Client) -> Vec<Answer> {
         let mut statuses: Vec<_> = answers.iter().filter_map(|answer| answer.status.as_ref().ok()).collect();
         statuses.sort_by_key(|status| status["applied"].as_u64());
         let needed = statuses.iter().copied().map(reported_extra_timeout).max().unwrap_or_default();
-        // A node that did not answer may only be behind a saturated link. If the other nodes report
-        // longer timeouts than this round used, query again with the longer timeout.
+        // A node that did not answer may be alive, but slow to reach over a saturated network link.
+        // If the other nodes report longer timeouts than this round used, query again with the
+        // longer timeout.
         let needs_more_time = statuses.len() < answers.len() && extra_timeout.as_secs() == 0 && needed.as_secs() > 0;
         extra_timeout = needed;
         let members = statuses.into_iter().flat_map(|status| listed_members(client, [status].into_iter()));
@@ -66,7 +67,10 @@ pub(crate) fn run(client: &Client, json: bool, accepted: &[&str]) -> Result<(), 
         }
     }
     if json {
-        output::print(&serde_json::to_string(&diagnosis).expect("a diagnosis can be serialized as JSON"))?;
+        output::print(
+            &serde_json::to_string(&diagnosis)
+                .expect("the diagnosis should serialize to JSON, because it holds only plain data"),
+        )?;
     } else {
         let lines: Vec<String> =
             lines.iter().map(|line| output::escape_for_terminal(&with_installed_names(line)).into_owned()).collect();

@@ -17,8 +17,8 @@ const ANSWER_BYTES_MAX: u64 = 32 << 20;
 /// The target size of a page, in bytes of keys and values. The number of keys that is requested is
 /// adjusted after each page to approach this size.
 const PAGE_TARGET_BYTES: usize = 2 << 20;
-/// The maximum number of keys in a page. etcd holds a whole page in memory, and the next keys may
-/// be large.
+/// The maximum number of keys to request in one page. The limit applies even if the keys so far
+/// were small, because later ones may be large and etcd holds a whole page in memory.
 const PAGE_KEYS_MAX: usize = 2048;
 /// How many times a request is sent before the import gives up. Each retry asks for fewer keys, so
 /// that the last attempt asks for only one key.
@@ -28,7 +28,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// How many characters of an unexpected answer an error message shows.
 const SHOWN_CHARS_MAX: usize = 200;
 /// The workaround that error messages suggest if the gateway cannot be used.
-const SNAPSHOT_WORKAROUND_HINT: &str = "Or save a snapshot of etcd, and give it to `kv restore`";
+const SNAPSHOT_WORKAROUND_HINT: &str = "Alternatively, save a snapshot of etcd, and load it with `kv restore`";
 
 /// Why a request to etcd has failed.
 enum RequestError {
@@ -265,7 +265,7 @@ impl EtcdClient {
             RequestError::Transient(why)
                 if why.starts_with("connection ") && !why.starts_with("connection refused") =>
             {
-                let cause = "With TLS the gateway needs a server certificate that is also valid for clients";
+                let cause = "With TLS, the gateway connects to etcd with etcd's server certificate, so that certificate must also be valid for client authentication";
                 (1, format!("is not reached by its own JSON gateway: {why}. {cause}. {SNAPSHOT_WORKAROUND_HINT}"))
             }
             RequestError::Transient(why) => (1, format!("is unavailable: {why}")),
@@ -313,8 +313,9 @@ fn parse_record(fields: &Value) -> Option<Record> {
         mod_revision: parse_number(&fields["mod_revision"])?,
         version,
         lease: parse_number(&fields["lease"])?,
-        // etcd has no `ver`, this store's own version of a key. Use etcd's count of writes to the
-        // key, which is the `ver` that the same writes would have produced here.
+        // The field `ver` is this store's own version counter for a key, and etcd does not send it.
+        // Use etcd's count of writes to the key, because the same writes would have produced that
+        // value here.
         ver: version.unsigned_abs(),
     })
 }

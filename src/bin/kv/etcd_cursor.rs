@@ -10,8 +10,8 @@
 
 use paxos::model::mvcc::{KeyRange, Record};
 
-/// After a full page, the prefix of the next range is this many bits shorter than the common prefix
-/// of the page's keys. Each bit doubles the width of the range.
+/// How much wider the next key range is than the range that a full page of keys has just covered,
+/// in bits of key prefix. Each bit doubles the width.
 const PREFIX_SLACK_BITS: usize = 4;
 
 /// The position of the import in etcd's key space.
@@ -19,8 +19,8 @@ pub(super) struct RangeCursor {
     start: Vec<u8>,
     /// How many leading bits the keys of the next range share with `start`.
     prefix_bits: usize,
-    /// How many bits to subtract from `prefix_bits` once the next range has no more keys. It doubles each
-    /// time, so that the ranges widen quickly across a gap between keys.
+    /// By how many bits to shorten the range's key prefix when the range has no more keys. The
+    /// amount doubles each time, so that the ranges widen quickly across a gap between keys.
     widening_bits: usize,
 }
 
@@ -124,7 +124,8 @@ mod tests {
         ];
         for (kind, key) in kinds.into_iter().enumerate() {
             let ImportCost { requests, counted } = simulate_import((0..KEYS as u64).map(key).collect(), LIMIT);
-            // Ranges without an end would count each key 500 times.
+            // If every range reached to the end of the key space, etcd would count each key 500
+            // times.
             assert!(requests <= 3 * KEYS / LIMIT && counted <= 50 * KEYS, "kind {kind}: {requests}, {counted}");
         }
     }

@@ -46,7 +46,7 @@ pub(crate) fn run(client: &Client, task: &ImportTask) -> Result<(), Exit> {
         read_into_backup(&mut etcd, task.revision, roles.unwrap_or_default()).map_err(prefix_nothing_written)?;
     let mut progress = ProgressPrinter::new("wrote", summary.keys, "keys");
     let bad_copy = |why| Failure::Refused(format!("nothing was written, since the copy of etcd {why}"));
-    let resume_command = format!("the same `kv import` and `--resume --revision {}`", summary.revision);
+    let resume_command = format!("the same `kv import` command plus `--resume --revision {}`", summary.revision);
     let resume = task.resume.then_some(InputKind::Etcd);
     let restored =
         restore::restore_from_input(client, BackupInput::from(file), bad_copy, resume, &resume_command, &mut |done| {
@@ -83,20 +83,20 @@ fn importable_roles(client: &Client, etcd: &mut EtcdClient) -> Result<Roles, Str
         return Ok(roles);
     }
     if restore::is_below_level(client, LEVEL_3) {
-        return Err(format!("they need feature level {LEVEL_3}"));
+        return Err(format!("importing users and roles needs feature level {LEVEL_3}"));
     }
     // In a cluster that has users, the copied users would take effect at once, and any certificate
     // with the name `root` would log in as that user.
     let is_unused =
         restore::fetch_users(client).is_ok_and(|users| users["users"].as_array().is_some_and(Vec::is_empty));
-    if is_unused { Ok(roles) } else { Err("the cluster has users of its own".into()) }
+    if is_unused { Ok(roles) } else { Err("the target cluster already has users of its own".into()) }
 }
 
 fn prefix_nothing_written(exit: Exit) -> Exit {
     Exit { why: exit.why.map(|why| format!("nothing was written: {why}")), ..exit }
 }
 
-/// What was read from etcd.
+/// The revision at which etcd was copied, and the keys and leases that the copy has found.
 #[derive(Default)]
 struct ImportSummary {
     revision: Revision,
@@ -160,7 +160,7 @@ impl EtcdCopier<'_> {
             records.into_iter().try_for_each(|record| self.copy_key(record))?;
             let read = self.summary.keys + self.summary.expired;
             if read > count || next_cursor.is_none() && read < count {
-                return Err(Exit::new(1, format!("etcd reported that it has {count} keys, but has sent {read}")));
+                return Err(Exit::new(1, format!("etcd reported that it has {count} keys, but has sent {read} keys")));
             }
             progress.show(read);
         }
@@ -178,7 +178,9 @@ impl EtcdCopier<'_> {
             let name = format!("{key:?}");
             let key = key.len();
             let value = value.len();
-            let limits = format!("A key may have {KEY_BYTES_MAX} bytes, and {bytes_max} together with its value");
+            let limits = format!(
+                "The limits are {KEY_BYTES_MAX} bytes for a key, and {bytes_max} bytes for a key and its value together"
+            );
             return Err(Exit::new(2, format!("the key {name:.120} has {key} bytes, and its value {value}. {limits}")));
         }
         self.summary.keys += 1;
@@ -195,7 +197,9 @@ impl EtcdCopier<'_> {
         }
         match self.summary.leases.values().flatten().count() {
             0..=LEASES_MAX => Ok(()),
-            count => Err(Exit::new(2, format!("etcd has {count} leases, and a cluster may have {LEASES_MAX}"))),
+            count => {
+                Err(Exit::new(2, format!("etcd has {count} leases, but this cluster can hold at most {LEASES_MAX}")))
+            }
         }
     }
 
@@ -229,7 +233,7 @@ fn warn_if_etcd_changed(etcd: &mut EtcdClient, copied: Revision) {
              has written to it, or a lease has ended"
         )),
         Err(Exit { why, .. }) => output::note(&format!(
-            "warning: etcd may have changes after revision {copied}, which are not copied: {}",
+            "warning: etcd may have changes after revision {copied}, which are not copied. Reading its current revision failed: {}",
             why.unwrap_or_default()
         )),
     }

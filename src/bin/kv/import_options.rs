@@ -72,7 +72,9 @@ impl ImportTask {
             let client_certificate = self.etcd_cert.as_deref().zip(self.etcd_key.as_deref());
             Ok(EtcdEndpoint { address, tls: tls::agent::of_files(self.etcd_cacert.as_deref(), client_certificate)? })
         } else if has_certificates {
-            Err(format!("certificates are given, but {address} has no TLS: write https://"))
+            Err(format!(
+                "--etcd-cacert or --etcd-cert is given, but {address} does not use TLS: begin the address with https://"
+            ))
         } else {
             Ok(EtcdEndpoint { address, tls: TlsConfig::default() })
         }

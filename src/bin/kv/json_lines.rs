@@ -49,12 +49,13 @@ pub(crate) struct KeyLine {
     pub(crate) has_lease: bool,
 }
 
-/// Returns the name of `file` for messages.
+/// Returns how messages refer to `file`: its path, or "the standard input" for `-`.
 pub(crate) fn display_name(file: &Path) -> String {
     if file == Path::new("-") { "the standard input".into() } else { file.display().to_string() }
 }
 
-/// Reads a whole file, so that an error in its last line is found before the first is loaded.
+/// Parses all lines of `file` into memory, so that an error in any line is found before `kv load`
+/// writes the first key.
 pub(crate) fn read_key_lines(file: &Path) -> Result<Vec<KeyLine>, Failure> {
     let name = display_name(file);
     let unreadable = |error: io::Error| Failure::Refused(format!("{name} cannot be read: {error}"));
@@ -97,7 +98,7 @@ pub(crate) fn read_key_lines(file: &Path) -> Result<Vec<KeyLine>, Failure> {
 /// Parses one line. Returns `None` for a line without a key, such as an empty one.
 fn parse(number: usize, bytes: &[u8]) -> Result<Option<KeyLine>, String> {
     if bytes.len() as u64 > LINE_BYTES_MAX {
-        return Err(format!("it is longer than {LINE_BYTES_MAX} bytes"));
+        return Err(format!("the line is longer than {LINE_BYTES_MAX} bytes"));
     }
     let text = str::from_utf8(bytes).map_err(|error| {
         format!("the byte 0x{:02x} is not UTF-8. Save the file with the encoding UTF-8", bytes[error.valid_up_to()])
@@ -113,7 +114,7 @@ fn parse(number: usize, bytes: &[u8]) -> Result<Option<KeyLine>, String> {
         return Ok(None);
     }
     if fields.contains_key("cluster") && fields.contains_key("slot") {
-        return Err("this is a file of `kv backup`, which only `kv restore` reads".into());
+        return Err("this file was written by `kv backup`: use `kv restore` to read it, not `kv load`".into());
     }
     if let Some(unknown) =
         fields.keys().find(|name| !LOADED_FIELDS.iter().chain(&IGNORED_FIELDS).any(|known| known == name))
@@ -130,10 +131,11 @@ fn parse(number: usize, bytes: &[u8]) -> Result<Option<KeyLine>, String> {
 }
 
 fn describe_json_error(error: &serde_json::Error) -> String {
-    // The parser sees only this line, so its own line number is always 1.
+    // Remove the line number from serde's message. The parser sees one line at a time, so it always
+    // reports line 1.
     let message = error.to_string();
     let cause = message.rsplit_once(" at line ").map_or(message.as_str(), |(cause, _)| cause);
-    let cause = if error.is_eof() { "it ends too early" } else { cause };
+    let cause = if error.is_eof() { "the JSON text ends too early" } else { cause };
     format!("{cause} (column {}). Each line must be one JSON object, as in {EXAMPLE_LINE}", error.column().max(1))
 }
 
@@ -144,7 +146,9 @@ fn decode_bytes_field(fields: &Map<String, Value>, name: &str) -> Result<Vec<u8>
         (Some(Value::String(text)), None) => Ok(text.as_bytes().to_vec()),
         (Some(_), None) => Err(format!("{name:?} must be a string in quotes")),
         (None, Some(encoded)) => from_base64(encoded).ok_or_else(|| format!("{encoded_name:?} is not standard base64")),
-        (Some(_), Some(_)) => Err(format!("it has both {name:?} and {encoded_name:?}")),
+        (Some(_), Some(_)) => {
+            Err(format!("the line has both {name:?} and {encoded_name:?}, but may have only one of them"))
+        }
         (None, None) => Err(format!("the field {name:?} is missing")),
     }
 }

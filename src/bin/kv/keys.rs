@@ -16,8 +16,9 @@ pub(crate) fn run(client: &Client, prefix: &str, start: &str, limit: Option<u64>
     let mut query = Query { limit: limit.unwrap_or(u64::MAX), keys_only: true, ..Query::prefix(prefix) };
     query.start = query.start.max(start.into());
     if query.is_empty() {
-        // No key can match, but a node must still check the user's permission. Ask the legacy route
-        // `/kvstore/`, because `/range` would read the limit 0 as no limit.
+        // No key can match, but send a request anyway, so that a user without permission gets an
+        // error. Use the legacy route `/kvstore/`, because `/range` would treat a limit of 0 as
+        // unlimited.
         return Ok(print_keys_by_legacy_route(client, prefix, start, limit)?);
     }
     let keys = match fetch_all_keys(client, &query) {

@@ -42,7 +42,10 @@ fn reject_ambiguous_id(client: &Client, decimal: i64, hexadecimal: i64) -> Resul
         })
     };
     if decimal != hexadecimal && is_live(hexadecimal)? && is_live(decimal)? {
-        return Err(Exit::new(2, format!("{decimal} names two leases: {remedy}")));
+        return Err(Exit::new(
+            2,
+            format!("the ID {decimal} names two leases, one read as decimal and one as hexadecimal: {remedy}"),
+        ));
     }
     Ok(())
 }

@@ -17,8 +17,9 @@ use std::path::PathBuf;
 use std::thread;
 use std::time::Duration;
 
-/// The maximum number of keys in a batch. Each key is a nested transaction with up to two
-/// operations, and those two also count towards the cluster's limit on operations.
+/// The maximum number of keys in a batch. Each key counts as one operation (a nested transaction)
+/// towards the cluster's limit on operations. Two more are reserved for the operations inside a
+/// nested transaction.
 const BATCH_KEYS_MAX: usize = OPERATIONS_MAX - 2;
 /// The maximum size of a batch, in bytes. It is well below the default request limit, so that other
 /// clients are not starved.
@@ -104,7 +105,8 @@ struct Loader<'a> {
     counts: LoadCounts,
 }
 
-/// Estimates how many bytes a line adds to a request. The key is sent twice.
+/// Estimates how many bytes `line` adds to a request. The key counts twice, because the request
+/// both checks and writes it.
 fn request_bytes_of(line: &KeyLine) -> usize {
     2 * line.key.len() + line.val.len()
 }

@@ -39,8 +39,9 @@ fn status_for_signal(signal: c_int) -> u8 {
 
 pub(crate) fn run(store: &Store, task: &LockTask) -> Result<(), Exit> {
     let name = &task.name;
-    let signals = process::catch_signals()
-        .map_err(|error| Exit::new(EXIT_LOCK_FAILED, format!("cannot handle signals: {error}")))?;
+    let signals = process::catch_signals().map_err(|error| {
+        Exit::new(EXIT_LOCK_FAILED, format!("cannot install the handlers that forward signals to the command: {error}"))
+    })?;
     let lock = acquire(store, task, &signals)?;
     let mut command = Command::new(&task.command[0]);
     command

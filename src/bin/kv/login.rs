@@ -9,15 +9,16 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
 
-/// The environment variables with the user's name and password.
+/// The environment variable that holds the name of the user to log in as.
 const USER_VARIABLE: &str = "PAXOS_USER";
 const PASSWORD_VARIABLE: &str = "PAXOS_PASSWORD";
 /// How long to wait for one endpoint's answer before also trying the next endpoint. The wait is
 /// long because a node checks a password slowly.
 const NEXT_ENDPOINT_DELAY: Duration = Duration::from_secs(1);
 const ANSWER_BYTES_MAX: u64 = 64 << 10;
-/// gRPC's status codes for a wrong password, and for a cluster without authentication.
+/// The gRPC status code with which a login fails if the password is wrong.
 const INVALID_ARGUMENT: u64 = 3;
+/// The gRPC status code with which a login fails if authentication is disabled.
 const FAILED_PRECONDITION: u64 = 9;
 
 pub(crate) struct Login {
@@ -29,7 +30,7 @@ fn read_variable(name: &str) -> Result<Option<String>, String> {
     match env::var(name) {
         Ok(text) => Ok(Some(text)),
         Err(VarError::NotPresent) => Ok(None),
-        Err(VarError::NotUnicode(_)) => Err(format!("{name} is not UTF-8")),
+        Err(VarError::NotUnicode(_)) => Err(format!("the environment variable {name} is not UTF-8")),
     }
 }
 
@@ -115,6 +116,8 @@ fn authenticate(endpoint: &Endpoint, request: &Request) -> LoginOutcome {
         (Some(FAILED_PRECONDITION), Some(why)) if why.contains("not enabled") => LoginOutcome::Accepted(None),
         _ if status == 404 => undecided("this port has no JSON gateway, which a login needs (--enable-grpc-gateway)"),
         (_, Some(why)) => undecided(why),
-        (_, None) => undecided(&format!("the answer has status {status}, and does not come from a node")),
+        (_, None) => {
+            undecided(&format!("the server answered the login with HTTP status {status}, and seems not to be a node"))
+        }
     }
 }

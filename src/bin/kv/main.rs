@@ -160,8 +160,9 @@ fn get(client: &Client, key: &str, local: bool, raw: bool) -> Result<(), Failure
         }
         client.read_or_error(request, codes)
     };
-    // Ask for the value as text first, and as base64 only if it is not UTF-8. Nodes below feature
-    // level 2 store only text, and earlier releases do not support base64.
+    // Ask for the value as text first, and as base64 only if it is not UTF-8. Text works with every
+    // server: earlier releases do not support base64, and clusters below feature level 2 store only
+    // text.
     let mut entry = read(client.key_request("GET", key), &["not_text"])?;
     if !answer::is_entry(&entry) {
         entry = decode_binary_entry(key, read(binary_request(client, "GET", key), &[])?);

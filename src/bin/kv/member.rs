@@ -120,7 +120,7 @@ fn wait_for_change(client: &Client, node: &Value) -> Result<(), Failure> {
             return Ok(());
         }
         if !has_noted && !target_role.is_null() {
-            output::note(&format!("node {node} must be started and catch up; waiting for that"));
+            output::note(&format!("waiting for node {node} to catch up with the log; start it if it is not running"));
             has_noted = true;
         }
     }

@@ -53,7 +53,7 @@ impl Entry {
 pub(crate) struct Query {
     pub(crate) start: Vec<u8>,
     pub(crate) end: Vec<u8>,
-    /// `None` means the current revision.
+    /// The revision at which to read the keys. `None` means the current revision.
     pub(crate) revision: Option<i64>,
     pub(crate) limit: u64,
     pub(crate) keys_only: bool,
@@ -124,7 +124,9 @@ impl PageReader<'_> {
         }
         let entries: Option<Vec<Entry>> =
             body["records"].as_array().into_iter().flatten().map(Entry::from_record).collect();
-        let entries = entries.ok_or_else(|| Failure::Refused("the answer has a record that cannot be read".into()))?;
+        let entries = entries.ok_or_else(|| {
+            Failure::Refused("the node's answer to a range request has a record that cannot be read".into())
+        })?;
         self.has_read_first_page = true;
         // Read all further pages at the same revision. Take it from the answer only if the query
         // has none, since an answer reports the current revision even for a read of an earlier

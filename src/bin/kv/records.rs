@@ -86,7 +86,11 @@ pub(crate) fn run_txn(client: &Client, file: &Path, base64: bool) -> Result<(), 
         output::print_write_result(&result);
         result
     };
-    if result["succeeded"] == true { Ok(()) } else { Err(Exit::new(3, "a condition does not hold")) }
+    if result["succeeded"] == true {
+        Ok(())
+    } else {
+        Err(Exit::new(3, "a condition does not hold, so the transaction ran its \"failure\" operations"))
+    }
 }
 
 pub(crate) fn compact(store: &Store, revision: i64) -> Result<(), Exit> {

@@ -29,7 +29,8 @@ impl Refusal {
             Refusal::TooLarge => "max_request_bytes",
             Refusal::LevelTooLow => "needs feature level",
             Refusal::UnknownParameter => "there is no parameter",
-            // The client library adds these words to the answer.
+            // This phrase comes from the client library, which adds it to the node's error for an
+            // unknown route.
             Refusal::UnknownRoute => "this node runs another version",
             Refusal::PermissionsMissing => "missing field `rights`",
         })

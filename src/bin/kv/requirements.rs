@@ -10,8 +10,8 @@ use paxos_client::answer::Failure;
 use paxos_client::nodes::Client;
 use serde_json::Value;
 
-/// The most space that a node keeps free on its file system, in bytes. Up to this limit, it keeps a
-/// tenth of the free space.
+/// The upper limit, in bytes, of the safety margin that a node leaves unused on its file system.
+/// The margin is a tenth of the free space, or this limit if that is less.
 const FREE_SPACE_MARGIN_BYTES_MAX: u64 = 64 << 20;
 
 /// The approximate size of a data directory without keys, in bytes. It consists of the write-ahead
@@ -39,9 +39,11 @@ impl RestoreRequirements {
         self.bytes += paxos_runtime::storage::bytes_on_disk(bytes).start();
     }
 
-    /// Fails with a list of all requirements that the cluster does not meet. `is_enforced` says
-    /// whether the backup has authentication enabled. `resumes` is true for `--resume`, which goes
-    /// on to restore the keys even if the caller lacks the permission to add the backup's users.
+    /// Fails with a list of all requirements that the cluster does not meet.
+    ///
+    /// `is_enforced` says whether the backup has authentication enabled. `resumes` says whether
+    /// `--resume` was given. A resumed restore goes on with the keys even if the caller may not add
+    /// the backup's users.
     pub(super) fn check(&self, client: &Client, is_enforced: bool, resumes: bool) -> Result<(), Failure> {
         let statuses: Vec<Value> = query_every_node(client).into_iter().filter_map(|node| node.status.ok()).collect();
         let mut problems: Vec<String> = statuses.iter().filter_map(|status| self.node_space_problem(status)).collect();
@@ -124,7 +126,10 @@ impl RestoreRequirements {
             return None;
         }
         let names: Vec<&str> = certificate_only.iter().map(|account| &*account.name).collect();
-        let why = format!("these users have only certificates, and no node has `tls.client_ca`: {}", names.join(", "));
+        let why = format!(
+            "these users can log in only with a client certificate, but no node sets `tls.client_ca`: {}",
+            names.join(", ")
+        );
         if has_users || with_tokens.iter().any(is_admin) {
             output::note(&format!("warning: {why}"));
             return None;

@@ -40,10 +40,9 @@ enum RestoreStage {
     /// soon as it is restored.
     Leases,
     LeasedValues,
-    /// Tombstones (deleted keys) come last, because the cluster may garbage-collect them even
-    /// during the restore. That raises the version floor, below which the cluster rejects restored
-    /// entries. A rejected value would be lost. A rejected tombstone is harmless: the key reads as
-    /// deleted, just as if its tombstone had been collected.
+    /// Tombstones (deleted keys) come last. The cluster may garbage-collect them during the
+    /// restore, and then rejects entries with older versions. A rejected value would be lost,
+    /// whereas a rejected tombstone is harmless: the key reads as deleted either way.
     Tombstones,
 }
 
@@ -92,12 +91,13 @@ pub(crate) fn restore(client: &Client, path: &Path, resume: bool) -> Result<Valu
     )
 }
 
-/// Restores `input`, and returns a summary.
+/// Restores the backup in `input`, and returns a summary.
 ///
-/// With `resume` set to `None`, the cluster must be empty. Otherwise this call continues an
-/// interrupted run, whose input was of the given kind. `bad_file` builds the error for invalid
-/// input. Error messages suggest `resume_command` if this run is interrupted. `progress` is called
-/// with the number of keys processed so far.
+/// If `resume` is `None`, the cluster has to be empty. Otherwise this call continues an interrupted
+/// restore, and `resume` says what kind of input that restore had.
+///
+/// `bad_file` builds the error for invalid input. `resume_command` is the command that error
+/// messages suggest for resuming. `progress` is called with the number of keys processed so far.
 pub(super) fn restore_from_input(
     client: &Client,
     mut input: BackupInput,
@@ -133,7 +133,7 @@ pub(super) fn restore_from_input(
         }
         EarlierRun::Complete { keys, floor } => {
             if contents.state.as_ref().is_some_and(|state| state.users == Users::Enforced) {
-                warn_if_open(client, "this run has restored no users");
+                warn_if_open(client, "this resumed restore has not written the backup's users");
             }
             Ok(summary_json(&contents, 0, keys, floor))
         }
@@ -207,8 +207,9 @@ pub(super) fn fetch_users(client: &Client) -> Result<Value, Failure> {
     client.read(client.request("GET", "/users", |body| body["needs_rights"].is_boolean()))
 }
 
-/// Returns a sentence to append to an error, if the backup's users may have caused the error or are
-/// not restored yet.
+/// Returns a hint about access control to append to a restore error, or an empty string. The hint
+/// says either that the caller is not an administrator, or that the restored data is not protected
+/// yet.
 fn users_hint(client: &Client, contents: &BackupContents) -> String {
     let is_protected = contents.state.as_ref().is_some_and(|state| matches!(state.users, Users::Enforced));
     match (!contents.users.is_empty()).then(|| fetch_users(client)) {
@@ -306,7 +307,10 @@ pub(super) fn refuse_unless_empty(client: &Client) -> Result<(), Failure> {
         return Err(Failure::Refused(format!("nothing was written: the cluster is not empty, it has {kind}, {key:?}")));
     }
     if reader.head.floor > 0 {
-        return Err(Failure::Refused("nothing was written: the cluster has had keys, which were deleted".into()));
+        return Err(Failure::Refused(
+            "nothing was written: the cluster has had keys, which were deleted, and a restore needs an unused cluster"
+                .into(),
+        ));
     }
     Ok(())
 }
@@ -338,9 +342,9 @@ impl RestoreSession<'_> {
         let begin = json!({"begin": {"revision": state.as_ref().map_or(0, |state| state.revision)}});
         let has_revisions = match self.send_restore_request(begin, |body| body["revision"].is_i64()) {
             Ok(_) => true,
-            // The `begin` request raises the cluster's revision, so a cluster below feature level
-            // 2, which has no revisions, rejects it. A backup of format 1 can be restored anyway.
-            // If the rejection has another cause, the next requests fail, too.
+            // Ignore a rejection of `begin` if the backup has format 1. A cluster below feature
+            // level 2 has no revisions and so rejects `begin`, but it can still restore such a
+            // backup. If the rejection has another cause, the next requests fail, too.
             Err(Failure::Usage(_)) if state.is_none() => false,
             Err(failure) => return Err(failure),
         };
@@ -379,8 +383,11 @@ impl RestoreSession<'_> {
                     // Serialize directly: converting to `Value` first would take longer than
                     // reading the lines.
                     let body = serde_json::to_string(&BTreeMap::from([(name, batch)]));
-                    let sent = sender.send(body.expect("every line can be serialized as JSON"));
-                    sent.map_err(|_| Failure::Refused("a write has failed".into()))
+                    let sent = sender
+                        .send(body.expect("backup lines should serialize as JSON, because they were parsed from it"));
+                    sent.map_err(|_| {
+                        Failure::Refused("stopped reading the backup, since a write to the cluster failed".into())
+                    })
                 })
             };
             let reader = thread::Builder::new().spawn_scoped(scope, read);
@@ -399,7 +406,9 @@ impl RestoreSession<'_> {
             // setting is restored after the keys.
             Err(Failure::Usage(why)) if body.len() > REQUEST_BYTES_MAX && Refusal::TooLarge.matches(&why) => {
                 let most = RequestLimits::CEILING.bytes;
-                output::note(&format!("max_request_bytes is raised to {most} for a large value"));
+                output::note(&format!(
+                    "max_request_bytes is raised to {most}, since the backup has a value above the cluster's limit"
+                ));
                 self.write_settings(&[("max_request_bytes".to_owned(), most as u64)].into())?;
                 self.send_restore_request(body, is_done)?
             }
@@ -417,8 +426,9 @@ impl RestoreSession<'_> {
     fn write_settings(&mut self, settings: &BTreeMap<String, u64>) -> Result<(), Failure> {
         let is_config_response = |body: &Value| body["settings"].is_object();
         let present = self.client.read(self.client.request("GET", "/config", is_config_response)).unwrap_or_default();
-        // Skip `history_mib` if it is only the default of a cluster below feature level 3, and not
-        // a value that somebody chose. The backup of such a cluster lacks `max_txn_ops`.
+        // Do not restore `history_mib` if its value is only the default of an old cluster (below
+        // feature level 3), which nobody chose. A backup of such a cluster is recognized by its
+        // missing `max_txn_ops` setting.
         let is_unset = |name: &str, value| {
             (name, value << 20) == ("history_mib", HISTORY_BYTES) && !settings.contains_key("max_txn_ops")
         };
@@ -441,8 +451,9 @@ impl RestoreSession<'_> {
         let answer =
             self.send_restore_request(body, |body| body["kept"].is_array()).map_err(|failure| match failure {
                 Failure::Usage(why) if !users.is_empty() => Failure::Refused(format!(
-                    "only the users are refused, which is no loss if an earlier run has restored them. Restoring users \
-                 needs the token of an administrator of this cluster, which `node token` makes: {why}"
+                    "only the users are refused; the keys are restored. If an earlier run has already restored the \
+                     users, nothing is missing. Restoring users needs the token of an administrator of this \
+                     cluster, which `node token` makes: {why}"
                 )),
                 other => other,
             })?;

@@ -19,17 +19,19 @@ use std::sync::Arc;
 /// backup's revision plus this amount.
 const RESTORE_REVISION_JUMP_MIN: Revision = 1 << 30;
 
-/// Where the input comes from.
+/// Where the data to restore comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum InputKind {
     File,
-    /// A running etcd, whose leases may have ended since the interrupted import read it.
+    /// A running etcd that is being imported. Some of its leases may have ended since the earlier,
+    /// interrupted import.
     Etcd,
 }
 
 /// The state in which an earlier run of the restore has left the cluster.
 pub(super) enum EarlierRun {
-    /// The run was interrupted, or resuming would only repeat its writes.
+    /// It is safe to resume: the earlier restore was interrupted, or running it again would only
+    /// repeat the same writes.
     Resumable,
     /// The restore has finished. Resuming would undo later changes to users, settings and leases,
     /// and compact the history. `keys` counts the keys of the input. `floor` is the cluster's
@@ -108,9 +110,9 @@ pub(super) fn check_earlier_run(
     let has_revisions = revision.and(cluster.revision()).is_some();
     let is_revision_raised = cluster.revision() >= Some(RESTORE_REVISION_JUMP_MIN);
     let may_have_ended_leases = input_kind == InputKind::Etcd && is_revision_raised;
-    // The first key of the input that has no lease and that the cluster lacks.
+    // The first key without a lease that is in the backup but missing from the cluster.
     let mut first_missing = None;
-    // The cluster's keys that have a lease and that the input lacks.
+    // The keys with a lease that are in the cluster but not in the backup.
     let mut leased_extras = Vec::<Record>::new();
     let mut keys = 0;
     let mut next_present = cluster.next_record()?;
@@ -137,9 +139,9 @@ pub(super) fn check_earlier_run(
             }
             Some(present) => return Err(refusal(&present)),
             None if wanted.exists() && wanted.lease == 0 => first_missing = first_missing.or(Some(wanted)),
-            // The cluster lacks a leased key or a tombstone. A missing tombstone still counts as
-            // restored if the cluster may have garbage-collected it, which raises `floor` to at
-            // least its version.
+            // The cluster lacks a leased key or a tombstone of the backup. A missing tombstone
+            // still counts as restored if the cluster may have garbage-collected it. In that case
+            // `floor`, the version that absent keys report, is at least the tombstone's version.
             None => has_all_keys &= !wanted.exists() && wanted.ver <= floor,
         }
     }
@@ -156,12 +158,15 @@ pub(super) fn check_earlier_run(
         && has_unfinished_restore(client)?
             .is_some_and(|has_unfinished_restore| has_unfinished_restore || input_kind == InputKind::File);
     let jump_min = if follows_clock { 1 } else { RESTORE_REVISION_JUMP_MIN };
-    // Use the raised revision as the evidence that a restore began here. Matching keys are no
-    // evidence, since the cluster from which the backup was taken has the same keys.
+    // A restore begins by raising the revision, so only a raised revision shows that one began in
+    // this cluster. Matching keys do not show that, since the cluster from which the backup was
+    // taken has the same keys.
     let never_begun =
         revision.zip(cluster.revision()).is_some_and(|(backup, now)| now.saturating_sub(backup) < jump_min);
     let has_restored_users = !input.token_hashes.is_disjoint(&cluster.token_hashes);
-    // If the backup has no keys, an empty cluster may be the one from which it was taken.
+    // Refuse if no restore has begun here, unless the cluster is empty and has none of the backup's
+    // users. If the backup has no keys, refuse even an empty cluster, because the backup may have
+    // been taken from that very cluster.
     if never_begun && (!is_empty || has_restored_users || keys == 0) {
         let is_new = is_empty && cluster.token_hashes.is_empty() && cluster.leases.is_empty();
         let remedy = if is_new { "To begin a restore, leave out --resume" } else { "Use an empty cluster" };
@@ -199,7 +204,7 @@ pub(super) fn check_earlier_run(
 }
 
 /// Returns whether the cluster has an unfinished restore. Returns `None` for a node of version 0.2,
-/// which lacks the route.
+/// which does not serve `GET /restore/status`.
 fn has_unfinished_restore(client: &Client) -> Result<Option<bool>, Failure> {
     let request = client.request("GET", "/restore/status", |body| body["unfinished"].is_boolean());
     Ok(client.read_or_error(request, &["not_found"])?["unfinished"].as_bool())
@@ -216,7 +221,7 @@ fn is_restored(wanted: &Record, present: &Record, has_revisions: bool) -> bool {
     }
 }
 
-/// Builds the error for a `record` of the cluster that does not match the input.
+/// Builds the error for a `record` in the cluster that does not match the data being restored.
 fn key_mismatch_error(input_kind: InputKind, revision: Option<Revision>, record: &Record) -> Failure {
     let why = match input_kind {
         InputKind::File => {
@@ -238,6 +243,9 @@ fn key_mismatch_error(input_kind: InputKind, revision: Option<Revision>, record:
 fn version_conflict_error(Record { key, value, ver, .. }: &Record) -> Failure {
     match key.as_text().zip(value.as_text()) {
         Some((key, val)) => Failure::Conflict(json!({"key": key, "val": val, "ver": ver})),
-        None => Failure::Usage(format!("nothing was written: the key {key:?} has another value or a greater version")),
+        None => Failure::Usage(format!(
+            "nothing was written: the key {key:?} has another value or a greater version in the cluster than in \
+             the backup"
+        )),
     }
 }

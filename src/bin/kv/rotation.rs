@@ -26,7 +26,7 @@ const SECONDS_PER_DAY: u64 = 86_400;
 const ABANDONED_FILE_AGE: Duration = Duration::from_secs(SECONDS_PER_DAY);
 
 pub(crate) fn run(source: Source<'_>, directory: &Path, keep: Option<u64>) -> Result<(), Failure> {
-    // A missing directory may be a volume that is not mounted, so it is not created.
+    // Do not create a missing directory: it may be on a volume that is not mounted.
     fs::read_dir(directory)
         .map_err(|error| file_failure("--into needs an existing directory: cannot read", directory, &error))?;
     let name = backup_name_at(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
@@ -91,8 +91,8 @@ fn open_backup_reader(file: &Path) -> Option<Reader<BufReader<File>>> {
     Reader::new(BufReader::new(File::open(file).ok()?)).ok()
 }
 
-/// Returns the files to delete so that `keep` backups remain, including `newest`. Also returns
-/// abandoned temporary files.
+/// Returns the files to delete: the oldest backups, and abandoned temporary files. `keep` is the
+/// number of backups that remain, counting the one named `newest`.
 fn files_to_delete(directory: &Path, newest: &str, cluster: &Value, keep: u64) -> io::Result<Vec<String>> {
     let mut older = Vec::new();
     let mut abandoned = Vec::new();
@@ -100,8 +100,8 @@ fn files_to_delete(directory: &Path, newest: &str, cluster: &Value, keep: u64) -
         let entry = entry?;
         let Ok(name) = entry.file_name().into_string() else { continue };
         let Some(metadata) = entry.metadata().ok().filter(fs::Metadata::is_file) else { continue };
-        // Ignore backups that are dated later than `newest`, as a wrong clock can produce. Counting
-        // them towards `keep` would cause recent backups to be deleted.
+        // Ignore backups that are dated later than `newest`, which can happen if a clock was wrong.
+        // If they counted towards the number of backups to keep, recent backups would be deleted.
         if is_backup_name(&name) && name.as_str() < newest && is_backup_of_cluster(&entry.path(), cluster) {
             older.push(name);
         } else if is_temporary_name(&name) && metadata.modified()?.elapsed().is_ok_and(|age| age > ABANDONED_FILE_AGE) {

@@ -13,8 +13,8 @@ use std::path::PathBuf;
 
 #[derive(Args)]
 pub(crate) struct SaveTask {
-    /// The file. It appears only when it is complete, and only its owner may read it. `-` is the
-    /// standard output.
+    /// The output file, or `-` for the standard output. The file appears only when it is complete,
+    /// and only its owner may read it.
     file: PathBuf,
     /// Saves only keys that begin with this prefix.
     #[arg(long, default_value = "")]
@@ -39,7 +39,7 @@ pub(crate) fn run(client: &Client, task: &SaveTask) -> Result<(), Exit> {
     Ok(destination::print_summary(&task.file, "save", &summary)?)
 }
 
-/// Writes each page as it arrives, and returns a summary.
+/// Fetches the keys page by page, writes each page to `file`, and returns a summary of the save.
 fn write_keys(client: &Client, task: &SaveTask, file: &mut dyn Write) -> Result<Value, Exit> {
     let is_standard_output = destination::is_standard_output(&task.file);
     let is_terminal = is_standard_output && io::stdout().is_terminal();

@@ -42,7 +42,10 @@ pub(crate) fn in_parallel<A: Sync, T: Send>(targets: &[A], query: impl Fn(&A) ->
     let query = &query;
     thread::scope(|scope| {
         let answers: Vec<_> = targets.iter().map(|target| scope.spawn(move || query(target))).collect();
-        answers.into_iter().map(|answer| answer.join().expect("no query thread panics")).collect()
+        answers
+            .into_iter()
+            .map(|answer| answer.join().expect("a thread that queries a node should not panic"))
+            .collect()
     })
 }
 
@@ -85,7 +88,7 @@ impl NodeStatus {
         if let (Some(found), Some(expected)) = (found, expected)
             && found != expected
         {
-            status = Err(format!("node {found} answers at this address"));
+            status = Err(format!("expected node {expected}, but node {found} answers at this address"));
         }
         NodeStatus { number: expected.or(found), endpoint: endpoint.clone(), status }
     }

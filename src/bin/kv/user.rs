@@ -59,7 +59,7 @@ fn validate_permission(permission: &str) -> Result<(), Failure> {
         prefix.trim() != prefix || prefix.contains(|it: char| it == ',' || it == '*' || it.is_control());
     if is_permission(permission) && looks_like_mistake {
         let literal = "a comma, a * or white space is taken literally";
-        output::note(&format!("warning: {permission:?} is one prefix, in which {literal}"));
+        output::note(&format!("warning: {permission:?} grants access to a single key prefix, in which {literal}"));
     }
     Ok(())
 }

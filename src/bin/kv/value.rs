@@ -11,7 +11,7 @@ use std::path::Path;
 
 /// The contents of a file or of the standard input.
 pub(crate) struct FileInput {
-    /// How messages refer to the input.
+    /// The name of the input, for use in error messages and warnings.
     pub(crate) name: String,
     pub(crate) bytes: Vec<u8>,
 }
@@ -38,12 +38,12 @@ pub(crate) fn read_text(path: &Path) -> Result<String, Failure> {
     let FileInput { name, bytes } = read_input(path, VALUE_MAX)?;
     let text = to_text_value(bytes).map_err(|why| Failure::Usage(format!("{name} {why}")))?;
     if text.starts_with('\u{feff}') {
-        output::note(&format!("{name} begins with a byte order mark, which is now part of the value"));
+        output::note(&format!("{name} begins with a byte order mark, which is kept as part of the value"));
     }
     Ok(text)
 }
 
-/// Reads a value that may have any bytes.
+/// Reads a file as a binary value, which need not be UTF-8.
 pub(crate) fn read_bytes(path: &Path) -> Result<Vec<u8>, Failure> {
     let FileInput { name, bytes } = read_input(path, VALUE_MAX)?;
     check_length(&bytes).map_err(|why| Failure::Usage(format!("{name} {why}")))?;

@@ -15,8 +15,9 @@ const POLL_PAUSE: Duration = Duration::from_millis(20);
 /// The longest pause while no node answers.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// Prints the entry of a key now, and whenever it changes or the cluster was restored. Returns when
-/// the reader of the standard output has closed it.
+/// Prints the current entry of `key`. Prints it again whenever it changes, and after the cluster
+/// has been restored from a backup. Returns when the reader of the standard output has closed the
+/// pipe.
 pub(crate) fn watch_entry(client: &Client, key: &str) -> Result<(), Failure> {
     let mut poller = Poller::new(key);
     // Do not retry the first poll: if no node answers it, the endpoints are probably wrong.
@@ -33,13 +34,13 @@ pub(crate) fn watch_entry(client: &Client, key: &str) -> Result<(), Failure> {
                 continue;
             }
             Ok(Polled::Restored(why)) => {
-                output::note(&format!("{why}; the present entry follows"));
+                output::note(&format!("{why}; printing the key's current entry next"));
                 pause = POLL_PAUSE;
             }
             Ok(_) => pause = POLL_PAUSE,
             Err(Failure::Refused(why) | Failure::Unknown(why) | Failure::SessionLost(why)) => {
                 if pause == POLL_PAUSE {
-                    output::note(&format!("no node answers, retrying: {why}"));
+                    output::note(&format!("no node answers, retrying the watch: {why}"));
                 }
                 pause = (2 * pause).min(RETRY_PAUSE_MAX);
             }
@@ -69,7 +70,7 @@ pub(crate) fn watch_events(store: &Store, keys: &Keys, revision: i64, previous: 
             }
             Err(HistoryError::Failed(Error::NotDone(why))) => {
                 if !std::mem::replace(&mut is_waiting, true) {
-                    output::note(&format!("no node answers, retrying: {why}"));
+                    output::note(&format!("no node answers, retrying the watch: {why}"));
                 }
             }
             Err(error) => return Err(error.into()),

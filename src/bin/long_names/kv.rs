@@ -1,4 +1,4 @@
-//! `paxos-kv`: `kv` under its long name.
+//! The `paxos-kv` binary: the command-line client `kv` under a longer name.
 
 #[path = "../kv/main.rs"]
 mod kv;

@@ -1,4 +1,4 @@
-//! `paxos-node`: `node` under its long name.
+//! The `paxos-node` binary: the same program as `node`, under a longer name.
 
 #[path = "../node/main.rs"]
 mod node;

@@ -263,7 +263,8 @@ enum NodeCommand {
 }
 
 fn parse_node_and_address(text: &str) -> Result<(u64, String), String> {
-    let (node, address) = text.split_once('=').ok_or("it must begin with the number of a node and `=`")?;
+    let (node, address) =
+        text.split_once('=').ok_or("the value must begin with a node number and `=`, as in `2=HOST`")?;
     Ok((node.trim().parse().map_err(|_| format!("{node:?} is not the number of a node"))?, address.to_owned()))
 }
 
@@ -271,7 +272,7 @@ fn parse_node_count(text: &str) -> Result<usize, String> {
     text.parse()
         .ok()
         .filter(|count| matches!(count, 1 | 2 | 3 | 5 | 7))
-        .ok_or_else(|| "it must be 1, 2, 3, 5 or 7".into())
+        .ok_or_else(|| "the number of nodes must be 1, 2, 3, 5 or 7".into())
 }
 
 /// Prints a usage error and exits, as clap does for invalid arguments.
@@ -406,7 +407,7 @@ fn run(cli: Cli) -> Result<(), String> {
                     )
                 })
             }
-            _ => unreachable!("the command line requires both"),
+            _ => unreachable!("clap should require a configuration file and a node number if there is no subcommand"),
         },
     }
 }

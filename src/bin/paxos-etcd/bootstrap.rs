@@ -21,9 +21,9 @@ pub(crate) struct Bootstrap {
     pub(crate) node: u64,
     /// The member's peer URLs at its first start, separated by commas.
     pub(crate) peer_urls: String,
-    /// The first address in `--initial-advertise-peer-urls` at the first start, if `peer_urls` came
-    /// from an SRV record. It is recorded because it may differ from the SRV target, for example as
-    /// an IP address instead of a name, without meaning that the member has moved.
+    /// The first address in `--initial-advertise-peer-urls` at the first start. Set only if
+    /// `peer_urls` came from a DNS SRV record. The two can differ although the member has not
+    /// moved: for example, one may be an IP address and the other a host name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) advertised_at_discovery: Option<String>,
     /// The name and the peer URLs of each initial member, ordered by node number. Empty if this
@@ -36,7 +36,7 @@ pub(crate) struct Bootstrap {
     /// The digest of the etcd snapshot that the initial members restore.
     #[serde(rename = "snapshot")]
     pub(crate) snapshot_digest: Option<u64>,
-    /// The ID of the cluster, if this member joined later.
+    /// The ID of the existing cluster that this member joined, or 0 for an initial member.
     pub(crate) cluster_id: u64,
     /// The hosts of the members at the time when this member joined, by node number.
     pub(crate) hosts: BTreeMap<u64, String>,
@@ -60,9 +60,9 @@ fn may_bootstrap(flags: &Flags, lacks_marker: bool) -> Result<bool, String> {
 }
 
 impl Bootstrap {
-    /// Decides the identity of a new member from the flags, and asks the other members if
-    /// necessary. `config` has the peer certificates. `lacks_marker` says that the file of
-    /// `--bootstrap-once` does not exist.
+    /// Decides a new member's cluster, node number and initial peers from the flags, and asks the
+    /// other members if necessary. `config` has the certificates for connecting to them.
+    /// `lacks_marker` is true if the marker file named by `--bootstrap-once` does not exist.
     pub(crate) async fn from_flags(flags: &Flags, config: &Options, lacks_marker: bool) -> Result<Bootstrap, String> {
         let may_bootstrap = may_bootstrap(flags, lacks_marker)?;
         let initial = discovery::initial_cluster(flags).await?;
@@ -113,13 +113,13 @@ impl Bootstrap {
         )
         .await?;
         let JoinInfo { cluster, cluster_id, node, hosts } = join_info;
-        tracing::info!(cluster, node, "this node joins a cluster");
+        tracing::info!(cluster, node, "this node joins an existing cluster instead of bootstrapping a new one");
         Ok(Bootstrap { cluster, node, initial_members: Vec::new(), cluster_id, hosts, ..initial_member })
     }
 
-    /// Returns whether the members at the addresses `others` all report that they have no cluster
-    /// yet. They may be asking this member the same question, so this member listens on its peer
-    /// port meanwhile. `own` is its peer address.
+    /// Asks the members at the addresses `others`, and returns whether all of them report that they
+    /// have no cluster yet. They may be asking this member the same question, so this member
+    /// listens on its peer port meanwhile. `own` is this member's peer address.
     async fn are_all_without_cluster(&self, others: &[String], own: &str, config: &Options) -> Result<bool, String> {
         let listeners = NodeSockets::bind_without_warning(config, 0).await?.peers;
         is_new_to_all(
@@ -147,5 +147,5 @@ impl Bootstrap {
 }
 
 pub(crate) fn digest(text: &str) -> u64 {
-    u64::from_be_bytes(*Sha256::digest(text).first_chunk().expect("a SHA-256 hash has at least 8 bytes"))
+    u64::from_be_bytes(*Sha256::digest(text).first_chunk().expect("a SHA-256 hash should have at least 8 bytes"))
 }

@@ -82,11 +82,14 @@ fn to_flag_value(flag: Flag, value: &Yaml) -> Result<String, String> {
         Yaml::List(elements) => {
             let texts = elements.iter().map(|element| to_flag_value(flag, element)).collect::<Result<Vec<_>, _>>()?;
             if flag.name.ends_with("allowed-cn") && texts.iter().any(|text| text.contains(',')) {
-                return Err("a name in allowed-cn cannot have a comma: give each name its own element".into());
+                return Err(
+                    "a name in allowed-cn cannot have a comma: write each name as a separate element of the YAML list"
+                        .into(),
+                );
             }
             Ok(texts.join(","))
         }
-        Yaml::Map(_) => Err(format!("{} must be a value or a list", flag.name)),
+        Yaml::Map(_) => Err(format!("{} must be a value or a list, not a map", flag.name)),
     }
 }
 
@@ -102,8 +105,9 @@ fn is_given(key: &str, value: &Yaml, text: &str) -> bool {
 
 /// Reads the flags from `file`. Adds a warning to `warnings` for each key that matches no flag.
 pub(crate) fn read(file: &str, warnings: &mut Vec<String>) -> Result<FlagValues, String> {
-    let text = text_file::read(&paxos::typed::path(file)).map_err(|why| format!("it cannot be read: {why}"))?;
-    let document = yaml::parse(&text).map_err(|why| format!("it is not valid YAML: {why}"))?;
+    let text = text_file::read(&paxos::typed::path(file))
+        .map_err(|why| format!("the configuration file cannot be read: {why}"))?;
+    let document = yaml::parse(&text).map_err(|why| format!("the configuration file is not valid YAML: {why}"))?;
     let mut values = FlagValues::new();
     read_section("", &document, &mut values, warnings)?;
     Ok(values)
@@ -116,7 +120,7 @@ fn read_section(section: &str, map: &Yaml, values: &mut FlagValues, warnings: &m
         Yaml::Null => return Ok(()),
         Yaml::Map(entries) => entries,
         Yaml::Scalar(_) | Yaml::List(_) => {
-            let place = if section.is_empty() { "it" } else { section };
+            let place = if section.is_empty() { "the configuration file" } else { section };
             return Err(format!("{place} must consist of lines such as `name: value`"));
         }
     };
@@ -125,8 +129,9 @@ fn read_section(section: &str, map: &Yaml, values: &mut FlagValues, warnings: &m
         if SECTIONS.contains(&&*path) {
             read_section(&path, value, values, warnings)?;
         } else if let Some(flag) = flag_for_key(section, key) {
-            // Some flags are not valid keys in etcd's configuration file. etcd ignores such a key
-            // even if its value is a map, so only warn about it.
+            // For a flag that is neither implemented nor relevant to security, a map value gets
+            // only a warning. etcd does not know some of these flags as keys, and ignores such a
+            // key whatever its value.
             if matches!(value, Yaml::Map(_))
                 && !flag.group.affects_security
                 && flag.group.handling != Handling::Honoured
@@ -142,7 +147,9 @@ fn read_section(section: &str, map: &Yaml, values: &mut FlagValues, warnings: &m
                 values.insert(flag.name, text);
             }
         } else if path == "client-transport-security.skip-client-san-verification" {
-            warnings.push(format!("{key} in {section} has no effect: a client's address is never checked"));
+            warnings.push(format!(
+                "{key} in {section} has no effect: this server never checks a client's address against its certificate"
+            ));
         } else {
             warnings.push(format!("the key {path:?} of the configuration file is unknown, and has no effect"));
         }

@@ -14,9 +14,9 @@ const ALL_ALPHA_GATE: &str = "AllAlpha";
 const GATES_WITHOUT_EFFECT: [(&str, &str); 9] = [
     ("InitialCorruptCheck", "nodes always check their files for damage, and compare their data with each other"),
     ("CompactHashCheck", "nodes always compare their data with each other"),
-    ("LeaseCheckpoint", "leases always keep their remaining time"),
-    ("LeaseCheckpointPersist", "leases always keep their remaining time"),
-    ("FastLeaseKeepAlive", "a renewal is always a replicated write"),
+    ("LeaseCheckpoint", "leases always keep their remaining time when the leader changes"),
+    ("LeaseCheckpointPersist", "leases always keep their remaining time when the leader changes"),
+    ("FastLeaseKeepAlive", "a lease renewal is always a replicated write"),
     ("StopGRPCServiceOnDefrag", "defragmentation blocks no client"),
     ("TxnModeWriteWithSharedBuffer", "the store does not use bbolt"),
     ("PriorityRequest", "health checks, membership calls and administrative calls always have priority"),
@@ -44,7 +44,9 @@ pub(crate) fn warnings(list: &str) -> impl Iterator<Item = String> {
             LOCAL_ADDRESS_GATE | ALL_ALPHA_GATE if parse_bool(value).is_none() => "its value must be true or false",
             LOCAL_ADDRESS_GATE => return None,
             ALL_ALPHA_GATE => {
-                return Some(format!("the feature gate {name:?} has no effect on any gate but {LOCAL_ADDRESS_GATE}"));
+                return Some(format!(
+                    "the feature gate {name:?} has no effect except to switch {LOCAL_ADDRESS_GATE} on or off"
+                ));
             }
             _ => GATES_WITHOUT_EFFECT
                 .iter()
@@ -70,7 +72,7 @@ pub(crate) fn peer_source(flags: &Flags, peer_urls: &[Url]) -> Option<IpAddr> {
     let mut addresses = peer_urls.iter().filter_map(|url| url.bare_host().parse::<IpAddr>().ok());
     let source = addresses.find(|address| !address.is_loopback() && !address.is_unspecified());
     match source {
-        Some(address) => tracing::info!(%address, "connections to peers come from this address"),
+        Some(address) => tracing::info!(%address, "this member uses this source address for its connections to peers"),
         None => tracing::warn!(
             "the feature gate {LOCAL_ADDRESS_GATE:?} has no effect: --initial-advertise-peer-urls has no IP address other \
              than a loopback address"

@@ -91,11 +91,12 @@ pub(crate) fn parse(
             match values.get(flag.name).filter(|value| !is_same_value(flag, value, in_force)) {
                 Some(_) if flag.group.affects_security => {
                     return Err(format!(
-                        "--{} would be ignored, since only {file} is read: set the flag in that file",
+                        "--{} would be ignored, since only {file} is read when --config-file is given: set the flag in that file",
                         flag.name
                     ));
                 }
-                Some(_) => warnings.push(format!("--{} is ignored, since only {file} is read", flag.name)),
+                Some(_) => warnings
+                    .push(format!("--{} is ignored, since only {file} is read when --config-file is given", flag.name)),
                 None => {}
             }
         }
@@ -126,7 +127,10 @@ pub(crate) fn parse(
 impl Flags {
     /// Returns the value of a flag, or `None` if it is absent or empty.
     pub(crate) fn given(&self, name: &str) -> Option<&str> {
-        assert!(table::find(name).is_some(), "there is no flag {name}");
+        assert!(
+            table::find(name).is_some(),
+            "the flag {name} should be defined in table.rs, because the code reads it"
+        );
         self.values.get(name).map(String::as_str).filter(|value| !value.is_empty())
     }
 
@@ -163,7 +167,9 @@ impl Flags {
     /// Parses a duration: either a plain number of `unit`, as etcd takes it, or a number with a
     /// unit such as `2s`.
     pub(crate) fn time(&self, name: &str, unit: Unit) -> Result<u64, String> {
-        let wanted = |_| self.invalid_value(name, &format!("a whole number of {}, or have units as in 2s", unit.name));
+        let wanted = |_| {
+            self.invalid_value(name, &format!("a whole number of {}, or a duration with a unit, such as 2s", unit.name))
+        };
         duration(unit, 0..=u64::MAX)(self.text(name)).map_err(wanted)
     }
 

@@ -20,8 +20,8 @@ pub(crate) struct InitialMember {
     pub(crate) disk_bytes: u64,
 }
 
-/// Reads the whole snapshot, checks that it fits the node's `limits`, and determines the member's
-/// identity. Nothing is written.
+/// Prepares an initial member from etcd's database in `data`, without writing anything. Reads the
+/// whole database, checks that it fits the node's `limits`, and determines the member's identity.
 pub(crate) fn from_etcd_data(
     data: &EtcdData,
     is_alone: bool,
@@ -48,7 +48,7 @@ pub(crate) fn from_etcd_data(
             let needed = needed.div_ceil(1 << 20);
             let available = available >> 20;
             return Err(unusable(format!(
-                "needs more than {needed} MiB, and --{flag} allows {available} MiB: raise it"
+                "needs more than {needed} MiB, and --{flag} allows {available} MiB: raise it to import this database"
             )));
         }
     }
@@ -67,7 +67,9 @@ pub(crate) fn from_etcd_data(
         *own = urls::to_comma_list(&urls::parse_flag(flags, "initial-advertise-peer-urls")?);
     }
     let node = members.iter().position(|member| member.id == data.cluster.own);
-    let node = node.ok_or_else(|| unusable("belongs to no member of its cluster".into()))?;
+    let node = node.ok_or_else(|| {
+        unusable("comes from an etcd member that is missing from its own cluster's member list".into())
+    })?;
     tracing::info!(members = members.len(), "this node bootstraps a cluster from a snapshot of etcd");
     let bootstrap = Bootstrap {
         // Include the snapshot's digest in the cluster's name. Members that join later learn only

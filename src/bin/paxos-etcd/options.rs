@@ -20,9 +20,9 @@ use std::time::Duration;
 /// The minimum size of a store, in MiB. A smaller store has no space for its log.
 const STORE_MIB_MIN: u64 = 8;
 
-/// Reads a flag that limits requests, and caps it at `max`. Returns `None` if the flag is absent
-/// or 0.
-fn request_limit(flags: &Flags, name: &str, max: usize) -> Result<Option<usize>, String> {
+/// Reads the flag `name`, which sets a limit on requests, and caps its value at `max`. Returns
+/// `None` if the flag is absent or 0.
+fn parse_request_limit_flag(flags: &Flags, name: &str, max: usize) -> Result<Option<usize>, String> {
     let wanted = flags.number(name)?;
     if wanted > max as u64 {
         tracing::warn!("--{name} is lowered to {max}, the maximum that this store supports");
@@ -33,7 +33,7 @@ fn request_limit(flags: &Flags, name: &str, max: usize) -> Result<Option<usize>,
 }
 
 /// Reads how much history to keep from the `--auto-compaction-*` flags.
-fn history_retention(flags: &Flags) -> Result<Option<HistoryRetention>, String> {
+fn parse_history_retention(flags: &Flags) -> Result<Option<HistoryRetention>, String> {
     const FLAG_NAME: &str = "auto-compaction-retention";
     let retention = if flags.one_of("auto-compaction-mode", &["periodic", "revision"])? == "revision" {
         // As in etcd, a duration is converted to nanoseconds, and that number is taken as the count
@@ -81,14 +81,14 @@ fn set_timeouts_and_quota(flags: &Flags, config: &mut Options) -> Result<Option<
 /// disturb the many etcd clients that treat every watch response as a change.
 const ETCD_WATCH_PROGRESS: Duration = Duration::from_secs(600);
 
-fn watch_progress(flags: &Flags) -> Result<Option<Duration>, String> {
+fn parse_watch_progress_interval(flags: &Flags) -> Result<Option<Duration>, String> {
     let names = ["watch-progress-notify-interval", "experimental-watch-progress-notify-interval"];
     let Some(name) = names.into_iter().find(|name| flags.given(name).is_some()) else { return Ok(None) };
     let time = go_duration(flags.text(name)).ok_or_else(|| flags.invalid_value(name, "a time such as 5s"))?;
     Ok((!time.is_zero()).then(|| time.clamp(Duration::from_millis(100), Duration::from_secs(86_400))))
 }
 
-fn login_lifetime(flags: &Flags) -> Result<LoginLifetime, String> {
+fn parse_login_lifetime(flags: &Flags) -> Result<LoginLifetime, String> {
     let mut options = flags.text("auth-token").split(',').map(str::trim);
     match (options.next(), flags.time("auth-token-ttl", SECONDS)?) {
         (Some("simple"), 0) => Ok(LoginLifetime::default()),
@@ -100,14 +100,14 @@ fn login_lifetime(flags: &Flags) -> Result<LoginLifetime, String> {
     }
 }
 
-fn revision_jump(flags: &Flags) -> Result<RevisionJump, String> {
+fn parse_revision_floor(flags: &Flags) -> Result<RevisionJump, String> {
     let max = RevisionJump::known_revision_max();
     let floor = flags.number("revision-floor")?.try_into().ok().filter(|floor| *floor <= max);
     let floor = floor.ok_or_else(|| flags.invalid_value("revision-floor", &format!("at most {max}")))?;
     Ok(RevisionJump { prefers_14_digits: true, floor })
 }
 
-fn password_login(flags: &Flags) -> PasswordLogin {
+fn parse_password_login_mode(flags: &Flags) -> PasswordLogin {
     let options = flags.list("auth-token");
     let has = |key| options.iter().any(|option| option.strip_prefix(key).is_some_and(|file| !file.is_empty()));
     if has("pub-key=") || has("priv-key=") || has("sign-method=") {
@@ -117,14 +117,16 @@ fn password_login(flags: &Flags) -> PasswordLogin {
         tracing::warn!("--auth-token is empty, so this member accepts no login with a password");
         PasswordLogin::Off
     } else if flags.text("auth-token").starts_with("jwt") && has("pub-key=") && !has("priv-key=") {
-        tracing::warn!("--auth-token has no priv-key, so users must log in at another member");
+        tracing::warn!(
+            "--auth-token has a pub-key but no priv-key, so this member accepts tokens but issues none: users must log in at another member"
+        );
         PasswordLogin::TokensOnly
     } else {
         PasswordLogin::On
     }
 }
 
-fn root_password(flags: &Flags, cost: Option<u32>) -> Result<Option<PasswordHash>, String> {
+fn read_root_password_hash(flags: &Flags, cost: Option<u32>) -> Result<Option<PasswordHash>, String> {
     const FLAG_NAME: &str = "initial-root-password-file";
     // An empty value probably comes from an unset shell variable. Reject it, since the cluster
     // would otherwise start without authentication.
@@ -143,7 +145,7 @@ fn first_address(urls: &str) -> Result<String, String> {
 
 /// Returns the names and URLs that this member publishes in the member list: its own, and those of
 /// the other initial members.
-fn labels(name: &str, client_urls: &[Url], bootstrap: &Bootstrap) -> Vec<Label> {
+fn member_labels(name: &str, client_urls: &[Url], bootstrap: &Bootstrap) -> Vec<Label> {
     let label = |node, kind, text: &str| Label { node, kind, text: text.into() };
     let mut labels = vec![
         label(bootstrap.node, LabelKind::Name, name),
@@ -171,9 +173,9 @@ fn initial_member_configs(flags: &Flags, bootstrap: &Bootstrap, own: &NodeConfig
     (0..).zip(&bootstrap.initial_members).map(config_of_member).collect()
 }
 
-/// Returns whether the member is known to its peers by the host name in an SRV record, but
-/// advertises an IP address with the same port. That IP address may differ at each start. The
-/// member has not moved in that case, since its peers still reach it by name.
+/// Returns whether the member advertises an IP address, while its peers know it by the host name in
+/// an SRV record with the same port. A change of that IP address does not count as a change of the
+/// member's address, since its peers still reach it by name.
 fn advertises_ip_of_srv_target(flags: &Flags, bootstrap: &Bootstrap, advertised: &Url) -> bool {
     let Some(domain) = flags.given("discovery-srv") else { return false };
     let Ok(known) = Url::parse("initial-cluster", bootstrap.peer_urls.split(',').next().unwrap_or_default()) else {
@@ -213,29 +215,32 @@ impl<'a> FlagOptions<'a> {
         let client_urls =
             urls::parse_flag(flags, if advertises { "advertise-client-urls" } else { "listen-client-urls" })?;
         let quota_bytes = set_timeouts_and_quota(flags, &mut config)?;
-        let history_retention = history_retention(flags)?;
+        let history_retention = parse_history_retention(flags)?;
         let ports = urls::ports(flags)?;
         config.own_limits = OwnLimits {
-            operations: request_limit(flags, "max-txn-ops", RequestLimits::CEILING.operations)?,
-            bytes: request_limit(flags, "max-request-bytes", RequestLimits::CEILING.bytes)?,
+            operations: parse_request_limit_flag(flags, "max-txn-ops", RequestLimits::CEILING.operations)?,
+            bytes: parse_request_limit_flag(flags, "max-request-bytes", RequestLimits::CEILING.bytes)?,
         };
-        config.watch_progress = watch_progress(flags)?.unwrap_or(ETCD_WATCH_PROGRESS).max(Duration::from_millis(1));
+        config.watch_progress =
+            parse_watch_progress_interval(flags)?.unwrap_or(ETCD_WATCH_PROGRESS).max(Duration::from_millis(1));
         let peer_urls = urls::parse_flag(flags, "initial-advertise-peer-urls")?;
         let mut serving =
             ServingOptions { is_like_etcd: true, ports, history_retention, quota_bytes, ..ServingOptions::default() };
         serving.is_auth_open = true;
         serving.has_etcd_snapshots = true;
-        serving.login_lifetime = login_lifetime(flags)?;
+        serving.login_lifetime = parse_login_lifetime(flags)?;
         // Like etcd, use the default if the cost is outside bcrypt's range.
         serving.bcrypt_cost =
             Some(flags.number("bcrypt-cost")?).filter(|cost| (4..=31).contains(cost)).map(|it| it as u32);
-        serving.root_password = root_password(flags, serving.bcrypt_cost)?;
-        serving.password_login = password_login(flags);
-        serving.revision_jump = revision_jump(flags)?;
+        serving.root_password = read_root_password_hash(flags, serving.bcrypt_cost)?;
+        serving.password_login = parse_password_login_mode(flags);
+        serving.revision_jump = parse_revision_floor(flags)?;
         serving.peer_source = feature_gates::peer_source(flags, &peer_urls);
         serving.allowed_http_hosts = urls::allowed_http_hosts(flags);
         if flags.given("wal-dir").is_some() {
-            tracing::warn!("--wal-dir has no effect on this store's own files, which are all in --data-dir");
+            tracing::warn!(
+                "--wal-dir has no effect on where this server writes: its log and all its other files are in --data-dir"
+            );
         }
         Ok(FlagOptions { flags, config: Options { serving, ..config }, client_urls, peer_urls })
     }
@@ -277,8 +282,8 @@ impl<'a> FlagOptions<'a> {
         }
     }
 
-    /// Completes the configuration for the member that `bootstrap` describes. Also returns the
-    /// member's own place in that configuration.
+    /// Completes the configuration for the member that `bootstrap` describes. Also returns which
+    /// node of that configuration this member is.
     pub(crate) fn for_member(
         &self,
         bootstrap: &Bootstrap,
@@ -290,8 +295,9 @@ impl<'a> FlagOptions<'a> {
         let mut serving = self.config.serving.clone();
         let name = flags.text("name");
         let data = directory.path.join(ETCD_SUBDIRECTORY);
-        // Refuse to start with a certificate that peers would reject only at a first start with
-        // other members. At a later start, the member may have no peers any more.
+        // A certificate that peers would reject stops the start only if this is the member's first
+        // start and there are other members. Later starts are allowed, because the member may have
+        // no peers by then.
         if let Some((_, rules)) = &mut serving.peer_tls {
             rules.may_start_with_untrusted_certificate = bootstrap.other_names.is_empty() || has_store;
         }
@@ -303,7 +309,7 @@ impl<'a> FlagOptions<'a> {
                 data.display()
             ));
         }
-        serving.labels = labels(name, client_urls, bootstrap);
+        serving.labels = member_labels(name, client_urls, bootstrap);
         serving.initial_members_digest = bootstrap.digest_of_initial_members();
         // As in etcd, an invalid `--initial-cluster` does not prevent the start of a member that
         // has already joined.
@@ -318,9 +324,9 @@ impl<'a> FlagOptions<'a> {
             && !advertises_ip_of_srv_target(flags, bootstrap, &peer_urls[0])
             && !bootstrap.peer_urls.split(',').any(|url| url.ends_with(&format!("//{}", peer_urls[0].address)))
             && (is_listed(&peer_urls[0]) || !flags.text("initial-cluster").contains(&bootstrap.peer_urls));
-        // If this member has moved, it may be part of a copy of a cluster at new addresses. The
-        // initial members that `--initial-cluster` no longer lists then belong to the original
-        // cluster.
+        // If this member's peer address has changed, the member may be part of a copy of a cluster
+        // that runs at new addresses. Initial members that `--initial-cluster` no longer lists then
+        // belong to the original cluster, so mark them as outdated.
         let is_outdated = |name: &String| has_moved && serving.named_peers.iter().all(|(listed, _)| listed != name);
         serving.outdated_peers = (0..)
             .zip(&bootstrap.initial_members)

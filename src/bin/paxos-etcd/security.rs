@@ -107,12 +107,13 @@ pub(crate) fn publish_self_signed(directory: &EtcdDirectory) {
     }
 }
 
-/// Returns the certificate names that `flag` allows. An empty list allows all names. If the flag is
-/// given with an empty value, the list contains only the empty name, as in etcd.
+/// Returns the names that the allow-list flag `flag` accepts in a certificate. An empty result
+/// means that any name is accepted. As in etcd, a flag that is given with an empty value accepts
+/// only the empty name.
 fn allowed_names(flags: &Flags, flag: &str, has_ca: bool) -> Vec<String> {
     let mut names = flags.list(flag);
     if names.is_empty() && (flags.is_given_empty(flag) || flags.differs_from_default(flag)) && has_ca {
-        tracing::warn!("--{flag} is empty, and allows no name: leave the flag out to allow all");
+        tracing::warn!("--{flag} is empty, so no certificate name is accepted: omit the flag to accept any name");
         names.push(String::new());
     }
     names
@@ -126,9 +127,9 @@ fn certificate_login(flags: &Flags, has_ca: bool) -> CertificateLogin {
         CertificateLogin::Off
     } else {
         tracing::warn!(
-            "--{client_cert_auth} is absent, and unlike in etcd a client's certificate logs in as the user of its common \
-             name. Set --{client_cert_auth}=false to demand passwords, or --{client_cert_auth}=true to keep \
-             logins with certificates"
+            "--{client_cert_auth} is absent, but a client with a certificate is still logged in as the user in the \
+             certificate's common name, unlike in etcd. Set --{client_cert_auth}=false to require passwords, \
+             or --{client_cert_auth}=true to keep logins with certificates"
         );
         CertificateLogin::Implicit
     }
@@ -160,7 +161,8 @@ fn outgoing_certificate_files(flags: &Flags, names: &TlsFlagNames) -> Result<Opt
     }
 }
 
-/// Reads the TLS flags in `names`. `has_https` says whether any URL uses TLS.
+/// Builds the TLS settings for clients or for peers from the flags that `names` lists. `has_https`
+/// says whether any of their URLs uses TLS.
 fn read_tls_flags(
     flags: &Flags,
     names: &TlsFlagNames,
@@ -187,7 +189,8 @@ fn read_tls_flags(
     let options = match (path(certificate), path(key)) {
         (Some(certificate), Some(key)) => options_of(certificate, key, path(ca)),
         (None, None) if flags.is_true(auto_tls) => {
-            let why = format!("--{auto_tls} checks no certificates: give --{certificate} and --{key}");
+            let why =
+                format!("--{auto_tls} turns certificate verification off: give --{certificate} and --{key} instead");
             have_no_effect(&[restrictions, other_files], &why)?;
             rules.skips_verification = true;
             let SelfSignedPaths { certificate, key, ca } = create_self_signed(flags, self_signed)?;
@@ -197,7 +200,9 @@ fn read_tls_flags(
     };
     let mut options = TlsOptions { revoked: path(revoked), ..options };
     if let Some(name) = restrictions.first().filter(|_| options.ca.is_none()) {
-        flags.refuse_unless_from_file(format!("--{name} needs --{ca}, or else every CA of this system is trusted"))?;
+        flags.refuse_unless_from_file(format!(
+            "--{name} needs --{ca}: without that flag, every CA in the system's trust store would be accepted"
+        ))?;
         options.ca = Some(system_cas(ca)?);
         rules.has_system_cas = true;
     }
@@ -249,7 +254,8 @@ pub(crate) fn peer_settings(
         // a connecting peer for a certificate, so the peer may have only a certificate from a
         // public CA, and those CAs issue only server certificates.
         rules.accepts_server_certificates = true;
-        // Without a CA, etcd expects the discovery domain in each member's certificate.
+        // If no CA is configured, etcd requires each member's certificate to name the domain of
+        // `--discovery-srv`. Do the same.
         rules.shared_name = flags.given("discovery-srv").map(|domain| domain.trim_end_matches('.').to_owned());
     }
     if flags.given("cipher-suites").is_some() || flags.text("tls-max-version").eq_ignore_ascii_case("TLS1.2") {

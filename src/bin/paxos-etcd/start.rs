@@ -15,9 +15,9 @@ use paxos::model::storage::planner::{Outcome, Request, Step};
 use paxos_runtime::memory::Gauge;
 use paxos_runtime::options::Options;
 
-/// Prepares the data directory. Returns the node's configuration, and the node's own place in that
-/// configuration. A new member of an existing cluster first asks the other members for its
-/// identity.
+/// Prepares the data directory. Returns the cluster's configuration, and which node of that
+/// configuration this member is. A new member of an existing cluster first asks the other members
+/// for its identity.
 pub(crate) async fn prepare(
     flags: &Flags,
     memory: Gauge,
@@ -62,7 +62,7 @@ pub(crate) async fn prepare(
                 tracing::info!("--force-new-cluster has no effect, since this is the only member");
             } else if force_new_cluster {
                 tracing::warn!(
-                    "--force-new-cluster is ignored, since the previous start had it, too. It takes effect again after a start without it"
+                    "--force-new-cluster is ignored, since it was also set at the previous start. To use it again, first start once without it"
                 );
             }
             known
@@ -75,12 +75,12 @@ pub(crate) async fn prepare(
             bootstrap
         }
         (Outcome::Recovered, _) => {
-            let survivor = found.old.as_ref().expect("a recovery has a survivor");
+            let survivor =
+                found.old.as_ref().expect("the old store should have been found, because a recovery was planned");
             bootstrap_of_survivor(flags, old, new.insert(settings.recovered(survivor, &[])))
         }
-        (Outcome::Resumed, _) => {
-            read_bootstrap(&found.paths.new, flags)?.ok_or("the recovered store has disappeared")?
-        }
+        (Outcome::Resumed, _) => read_bootstrap(&found.paths.new, flags)?
+            .ok_or("cannot resume the interrupted recovery, because the recovered store has disappeared")?,
         (Outcome::Seeded { is_alone }, _) => {
             let data = found.etcd.take().map_or_else(|| directory.read_seed(), Ok)?;
             let member = founder::from_etcd_data(found.etcd.insert(data), is_alone, flags, options.limits())?;
@@ -110,9 +110,9 @@ pub(crate) async fn prepare(
     security::publish_self_signed(&directory);
     let (config, local_node) = options.for_member(&bootstrap, &directory, has_store)?;
     if let Some(marker) = missing_marker {
-        // Create the marker only after `check_start` has passed. The marker prevents any further
-        // bootstrap, so a start that fails because of a port or a certificate must not leave it
-        // behind.
+        // Create the marker file, which forbids bootstrapping again, only after `check_start` has
+        // passed. Otherwise a first start that fails because of a port or a certificate could not
+        // be repeated.
         check_start(&config, local_node, overrides, true).await?;
         bootstrap_marker::create(&marker)?;
     }

@@ -1,7 +1,7 @@
 //! Defines how each flag of etcd 3.5 to 3.7 is handled. `--help` prints this table, and a test
 //! compares it with `docs/reference/etcd-flags.md`.
 
-/// How a flag is handled when it is given.
+/// What `paxos-etcd` does when the user sets a flag: honours it, ignores it, or refuses to start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Handling {
     Honoured,
@@ -47,17 +47,25 @@ pub(crate) const FLAG_GROUPS: &[FlagGroup] = &[
         Honoured,
         "listen-peer-urls=http://localhost:2380 listen-client-urls=http://localhost:2379 listen-client-http-urls= \
          listen-metrics-urls= advertise-client-urls=",
-        "any number of http, https, unix or unixs URLs. Peers connect to a member's first URL, over TCP",
+        "each flag takes a list of http, https, unix or unixs URLs. Peers connect to a member's first URL, over TCP",
     ),
-    group(Honoured, "force-new-cluster=false", "takes effect only if it was not set at the previous start"),
+    group(
+        Honoured,
+        "force-new-cluster=false",
+        "the flag takes effect only once: it is skipped if the previous start had it too",
+    ),
     group(Honoured, "wal-dir=", "only used to find etcd's WAL when migrating a member"),
     group(Honoured, "log-outputs=default", "logs go to stderr or stdout, and are copied to each listed file"),
     group(
         Honoured,
         "enable-grpc-gateway=true",
-        "with `false`, neither the gateway nor the native HTTP API serves keys",
+        "if set to `false`, keys are served neither by etcd's JSON gateway nor by the native HTTP API",
     ),
-    group(Honoured, "heartbeat-interval=100 election-timeout=1000", "if neither is set, the node's own defaults apply"),
+    group(
+        Honoured,
+        "heartbeat-interval=100 election-timeout=1000",
+        "if neither flag is set, the node uses its own default timing instead of etcd's",
+    ),
     group(
         Honoured,
         "quota-backend-bytes=0",
@@ -135,7 +143,7 @@ pub(crate) const FLAG_GROUPS: &[FlagGroup] = &[
     security_group(
         Honoured,
         "client-cert-file= client-key-file= peer-client-cert-file= peer-client-key-file=",
-        "a separate certificate for connections to the client and peer URLs of other members",
+        "these flags set separate certificates that this member presents when it connects to other members",
     ),
     security_group(
         Honoured,
@@ -244,7 +252,7 @@ pub(crate) const FLAG_GROUPS: &[FlagGroup] = &[
     ),
 ];
 
-/// A flag with its default value and its row of the table.
+/// One command-line flag: its name, its default value, and the group that says how it is handled.
 #[derive(Clone, Copy)]
 pub(crate) struct Flag {
     pub(crate) name: &'static str,

@@ -13,11 +13,12 @@ const NO_TCP_ADDRESS: &str = "localhost:0";
 /// etcd's default for `--initial-cluster`.
 pub(crate) const DEFAULT_INITIAL_CLUSTER: &str = "default=http://localhost:2380";
 
-/// `http://host:port` or `unix://path`, or the same with TLS: `https` and `unixs`.
+/// A URL from one of etcd's flags: `http://host:port`, `unix://path`, or their TLS forms `https://`
+/// and `unixs://`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Url {
     pub(crate) is_https: bool,
-    /// `host:port`.
+    /// The URL's `host:port`. For a Unix socket, this is the placeholder `NO_TCP_ADDRESS`.
     pub(crate) address: String,
     /// The path of the socket, if the URL names a Unix socket.
     pub(crate) socket: Option<String>,
@@ -105,7 +106,7 @@ pub(crate) fn ports(flags: &Flags) -> Result<Vec<Port>, String> {
         let urls = if audience == PortAudience::Peers { peer_listen_urls(flags)? } else { parse_flag(flags, name)? };
         let mut ports_of_flag = Vec::new();
         for url in urls {
-            // In Go, listening on 0.0.0.0 includes all IPv6 addresses.
+            // For etcd, as for any Go program, listening on 0.0.0.0 includes all IPv6 addresses.
             let address =
                 url.address.strip_prefix("0.0.0.0:").map_or(url.address.clone(), |port| format!("[::]:{port}"));
             let audience = match audience {

@@ -7,17 +7,17 @@ use std::collections::BTreeMap;
 
 /// The maximum nesting depth of a YAML value. Values are parsed and dropped recursively, so deeper
 /// nesting could overflow the stack.
-const DEPTH_MAX: usize = 64;
+const YAML_DEPTH_MAX: usize = 64;
 /// The maximum number of values in a YAML file, after its aliases are expanded. With nested
 /// aliases, even a short file can expand to very many values.
-const VALUES_MAX: usize = 1_000_000;
+const YAML_VALUES_MAX: usize = 1_000_000;
 
 /// A value, with all aliases and merges resolved.
 #[derive(Clone, Debug)]
 pub(crate) enum Yaml {
     Null,
-    /// The text of a scalar. The flag that it belongs to decides whether the text is read as a
-    /// number, a boolean or a string.
+    /// The unparsed text of a scalar. The etcd flag that the value sets decides later whether the
+    /// text is read as a number, a boolean or a string.
     Scalar(String),
     List(Vec<Yaml>),
     /// As in etcd, keys are case-insensitive, and the last of two equal keys wins.
@@ -64,8 +64,8 @@ impl YamlReader<'_> {
             EventData::Scalar { anchor, tag, value, style, .. } => {
                 (anchor, parse_scalar(value, style, tag.as_deref())?)
             }
-            EventData::SequenceStart { anchor, .. } => (anchor, self.rest_of_list(depth + 1)?),
-            EventData::MappingStart { anchor, .. } => (anchor, self.rest_of_map(depth + 1)?),
+            EventData::SequenceStart { anchor, .. } => (anchor, self.read_list_elements(depth + 1)?),
+            EventData::MappingStart { anchor, .. } => (anchor, self.read_map_entries(depth + 1)?),
         };
         if let Some(anchor) = anchor {
             self.count_against_limits(&value, depth)?;
@@ -74,7 +74,7 @@ impl YamlReader<'_> {
         Ok(Some(value))
     }
 
-    fn rest_of_list(&mut self, depth: usize) -> Result<Yaml, String> {
+    fn read_list_elements(&mut self, depth: usize) -> Result<Yaml, String> {
         let mut elements = Vec::new();
         while let Some(element) = self.next_value(depth)? {
             elements.push(element);
@@ -82,11 +82,11 @@ impl YamlReader<'_> {
         Ok(Yaml::List(elements))
     }
 
-    fn rest_of_map(&mut self, depth: usize) -> Result<Yaml, String> {
+    fn read_map_entries(&mut self, depth: usize) -> Result<Yaml, String> {
         let mut map = BTreeMap::new();
         while let Some(key) = self.next_value(depth)? {
             let Yaml::Scalar(key) = key else {
-                return Err("a key is empty, or is a list or a map".into());
+                return Err("each key of a YAML map must be a non-empty scalar, not a list or a map".into());
             };
             let value = self.next_value(depth)?.unwrap_or(Yaml::Null);
             if key == "<<" {
@@ -98,12 +98,15 @@ impl YamlReader<'_> {
         Ok(Yaml::Map(map))
     }
 
-    /// Counts `value` and all values nested in it. Fails if the file exceeds `VALUES_MAX` or
-    /// `DEPTH_MAX`.
+    /// Counts `value` and all values nested in it. Fails if the file exceeds `YAML_VALUES_MAX` or
+    /// `YAML_DEPTH_MAX`.
     fn count_against_limits(&mut self, value: &Yaml, depth: usize) -> Result<(), String> {
         self.values += 1;
-        if depth > DEPTH_MAX || self.values > VALUES_MAX {
-            return Err(format!("it has more than {DEPTH_MAX} levels or {VALUES_MAX} values: check its aliases"));
+        if depth > YAML_DEPTH_MAX || self.values > YAML_VALUES_MAX {
+            return Err(format!(
+                "the YAML has more than {YAML_DEPTH_MAX} levels of nesting or {YAML_VALUES_MAX} values: \
+                 check its aliases"
+            ));
         }
         match value {
             Yaml::Null | Yaml::Scalar(_) => Ok(()),

@@ -15,16 +15,17 @@ use std::path::PathBuf;
 
 #[derive(Args)]
 pub struct Certs {
-    /// The configuration file.
+    /// The cluster's configuration file. A certificate is issued for each node in it.
     config: PathBuf,
-    /// The directory for all certificates and keys. Its `ca.key` can make any certificate: keep it
-    /// away from the nodes.
+    /// The directory for all certificates and keys. Anyone who has the `ca.key` in it can issue
+    /// certificates, so do not copy that file to the nodes.
     #[arg(long, value_name = "DIR", default_value = "tls")]
     into: PathBuf,
     /// Also issues a client certificate with this name.
     #[arg(long = "user", value_name = "NAME")]
     users: Vec<String>,
-    /// Issues a certificate for a node at this host that is not in the configuration file.
+    /// Issues a certificate for node NUMBER at HOST. Use this for a node that is not in the
+    /// configuration file.
     #[arg(long = "node", value_name = "NUMBER=HOST", value_parser = parse_node_and_host, value_delimiter = ',')]
     nodes: Vec<(u64, String)>,
     /// How long the certificates are valid.
@@ -76,7 +77,10 @@ impl Certs {
         let config = crate::daemon::config_file::read(&self.config).map_err(|error| error.to_string())?;
         let is_new = !self.into.join("ca.pem").exists();
         if is_new && (self.renew || self.new_authority || self.forget_old_authority || !self.revoke.is_empty()) {
-            return Err(format!("{}: there is no CA. Name its directory with --into", self.into.display()));
+            return Err(format!(
+                "{}: there is no CA in this directory. Give the directory that has ca.pem with --into",
+                self.into.display()
+            ));
         }
         let mut authority = Authority::open(&self.into, &config.cluster)?;
         let ca_file = self.into.join("ca.pem").display().to_string();
@@ -142,7 +146,7 @@ impl Certs {
                 && text_file::read(&self.config).is_ok_and(|text| text.trim_start().starts_with('['))
             {
                 print_line(format_args!(
-                    r#"  (that file is only a list of nodes: change it to {{"nodes": LIST, "tls": ...}})"#
+                    r#"  (the configuration file is only a list of nodes: change it to {{"nodes": LIST, "tls": ...}})"#
                 ));
             }
             print_line(format_args!(

@@ -36,7 +36,7 @@ pub fn unfence(from: &Path) -> Result<(), String> {
     let data = data_directory(from);
     let with_path = |why: String| format!("{}: {why}", data.display());
     if !data.join(STORE_FILE).exists() {
-        return Err(with_path("this directory holds no store, so nothing in it is fenced".into()));
+        return Err(with_path("this directory holds no store, so there is no node to unfence".into()));
     }
     let identity = identity_in(&data).map_err(|error| with_path(error.to_string()))?;
     let node = identity.node;

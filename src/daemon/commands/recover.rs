@@ -29,7 +29,8 @@ pub struct Recovery {
     pub index: Option<usize>,
     /// The data directory of the new cluster's first node.
     pub into: PathBuf,
-    /// The file with the node's options, if `from` is a data directory.
+    /// The configuration file with the node's options. It is used only if `from` is a data
+    /// directory.
     pub config: Option<PathBuf>,
     /// Whether the operator accepts that acknowledged writes may be lost.
     pub accept_lost_writes: bool,
@@ -90,7 +91,7 @@ impl Recovery {
             return Ok(RecoveryTarget { is_etcd_member: false, into: self.into.clone(), new_data: self.into.clone() });
         }
         if !self.add.is_empty() {
-            return Err("this is a member of paxos-etcd: leave out --add, and use `etcdctl member add` later".into());
+            return Err("--add is not supported for a member of paxos-etcd: leave out --add, and use `etcdctl member add` after the recovery".into());
         }
         let above = self.into.ancestors().nth(2).filter(|_| self.into.ends_with(ETCD_SUBDIRECTORY));
         let into = above.map_or_else(|| self.into.clone(), |above| Path::new(".").join(above));
@@ -103,7 +104,10 @@ impl Recovery {
         let Survivor { config, data, started } = self.locate_survivor()?;
         let target = self.target(&data)?;
         if target.new_data.canonicalize().is_ok_and(|into| data.canonicalize().is_ok_and(|from| from == into)) {
-            return Err("nothing was changed: --into names the survivor's own directory. Give it an unused one".into());
+            return Err(
+                "nothing was changed: --into names the survivor's own directory. Give --into an unused directory"
+                    .into(),
+            );
         }
         let settings = Settings {
             config: config.clone(),
@@ -127,7 +131,9 @@ impl Recovery {
         let Some((name, Some(members))) =
             recovered_now.or(found.built.as_ref().map(|it| (&it.identity.cluster, &it.settings)))
         else {
-            return Err("the new cluster has no settings".into());
+            return Err(
+                "the recovered store has no cluster settings, so the members of the new cluster are unknown".into()
+            );
         };
         let name = name.clone();
         let cluster_id = members.cluster_id;
@@ -150,7 +156,7 @@ impl Recovery {
             new.started = commands.started.clone();
         }
         let applied = apply(&plan, found, PlanInputs { new, ..PlanInputs::default() }).now_or_never();
-        applied.expect("a recovery has no asynchronous step")?;
+        applied.expect("the recovery should finish at once, because none of its steps is asynchronous")?;
         commands.print(!added.is_empty())
     }
 
@@ -196,7 +202,7 @@ fn print_survivor_summary(old: &OldStore, found: &Inspection) -> Result<(), Stri
     ));
     if old.has_left || fence_in(&found.paths.store)?.is_some() {
         print_line(format_args!(
-            "This node was removed from the cluster or is fenced, so other nodes may have newer data"
+            "This node was removed from the cluster or is fenced (barred from voting and serving), so other nodes may have newer data"
         ));
     }
     if found.facts.is_retired {
@@ -207,7 +213,8 @@ fn print_survivor_summary(old: &OldStore, found: &Inspection) -> Result<(), Stri
     Ok(())
 }
 
-/// The addresses that the survivor's log and configuration contain.
+/// The addresses of the surviving node and of the other voters, as found in the surviving node's
+/// log and configuration.
 struct KnownAddresses {
     /// The addresses at which the survivor will run.
     own: Addresses,

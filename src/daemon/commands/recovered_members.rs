@@ -9,7 +9,8 @@ use paxos_runtime::options::{Options, check_advertised, split};
 use std::path::Path;
 use std::sync::Arc;
 
-/// How long a new certificate is valid, as with `node certs`.
+/// The number of days for which the certificate of an added node is valid. The command `node certs`
+/// uses the same period.
 const VALIDITY_DAYS: u32 = 365;
 /// The maximum number of nodes that one recovery adds.
 const ADDED_NODES_MAX: usize = 8;
@@ -44,7 +45,7 @@ pub fn parse_added_nodes(add: &[String], own: &Addresses, lost: &[Addresses]) ->
         for address in new.iter() {
             check_advertised(address).map_err(|why| format!("--add: {why}"))?;
             if address.len() > TEXT_MAX {
-                return Err(format!("--add: {address:?} has more than {TEXT_MAX} bytes"));
+                return Err(format!("--add: the address {address:?} has more than {TEXT_MAX} bytes"));
             }
         }
         let is_taken = |address: &Arc<str>| all.iter().flat_map(Addresses::iter).any(|other| other == address);
@@ -107,7 +108,8 @@ pub fn create_certificates(
     Ok(())
 }
 
-/// Returns the command line `node TASK`, using the name under which this binary is installed.
+/// Returns the command line that runs the subcommand `task` of the `node` binary, using the name
+/// under which that binary is installed.
 pub fn node_command_line(task: &str) -> String {
     with_installed_names(&format!("`node {task}")).trim_start_matches('`').to_owned()
 }

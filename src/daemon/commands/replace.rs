@@ -57,7 +57,7 @@ pub fn replace(
         (crate::daemon::config_file::read(from).map_err(|error| error.to_string())?, LocalNode::InFile(index))
     };
     let own = config.node(local_node.index()).map_err(|error| {
-        format!("{error}. If node {index} has joined later, name its data directory in place of the file")
+        format!("{error}. If node {index} was started with `node join`, name its data directory instead of the configuration file")
     })?;
     let data = &own.data;
     let field = config.field(local_node.index(), "data");
@@ -86,8 +86,9 @@ pub fn replace(
     }
     if !accept_lost_writes && !pins.is_whole(stored.as_ref().map_or(0, |stored| stored.decided)) {
         return Err(format!(
-            "node {peer} is not replaced, because acknowledged writes could be lost: node {index} is fenced, or has a new store itself \
-             that has not caught up. Run the command at another node. If no other node is left, run `node recover`"
+            "node {peer} is not replaced, because acknowledged writes could be lost: node {index} is fenced \
+             (barred from voting), or is itself on a new store that has not caught up. \
+             Run the command at another node. If no other node is left, run `node recover`"
         ));
     }
     if let Some(known) = pins.known(peer as u64)
@@ -109,7 +110,7 @@ pub fn replace(
         };
         checked.map_err(|why| {
             let remedy = match may_lose_writes {
-                true => "If nothing else is possible, --accept-lost-writes replaces it despite that risk".into(),
+                true => "As a last resort, add --accept-lost-writes to replace the node despite that risk".into(),
                 false => format!(
                     "If a majority is lost for good, run `node recover {}{} --into DIRECTORY`. At this feature level \
                      --accept-lost-writes has no effect here: the cluster would reuse revisions and fencing tokens",

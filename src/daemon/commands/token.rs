@@ -37,7 +37,7 @@ pub fn token(from: &Path, index: Option<usize>, user: &str, prepare: bool) -> Re
     // Print only the token to the standard output, so that a script can capture it.
     print_line(format_args!("{token}"));
     let effect = if prepare {
-        "This does not begin to enforce permissions: `kv user enforce` does"
+        "Creating this token does not turn on permission checks. To turn them on, run `kv user enforce`"
     } else {
         "From then on, every client needs a token or a certificate"
     };

@@ -37,18 +37,20 @@ pub type StartCheck<'a> = LocalBoxFuture<'a, Result<Option<NodeSockets>, String>
 pub struct PlanInputs<'a> {
     pub start: Option<StartCheck<'a>>,
     pub new: Option<NewCluster>,
-    /// The content of `bootstrap.json`.
+    /// The bytes to write to `bootstrap.json`, the file that records which cluster member this node
+    /// is.
     pub bootstrap: Vec<u8>,
-    /// The disk space that the keys of the seed (the etcd snapshot to restore) may need, in bytes.
+    /// The disk space, in bytes, that the keys imported from etcd's database or snapshot may need.
     pub seed_bytes: u64,
     pub solo_restore: Option<SoloRestore<'a>>,
 }
 
-/// A member that `--force-new-cluster` makes restore an etcd snapshot alone, without the other
-/// initial members that the snapshot was restored for.
+/// Describes a start with `--force-new-cluster` on a restored etcd snapshot. This member then forms
+/// a cluster alone, although the snapshot was restored for several initial members.
 pub struct SoloRestore<'a> {
     pub config: &'a Options,
-    /// The peer addresses of the other initial members, none of which may be running.
+    /// The peer addresses of the other initial members. The start is refused if one of them
+    /// answers.
     pub left_out: Vec<String>,
 }
 
@@ -63,7 +65,8 @@ struct PlanExecution<'a> {
     building: Option<DiskStore<Mvcc>>,
 }
 
-/// Executes `plan`. `found` is the result of the inspection on which the plan is based.
+/// Executes the steps of `plan`. `found` describes the contents of the data directory from which
+/// the plan was made.
 pub async fn apply(plan: &Plan, found: Inspection, inputs: PlanInputs<'_>) -> Result<(), String> {
     let mut operation = PlanExecution { found, inputs, sockets: None, building: None };
     for step in plan.steps.iter().copied() {
@@ -80,7 +83,7 @@ pub async fn apply(plan: &Plan, found: Inspection, inputs: PlanInputs<'_>) -> Re
             let effect = if step == Step::Retire {
                 "That directory could not be marked as retired: do not start a node on it"
             } else {
-                "Some unused files remain"
+                "Some unused files could not be cleaned up, but the operation continues"
             };
             tracing::warn!("{why}. {effect}");
         }
@@ -110,18 +113,26 @@ impl PlanExecution<'_> {
     }
 
     fn etcd_directory(&self) -> &EtcdDirectory {
-        self.found.paths.etcd.as_ref().expect("only a start of `paxos-etcd` takes over etcd's files")
+        self.found
+            .paths
+            .etcd
+            .as_ref()
+            .expect("etcd's paths should be set, because only `paxos-etcd` plans steps on etcd's files")
     }
 
     fn etcd_data(&self) -> &EtcdData {
-        self.found.etcd.as_ref().expect("a plan takes over etcd's files only if the inspection found them")
+        self.found.etcd.as_ref().expect("etcd's data should have been found, because the plan has steps that use it")
     }
 
     async fn check_precondition(&mut self, need: Precondition) -> Result<(), String> {
         match need {
             Precondition::Start => {
-                self.sockets =
-                    self.inputs.start.take().expect("only a plan that starts a node has this precondition").await?
+                self.sockets = self
+                    .inputs
+                    .start
+                    .take()
+                    .expect("a start check should be given, because the plan starts a node")
+                    .await?
             }
             Precondition::Permission => {
                 let StorePaths { new, etcd, .. } = &self.found.paths;
@@ -147,8 +158,9 @@ impl PlanExecution<'_> {
                 if needed >= free {
                     let upper_bound_mib =
                         self.inputs.new.as_ref().map(|_| required_free_bytes(3 * bytes).div_ceil(1 << 20));
-                    let upper_bound_note =
-                        upper_bound_mib.map(|mib| format!(". It may need up to {mib} MiB")).unwrap_or_default();
+                    let upper_bound_note = upper_bound_mib
+                        .map(|mib| format!(". The new store may need up to {mib} MiB"))
+                        .unwrap_or_default();
                     let needed = needed.div_ceil(1 << 20);
                     let folder = self.target_directory().display();
                     let free = free >> 20;
@@ -160,8 +172,9 @@ impl PlanExecution<'_> {
             }
             Precondition::NoOtherInitialMember => {
                 let known = self.inputs.solo_restore.as_ref().zip(self.sockets.as_ref());
-                let (SoloRestore { config, left_out: others }, sockets) =
-                    known.expect("the start check of an initial member has bound its sockets");
+                let (SoloRestore { config, left_out: others }, sockets) = known.expect(
+                    "the other members and the bound sockets should be known, because the start check ran first",
+                );
                 if let Some(other) = find_initial_member(others, &config.nodes[0].rpc, &sockets.peers, config).await? {
                     return Err(format!(
                         "nothing was changed: --force-new-cluster would restore the snapshot alone, but another member of \
@@ -190,8 +203,12 @@ impl PlanExecution<'_> {
             Step::MoveNewStoreAside => self.move_earlier_attempt_aside()?,
             Step::CreateNewStore => self.create_new_store()?,
             Step::FillNewStore => {
-                let (cluster, building) =
-                    self.inputs.new.take().zip(self.building.as_mut()).expect("`BeginNew` precedes `FillNew`");
+                let (cluster, building) = self
+                    .inputs
+                    .new
+                    .take()
+                    .zip(self.building.as_mut())
+                    .expect("the new store should be open, because `CreateNewStore` precedes `FillNewStore`");
                 building.commit(&cluster.state)?;
                 let usage = building.usage();
                 if usage.is_nearly_full() && usage.limit < (cluster.config.store_max_mib as u64) << 20 {
@@ -209,7 +226,7 @@ impl PlanExecution<'_> {
                 files::rename(store, &aside)?;
                 tracing::warn!(
                     old_files = %aside.display(),
-                    "--force-new-cluster has made a new cluster of this member alone. Writes that only other members had are lost"
+                    "--force-new-cluster has created a new cluster with this node as its only member. Writes that only other members had are lost"
                 );
             }
             Step::ActivateNewStore => {
@@ -255,13 +272,17 @@ impl PlanExecution<'_> {
                 files::rename(&file, &aside.join(file.file_name().unwrap_or_default()))?;
             }
         }
-        tracing::warn!(path = %aside.display(), "the files of an earlier attempt at a recovery are moved aside");
+        tracing::warn!(path = %aside.display(), "moved aside the files that an earlier recovery attempt left behind");
         Ok(())
     }
 
     fn create_new_store(&mut self) -> Result<(), Box<dyn Error>> {
         let data = &self.found.paths.new;
-        let new = self.inputs.new.as_mut().expect("the plan is a recovery");
+        let new = self
+            .inputs
+            .new
+            .as_mut()
+            .expect("the recovered state should be given, because only a recovery creates a new store");
         new.config.limit_store(1)?;
         let store = DiskStore::of_machine(data, &new.name, new.node, new.config.store_max_mib << 20)?;
         self.building.insert(store).load()?;

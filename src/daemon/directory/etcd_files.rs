@@ -19,8 +19,8 @@ use std::io::{self, BufReader, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// The subdirectory of `member` that holds the seed (etcd's `db` file) and the list of initial
-/// members, until the cluster has restored the data from that file.
+/// The subdirectory of `member` that holds etcd's `db` file and the list of initial members, until
+/// the cluster has loaded the keys from that file.
 const RESTORE_DIRECTORY: &str = "restore";
 const INITIAL_MEMBERS_FILE: &str = "restore/cluster.json";
 /// The subdirectory of `member` that preserves etcd's original files. etcd can use it as a data
@@ -31,7 +31,7 @@ const UNFINISHED_PRESERVED_DIRECTORY: &str = "before-swap.new";
 /// Where an etcd `db` comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum DbOrigin {
-    /// `etcdutl snapshot restore` wrote it.
+    /// `etcdutl snapshot restore` wrote the file, and etcd has not run on it.
     Restore,
     /// etcd ran on it as the only member of its cluster.
     OnlyMember,
@@ -45,7 +45,7 @@ enum DbOrigin {
 #[derive(Clone)]
 pub struct EtcdDirectory {
     pub path: PathBuf,
-    /// The subdirectory `member`.
+    /// The path of the subdirectory `member`, where etcd keeps its `snap` directory.
     pub member: PathBuf,
     /// The folder of etcd's WAL.
     pub wal: PathBuf,
@@ -56,11 +56,12 @@ pub struct EtcdData {
     pub cluster: RestoredCluster,
     pub db: PathBuf,
     origin: DbOrigin,
-    /// A lock on `db` that keeps etcd from starting during the takeover.
+    /// A lock on `db` that keeps etcd from starting while `paxos-etcd` converts the directory.
     _lock: File,
 }
 
-/// Lists the files in `folder` that contain etcd data, without our placeholders.
+/// Lists the files in `folder` that contain etcd data. Skips the placeholder files that
+/// `paxos-etcd` creates to keep etcd from starting.
 fn data_files_in(folder: &Path) -> io::Result<Vec<PathBuf>> {
     let mut paths = match fs::read_dir(folder) {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Vec::new(),
@@ -101,8 +102,8 @@ fn lock(db: &Path, wal: &Path) -> Result<File, String> {
 }
 
 impl EtcdDirectory {
-    /// Returns where the seed (etcd's `db` file, from which the cluster restores its keys) is
-    /// stored after the takeover, and which files to delete once the restore has finished.
+    /// Returns the path in `member/restore` of the etcd `db` file from which the new cluster loads
+    /// its keys, and the files to delete once the keys are loaded.
     pub fn seed(&self) -> SeedSnapshot {
         let restore = self.member.join(RESTORE_DIRECTORY);
         // If release 0.3.0 began this restore, etcd's WAL is still there, and must be deleted once
@@ -133,9 +134,11 @@ impl EtcdDirectory {
         )
     }
 
-    /// Determines whether the directory has etcd's files, our placeholders, or neither. Fails if
-    /// etcd's files may lack some writes of their cluster. If `has_store` says that the directory
-    /// already has a store of ours, etcd's files are only detected, not read.
+    /// Determines whether the directory has etcd's data files, the placeholder files that keep etcd
+    /// from starting, or neither. Fails if etcd's files may lack some writes of their cluster.
+    ///
+    /// `has_store` says that `paxos-etcd` already has its own store in the directory. In that case
+    /// etcd's files are only detected, not read.
     pub(super) fn inspect(&self, has_store: bool) -> Result<(EtcdFiles, Option<EtcdData>), String> {
         let EtcdDirectory { path, member, wal } = self;
         let has_data = |folder: &Path| match data_files_in(folder) {
@@ -146,7 +149,7 @@ impl EtcdDirectory {
         for folder in ["snap", "wal", "proxy"].map(|name| path.join(name)) {
             if folder.canonicalize().ok() != wal.canonicalize().ok() && has_data(&folder)? {
                 return Err(refuse(format!(
-                    "{} has etcd files, but a member with these flags would not keep them there",
+                    "{} has etcd files, but with the given --data-dir and --wal-dir, etcd would not keep its files there",
                     folder.display()
                 )));
             }
@@ -156,15 +159,15 @@ impl EtcdDirectory {
         let is_blocked = snap.is_file() || placeholders::is_placeholder(&db);
         let without_data = if is_blocked { EtcdFiles::Blocked } else { EtcdFiles::Absent };
         if has_store {
-            // A WAL does not count as data if a placeholder keeps etcd from starting, because etcd
-            // cannot have written to it since.
+            // The WAL does not count as data if a placeholder file keeps etcd from starting,
+            // because etcd cannot have written to the WAL since that file was created.
             let has_files = !is_blocked && (has_data(&snap)? || has_data(wal)?);
             return Ok((if has_files { EtcdFiles::Data } else { without_data }, None));
         }
         if (is_blocked || !db.exists()) && self.seed().file.exists() {
-            // An earlier start has already taken over the `db`. If release 0.3.0 did that, it
-            // renamed `snap` and left behind the WAL of a restored snapshot. etcd has never run on
-            // that WAL, so it does not count as data.
+            // An earlier start has already moved etcd's `db` to `member/restore`. If release 0.3.0
+            // did that, it renamed `snap` and left behind the WAL of a restored snapshot. etcd has
+            // never run on that WAL, so the WAL does not count as data.
             return Ok((if restored_cluster(wal).is_some() { EtcdFiles::Blocked } else { without_data }, None));
         }
         if !has_data(&snap)? && !has_data(wal)? && !has_data(&member.join("wal"))? {
@@ -185,8 +188,9 @@ impl EtcdData {
         self.origin == DbOrigin::Restore
     }
 
-    /// Returns how many bytes the takeover frees on the store's file system by deleting etcd's WAL.
-    /// This is 0 unless `etcdutl snapshot restore` created the directory.
+    /// Returns how many bytes become free on the store's file system when etcd's WAL is deleted
+    /// during the conversion of the directory. This is 0 unless `etcdutl snapshot restore` created
+    /// the directory.
     pub(super) fn freed_bytes(&self, directory: &EtcdDirectory) -> u64 {
         let freed = wal_files(&directory.wal).into_iter().filter(|_| self.is_restored());
         let device = directory.member.metadata().ok().map(|it| it.dev());
@@ -217,10 +221,11 @@ impl EtcdData {
         Ok(())
     }
 
-    /// Deletes etcd's data files from their original places, after the takeover.
+    /// Deletes etcd's data files from their original places. Call this after a placeholder file has
+    /// replaced etcd's `db`, so that etcd can no longer start on this directory.
     pub(super) fn remove_original_files(&self, EtcdDirectory { member, wal, .. }: &EtcdDirectory) -> io::Result<()> {
-        // If release 0.3.0 began the takeover, only the WAL lists the initial members. Save the
-        // list before the WAL is deleted.
+        // If release 0.3.0 began to convert this etcd directory, only the WAL lists the initial
+        // members. Save the list before the WAL is deleted.
         files::write(&member.join(INITIAL_MEMBERS_FILE), &serde_json::to_vec(&self.cluster)?)?;
         let aside = member.join(UNFINISHED_PRESERVED_DIRECTORY);
         if aside.exists() {

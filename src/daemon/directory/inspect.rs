@@ -22,19 +22,21 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The name of a marker file in `member`. It exists if the last start had `--force-new-cluster`.
-pub(super) const FORCE_MARKER_FILE: &str = "forced";
-/// The name prefix of the directories in `member` that hold stores replaced by
+/// The name of a marker file in etcd's `member` directory. The file exists if the last start had
 /// `--force-new-cluster`.
+pub(super) const FORCE_MARKER_FILE: &str = "forced";
+/// The name prefix of the directories to which `--force-new-cluster` moves the stores that it
+/// replaces. They are inside etcd's `member` directory.
 pub(super) const BEFORE_RECOVERY_PREFIX: &str = "before-recovery";
 
 /// The directories that a start or a recovery reads and changes.
 pub struct StorePaths {
-    /// The data directory of the old store.
+    /// The directory of the node's existing store, which a recovery reads and replaces.
     pub store: PathBuf,
-    /// The data directory of the new store.
+    /// The directory in which a recovery builds the store of the new cluster.
     pub new: PathBuf,
-    /// For a start of `paxos-etcd`, the etcd data directory that contains both stores.
+    /// The etcd data directory that contains the directories `store` and `new`. Only set for a
+    /// start of `paxos-etcd`.
     pub etcd: Option<EtcdDirectory>,
 }
 
@@ -102,7 +104,8 @@ pub fn inspect(request: Request, paths: StorePaths, settings: &Settings) -> Resu
             let warn = |why: &String| {
                 tracing::warn!(
                     why,
-                    "the survivor's old directory cannot be read, so it is not retired. It may have later writes"
+                    "the survivor's old directory, from which this node was recovered, cannot be read, so it is not \
+                     marked as retired. It may have writes that were made after the recovery"
                 )
             };
             let old = facts.has_store.then(read).and_then(|old| old.inspect_err(warn).ok());
@@ -138,8 +141,9 @@ fn inspect_new_store(
     }
     let has_run = was_ever_started(new) != Ok(false);
     let has_source = origin.as_ref().is_some_and(|it| it.source.is_some());
-    // In these cases the planner only needs to know that the new directory has data, so do not read
-    // its store.
+    // Report the new directory as used, without reading its store, if a `paxos-etcd` start already
+    // has a store, if another process has the directory open, or if a node has run on it and its
+    // source is not recorded. The planner needs no more detail in these cases.
     if is_forced && has_store || is_in_use(new) || has_run && !has_source {
         return used;
     }

@@ -1,5 +1,5 @@
-//! Executes the operations that replace a store, such as a recovery or the takeover of etcd's
-//! files. Both `node` and `paxos-etcd` use it.
+//! Executes the operations that replace a node's store, such as a disaster recovery or the
+//! conversion of an etcd data directory. Both `node` and `paxos-etcd` use this module.
 //!
 //! `inspect` examines the directories, [`paxos_model::storage::planner`] chooses the steps, and
 //! `apply` changes the files. Only the planner decides what is done, and in which order.
@@ -43,8 +43,9 @@ pub async fn retire_survivor(config: &Options, index: usize, number: u64, start:
     }
     let paths = StorePaths { store: origin.data, new: node.data.clone(), etcd: None };
     let found = inspect(Request::StartRecovered, paths, &Settings::default())?;
-    // The old directory has been used since the recovery. At a different address, only warn: this
-    // may be a recovery drill, during which the real cluster keeps serving.
+    // Check whether the old data directory has been used since the recovery. If this node starts at
+    // a different address than the old node, only warn: this may be a recovery drill, during which
+    // the real cluster keeps serving.
     if !takes_address && plan(Request::StartRecovered, &found.facts) == Err(Refusal::NewStoreIsOutdated) {
         tracing::warn!(
             "{} has been in use since this store was recovered from it. Unless this is a drill, stop this node, and run \

@@ -14,8 +14,8 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The file that holds the [`Origin`]. It stays in the new data directory until the old directory
-/// has been retired, which means marked so that no node starts on it.
+/// The name of the file that records the [`Origin`] of a recovered node. The file stays in the new
+/// data directory until the old directory has been marked so that no node can start on it.
 pub(super) const ORIGIN_FILE: &str = "recovered_from.json";
 
 /// The data directory from which a node was recovered.
@@ -32,8 +32,9 @@ pub(crate) struct Origin {
     /// How far the old node's log went at the time of the recovery. Releases up to 0.4.0 write
     /// neither this field nor `jump`.
     pub(crate) source: Option<Source>,
-    /// The options that chose the new cluster's first revision: whether it is kept within 14 digits
-    /// (`--etcd-revisions`), and the revision that it must exceed (`--revision-floor`).
+    /// The two `node recover` options that determined the new cluster's first revision. The first
+    /// is `--etcd-revisions`, which keeps revisions within 14 digits. The second is
+    /// `--revision-floor`, which the first revision had to exceed.
     pub(crate) jump: Option<(bool, Revision)>,
 }
 
@@ -44,7 +45,8 @@ impl Origin {
         let read = || io::Result::Ok(serde_json::from_slice(&fs::read(data.join(ORIGIN_FILE))?)?);
         let warn = |error: &io::Error| {
             if data.join(ORIGIN_FILE).exists() {
-                tracing::warn!(%error, "{ORIGIN_FILE} cannot be read: start no node on the survivor's old directory");
+                tracing::warn!(%error, "{ORIGIN_FILE} cannot be read, so the data directory from which this node was \
+                    recovered cannot be marked as replaced. Do not start a node on that old directory");
             }
         };
         read().inspect_err(warn).ok()

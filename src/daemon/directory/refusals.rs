@@ -1,4 +1,5 @@
-//! Turns the planner's refusals into error messages, each with its remedy.
+//! Builds the error messages for a start or a recovery that the planner refuses. Each message says
+//! what the operator can do.
 
 use super::inspect::Inspection;
 use super::origin::retirement_message;
@@ -20,7 +21,10 @@ impl Inspection {
         match refusal {
             Refusal::InUse => OpenError::InUse(self.paths.store.clone()).to_string(),
             Refusal::NoData => {
-                format!("{store} has no data from which to create a new cluster: use a member that has served")
+                format!(
+                    "{store} has no data from which to create a new cluster: use the data directory of a member \
+                     that has served requests"
+                )
             }
             Refusal::LossNotAccepted => {
                 "nothing was done; --accept-lost-writes accepts these losses and creates the new cluster".into()

@@ -32,7 +32,8 @@ pub struct Settings {
 
 pub type OldStore = paxos_runtime::cluster::recovery::OldStore<Mvcc>;
 
-/// Everything that a recovery writes into the new data directory.
+/// The initial state of the cluster that a recovery creates: everything that is written into the
+/// new data directory.
 pub struct NewCluster {
     pub name: String,
     pub node: u64,
@@ -90,7 +91,8 @@ fn replace_session_secret(store: &mut Mvcc) {
     };
     let (ver, record) = store.permissions();
     if store.released().is_none() {
-        let users = serde_json::from_value(with_new_secret(json!(store.users()))).expect("only a text has changed");
+        let users = serde_json::from_value(with_new_secret(json!(store.users())))
+            .expect("the user table should deserialize, because only its secret was replaced");
         store.put(ItemKey::Users, Item::Table(TableItem::Users(users)));
     } else if let Ok(users @ Value::Object(_)) = serde_json::from_str(&record) {
         let val = with_new_secret(users).to_string().into();

@@ -16,8 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// A request to hand over the leadership may be lost, so it is sent again after this time plus two
-/// network round trips.
+/// How long to wait, in addition to two network round trips, before a request to transfer the
+/// leadership is sent again. The first request may have been lost.
 const HANDOVER_RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// The cluster-wide settings, as one node sees them.
@@ -112,9 +112,9 @@ impl Cluster {
         let done = self.node.act(context.deadline, context.session_operation(), Act::ChangeSettings(changes)).await;
         audited.end(done.and_then(|done| match done {
             Done::Set { allowed: true, settings } => Ok(self.collect_settings(settings, &state.machine)),
-            Done::Set { allowed: false, .. } => {
-                Err(Error::invalid("the settings were changed concurrently, and this change is no longer allowed"))
-            }
+            Done::Set { allowed: false, .. } => Err(Error::invalid(
+                "another request changed the settings concurrently, and this change is not valid with the new settings",
+            )),
             other => Err(Error::unexpected(&other)),
         }))
     }
@@ -202,7 +202,9 @@ impl Cluster {
             return Err(Unavailable::NoLeader.because(format!("this node does not lead; {who}")));
         }
         if members.len() == 1 {
-            return Err(Unavailable::NoLeader.because("there is no other node that could lead"));
+            return Err(
+                Unavailable::NoLeader.because("the leadership cannot be moved, because this node is the only member")
+            );
         }
         let successor = |status: &Status| leader_of(status).filter(|leader| *leader != self.node.about.node);
         let audited = self.audit.begin(

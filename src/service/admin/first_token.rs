@@ -63,7 +63,10 @@ pub fn prepare(data: &Path, user: &str) -> Result<String, String> {
 fn write_token_file(data: &Path, user: &str, prepare: bool) -> Result<String, String> {
     check_name(user)?;
     if let Some(why) = fence_in(data)? {
-        return Err(format!("{}: cannot create a token at this node, because it is fenced: {why}", data.display()));
+        return Err(format!(
+            "{}: cannot create a token at this node, because it is fenced (barred from voting and serving): {why}",
+            data.display()
+        ));
     }
     let token = new_token();
     let number = format!("{:032x}", rand::random::<u128>());
@@ -93,7 +96,7 @@ pub(crate) async fn run(users: Arc<UserAdmin>) {
             match commit_token(&users, &new).await {
                 Ok(true) => delete_token_file(file.clone(), new).await,
                 Ok(false) => {}
-                Err(why) => log_throttle::warn("the new token is not valid yet", "new token", why),
+                Err(why) => log_throttle::warn("the token made by `node token` is not valid yet", "new token", why),
             }
         }
         sleep(POLL_INTERVAL).await;
@@ -107,7 +110,7 @@ async fn commit_token(users: &UserAdmin, new: &TokenFileContents) -> Result<bool
         return Ok(false);
     }
     let added = users.gate.add_first_token(new.to_first_token(users.node.about.node)).await;
-    added.map_err(|error| format!("it could not be committed to the log, and the node will retry: {error}"))?;
+    added.map_err(|error| format!("the token could not be committed to the log, and the node will retry: {error}"))?;
     users
         .audit
         .begin(None, "change users", format!("make {} an administrator by `node token`", new.user))

@@ -17,8 +17,9 @@ const LONG_NAME_PREFIX: &str = "paxos-";
 static INSTALLED_NAME_PREFIX: LazyLock<&str> = LazyLock::new(|| {
     let binary = std::env::args_os().next().map(std::path::PathBuf::from).unwrap_or_default();
     let unprefixed = binary.file_name().and_then(|name| name.to_str()?.strip_prefix(LONG_NAME_PREFIX));
-    // The name of the running binary does not help if it is `paxos-etcd`, which has the prefix in
-    // every installation. So also check under which name `kv` is installed in the same directory.
+    // The running binary's own name proves nothing if it is `paxos-etcd`, which begins with
+    // `paxos-` in every installation. So also check whether the client in the same directory is
+    // named `kv` or `paxos-kv`.
     let has_sibling = |name| std::env::current_exe().is_ok_and(|path| path.with_file_name(name).exists());
     if matches!(unprefixed, Some("node" | "kv")) || has_sibling("paxos-kv") && !has_sibling("kv") {
         LONG_NAME_PREFIX
@@ -76,7 +77,8 @@ pub fn is_loopback(address: &str) -> bool {
     is_loopback_host(address) || split(address).is_some_and(|(host, _)| is_loopback_host(host))
 }
 
-/// The addresses of an existing node, from which [`guess_client_address`] takes the port offset.
+/// The peer and client addresses of an existing node. [`guess_client_address`] assumes that a new
+/// node has the same difference between its two ports.
 #[doc(hidden)]
 pub struct ExampleAddresses<'a> {
     /// The address for peers.

@@ -31,8 +31,8 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 /// The connection timeout when probing whether something already listens at a new node's address.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
-/// The maximum age at which a [`QuorumCheck`] is still used. A change may have to wait for an
-/// earlier change, and then repeats a check that has become older than this.
+/// How long the result of a [`QuorumCheck`] stays valid. If a membership change had to wait longer
+/// than this for an earlier change, it checks the quorum again.
 const QUORUM_CHECK_AGE_MAX: Duration = Duration::from_secs(2);
 
 /// A node to add.
@@ -68,7 +68,8 @@ pub(crate) struct MemberChangeReport {
     pub(crate) voters: CountBeforeAndAfter,
     /// The number of voter failures that the cluster tolerates.
     pub(crate) may_fail: CountBeforeAndAfter,
-    /// The other learners that still await their promotion. `voters.after` already counts them.
+    /// The other learners that are waiting to be promoted to voters. They are already included in
+    /// the number of voters after the change, `voters.after`.
     pub(crate) not_voting_yet: Vec<u64>,
     /// The node that was added, changed or removed. `None` if a dry run stopped before making the
     /// change.
@@ -83,7 +84,7 @@ pub(crate) struct MemberChangeReport {
 
 /// A membership change that is authorized, but has not begun.
 pub(crate) struct PreparedChange {
-    /// The members at the time of the authorization.
+    /// The cluster's members at the time when the change was authorized.
     pub(crate) members: Vec<ListedMember>,
     /// The member's peer URLs as the operator gave them, separated by commas.
     pub(crate) peer_urls: Option<String>,
@@ -177,10 +178,12 @@ impl Cluster {
         .await
     }
 
-    /// Guesses the client address of a new node from its peer address. The guess uses the same
-    /// offset between the peer port and the client port as this node does, or port 4000 if that
-    /// gives no usable port. If another member already has the guessed address, the next free port
-    /// is used, because a caller of etcd's API has no way to specify a client address.
+    /// Guesses the client address of a new node from its peer address, because a caller of etcd's
+    /// API cannot specify one.
+    ///
+    /// The client port gets the same offset from the peer port as on this node. If that gives no
+    /// usable port, it is 4000. If another member already has the resulting address, the next free
+    /// port is used.
     fn guess_client_address(&self, new: &NewMember) -> String {
         let members = self.node.members.all();
         let guess = guess_client_address(
@@ -290,8 +293,8 @@ impl Cluster {
         })
     }
 
-    /// Returns a state in which all slots below `slot` are applied, if the caller is an
-    /// administrator in that state.
+    /// Waits for a state in which all slots below `slot` are applied, and returns it. Fails if the
+    /// caller is not an administrator in that state.
     async fn state_for_administrator(&self, context: &Context<'_>, slot: Slot) -> Result<State, Error> {
         let state = self.node.applied_state(context.latest_deadline(), slot).await?;
         self.auth.authorize_against(context, &Required::Admin, &state.machine.permissions())?;
@@ -306,9 +309,9 @@ impl Cluster {
     ) -> Result<MemberChangeReport, Error> {
         let PreparedChange { peer_urls, desired, options, authorized_at_slot, mut common, mut quorum_check, .. } =
             prepared;
-        // `advice` begins the error message for a cluster at feature level 0, whose members cannot
-        // be changed. The message goes on to recommend an upgrade. But an upgrade needs every node,
-        // so it is impossible after a disk was lost, and `advice` gives the remedy for that case.
+        // The members of a cluster at feature level 0 cannot be changed, and the error for that
+        // recommends an upgrade. But an upgrade needs every node, so it is impossible after a node
+        // has lost its disk. `advice` is the part of the error that covers this case.
         let advice = "if a node has lost its disk, start it on a new directory, and run the `node replace` \
                     commands that it prints. If all nodes are running, members can be changed";
         let before = require_settings(common.settings.clone(), advice)?;
@@ -372,10 +375,12 @@ impl Cluster {
             }
         };
         if self.node.within_sliding_deadline(context, pin!(complete)).await.is_none() {
-            return Err(Error::write_unknown("a membership change is not complete yet; repeat the command"));
+            return Err(Error::write_unknown(
+                "timed out while waiting for a membership change to complete; repeat the command",
+            ));
         }
-        // A removed node receives no more log entries, so the log cannot tell it that its removal
-        // is complete. Its peers notify it instead.
+        // A removed node receives no more log entries, so it cannot learn from the log that its
+        // removal is complete. Its peers notify it instead.
         match Some(to_node_id(self.node.about.node)).filter(|_| self.node.is_removed()) {
             Some(own) if *desired != Desired::Gone(own) => {
                 Err(Error::write_unknown("this node was removed during the change; repeat the request at another node"))
@@ -478,8 +483,8 @@ impl Cluster {
         }
     }
 
-    /// Reports the effect of the `desired` change. If the change was made, `done` has the affected
-    /// node and the resulting settings.
+    /// Builds the report of how the `desired` change affects the cluster. `done` holds the affected
+    /// node and the resulting settings, or is `None` if the change was not made.
     fn change_report(&self, desired: &Desired, before: &Settings, done: Option<(Id, &Settings)>) -> MemberChangeReport {
         let (voters_before, voters_after) = desired.voters(before);
         let may_fail = |voters| Configuration::of_voters(voters).may_fail();
@@ -510,8 +515,8 @@ impl Cluster {
             None => " --insecure",
         };
         let mut command = join_command(cluster, number, rpc, http, &format!("data/node{number}"));
-        // The new node has no log yet, so it needs the peers' host names to match their
-        // certificates to members.
+        // The new node checks its peers' certificates against their host names. It has no log yet
+        // from which to learn these names, so pass them on the command line.
         if self.node.deployment.tls.as_ref().is_some_and(|tls| !tls.has_node_name()) {
             for (peer, member) in self.node.members.of(Some(settings)).into_iter().filter(|(peer, _)| *peer != number) {
                 command.extend(split(&member.rpc).map(|(host, _)| format!(" --peer-host {peer}={}", word(host))));

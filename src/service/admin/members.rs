@@ -45,7 +45,8 @@ pub(crate) struct MemberLabels {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MemberState {
     Voter,
-    /// A learner, and whether it is promoted once it has caught up.
+    /// A member that receives the log but does not vote. The field says whether it is promoted to a
+    /// voter once it has caught up.
     Learner(Promotion),
     /// A member whose removal has begun but is not complete. The other members may still need it
     /// for a quorum until then.

@@ -26,14 +26,16 @@ fn describe_for_audit(change: &RoleChange) -> String {
         RoleChange::AddUser(name, _) => format!("add the user {name:.512}"),
         RoleChange::RemoveUser(name) => format!("remove the user {name:.512}"),
         RoleChange::SetPassword(name, _) => format!("set the password of {name:.512}"),
-        RoleChange::GiveRole(user, role) => format!("give {user:.512} the role {role:.512}"),
-        RoleChange::TakeRole(user, role) => format!("take from {user:.512} the role {role:.512}"),
+        RoleChange::GiveRole(user, role) => format!("grant the role {role:.512} to the user {user:.512}"),
+        RoleChange::TakeRole(user, role) => format!("revoke the role {role:.512} from the user {user:.512}"),
         RoleChange::AddRole(name) => format!("add the role {name:.512}"),
         RoleChange::RemoveRole(name) => format!("remove the role {name:.512}"),
         RoleChange::Grant(name, grant) => {
-            format!("grant the role {name:.512} {:?} of {:.512}", grant.access, grant.keys.to_string())
+            format!("grant the role {name:.512} the permission {:?} on {:.512}", grant.access, grant.keys.to_string())
         }
-        RoleChange::Revoke(name, keys) => format!("revoke from the role {name:.512} {:.512}", keys.to_string()),
+        RoleChange::Revoke(name, keys) => {
+            format!("revoke from the role {name:.512} its permission on {:.512}", keys.to_string())
+        }
         RoleChange::Enforce(enforced) => format!("enforce permissions: {enforced}"),
     }
 }
@@ -50,8 +52,9 @@ impl UserAdmin {
         let audited = self.audit.begin(context.caller, "change users", describe_for_audit(&change));
         let deployment = &self.node.deployment;
         // Deployment tools create users over plain connections, and only then restart the member
-        // with client certificates. So with `is_auth_open`, the change is checked as if the member
-        // already accepted certificates.
+        // with client certificates. To allow that, treat the member as if it already accepted
+        // certificates when `is_auth_open` is set, the option that lets anybody create users while
+        // permissions are not enforced.
         let is_open = deployment.serving.is_auth_open;
         let takes_certificates = deployment.takes_certificates || is_open;
         let request = Request::Roles { change, takes_certificates, is_open, secret: random_hex().into() };

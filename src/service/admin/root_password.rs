@@ -1,6 +1,6 @@
 //! Enables authentication with a password for `root`, for `--initial-root-password-file`.
 //!
-//! The member makes the same changes as `etcdctl user add`, `user grant-role` and `auth enable_authentication`, as
+//! The member makes the same changes as `etcdctl user add`, `user grant-role` and `auth enable`, as
 //! a caller without credentials. The state machine refuses such a caller once authentication is
 //! enabled. Several members can therefore do this concurrently, and none of them can reset a
 //! password that is in use.
@@ -51,14 +51,15 @@ impl ClientGate {
         ClientGate { is_open: watch::Sender::new(serving.root_password.is_none()) }
     }
 
-    /// Waits up to [`CLIENT_WAIT_MAX`] for the gate to open. Returns whether a new connection may be
-    /// served.
+    /// Waits up to [`CLIENT_WAIT_MAX`] until authentication is enabled. Returns whether a new
+    /// connection may be served.
     pub(crate) async fn wait_until_open(&self) -> bool {
         let mut is_open = self.is_open.subscribe();
         timeout(CLIENT_WAIT_MAX, is_open.wait_for(|it| *it)).await.is_ok()
     }
 
-    /// Enables authentication unless it is already enabled, and then opens the gate.
+    /// Enables authentication unless it is already enabled, and then lets client connections
+    /// through.
     pub(crate) async fn open_when_enabled(self, users: Arc<UserAdmin>) {
         let Some(password) = &users.node.deployment.serving.root_password else { return };
         // Check this node's own state, without asking a quorum. A restarted member must be able to
@@ -74,8 +75,8 @@ impl ClientGate {
     }
 }
 
-/// Calls [`enable_authentication`] repeatedly. Never returns: the caller cancels it once authentication is
-/// enabled.
+/// Calls [`enable_authentication`] repeatedly. Never returns: the caller cancels this future once
+/// authentication is enabled.
 async fn enable_with_retries(users: &UserAdmin, password: &PasswordHash) {
     let started = Instant::now();
     loop {

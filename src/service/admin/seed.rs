@@ -1,4 +1,5 @@
-//! Seeds a new cluster with the snapshot that its initial members found in their data directories.
+//! Fills a new cluster with the data of a snapshot file that its initial members found in their
+//! data directories. This initial restore is called *seeding*.
 //!
 //! The leader writes the snapshot through the log, and a new leader resumes an interrupted restore.
 //! The state machine allows seeding only once: see [`Mvcc::is_seeded`].
@@ -24,10 +25,11 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// The timeout for writing one part of the snapshot.
 const PART_TIMEOUT: Duration = Duration::from_secs(30);
-/// The maximum size of the records in one part.
+/// The maximum total size of the snapshot's records that are restored with one request, in bytes.
 const PART_BYTES_MAX: usize = 512 << 10;
-/// How often [`until_accepting_clients`] checks whether the node is stopping or fenced. It must
-/// poll, because neither event wakes it.
+/// How often [`until_accepting_clients`] checks whether the node is stopping, or is barred from
+/// voting and serving (fenced). The function has to poll, because it is not notified of either
+/// event.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The pause before a failed restore is retried. It is also the timeout for reading the applied
 /// state.
@@ -100,11 +102,11 @@ pub(crate) async fn run(cluster: Arc<Cluster>, backups: Arc<Backups>) {
     }
 }
 
-/// Sends the snapshot's records that `store` lacks to `parts`, in batches.
+/// Sends the snapshot's records that `store` lacks to the channel `parts`, in batches.
 ///
-/// Deleted keys are sent last. When the store collects their tombstones, it raises the version that
-/// absent keys report. That version could then exceed the `ver` of a record that is not restored
-/// yet, and writing that record would conflict.
+/// Deleted keys are sent last, because garbage-collecting their tombstones raises the version that
+/// absent keys report. That version could then exceed the version of a record that is not restored
+/// yet, and writing that record would fail with a conflict.
 fn send_missing_records(
     snapshot: &Snapshot,
     store: &Mvcc,
@@ -112,7 +114,9 @@ fn send_missing_records(
     parts: &mpsc::Sender<Restore>,
 ) -> Result<(), String> {
     let send = |records| {
-        parts.blocking_send(Restore::Records(records)).map_err(|_| "a part of the snapshot was refused".to_owned())
+        parts.blocking_send(Restore::Records(records)).map_err(|_| {
+            "stopped reading the snapshot, because an earlier batch of its keys could not be written".to_owned()
+        })
     };
     let mut batch = Vec::new();
     let mut bytes = 0;
@@ -155,10 +159,10 @@ async fn restore_snapshot(cluster: &Cluster, backups: &Backups, file: std::io::R
     let leases = Vec::from_iter(snapshot.leases.clone());
     let write = async |part| match &cluster.store.call(&context(), Request::Restore(part), None).await {
         _ if node.status().borrow().role != "leader" => {
-            Err("another node is now the leader, and continues the restore".to_owned())
+            Err("this node is no longer the leader; the next leader continues the restore".to_owned())
         }
         Ok(returned) if matches!(returned.result, Ok(Response::Conflict(_))) => {
-            Err("the store already has conflicting keys".into())
+            Err("the store already has keys that conflict with those of the snapshot".into())
         }
         result => result.as_ref().map(drop).map_err(ToString::to_string),
     };

@@ -37,14 +37,16 @@ struct ChangeProgress {
     desired: Desired,
     peer_urls: Option<String>,
     is_forced: bool,
-    /// The settings after the latest step that is known to be applied.
+    /// The cluster's replicated settings after the latest step of this change that is known to be
+    /// applied.
     settings_after_last_step: Option<Arc<Settings>>,
-    /// A step whose outcome is unknown, and the settings on which it is based.
+    /// A proposed step of this change that may or may not have been applied, and the cluster
+    /// settings from which the step was computed.
     unconfirmed_step: Option<(Arc<Settings>, Act<Command>)>,
 }
 
-/// Returns whether `act` alone explains the difference in members and addresses between `before`
-/// and `after`.
+/// Returns whether the operation `act` is the only change to the members and their addresses
+/// between the settings `before` and `after`.
 fn is_sole_change(before: &Settings, act: &Act<Command>, after: &Settings) -> bool {
     let members = &after.latest().members;
     let is_unchanged = |node: &Id| after.registration(*node) == before.registration(*node);
@@ -82,9 +84,9 @@ impl PendingChange {
         act: Act<Command>,
     ) -> Result<(), Error> {
         self.0.unconfirmed_step = Some((settings.clone(), act.clone()));
-        // Use the node's shared session (`None`). An operation that the leader delays would block
-        // that session for other requests. But the leader delays only promotions of learners, and
-        // this step is never one.
+        // Pass `None` to use the session that all requests of this node share. That session would
+        // be blocked if the leader held the operation back. This cannot happen here: the leader
+        // holds back only promotions of learners, and this step is never a promotion.
         let done = self.0.cluster.node.act_with_waiter(context.waiter, context.deadline, None, act).await;
         self.0.unconfirmed_step.take_if(|_| !matches!(done, Err(Error::Unknown(..))));
         if let Done::Set { allowed: true, settings } = done.map_err(|error| self.error_for_caller(error))? {
@@ -105,7 +107,9 @@ impl PendingChange {
             Error::Unknown(..) | Error::Unavailable(TooFewVoters | WrongAddress, _) => error,
             // An earlier step has already been applied. Report an unknown outcome, because any
             // other error would tell the caller that nothing was changed.
-            _ if has_begun => Error::write_unknown(&format!("the change was started, but did not finish: {error}")),
+            _ if has_begun => {
+                Error::write_unknown(&format!("the membership change was started, but did not finish: {error}"))
+            }
             _ => error,
         }
     }

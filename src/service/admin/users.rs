@@ -19,13 +19,14 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The result of adding or changing a user.
 pub(crate) struct UpdatedUser {
-    /// `None` if the outcome is unknown.
+    /// The user's account after the change. `None` if it is unknown whether the change was applied.
     pub(crate) account: Option<Account>,
     /// The user's new token, if one was created. The cluster stores only its hash.
     pub(crate) token: Option<String>,
-    /// Whether the change is applied, still reaching other nodes, or of unknown outcome. The last
-    /// two are reported here, and not as an error, because the caller must receive a new token that
-    /// may be valid. If `token` is `None`, they are errors, and this field is always `Done`.
+    /// Whether the change is applied, is still propagating to other nodes, or has an unknown
+    /// outcome. A change that creates a token reports the last two cases here instead of failing,
+    /// because the caller needs the token, which may be valid. For other changes, this field is
+    /// always `Done`.
     pub(crate) progress: UserChangeOutcome,
 }
 
@@ -66,7 +67,7 @@ fn describe_for_audit(change: &UserChange) -> String {
     }
 }
 
-/// The operations on users.
+/// Lists, adds, changes and removes the cluster's users on behalf of administrators.
 pub(crate) struct UserAdmin {
     pub(super) node: Arc<Node>,
     pub(super) auth: Arc<Authorizer>,
@@ -86,8 +87,8 @@ impl UserAdmin {
         self.auth.authorize_by_quorum(context, &Required::Admin).await
     }
 
-    /// Returns the users in this node's applied state, if they grant the caller the `required`
-    /// permission. Needs neither a quorum nor the node loop.
+    /// Returns the users in this node's applied state, if the caller has the `required` permission
+    /// there. Works even if there is no quorum, or the node's event loop hangs.
     pub(crate) async fn local_users(&self, context: &Context<'_>, required: &Required) -> Result<Arc<Users>, Error> {
         self.gate.authorize(context, required, Consistency::Local).await?;
         if !self.auth.is_enabled() {

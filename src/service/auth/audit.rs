@@ -70,7 +70,8 @@ pub(crate) struct AuditRecord {
     from: Option<SocketAddr>,
     action: &'static str,
     detail: String,
-    /// `None` if the action was refused, in which case no line is logged.
+    /// The outcome to write in the audit line. `None` if the action was refused, in which case no
+    /// line is logged.
     outcome: Option<&'static str>,
 }
 
@@ -149,7 +150,8 @@ impl Audit {
         let is_first = window.logged.is_empty();
         let host = caller.address.map(|from| from.ip());
         let key = DenialKey { user: user.clone(), host, request: request.to_owned() };
-        // Users and unknown callers are limited separately.
+        // Authenticated and unauthenticated callers have separate rate limits, so count only the
+        // logged denials of the caller's own class.
         let in_same_class = || window.logged.iter().filter(|other| other.user.is_some() == user.is_some());
         let from_caller = in_same_class().filter(|other| other.user == user && other.host == host).count();
         if from_caller < LOGGED_DENIALS_PER_CALLER_MAX

@@ -30,7 +30,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(250);
 /// Checks a caller's permissions against the users in an applied state.
 pub(crate) struct Authorizer {
     node: Arc<Node>,
-    /// `None` if this service does not check permissions.
+    /// The cache of the parsed user table. `None` if this service does not check permissions.
     cache: Option<UsersCache>,
     logins: Logins,
 }
@@ -41,8 +41,8 @@ impl Authorizer {
         Authorizer { cache: node.deployment.authorizes.then(UsersCache::default), node, logins }
     }
 
-    /// Runs the periodic read barriers that determine the ages of login tokens. Idles while no user
-    /// can have a password.
+    /// Periodically runs a linearizable read barrier and records its time, from which the ages of
+    /// login tokens are determined. Does nothing while no user can have a password.
     pub(crate) async fn track_login_ages(self: Arc<Self>) {
         let mut permissions = self.node.permissions().clone();
         loop {
@@ -54,7 +54,8 @@ impl Authorizer {
         }
     }
 
-    /// Identifies the caller among `users`. Returns `None` if permissions are not enforced.
+    /// Determines which of `users` the caller's credentials belong to. Returns `None` if
+    /// permissions are not enforced.
     fn identify(&self, context: &Context<'_>, users: &Arc<Users>) -> Result<Option<Arc<Identity>>, Error> {
         self.logins.authenticate_login(&self.node, context.caller, users);
         context.caller.identify(users)
@@ -81,12 +82,14 @@ impl Authorizer {
         self.cache.is_some()
     }
 
-    /// Returns the users in `record`, or newer ones if this node has seen any.
+    /// Returns the user table that is serialized in `record`, or a newer table if this node has
+    /// already seen one.
     pub(crate) fn newest_users(&self, record: &PermissionsRecord) -> Arc<Users> {
         self.cache.as_ref().map_or_else(Arc::default, |cache| cache.newest_users(record))
     }
 
-    /// Identifies the caller among the newest users, and refuses it unless it passes `check`.
+    /// Authenticates the caller against the newest user table that this node has, and runs `check`
+    /// on the caller's identity. Always succeeds if permissions are not enforced.
     pub(crate) fn check_caller<E: From<Error>>(
         &self,
         context: &Context<'_>,
@@ -115,7 +118,8 @@ impl Authorizer {
             checked => return checked,
         }
         self.refuse_anonymous_if_removed(context, record)?;
-        // Boxed, so that the futures of plain reads and writes stay small.
+        // Box the futures below. This path is rare, and they would otherwise enlarge the future of
+        // every read and write.
         if is_local {
             let deadline = context.deadline.min(self.node.deadline_after(CATCH_UP_TIMEOUT));
             let _ = Box::pin(self.node.barrier(deadline, Consistency::Linearizable)).await;
@@ -150,7 +154,7 @@ impl Authorizer {
         let mut permissions = self.node.permissions().clone();
         let published = timeout_at(context.deadline, permissions.wait_for(Option::is_some)).await;
         let record = published.ok().and_then(|record| record.ok()?.clone());
-        record.ok_or_else(|| Error::read_failed("timed out waiting for the user table"))
+        record.ok_or_else(|| Error::read_failed("timed out waiting for this node to load its users after startup"))
     }
 
     /// Reads the users linearizably, and returns them. Refuses a caller who lacks the `required`
@@ -197,8 +201,8 @@ impl Authorizer {
     }
 
     /// Calls `read`, which inspects the node's published state, and returns the result if the
-    /// caller has the `required` permission at that moment. Does not wait for the node loop, which
-    /// may hang.
+    /// caller has the `required` permission at that moment. Works even if the node's event loop
+    /// hangs.
     pub(crate) async fn authorized_read<T>(
         &self,
         context: &Context<'_>,

@@ -34,8 +34,9 @@ const TRACKED_TOKENS_MAX: usize = 1 << 17;
 /// The number of random low bits in a token's number. The higher bits encode a log slot, and the
 /// random bits distinguish tokens that were issued at the same slot.
 const TOKEN_NUMBER_RANDOM_BITS: u32 = 16;
-/// How many slots the slot in a token may be ahead of this node's applied slot. A slot that is
-/// further ahead is ignored: the token's number is then random, or comes from another cluster.
+/// How far the log slot at which a token claims to be issued may be ahead of this node's applied
+/// slot. A slot that is further ahead is ignored, because the token's number must then be random or
+/// come from another cluster.
 const SLOTS_AHEAD_MAX: Slot = 1 << 16;
 /// How many read barriers a node runs per token lifetime. The barriers record when each log slot
 /// was applied, from which [`LoginAges`] computes a token's age.
@@ -51,7 +52,8 @@ pub(super) struct Logins {
     usage: Mutex<TokenUsage>,
 }
 
-/// The data that decides whether a token has expired.
+/// The last uses and the ages of login tokens, from which the node decides whether a token has
+/// expired.
 struct TokenUsage {
     /// The last use of each token, keyed by the token's time of issue and number.
     last_use: BTreeMap<(u64, u64), Instant>,
@@ -74,14 +76,15 @@ fn sign_token(users: &Users, holder: &RoleHolder, time: u64, number: u64) -> Opt
     Some(format!("{text}.{}", owner_tag(&key, "login", &text)))
 }
 
-/// Returns the cluster ID, which is mixed into a token's number. A restored cluster has the same
-/// secret, but restarts its slot numbers. Without the ID, an expired token would become valid again
-/// in that cluster.
+/// Returns the cluster ID, which is XORed into the number that encodes a token's log slot. A
+/// cluster restored from a backup has the same signing secret, but restarts its slot numbers.
+/// Without the ID, an expired token would become valid again in that cluster.
 fn cluster_id(node: &Node) -> u64 {
     node.common().borrow().settings.clone().map_or(0, |settings| settings.cluster_id)
 }
 
-/// Returns the slot that a token's `number` encodes, or `None` if that slot is implausible.
+/// Decodes from a token's `number` the log slot at which the token was issued. Returns `None` if
+/// that slot is more than [`SLOTS_AHEAD_MAX`] ahead of this node's applied slot.
 fn slot_in_token_number(node: &Node, number: u64) -> Option<Slot> {
     let slot = (number ^ cluster_id(node)) >> TOKEN_NUMBER_RANDOM_BITS;
     (slot <= node.status().borrow().applied + SLOTS_AHEAD_MAX).then_some(slot)

@@ -21,7 +21,8 @@ const PASSWORD_BYTES_MAX: usize = 72;
 /// A host may try this many wrong passwords for one user without delay, and then one per
 /// [`PENALTY_PER_WRONG_GUESS`].
 const UNDELAYED_GUESSES_MAX: u32 = 5;
-/// The delay that each further wrong password adds, once a host has used up its [`UNDELAYED_GUESSES_MAX`].
+/// The delay that each wrong password adds, once a host has tried more than
+/// [`UNDELAYED_GUESSES_MAX`] wrong passwords for a user.
 const PENALTY_PER_WRONG_GUESS: Duration = Duration::from_secs(1);
 
 type ClientHost = Option<IpAddr>;
@@ -69,7 +70,8 @@ pub(crate) fn hash_new_password(password: &str, cost: Option<u32>) -> Result<Pas
     let hashed = bcrypt::hash_with_result(password, cost.unwrap_or(DEFAULT_BCRYPT_COST));
     let hashed = hashed.map_err(|_| Error::Internal("bcrypt could not hash the password".into()))?;
     let text = hashed.format_for_version(bcrypt::Version::TwoA);
-    PasswordHash::new(text.as_bytes()).ok_or_else(|| Error::Internal("the bcrypt hash is too long".into()))
+    PasswordHash::new(text.as_bytes())
+        .ok_or_else(|| Error::Internal("the bcrypt hash of the password is too long to be stored".into()))
 }
 
 impl Passwords {

@@ -35,7 +35,7 @@ const CONCURRENT_BACKUPS_MAX: usize = 2;
 pub(crate) enum BackupFormat {
     /// Format 1: the keys with their values and versions.
     Keys,
-    /// Format 2: also revisions, leases, settings and users.
+    /// Backup format 2: the keys with their values, plus revisions, leases, settings and users.
     Full,
 }
 
@@ -43,9 +43,10 @@ pub(crate) enum BackupFormat {
 /// the state is current, and no restore may be in progress.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct BackupSource {
-    /// Uses this node's applied state, even if no quorum responds.
+    /// Whether to back up this node's applied state as it is, without confirmation from a quorum.
     pub(crate) is_local: bool,
-    /// Allows a state that an unfinished restore has only partly written.
+    /// Whether the backup may be taken while a restore is unfinished, although the data is then
+    /// incomplete.
     pub(crate) may_be_unfinished: bool,
 }
 
@@ -128,11 +129,12 @@ impl Backups {
         let consistency = self.node.best_consistency(context).await;
         self.gate.authorize(context, &Required::Admin, consistency).await?;
         let permit = self.acquire_permit()?;
-        // If the node has had no quorum since it started, it may lack writes that it served
-        // earlier. In that case the following read fails, even with local consistency.
+        // This read fails, even with local consistency, if the node has had no quorum since it
+        // started. Such a node may lack writes that it had served before the restart.
         let state = self.auth.authorized_state(context, &Required::Admin, consistency).await?;
-        // A member without data does not know the cluster's feature level. Without this check, the
-        // level check below would fail, and wrongly tell the operator to upgrade the cluster.
+        // A member without data does not know the cluster's feature level. So refuse here:
+        // otherwise the feature level check below would fail, and wrongly tell the operator to
+        // upgrade the cluster.
         if consistency == Consistency::Local && has_no_data(&state) {
             let why = "this member has no data and no quorum: take the snapshot from another member";
             return Err(Rejection::LevelTooLow.because(why));
@@ -161,7 +163,9 @@ impl Backups {
             let mut output = BufWriter::with_capacity(CHUNK_BYTES, ChannelWriter(sender));
             export.write(&mut output).and_then(|_| output.flush())
         });
-        let length = length.await.map_err(|_| Error::Internal("the snapshot could not be created".into()));
+        let length = length.await.map_err(|_| {
+            Error::Internal("the snapshot could not be created: exporting the store in etcd's format failed".into())
+        });
         audited.end(length).map(|length| (length, parts))
     }
 
@@ -183,8 +187,9 @@ impl Backups {
         self.gate.authorize(context, &required, consistency).await?;
         waited?;
         let permit = self.acquire_permit()?;
-        // A local backup skips the read barrier. After a restart, even a barrier with local
-        // consistency needs a quorum, and a local backup must work without one.
+        // A local backup must work without a quorum, so it skips the read barrier, which waits
+        // until this node's state is recent enough. After a restart, that barrier needs a quorum
+        // even with local consistency.
         let slot = if source.is_local { 0 } else { self.node.barrier(context.deadline, consistency).await? };
         let state = self.node.applied_state(context.deadline, slot).await?;
         self.auth.authorize_against(context, &required, &state.machine.permissions())?;
@@ -211,13 +216,13 @@ impl Backups {
                 Err(Error::Internal("the task that creates the backup has panicked".into()))
             }
             Ok(Err(_)) => Err(Unavailable::Stopping.because("the node is shutting down; try another endpoint")),
-            Err(_) => Err(Error::read_failed("the backup did not begin in time")),
+            Err(_) => Err(Error::read_failed("the request timed out while the node was preparing the backup")),
         }
     }
 }
 
-/// Returns whether the node is empty. `applied == 0` alone does not prove that, because imported
-/// data exists before the first slot.
+/// Returns whether the node has no data. It is not enough to check that no log slot was applied,
+/// because imported data exists before the first slot.
 fn has_no_data(state: &Executor<Mvcc>) -> bool {
     state.applied == 0 && fits_backup_format_1(&state.machine)
 }

@@ -25,10 +25,10 @@ use std::io::{BufRead, Read};
 
 pub mod format2;
 
-/// The format that [`Parts::new`] writes and [`Entries`] reads.
+/// The version number of the backup format that [`Parts::new`] writes and [`Entries`] reads.
 pub const FORMAT: u64 = 1;
-/// The maximum length of a line, in bytes. Escapes or base64 at most triple the size of the largest
-/// record.
+/// The maximum length of a backup line, in bytes. It leaves room for the largest record, which JSON
+/// escapes or base64 make at most three times as long.
 const LINE_BYTES_MAX: usize = 4 * RequestLimits::CEILING.bytes;
 /// A backup is produced in chunks of about this many bytes.
 pub(super) const CHUNK_BYTES: usize = 64 << 10;
@@ -62,7 +62,8 @@ fn format_checksum(hasher: Hasher) -> String {
 /// Converts `record` to an entry of backup format 1. If that format cannot represent the record,
 /// the error is the rest of a sentence that begins with "the key K".
 fn to_format_1_entry(record: &Record) -> Result<Entry, &'static str> {
-    let (key, val) = record.key.as_text().zip(record.value.as_text()).ok_or("or its value is not text")?;
+    let (key, val) =
+        record.key.as_text().zip(record.value.as_text()).ok_or("is not UTF-8 text, or its value is not text")?;
     if key.len() > KEY_MAX || val.len() > VALUE_MAX {
         return Err("or its value is too long");
     }
@@ -99,7 +100,8 @@ impl Parts {
         Parts::begin(FORMAT, cluster, slot, machine.into())
     }
 
-    /// Like [`Parts::new`], for an [`Mvcc`] that has passed [`check_format_1`].
+    /// Starts a backup of `store` in format 1. The caller must first have verified with
+    /// [`check_format_1`] that this format can represent all keys.
     pub(super) fn in_format_1(cluster: &str, slot: Slot, store: Mvcc) -> Parts {
         Parts::begin(FORMAT, cluster, slot, store)
     }
@@ -114,7 +116,7 @@ impl Parts {
 }
 
 fn push_line<T: Serialize>(part: &mut Vec<u8>, line: &T) {
-    serde_json::to_writer(&mut *part, line).expect("every line can be serialised as JSON");
+    serde_json::to_writer(&mut *part, line).expect("a backup line should be serialisable as JSON");
     part.push(b'\n');
 }
 

@@ -28,8 +28,8 @@ impl LocalBackups {
         LocalBackups { node, gate, started: Instant::now() }
     }
 
-    /// Waits until this node may serve a local backup. Fails if `deadline` passes first. An early
-    /// deadline never makes the node serve the backup sooner.
+    /// Waits until this node may serve a local backup. Fails if `deadline` passes first. A short
+    /// deadline does not relax the conditions for serving the backup.
     pub(super) async fn until_allowed(&self, deadline: Instant) -> Result<(), Error> {
         self.until_allowed_with_clock(&|| self.started.elapsed(), deadline).await
     }

@@ -21,7 +21,7 @@ use std::sync::Arc;
 const RESTORE_BATCH_BYTES_MAX: usize = VALUE_MAX + KEY_MAX + 512;
 /// The overhead of an entry in a batch, in addition to its key and its value, in bytes.
 const ENTRY_OVERHEAD_BYTES: usize = 24;
-/// The name of a restore request in the audit trail.
+/// The action name under which restore requests appear in the audit log.
 const AUDIT_ACTION: &str = "restore";
 
 /// The result of restoring one batch of keys.
@@ -112,9 +112,8 @@ impl Backups {
         if entries.iter().map(|entry| entry.key.len() + entry.val.len() + ENTRY_OVERHEAD_BYTES).sum::<usize>()
             > RESTORE_BATCH_BYTES_MAX
         {
-            return Err(
-                Rejection::TooLarge.because(format!("the entries are more than {RESTORE_BATCH_BYTES_MAX} bytes"))
-            );
+            return Err(Rejection::TooLarge
+                .because(format!("the entries of this restore batch take more than {RESTORE_BATCH_BYTES_MAX} bytes")));
         }
         self.restore_keys(context, Restore::Entries(entries.to_vec()), entries.len()).await
     }
@@ -124,7 +123,9 @@ impl Backups {
     pub(crate) async fn restore_floor(&self, context: &Context<'_>, floor: u64) -> Result<u64, Error> {
         self.auth.authorize_by_quorum(context, &Required::Write(KeyRange::all())).await?;
         if floor > FLOOR_MAX {
-            return Err(Error::invalid(format!("the version floor is {floor}, but the maximum is {FLOOR_MAX}")));
+            return Err(Error::invalid(format!(
+                "the version floor (the version reported for missing keys) is {floor}, but the maximum is {FLOOR_MAX}"
+            )));
         }
         let audited = self.audit.begin(context.caller, AUDIT_ACTION, format!("the version floor {floor}"));
         match &audited.end(self.store.call(context, Request::Restore(Restore::Floor(floor)), None).await)?.result {
@@ -142,8 +143,8 @@ impl Backups {
         roles: Roles,
         enforced: bool,
     ) -> Result<Vec<Arc<str>>, Error> {
-        // Read the existing users before restoring the backup's users, which may deny the caller
-        // access.
+        // Read the existing users first, because the caller may lose access once the backup's users
+        // are restored.
         let users = self.auth.authorize_by_quorum(context, &Required::Write(KeyRange::all())).await?;
         if roles != Roles::default() {
             let state = self.node.confirmed_state(context, Consistency::Linearizable).await?;
@@ -176,7 +177,8 @@ impl Backups {
         }
     }
 
-    /// Submits and audits a restore request with `count` keys.
+    /// Submits `part`, a batch of `count` keys to restore, and records the request in the audit
+    /// log.
     async fn restore_keys(&self, context: &Context<'_>, part: Restore, count: usize) -> Result<RestoredBatch, Error> {
         let audited = self.audit.begin(context.caller, AUDIT_ACTION, format!("{count} keys"));
         audit_batch_result(audited, self.write_batch(context, part, count).await)
@@ -215,7 +217,9 @@ pub(crate) fn required_to_restore(keys: Vec<Arc<str>>) -> Vec<Required> {
 fn check_entry(entry: &Entry) -> Result<(), Error> {
     let Entry { key, val, ver } = entry;
     if !(1..=KEY_MAX).contains(&key.len()) || val.len() > VALUE_MAX || !(1..=VERSION_MAX).contains(ver) {
-        let message = format!("the entry of the key {key:?} is invalid: its key, value or version is out of range");
+        let message = format!(
+            "cannot restore the key {key:?}: a key must have 1 to {KEY_MAX} bytes, a value at most {VALUE_MAX} bytes, and a version must be 1 to {VERSION_MAX}"
+        );
         return Err(Error::invalid(message));
     }
     Ok(())

@@ -27,8 +27,9 @@ pub(crate) fn recover(
 }
 
 /// Warns the operator that a restore or a recovery has raised the store's revision to `revision`.
-/// Logs only if `jump` prefers revisions of at most 14 digits: clients may then have seen a higher
-/// revision in the old cluster, and the node cannot detect that.
+///
+/// Logs nothing unless `jump` tries to keep revisions within 14 digits. Only then may clients have
+/// seen a higher revision in the old cluster, which the node cannot detect.
 pub(crate) fn log(jump: RevisionJump, revision: Revision) {
     if !jump.prefers_14_digits {
         return;

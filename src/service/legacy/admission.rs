@@ -16,9 +16,9 @@ use paxos_runtime::machine::users::{USERS_KEY, permissions_record};
 use paxos_runtime::node::Consistency;
 
 impl Legacy {
-    /// Returns the permissions to check a caller against. `record` has the permissions that this
-    /// node has applied. Unless `consistency` is local or a quorum has confirmed them recently,
-    /// this first refreshes them with a linearizable read.
+    /// Returns the permissions to check a caller against. Returns `record`, this node's own copy,
+    /// if `consistency` is local or a quorum has recently confirmed that copy. Otherwise fetches
+    /// the current permissions with a linearizable read.
     pub(crate) async fn confirm_users(
         &self,
         context: &Context<'_>,
@@ -31,7 +31,8 @@ impl Legacy {
         self.auth.refuse_anonymous_if_removed(context, record)?;
         let began = Timestamp::now();
         let (users, _) = self.read(context.deadline, &USERS_KEY.into(), Consistency::Linearizable).await?;
-        // Update the authorizer's cache first, before another request relies on the confirmation.
+        // Give the authorizer the users that were just read before marking them as confirmed.
+        // Otherwise another request could treat outdated permissions as confirmed.
         self.auth.newest_users(&permissions_record(users));
         self.auth_cache.confirm(began);
         Ok(self.auth.published_permissions(context).await?)

@@ -46,24 +46,25 @@ use tokio::sync::Mutex;
 
 /// The number of deduplication tables. Idempotency keys are distributed over them by hash.
 pub(super) const TABLE_COUNT: usize = 16;
-/// An idempotency key is remembered until this many further rows (writes) have been added to its
+/// An idempotency key is remembered until this many further writes have been added to its
 /// deduplication table.
 const REMEMBERED_ROWS: u64 = 4096;
-/// The approximate maximum number of rows (writes) whose results a table's session caches. It stays
-/// below the hard limit of 1023 results per session.
+/// The approximate maximum number of write results that the client session behind a deduplication
+/// table caches. This stays below the hard limit of 1023 cached results per session.
 const CACHED_ROWS_MAX: u64 = 900;
-/// Limits the total size of the values in the results that a table's session caches, in bytes.
-/// Above this size, the oldest results are dropped even if there are fewer than [`CACHED_ROWS_MAX`].
+/// The maximum total size, in bytes, of the values in the write results that a deduplication table
+/// caches. Above this size, the oldest results are dropped, even if the limit on their number
+/// ([`CACHED_ROWS_MAX`]) has not been reached.
 const CACHED_VALUE_BYTES_MAX: usize = 4 << 20;
-/// Limits the bytes of idempotency records that a row (one write in a table) copies from older
-/// rows. Copying stops once this size is reached, so that the copies and the longest value fit
-/// into one log entry.
+/// Each new write in a deduplication table also carries copies of the idempotency records of old
+/// writes, whose cached results are about to be dropped. Copying stops at this many bytes, so that
+/// the copies and the longest possible value fit into one log entry.
 const COPIED_RECORD_BYTES_MAX: usize = 64 << 10;
-/// The text at the start of each row's first marker. A marker is a put that is always rejected, and
-/// whose key carries metadata: see the module's documentation.
+/// A deduplication table stores its metadata in the keys of dummy puts ("markers"), which are
+/// always rejected. The key of the first dummy put in each command begins with this text.
 const MARKER_PREFIX: &str = "paxos idempotency 1";
-/// The sequence number of a table's first row (write). Operations 1 and 2 of the session set up the
-/// table: they store its label and obtain its ticket (see the module's documentation).
+/// The session sequence number of the first write in a deduplication table. Sequence numbers 1 and
+/// 2 are taken by the two operations that set up the table (see the module's documentation).
 const FIRST_ROW: u64 = 3;
 
 /// The record of an applied write that had an idempotency key.
@@ -75,18 +76,19 @@ pub(super) struct WriteRecord {
     pub(super) request_checksum: u32,
     /// The version that was written.
     pub(super) ver: u64,
-    /// The number of the row that holds the write.
+    /// The sequence number of the write in its deduplication table.
     row: u64,
 }
 
 /// The metadata that is stored with each write in a deduplication table. It identifies the table
-/// and the client's request, and is encoded in the key of the row's first put.
+/// and the client's request. It is encoded in the key of a dummy put that precedes the client's
+/// put.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct RowHeader {
     table: usize,
     ticket: SessionId,
-    /// The oldest row that is still needed. The records of earlier rows have expired, or have been
-    /// copied to this or a later row.
+    /// The sequence number of the oldest write whose cached result is still needed. The idempotency
+    /// records of earlier writes have expired, or were copied into a write that is still cached.
     oldest_needed_row: u64,
     key_hash: u128,
     request_checksum: u32,
@@ -96,7 +98,8 @@ struct RowHeader {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct DeduplicationRow {
     header: RowHeader,
-    /// The records that this row has copied from older rows.
+    /// The idempotency records of older writes, which were copied into this write so that they
+    /// outlive the cached results of those writes.
     copied: Vec<WriteRecord>,
     /// The result of the client's write.
     pub(super) written: Written,
@@ -117,11 +120,13 @@ pub(super) struct DeduplicationTable {
     number: usize,
     session: SessionId,
     ticket: SessionId,
-    /// The number of the next row.
+    /// The sequence number that the table's next write will get.
     next_row_number: u64,
-    /// The oldest row that is still needed, according to the header of the latest row.
+    /// The sequence number of the oldest write whose cached result is still needed, as stated in
+    /// the header of the latest write.
     oldest_needed_row: u64,
-    /// The size and the idempotency keys of each row from `oldest_needed_row` on.
+    /// The value size and the hashed idempotency keys of each write that is still needed, by
+    /// sequence number.
     rows: BTreeMap<u64, RowSummary>,
     records: BTreeMap<u128, WriteRecord>,
 }
@@ -129,13 +134,14 @@ pub(super) struct DeduplicationTable {
 /// What a node keeps in memory about one row (write) of a deduplication table.
 #[derive(Debug)]
 struct RowSummary {
-    /// The hashed idempotency keys whose records the row holds.
+    /// The hashes of the idempotency keys that are recorded with this write: its own key if the
+    /// write was applied, and the keys that were copied from older writes.
     key_hashes: Vec<u128>,
     value_bytes: usize,
 }
 
-/// This node's cached view of each table, up to the last row that it has read. A write request
-/// holds the lock of its table until it has written its row.
+/// This node's cached view of each deduplication table. A write request holds the lock of its table
+/// until its write has been added to that table.
 pub(super) type DeduplicationTables = [Mutex<Option<DeduplicationTable>>; TABLE_COUNT];
 
 /// Parses the next word as a hexadecimal number.
@@ -164,7 +170,8 @@ impl WriteRecord {
         format!("{:x}.{:x}.{:x}.{:x}", self.key_hash, self.request_checksum, self.ver, self.row)
     }
 
-    /// Returns whether the record must still be remembered when row `number` is written.
+    /// Returns whether this idempotency record is still unexpired when its table reaches the
+    /// sequence number `number`.
     fn is_remembered(&self, number: u64) -> bool {
         self.row.saturating_add(REMEMBERED_ROWS) > number
     }
@@ -190,7 +197,8 @@ impl RowHeader {
 }
 
 impl DeduplicationRow {
-    /// Parses a row from the result of its command.
+    /// Parses the cached `reply` to a write in a deduplication table. Returns `None` if the reply
+    /// belongs to any other command.
     pub(super) fn parse(reply: &Reply) -> Option<DeduplicationRow> {
         let Reply::Written(results) = reply else { return None };
         let (written, markers) = results.split_last()?;
@@ -200,13 +208,15 @@ impl DeduplicationRow {
         Some(DeduplicationRow { header, copied, written: written.clone() })
     }
 
-    /// Returns whether the row holds the request with this hashed idempotency key and checksum.
+    /// Returns whether this write was made for the request with this hashed idempotency key and
+    /// this checksum.
     pub(super) fn holds_request(&self, key_hash: u128, request_checksum: u32) -> bool {
         (self.header.key_hash, self.header.request_checksum) == (key_hash, request_checksum)
     }
 }
 
-/// Returns a put that changes nothing, and whose result contains `text`.
+/// Returns a dummy put that stores `text` in the session's cached results. The put has version 0,
+/// so it is always rejected and changes no data, but its result contains its key, `text`.
 fn marker(text: impl Into<Arc<str>>) -> Put {
     Put { key: text.into(), val: "".into(), ver: Some(0) }
 }
@@ -216,14 +226,15 @@ fn table_label(table: usize) -> String {
     format!("{MARKER_PREFIX} {table}")
 }
 
-/// Returns the first command of a new table's session. It changes no data, and only leaves the
-/// table's label in the session's cached results.
+/// Returns the first command of the session behind a new deduplication table. The command changes
+/// no data. Its cached result identifies the session as the table with the number `table`.
 pub(super) fn label_command(table: usize) -> Command {
     Command::Write { puts: vec![marker(table_label(table))], atomic: false }
 }
 
-/// If `session` is deduplication table `number`, returns its ticket: the log position that ranks it
-/// among the sessions that were opened for the same table. Otherwise returns `None`.
+/// Returns the log position at which `session` was set up as deduplication table `number`, or
+/// `None` if the session is not that table. If several sessions were set up as the same table, all
+/// nodes use the one with the lowest position (the "ticket").
 fn ticket_of_session(session: &Session<Mvcc>, number: usize) -> Option<SessionId> {
     let is_label = |done: &_| match done {
         Done::Applied(Reply::Written(results)) => match results.as_slice() {
@@ -243,7 +254,7 @@ fn ticket_of_session(session: &Session<Mvcc>, number: usize) -> Option<SessionId
 
 impl DeduplicationTable {
     /// Finds and reads deduplication table `number` in the applied state. If several valid sessions
-    /// were opened for this table, all nodes choose the one with the lowest ticket (log position).
+    /// were opened for this table, all nodes choose the one that was set up first in the log.
     pub(super) fn find(executor: &Executor<Mvcc>, number: usize) -> Option<DeduplicationTable> {
         let clients = executor.sessions.iter().filter(|(_, session)| session.owner.is_none());
         let mut open: Vec<_> =
@@ -260,9 +271,9 @@ impl DeduplicationTable {
         })
     }
 
-    /// Reads the rows written since the last call, and returns whether the table is still valid.
-    /// It becomes invalid for all nodes if its session ends, or if a client guesses the session's
-    /// name and uses it.
+    /// Reads the writes that were added to the table since the last call, and returns whether the
+    /// table is still valid. A table becomes invalid for all nodes if its session ends, or if a
+    /// client guesses the session's ID and submits its own operations in that session.
     pub(super) fn catch_up(&mut self, executor: &Executor<Mvcc>) -> bool {
         let Some(session) = executor.sessions.get(&self.session) else { return false };
         for (number, done) in session.done.range(self.next_row_number..) {
@@ -277,8 +288,8 @@ impl DeduplicationTable {
         !session.done.is_empty() && session.acknowledged_below <= self.next_row_number
     }
 
-    /// Adds row `number` to the cached view, and drops the rows and records that are no longer
-    /// needed.
+    /// Adds the write with the sequence number `number` to this node's view of the table. Drops the
+    /// old writes and idempotency records that are no longer needed.
     fn add_row(&mut self, number: u64, DeduplicationRow { header, copied, written }: DeduplicationRow) {
         let mut key_hashes: Vec<u128> = copied.iter().map(|record| record.key_hash).collect();
         self.records.extend(copied.into_iter().map(|record| (record.key_hash, record)));
@@ -299,7 +310,8 @@ impl DeduplicationTable {
         }
     }
 
-    /// Returns the record of the write with this hashed idempotency key.
+    /// Returns the record of the applied write whose idempotency key has the hash `key_hash`, if
+    /// the table still remembers that write.
     pub(super) fn find_record(&self, key_hash: u128) -> Option<WriteRecord> {
         self.records.get(&key_hash).copied()
     }
@@ -309,22 +321,22 @@ impl DeduplicationTable {
         self.records.keys().copied().collect()
     }
 
-    /// Builds a next row that writes no data, and only uses up the row number. Once that number has
-    /// a result, any row that a node built from this or an earlier state can no longer be applied.
+    /// Builds an operation that writes no data, and only uses up the table's next sequence number.
+    /// Once that number has a result, no delayed write with this or a lower number can be applied.
     pub(super) fn next_empty_row(&self) -> RowOperation {
         self.next_row(0, 0, marker(table_label(self.number)))
     }
 
-    /// Builds the operation that applies `put` as the table's next row. `key_hash` is the hash of
-    /// the idempotency key, and `request_checksum` is a checksum of the request.
+    /// Builds the operation that applies `put` with the table's next sequence number. `key_hash` is
+    /// the hash of the idempotency key, and `request_checksum` is a checksum of the request.
     pub(super) fn next_row(&self, key_hash: u128, request_checksum: u32, put: Put) -> RowOperation {
         let number = self.next_row_number;
         let mut oldest_needed_row = self.oldest_needed_row;
         let mut bytes = put.val.len() + self.rows.values().map(|row| row.value_bytes).sum::<usize>();
         let mut markers = vec![String::new()];
         let mut copied_bytes = 0;
-        // While the session caches too many results or too many bytes, give up the oldest row, and
-        // copy its records of idempotency keys into the new row.
+        // While the session caches too many results or too many bytes, release the result of the
+        // oldest write, and copy its idempotency records into the new write.
         while oldest_needed_row < number
             && (number - oldest_needed_row >= CACHED_ROWS_MAX || bytes > CACHED_VALUE_BYTES_MAX)
             && (copied_bytes == 0 || copied_bytes < COPIED_RECORD_BYTES_MAX)
@@ -350,9 +362,9 @@ impl DeduplicationTable {
             RowHeader { table: self.number, ticket: self.ticket, oldest_needed_row, key_hash, request_checksum }
                 .to_text();
         let puts = markers.into_iter().map(marker).chain([put]).collect();
-        // Let the session drop only those results whose records an earlier row has already copied.
-        // The copies in the new row do not count yet: another node may submit a row with the same
-        // number first, and then this row is never applied.
+        // Let the session drop only those results whose idempotency records an earlier write has
+        // already copied. The copies in the new write do not count yet: another node may use the
+        // same sequence number first, and then the new write is never applied.
         RowOperation {
             id: OperationId { session: self.session, sequence: number },
             acknowledged_below: self.oldest_needed_row,
@@ -361,9 +373,9 @@ impl DeduplicationTable {
     }
 }
 
-/// Returns whether `text` can be appended to the marker `last` without exceeding the maximum key
-/// length. An empty `last` is the placeholder for the row's header, so nothing may be appended to
-/// it.
+/// Returns whether `text` can be appended to `last`, the key of the last dummy put, without
+/// exceeding the maximum key length. An empty `last` is reserved for the [`RowHeader`], so nothing
+/// may be appended to that key.
 fn fits_in_marker(last: &str, text: &str) -> bool {
     !last.is_empty() && last.len() + 1 + text.len() <= KEY_MAX
 }

@@ -1,8 +1,9 @@
 //! Implements idempotency keys below level 2, where the state machine does not remember them.
 //!
 //! The cluster records writes with such keys in deduplication tables: client sessions that all
-//! nodes share. [`super::deduplication`] describes their format, and why no write is applied twice.
-//! This module hashes the keys, opens tables and submits their rows.
+//! nodes share. Each operation of such a session is a *row*, and holds one write.
+//! [`super::deduplication`] describes the format, and why no write is applied twice. This module
+//! hashes the keys, opens tables and submits their rows.
 //!
 //! # Owners
 //!
@@ -37,7 +38,7 @@ use tokio::time::{Instant, timeout_at};
 /// An idempotency key as the cluster stores it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct HashedKey {
-    /// The hash of the key's owner and text.
+    /// The hash of the idempotency key's text together with the user who sent it.
     key_hash: u128,
     /// The hash that the same idempotency key had before its owner changed, that is, before the
     /// first user was created or before all users were removed.
@@ -52,7 +53,8 @@ pub(super) struct HashedKey {
     request_checksum: u32,
 }
 
-/// Hashes the idempotency key `text` together with its `owner`.
+/// Hashes the idempotency key `text` together with `owner`, the ID of the user who sent it, so that
+/// equal keys of different users get different hashes.
 fn hash_with_owner(owner: Option<&str>, text: &str) -> u128 {
     owner.map_or_else(|| hash_idempotency_key(text), |owner| hash_idempotency_key(&format!("{owner}\n{text}")))
 }
@@ -64,7 +66,8 @@ fn owner_of(users: &Users, caller: &mvcc::Caller) -> Option<Arc<str>> {
 }
 
 impl Legacy {
-    /// Authorizes the caller's `write`, and hashes its idempotency `key` as the tables store it.
+    /// Checks that the caller may execute `write`. Then hashes the idempotency `key` into the form
+    /// in which the deduplication tables store it.
     pub(super) async fn hash_key(
         &self,
         context: &Context<'_>,
@@ -140,13 +143,13 @@ impl Legacy {
     }
 }
 
-/// Returns the number of the table that stores the key with this hash.
+/// Returns the index of the deduplication table that stores the idempotency key with this hash.
 fn table_number_for_hash(key_hash: u128) -> usize {
     (key_hash % TABLE_COUNT as u128) as usize
 }
 
 impl HashedKey {
-    /// Returns the number of the table that stores this key.
+    /// Returns the index of the deduplication table that stores this idempotency key.
     fn table_number(&self) -> usize {
         table_number_for_hash(self.key_hash)
     }
@@ -175,7 +178,7 @@ fn busy_error() -> Error {
 /// submitted yet.
 fn as_definite_failure(error: Error) -> Error {
     match error {
-        Error::Unknown(..) => Error::read_failed("no answer in time"),
+        Error::Unknown(..) => Error::read_failed("no answer in time while preparing to record the idempotency key"),
         _ => error,
     }
 }
@@ -220,8 +223,9 @@ impl Legacy {
         Ok(record.and_then(|record| hashed_key.replay_answer(&record, write).ok()))
     }
 
-    /// Applies `put`, the legacy form of `write`, and records its idempotency key in a
-    /// deduplication table. If the table already has that key, returns the earlier answer instead.
+    /// Applies `put`, which is `write` converted to the command of feature levels 0 and 1, and
+    /// records its idempotency key in a deduplication table. If the table already has that key,
+    /// returns the earlier answer instead.
     pub(super) async fn put_deduplicated(
         &self,
         context: &Context<'_>,
@@ -247,15 +251,16 @@ impl Legacy {
                 table.next_row(hashed_key.key_hash, hashed_key.request_checksum, put.clone());
             let done = self.node.act(deadline, Some((id, acknowledged_below)), Act::Apply(command)).await;
             let done = done.map_err(|error| match error {
-                // Do not mention the table's session, which the caller does not know.
+                // Replace the error's text, which would mention the deduplication table's internal
+                // session. The client does not know that session.
                 Error::Unknown(..) => {
                     Error::write_unknown("no answer in time: repeat the request with the same idempotency key")
                 }
                 _ => error,
             })?;
-            // The session returns the result of the first write that was submitted with this row
-            // number. If that was another request, perhaps from another node, try again with the
-            // next number.
+            // The table's session applies only the first write that is submitted with a given
+            // sequence number, and returns that write's result. If that write belongs to another
+            // request, perhaps from another node, try again with the next sequence number.
             if let Done::Applied(reply) = &fail_if_level_raised(done)?
                 && let Some(row) = DeduplicationRow::parse(reply)
                 && row.holds_request(hashed_key.key_hash, hashed_key.request_checksum)
@@ -287,8 +292,9 @@ impl Legacy {
         timeout_at(deadline, self.tables[number].lock()).await.map_err(|_| busy_error())
     }
 
-    /// Updates `cached_table` from an applied state that includes every slot below `slot`. Fails unless,
-    /// in that state, the caller may write and still owns the idempotency key.
+    /// Updates `cached_table`, this node's copy of a deduplication table, from an applied state
+    /// that includes every slot below `slot`. Fails if, in that state, the caller may not write, or
+    /// is no longer the user for whom the idempotency key was hashed.
     async fn read_table(
         &self,
         context: &Context<'_>,
@@ -304,7 +310,7 @@ impl Legacy {
         self.auth.authorize_against(context, &hashed_key.required, &permissions)?;
         if owner_of(&self.auth.users_of(&permissions), &context.caller.to_store_caller()) != hashed_key.owner {
             return Err(Unavailable::Busy
-                .because("the users have just changed; the request was not carried out")
+                .because("the cluster's list of users has just changed; the request was not carried out")
                 .into());
         }
         if !cached_table.as_mut().is_some_and(|table| table.catch_up(&executor)) {
@@ -358,7 +364,8 @@ mod tests {
         }
 
         /// Opens deduplication table 0 in the same steps as a real node. The request that opens the
-        /// table's session is sent as operation `sequence` of the node's own session, `node`.
+        /// table's session is sent in the node's own session (`node`), with the sequence number
+        /// `sequence`.
         fn open_table(&mut self, node: SessionId, sequence: u64) {
             let id = OperationId { session: node, sequence };
             let open = Operation::InSession { id, by_node: true, acknowledged_below: 1, act: Act::OpenSession };
@@ -397,8 +404,9 @@ mod tests {
         log.open_table(node, 2);
         let mut b = DeduplicationTable::find(&log.0, 0).expect("there are two");
         assert!(DeduplicationTable::find(&log.0, 1).is_none());
-        // Both nodes submit the same row number with different keys. The second node receives the
-        // result of the first node's write.
+        // Both nodes submit a write with the same sequence number of the table's session, but with
+        // different idempotency keys. The second node receives the result of the first node's
+        // write.
         let RowOperation { id, acknowledged_below, command } = a.next_row(7, 1, put("a"));
         let first = log.act(id, acknowledged_below, Act::Apply(command)).expect("it is applied");
         let RowOperation { id, acknowledged_below, command } = b.next_row(8, 1, put("b"));

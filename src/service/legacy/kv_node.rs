@@ -1,8 +1,9 @@
-//! Lets the service run on a node whose state machine is [`Kv`], which is the kind of node that the
-//! constructors in the released public API start.
+//! An adapter that lets the service, which is written for the [`Mvcc`] state machine, run on a node
+//! with the older [`Kv`] state machine. The constructors in the released public API start such
+//! nodes.
 //!
-//! `Kv` behaves like an [`Mvcc`] that stays below level 2. Only this module converts its requests,
-//! answers and states.
+//! `Kv` behaves like an `Mvcc` whose feature level (protocol version) stays below 2. All
+//! conversions of requests, answers and states between the two are in this module.
 
 use crate::service::node::{Link, MachineHandle, QueuedAnswer, State, for_other_machine, states_of};
 use futures_util::future::{BoxFuture, Either};

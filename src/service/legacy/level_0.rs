@@ -1,5 +1,5 @@
-//! Supports feature level 0, at which the log has no settings, and each node uses its configuration
-//! file.
+//! Supports clusters at feature level 0, the protocol version of the first release. At that level
+//! the log holds no settings, so each node takes them from its configuration file.
 
 use super::state::{Legacy, LegacyResult};
 use crate::service::node::{Deployment, INTERNAL_TIMEOUT};
@@ -36,7 +36,8 @@ impl Legacy {
         }
         let behind = behind(versions, about.members.len() as u64, about.node);
         if !behind.is_empty() {
-            let why = format!("nodes {behind:?} are not connected yet, or must run this version first");
+            let why =
+                format!("the feature level cannot be raised until nodes {behind:?} are connected and run this version");
             return Err(Unavailable::NotUpgraded.because(why).into());
         }
         // Ignore the result: the next call sees whether the level was raised.

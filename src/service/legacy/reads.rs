@@ -1,5 +1,6 @@
-//! Reads one key below feature level 2. The query does not identify its caller, so the node checks
-//! the permission.
+//! Reads single keys in clusters whose feature level (protocol version) is below 2. At these levels
+//! a query does not tell the state machine who the caller is, so the node checks the caller's
+//! permission itself.
 
 use super::state::{Failure, Legacy, LegacyResult, reply_without_revision};
 use crate::service::request::{Context, Error, WriteResult};
@@ -42,7 +43,8 @@ impl Legacy {
         Box::pin(self.fail_as_unsupported(context)).await
     }
 
-    /// Reads a key from a state in which the caller has the `required` permission.
+    /// Reads a key, and checks that the caller has the `required` permission in the same state of
+    /// the store.
     pub(super) async fn authorized_record(
         &self,
         context: &Context<'_>,

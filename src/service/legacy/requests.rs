@@ -1,5 +1,6 @@
-//! Executes requests in the format of feature level 2 on a cluster at a lower level, where that is
-//! possible, and converts the replies to the format of level 2.
+//! Supports clusters that have not yet been upgraded to feature level 2, which introduced
+//! revisions. Translates requests from the level 2 format to the older one where that is possible,
+//! and translates the replies back.
 
 use super::reads::to_write_result;
 use super::state::{Legacy, LegacyResult, reply_without_revision};
@@ -16,7 +17,8 @@ impl Legacy {
         request: &Request,
         key: Option<&IdempotencyKey<'_>>,
     ) -> LegacyResult<Arc<Returned>> {
-        // The boxes keep the future of a plain write small.
+        // Box the futures of the rarer requests, so that they do not enlarge this function's
+        // future, which every plain write uses.
         Ok(Arc::new(match request {
             Request::Write(write) => reply_to_write(self.write(context, write, key).await?),
             Request::Restore(Restore::Entries(entries)) => {
@@ -29,9 +31,9 @@ impl Legacy {
         }))
     }
 
-    /// Looks up the idempotency `key` in the deduplication tables, which were used before the
-    /// cluster reached feature level 2. Returns the reply to the caller's earlier attempt at
-    /// `write`, if there was one. Call this only after this node has applied the change to level 2.
+    /// Returns the reply to an earlier attempt at `write` with the same idempotency `key`, if that
+    /// attempt was made before the cluster was upgraded to feature level 2. Such replies are kept
+    /// in the old deduplication tables. Call this only after this node has applied the upgrade.
     pub(crate) async fn reply_before_level_2(
         &self,
         context: &Context<'_>,
@@ -61,6 +63,9 @@ pub(crate) fn convert_legacy_reply(reply: Reply) -> Result<Arc<Returned>, Error>
             let required = vec![Required::Read(KeyRange::one(answered.record.key.clone()))];
             Ok(Arc::new(Returned { revision: REVISION_OF_LEGACY_WRITES, required, ..reply_to_write(answered) }))
         }
-        _ => Err(Error::write_unknown("the operation was answered before the feature level was raised")),
+        _ => Err(Error::write_unknown(
+            "the operation was answered before the feature level was raised, and that reply cannot be converted \
+             to the new format",
+        )),
     }
 }

@@ -12,8 +12,8 @@ use paxos_runtime::RESTORE_MAX;
 use paxos_runtime::node::Consistency;
 
 impl Legacy {
-    /// Fails if the cluster is below feature level 2, and `count` entries are more than one restore
-    /// command can hold at that level.
+    /// Fails if the cluster is below feature level 2, and the number of entries, `count`, exceeds
+    /// what one restore command can hold at that level.
     pub(crate) async fn check_restore_count(&self, context: &Context<'_>, count: usize) -> LegacyResult<()> {
         if count <= RESTORE_MAX {
             return Ok(());
@@ -74,8 +74,9 @@ impl Legacy {
                 other => return Err(Error::unexpected(&other).into()),
             };
             if written.iter().all(|written| matches!(written, Written::Applied(_))) {
-                // The subtraction saturates, because a client may have reused the sequence number
-                // of an operation with more writes.
+                // The subtraction saturates, because the result may be a cached one of an earlier
+                // operation with more writes, if the client has reused that operation's sequence
+                // number.
                 return Ok(Response::Restored {
                     written: written.len() as u64,
                     present: puts.len().saturating_sub(written.len()) as u64,

@@ -12,11 +12,11 @@ use paxos_runtime::node::Consistency;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
-/// The revision in replies at levels 0 and 1, which have no revisions. At level 2, revisions begin
-/// at 1.
+/// The placeholder revision in replies at feature levels 0 and 1, where the store has no revisions.
+/// Real revisions, from feature level 2 on, begin at 1.
 pub(crate) const NO_REVISION: Revision = 0;
 
-/// The reason why a legacy operation has failed.
+/// Why an operation that was executed at feature level 0 or 1 has failed.
 pub(crate) enum Failure {
     /// The cluster has reached feature level 2. Nothing was executed, and the caller must retry the
     /// operation with the code for level 2.
@@ -24,7 +24,7 @@ pub(crate) enum Failure {
     Error(Error),
 }
 
-/// The result of a legacy operation.
+/// The result of an operation that is executed at feature level 0 or 1.
 pub(crate) type LegacyResult<T> = Result<T, Failure>;
 
 impl From<Error> for Failure {
@@ -47,18 +47,19 @@ pub(crate) struct Legacy {
     /// This node's cached view of the deduplication tables, which record the writes that had an
     /// idempotency key.
     pub(super) tables: DeduplicationTables,
-    /// For each deduplication table, the hashed idempotency keys that it held after the last change
-    /// of the users. Such a change can alter a key's hash, so a write must also look up the old
-    /// hash, usually in another table. With this cache, few writes need to lock that other table.
+    /// For each deduplication table, a cache of the idempotency key hashes that it held when the
+    /// user accounts last changed. Such a change can alter a key's hash, so a write also has to
+    /// look for its old hash, usually in another table. The cache lets most writes skip locking
+    /// that table.
     pub(super) hashes_at_user_change: [Mutex<Option<HashesAtUserChange>>; TABLE_COUNT],
-    /// For each deduplication table, whether it was found not to exist at feature level 2. No table
-    /// is created at that level, so later requests skip the lookup.
+    /// For each deduplication table, whether a lookup at feature level 2 found the table missing.
+    /// Tables are no longer created at that level, so later requests skip the lookup.
     pub(super) is_table_gone: [AtomicBool; TABLE_COUNT],
 }
 
-/// The hashed idempotency keys of one deduplication table, sorted. They are copied after the users
-/// have reached `users_version`, and after all writes that were prepared under earlier users have
-/// been applied or can no longer be applied.
+/// The sorted hashes of the idempotency keys that one deduplication table held after a change of
+/// the user accounts. `users_version` identifies the change. The hashes are copied only once no
+/// write that was prepared before the change can still be applied.
 pub(super) struct HashesAtUserChange {
     pub(super) users_version: u64,
     pub(super) key_hashes: Vec<u128>,
@@ -70,17 +71,17 @@ impl Legacy {
         Legacy { node, auth, auth_cache, tables, hashes_at_user_change, is_table_gone }
     }
 
-    /// Returns the error for an operation that needs feature level 2. Reads the cluster's level
-    /// with a linearizable read: the error is [`Failure::Raised`] if the cluster has reached level
-    /// 2 by now, and "level too low" otherwise.
+    /// Fails an operation that needs feature level 2. Checks the cluster's feature level with a
+    /// linearizable read. If the cluster has reached level 2 by now, the error is
+    /// [`Failure::Raised`], so that the caller retries. Otherwise the error is "level too low".
     pub(crate) async fn fail_as_unsupported<T>(&self, context: &Context<'_>) -> LegacyResult<T> {
         let state = self.node.confirmed_state(context, Consistency::Linearizable).await?;
         Err(state.machine.released().map_or(Failure::Raised, |_| mvcc::Error::LevelTooLow.into()))
     }
 }
 
-/// Returns the result of a legacy command, or [`Failure::Raised`] if the command was applied after
-/// the raise to level 2.
+/// Returns the result of a command for feature level 0 or 1. Fails with [`Failure::Raised`] if the
+/// cluster had already moved to feature level 2 when the command was applied.
 pub(super) fn fail_if_level_raised(done: Done<Reply>) -> LegacyResult<Done<Reply>> {
     if matches!(done, Done::Applied(Reply::Outdated)) { Err(Failure::Raised) } else { Ok(done) }
 }

@@ -54,13 +54,15 @@ fn apply_change(change: &UserChange, users: &mut Users, takes_certificates: bool
 }
 
 impl Legacy {
-    /// Returns how long other nodes may still trust the old users after a change.
+    /// Returns how long other nodes may keep using their cached copy of the user table after it has
+    /// changed.
     fn propagation_time(&self) -> Duration {
         let is_complete = self.node.common().borrow().is_complete;
         if is_complete && self.node.members.all().len() <= 1 { Duration::ZERO } else { USER_CHANGE_PROPAGATION_TIME }
     }
 
-    /// Changes the users, and returns once no node trusts the old ones, or at the deadline.
+    /// Applies `change` to the user table. Returns once every node's cached copy of the old table
+    /// has expired, or at the request's deadline.
     pub(crate) async fn change_users(
         &self,
         context: &Context<'_>,
@@ -71,7 +73,7 @@ impl Legacy {
             let (entry, _) = self.read(context.deadline, &USERS_KEY.into(), Consistency::Linearizable).await?;
             self.auth.authorize_against(context, &Required::Admin, &permissions_record(entry.clone()))?;
             let mut users = parse_users(&entry)?;
-            // Refuse changes while no users are enforced. Otherwise anybody who reaches a node
+            // Refuse changes while access control is off. Otherwise anybody who reaches a node
             // could become the first administrator.
             if !users.are_enforced() {
                 return Err(mvcc::Error::NoUsers.into());
@@ -105,7 +107,10 @@ impl Legacy {
                 // The users were changed concurrently. Try again.
                 Ok(Done::Applied(Reply::Written(_))) if Instant::now() < context.deadline => {}
                 Ok(Done::Applied(Reply::Written(_))) => {
-                    return Err(Error::read_failed("too many concurrent changes of the users").into());
+                    return Err(Error::read_failed(
+                        "the users were not changed: concurrent changes kept interfering until the timeout. Try again",
+                    )
+                    .into());
                 }
                 Ok(other) => return Err(Error::unexpected(&fail_if_level_raised(other)?).into()),
                 Err(error @ Error::Unknown(..)) => {
@@ -116,11 +121,11 @@ impl Legacy {
         }
     }
 
-    /// Makes the user of `token` an administrator, and returns once no node trusts the old users.
+    /// Makes the user of `token` an administrator, and returns once every node's cached copy of the
+    /// old user table has expired.
     ///
-    /// Each such token has an identifying `number`. Together with the users, the cluster stores the
-    /// latest number from each node. A retry finds its own number there, and does not make the
-    /// change again.
+    /// The call is safe to retry: the user table records the ID (`number`) of the latest such token
+    /// from each node, and a token whose ID is already recorded is not added again.
     pub(crate) async fn add_first_token(&self, deadline: Instant, token: &FirstToken) -> LegacyResult<()> {
         let (entry, _) = self.read(deadline, &USERS_KEY.into(), Consistency::Linearizable).await?;
         if !token.enforce {
@@ -138,7 +143,9 @@ impl Legacy {
         if !is_written(&fail_if_level_raised(
             self.node.act_in_temporary_session(deadline, write_users(&users, &entry)).await?,
         )?) {
-            return Err(Error::read_failed("the users were changed concurrently").into());
+            return Err(
+                Error::read_failed("the token was not added, because the users were changed concurrently").into()
+            );
         }
         sleep(USER_CHANGE_PROPAGATION_TIME).await;
         Ok(())

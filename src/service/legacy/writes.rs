@@ -52,10 +52,12 @@ impl Legacy {
         Ok(Box::pin(self.authorized_reply(context, users_before, answered)).await?)
     }
 
-    /// Checks that the caller may read a reply that contains data that the caller did not send: a
-    /// conflict, or the cached reply to another write. In both cases this request has written
-    /// nothing, so it can safely be refused. `users_before` is the version that the user table had
-    /// before the write was submitted.
+    /// Checks that the caller is allowed to read the record in the reply `answered`. The check is
+    /// needed if the reply contains data that the caller did not send, as in a conflict or in the
+    /// cached reply to another write. This request has then written nothing, so it can safely be
+    /// refused.
+    ///
+    /// `users_before` is the version that the user table had before the write was submitted.
     async fn authorized_reply(
         &self,
         context: &Context<'_>,
@@ -69,9 +71,9 @@ impl Legacy {
         if permissions.0 == users_before || !answered.is_conflict {
             return Ok(answered);
         }
-        // The users have changed, so it is unknown whether the caller could read the key at the
-        // time of the conflict. Return the current record instead: versions only rise, so it
-        // conflicts, too.
+        // The user table changed during the write, so it is unknown whether the caller was allowed
+        // to read the key at the time of the conflict. Authorize again, and return the key's
+        // current record instead. Versions only rise, so the write conflicts with that record, too.
         let state = self.auth.authorized_state(context, &required, Consistency::Local).await?;
         Ok(WriteResult { record: state.machine.get(&answered.record.key), ..answered })
     }
@@ -111,8 +113,9 @@ impl Legacy {
         }
         match self.node.apply(context, Command::Write { puts: vec![put], atomic: false }).await? {
             Reply::Written(mut written) if written.len() == 1 => Ok(to_write_result(written.remove(0))),
-            // `Returned` is a reply of feature level 2. The session has cached it from an earlier
-            // attempt, which went through a node that already knew that the cluster is at level 2.
+            // Both replies mean that the cluster has been raised to feature level 2. `Returned` is
+            // the cached reply to an earlier attempt of this write, through a node that already
+            // used the commands of that level.
             Reply::Outdated | Reply::Returned(_) => Err(Failure::Raised),
             other => Err(Error::unexpected(&other).into()),
         }

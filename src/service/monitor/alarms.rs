@@ -8,7 +8,8 @@ use paxos_runtime::node::Consistency;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a request for the alarms waits for a quorum. Extended on slow links and disks.
+/// How long a request that lists the alarms waits for a quorum to confirm that this node is up to
+/// date. The timeout is extended if links or disks are slow.
 const ALARM_CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Monitor {

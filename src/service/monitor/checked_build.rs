@@ -36,13 +36,15 @@ pub const DIGEST: &str = env!("PAXOS_PROTOCOL_DIGEST");
 /// two conditions: [`DIGEST`] equals the digest in `spec/record.json`, and integer overflow panics.
 /// This guards against a forgotten check, not against an attacker, who could change that file, too.
 pub const CHECKED: bool = DIGEST_MATCHES_RECORD && matches!(PANICS_AT_OVERFLOW, Some(true));
-/// The number of model checker scopes that the protocol has passed: the default scopes, and the
-/// larger ones that have run since the protocol last changed. `None` unless [`CHECKED`].
+/// The number of scopes (bounded models of a cluster) in which this protocol has passed the model
+/// check. It counts the default scopes, and the larger ones that were run since the protocol last
+/// changed. `None` if this build is not [`CHECKED`].
 pub const SCOPES_CHECKED: Option<usize> = parse_scope_count(env!("PAXOS_SCOPES_CHECKED"));
-/// The total number of model checker scopes. `None` unless [`CHECKED`].
+/// The total number of scopes (bounded models of a cluster) that the model checker has. `None` if
+/// this build is not [`CHECKED`].
 pub const SCOPES_TOTAL: Option<usize> = parse_scope_count(env!("PAXOS_SCOPES_TOTAL"));
-/// A one-line description of the build for users: [`DIGEST`], [`CHECKED`] and the numbers of
-/// scopes.
+/// A line for users that gives the digest of the protocol's sources, says whether they have passed
+/// the model check, and if so in how many scopes (bounded models).
 pub const TOLD: &str = with_check_status!();
 /// The output of `--version`, after the binary's name.
 pub const VERSION: &str = with_check_status!(env!("CARGO_PKG_VERSION"), "\n");
@@ -59,8 +61,8 @@ const PANICS_AT_OVERFLOW: Option<bool> =
         _ => None,
     };
 
-/// Parses a count from `spec/record.json`. Returns `None` unless the build is [`CHECKED`], since
-/// the record then describes other code.
+/// Parses a number of model checker scopes that was taken from `spec/record.json`. Returns `None`
+/// if this build is not [`CHECKED`], because that file then describes different code.
 const fn parse_scope_count(recorded: &str) -> Option<usize> {
     match usize::from_str_radix(recorded, 10) {
         Ok(count) if CHECKED => Some(count),
@@ -71,7 +73,11 @@ const fn parse_scope_count(recorded: &str) -> Option<usize> {
 /// Implements the flag `--require-checked`: fails with a message for the operator unless `checked`
 /// is true. Callers pass [`CHECKED`].
 pub fn require(checked: bool) -> Result<(), String> {
-    if checked { Ok(()) } else { Err(format!("--require-checked: {TOLD}; not started")) }
+    if checked {
+        Ok(())
+    } else {
+        Err(format!("--require-checked: {TOLD}; not started, because this flag allows only model-checked builds"))
+    }
 }
 
 #[cfg(test)]

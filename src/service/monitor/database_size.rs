@@ -22,8 +22,8 @@ pub(crate) struct DatabaseSize {
     pub(crate) in_use: u64,
 }
 
-/// Caches [`Mvcc::compacted_revision_bytes`] for one compacted revision, since computing it is slow
-/// after a large delete.
+/// Caches the size of the data at the compacted revision ([`Mvcc::compacted_revision_bytes`]),
+/// since computing that size is slow after a large delete.
 #[derive(Default)]
 pub(super) struct RecordSizeCache(Arc<Mutex<CompactedSize>>);
 
@@ -54,14 +54,16 @@ impl RecordSizeCache {
 }
 
 impl DatabaseSize {
-    /// Computes `total` and `in_use` from `record_bytes`, the size of the keys and their readable
-    /// history. If `record_bytes` is `None`, both are set to `physical_bytes`, the size on disk.
+    /// Computes the sizes to report from `record_bytes`, the size of the keys and their uncompacted
+    /// history. If `record_bytes` is `None`, both reported sizes are `physical_bytes`, the size on
+    /// disk.
     pub(super) fn new(node: &Node, record_bytes: Option<u64>, physical_bytes: u64) -> DatabaseSize {
         let Some(record_bytes) = record_bytes else {
             return DatabaseSize { total: physical_bytes, in_use: physical_bytes };
         };
         let usage = node.health_samples().space().0;
-        // Small records take less space on disk than `record_bytes` counts for them.
+        // `record_bytes` overestimates small records, so limit it to the space that is in use on
+        // disk.
         let in_use = record_bytes.min(usage.used).max(1).next_multiple_of(PAGE_BYTES);
         // The quota counts whole database pages, which may be half empty. Near the quota, report
         // the size of the used pages rather than of the records, so that alerts fire before the

@@ -10,7 +10,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-/// The polling interval, which bounds how late the tracker notices that the node loop has ended.
+/// How often the leader tracker rereads the node's status without being notified. The tracker
+/// notices within this time that the node's event loop has ended.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Tracks the leader and its term, as this node sees them.
@@ -72,9 +73,9 @@ impl LeaderTracker {
         std::future::pending().await
     }
 
-    /// Returns the round of the last leader that this node has followed, as etcd's term. A
-    /// candidate's round is ignored, because a client that saw this higher term would consider all
-    /// other nodes outdated.
+    /// Returns the term that etcd's API reports: the ballot round of the last leader that this node
+    /// has followed. A candidate's round is ignored, because a client that saw this higher term
+    /// would consider all other nodes outdated.
     pub(crate) fn term(&self) -> u64 {
         let status = self.status.borrow();
         let leader_round = if status.leader.is_some() { status.ballot.round } else { 0 };

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 /// How long a status request waits for the test syncs that measure the latency of an idle disk.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Counts client requests, and assembles the node's health samples.
+/// Counts client requests, and collects the health measurements that the node reports in `/status`.
 pub(super) struct Sampler {
     node: Arc<Node>,
     auth: Arc<Authorizer>,

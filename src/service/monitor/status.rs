@@ -29,8 +29,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 /// How long a request waits for the disk usage, since the disk may hang.
 const DISK_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a request waits for the applied state. The node adds a grace period to each deadline,
-/// so the total wait is at most one second, like [`DISK_TIMEOUT`].
+/// How long a status request waits for the node's event loop to provide the state machine's state.
+/// With the grace period that the node adds to each deadline, the total wait is at most one second.
 const APPLIED_STATE_TIMEOUT: Duration = Duration::from_millis(750);
 
 /// Statistics of a store that has revisions, which requires feature level 2.
@@ -61,13 +61,13 @@ pub(crate) struct NodeStatus {
     pub(crate) voters: Vec<u64>,
     /// The extra time that requests get on slow links and disks, in milliseconds.
     pub(crate) allowance_ms: u32,
-    /// The health samples, if the caller asked for them.
+    /// The node's recent health measurements, if the caller asked for them.
     pub(crate) health_samples: Option<ReportedHealth>,
-    /// The peers that this node rejects because their data directory is not the one that it knows
-    /// for them. Each element is the peer's number and an explanation.
+    /// The peers that this node rejects because they run on a different data directory than the one
+    /// it has recorded for them. Each element is the peer's number and an explanation.
     pub(crate) refuses: Vec<(u64, String)>,
-    /// The peers that reject this node because its data directory is not the one that they know for
-    /// it.
+    /// The peers that reject this node because it runs on a different data directory than the one
+    /// they have recorded for it.
     pub(crate) refused_by: Vec<u64>,
     pub(crate) other_clusters: Vec<paxos_runtime::transport::ClusterSummary>,
     pub(crate) removed: bool,
@@ -116,7 +116,7 @@ pub(super) struct CachedDiagnosis {
     pub(super) diagnosis: Arc<Diagnosis>,
 }
 
-/// The operations that report on this node and its cluster.
+/// Provides the readiness, status, metrics and diagnosis of this node and its cluster.
 pub(crate) struct Monitor {
     pub(super) node: Arc<Node>,
     pub(super) auth: Arc<Authorizer>,
@@ -220,8 +220,9 @@ impl Monitor {
         self.auth.authorized_read(context, &Required::Health, self.own_status(with_health_samples).await).await
     }
 
-    /// Collects the slow parts of the status, from the disk and the node loop. Returns a function
-    /// that adds the remaining parts without waiting.
+    /// Collects this node's status in two stages. This call waits for the slow parts, which come
+    /// from the disk and the node's event loop. The returned function completes the status without
+    /// waiting.
     pub(super) async fn own_status(&self, with_health_samples: bool) -> impl Fn() -> NodeStatus {
         let probe = OptionFuture::from(with_health_samples.then(|| self.sampler.generate_samples()));
         let data = &self.node.about.data;
@@ -230,8 +231,9 @@ impl Monitor {
         let has_state_timed_out = revisions.is_err();
         let revisions = revisions.ok().flatten();
         move || {
-            // End this borrow of the status before the next one. Otherwise the second borrow could
-            // wait for the node loop, which waits for the first: a deadlock.
+            // Release this read lock on the node's status before taking the next lock. Otherwise a
+            // deadlock is possible: this code would wait for the node's event loop, while the loop
+            // waits for this lock.
             let replica = Status { requests: self.node.waiting_requests(), ..self.node.status().borrow().clone() };
             let settings = self.node.common().borrow().settings.clone();
             let settings = self.gate.membership(settings);
@@ -273,7 +275,8 @@ impl Monitor {
         }
     }
 
-    /// Returns the store's statistics, or `None` if it has no revisions.
+    /// Returns the store's statistics, or `None` below feature level 2, where the store has no
+    /// revisions.
     pub(super) async fn store_stats(&self) -> Result<Option<StoreStats>, Error> {
         let state = self.gate.state_with_revisions(Instant::now() + APPLIED_STATE_TIMEOUT).await?;
         let record_bytes = match &state {
@@ -294,8 +297,8 @@ impl Monitor {
         }))
     }
 
-    /// Sets the Prometheus gauges for the store. If `revisions` is `None`, the gauges for
-    /// revisions, data size and leases keep their previous values.
+    /// Sets the Prometheus gauges for the store. If the store's statistics (`revisions`) are
+    /// `None`, the gauges for revisions, data size and leases keep their previous values.
     fn set_store_gauges(&self, revisions: Option<StoreStats>) {
         let set = |name, value| ::metrics::gauge!(name, "node" => self.node.about.node.to_string()).set(value);
         set("paxos_store_damaged", f64::from(u8::from(self.node.health_samples().read().damage.is_some())));
@@ -421,8 +424,8 @@ impl Monitor {
         self.gate.cluster_id()
     }
 
-    /// Returns whether this node was removed or is fenced, and so serves no clients until an
-    /// operator acts.
+    /// Returns whether this node was removed from the cluster, or is fenced (barred from voting and
+    /// from serving clients). In both cases it serves no clients until an operator acts.
     pub(crate) fn is_excluded(&self) -> bool {
         self.node.is_removed() || self.node.fenced().is_some()
     }

@@ -19,7 +19,8 @@ pub(crate) struct Summary {
     pub(crate) quota_bytes: u64,
 }
 
-/// Whether clients must authenticate. Reading this needs no credentials.
+/// The answer to a client that asks whether authentication is enabled. The client needs no
+/// credentials to ask.
 pub(crate) struct AuthStatus {
     pub(crate) is_enabled: bool,
     pub(crate) users_version: u64,
@@ -28,7 +29,7 @@ pub(crate) struct AuthStatus {
 }
 
 impl Monitor {
-    /// Returns this node's number.
+    /// Returns the node number that identifies this node in the cluster.
     pub(crate) fn node_number(&self) -> u64 {
         self.node.about.node
     }

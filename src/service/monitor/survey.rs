@@ -28,7 +28,7 @@ impl Monitor {
         encode_status: fn(NodeStatus) -> Value,
     ) -> Result<Arc<Diagnosis>, Error> {
         self.gate.authorize(context, &Required::Health, Consistency::Local).await?;
-        let late = |_| Error::read_failed("timed out querying the other nodes");
+        let late = |_| Error::read_failed("timed out querying the other nodes for the cluster diagnosis");
         let mut latest =
             timeout_at(context.deadline, self.latest_diagnosis.clone().lock_owned()).await.map_err(late)?;
         // Limit the wait, so that an unresponsive member does not use up the caller's time.
@@ -46,20 +46,22 @@ impl Monitor {
         });
         let diagnosis = timeout_at(context.deadline, round).await.map_err(late)?;
         self.gate.authorize(context, &Required::Health, Consistency::Local).await?;
-        diagnosis.map_err(|_| Error::read_failed("the diagnosis was interrupted"))
+        diagnosis.map_err(|_| Error::read_failed("the task that diagnoses the cluster ended without a result"))
     }
 
     async fn query_member_statuses(&self, encode_status: fn(NodeStatus) -> Value, allowance: Duration) -> Vec<Answer> {
-        // A node that has not applied the users yet accepts callers that its peers would deny. Such
-        // a node sends the invalid token "none" to its peers. Without any token, they would
-        // authenticate the node by its certificate, and reveal their statuses to those callers.
+        // Until this node has applied the log entries that create the users, it accepts callers
+        // that its peers would deny. It must not fetch the peers' statuses for such callers, so it
+        // sends the invalid token "none". If it sent no token, the peers would authenticate this
+        // node by its certificate, and answer.
         let users = self.auth.local_users().filter(|users| users.are_enforced());
         let token = Some(users.map_or("none".into(), |users| peer_token(users.secret())));
         let mut members = self.node.members.all();
         let mut asked = Vec::new();
         let address = members.remove(&self.node.about.node).map_or("this address".into(), |own| own.store);
         let asker = PeerClient { tls: self.node.deployment.tls.clone(), token, allowance };
-        // Peers do not accept a fenced or removed node, so it does not query them.
+        // Query no peers if this node was removed or is fenced (barred from voting and serving
+        // clients), because they would not accept it.
         for (node, member) in members.into_iter().filter(|_| !self.is_excluded()) {
             let asker = asker.clone();
             let address = member.store.clone();
@@ -70,7 +72,9 @@ impl Monitor {
         let status = Ok(encode_status(read_status()));
         let mut answers = vec![Answer { node: Some(self.node.about.node), address, status }];
         for (node, address, status) in asked {
-            let status = status.await.unwrap_or_else(|_| Err("the status request was interrupted".into()));
+            let status = status
+                .await
+                .unwrap_or_else(|_| Err("the task that queries this node's status ended without a result".into()));
             answers.push(Answer { node: Some(node), address, status });
         }
         answers

@@ -40,7 +40,7 @@ pub(crate) struct AdmissionControl {
 /// The permits of one admitted write. Dropping it releases them.
 pub(crate) struct WritePermit<'a> {
     _request: SemaphorePermit<'a>,
-    /// `None` for a small write.
+    /// The write's share of the limit on the total size of large writes. `None` for a small write.
     _bytes: Option<SemaphorePermit<'a>>,
 }
 
@@ -55,8 +55,8 @@ impl AdmissionControl {
     }
 }
 
-/// Returns how long a request with this `deadline` may wait in a queue: until a third of its
-/// remaining time has passed.
+/// Returns the time until which a request may wait in a queue: a third of the way from now to its
+/// `deadline`.
 pub(crate) fn queue_deadline(deadline: Instant) -> Instant {
     let now = Instant::now();
     now + deadline.saturating_duration_since(now) / 3
@@ -70,7 +70,8 @@ async fn acquire(semaphore: &Semaphore, count: usize, deadline: Instant) -> Resu
     permit.ok().and_then(Result::ok).ok_or_else(Error::overloaded)
 }
 
-/// Returns the number of permits that one request takes under the current limit.
+/// Returns how many semaphore permits one request takes, so that the fixed total of permits
+/// enforces the current limit on concurrent requests.
 fn permits_per_request(timeouts: Timeouts) -> usize {
     REQUEST_PERMITS / (timeouts.writes_in_flight_max() + QUEUED_REQUESTS_MAX)
 }
@@ -85,21 +86,22 @@ impl AdmissionControl {
         }
     }
 
-    /// Returns how many permits of `self.bytes` a write of `bytes` needs, or `None` for a small
-    /// write.
+    /// Returns how many permits a write of this size needs from the semaphore that limits the total
+    /// size of large writes. Returns `None` for a small write, which needs none.
     fn byte_permits(&self, bytes: usize) -> Option<u32> {
         (bytes > SMALL_REQUEST_BYTES_MAX)
             .then(|| permits_for(bytes, self.memory.share(shares::QUEUED_WRITES, LARGE_REQUESTS_BYTES_MAX)))
     }
 
-    /// Admits a write of `bytes`, unless it would have to wait.
+    /// Returns the permit for a write of `bytes` bytes, or `None` if the write would have to wait.
     pub(crate) fn try_admit_write(&self, timeouts: Timeouts, bytes: usize) -> Option<WritePermit<'_>> {
         let byte_permit = self.byte_permits(bytes).map(|count| self.bytes.try_acquire_many(count)).transpose().ok()?;
         let request = self.requests.try_acquire_many(permits_per_request(timeouts) as u32).ok()?;
         Some(WritePermit { _request: request, _bytes: byte_permit })
     }
 
-    /// Waits until a write of `bytes` is admitted.
+    /// Waits until the node has capacity for a write of `bytes` bytes, and returns the write's
+    /// permit.
     pub(crate) async fn admit_write(&self, timeouts: Timeouts, bytes: usize) -> Option<WritePermit<'_>> {
         let byte_permit = match self.byte_permits(bytes) {
             Some(count) => self.bytes.acquire_many(count).await.ok(),

@@ -22,8 +22,8 @@ const READS_BETWEEN_CLEANUPS: usize = 1024;
 /// The maximum number of concurrent barriers. Without a limit, they would pile up while there is no
 /// leader.
 const CONCURRENT_BARRIERS_MAX: usize = 64;
-/// How long a request that can fall back to a local read waits for a quorum. Extended on slow links
-/// and disks.
+/// How long a request that can fall back to a local read waits for a quorum. This time is extended
+/// if links or disks are slow.
 const QUORUM_WAIT: Duration = Duration::from_secs(1);
 
 /// The task that runs one read barrier. Dropping it sends the barrier's result to the reads that
@@ -31,7 +31,8 @@ const QUORUM_WAIT: Duration = Duration::from_secs(1);
 struct BarrierTask {
     node: Arc<Node>,
     consistency: Consistency,
-    /// The barrier's number, once it has begun.
+    /// The sequence number that the read queue gives this barrier when it begins. `None` until
+    /// then.
     number: Option<u64>,
     result: Option<Result<State, Error>>,
 }
@@ -42,10 +43,10 @@ impl BarrierTask {
         // Yield, so that other ready tasks can add their reads to this barrier. Skip the yield if
         // reads have been arriving one at a time, because it costs a system call and wakes another
         // thread.
-        if self.node.reads(self.consistency).has_concurrent_reads {
+        if self.node.lock_read_queue(self.consistency).has_concurrent_reads {
             yield_now().await;
         }
-        let (number, deadline) = self.node.reads(self.consistency).begin();
+        let (number, deadline) = self.node.lock_read_queue(self.consistency).begin();
         self.number = Some(number);
         self.result = Some(self.node.state_after_barrier(deadline, self.consistency).await);
     }
@@ -54,7 +55,7 @@ impl BarrierTask {
     /// On high-latency links, barriers overlap, and begin at least `read_spacing` apart.
     async fn until_due(&self) {
         let (mut running_barriers, last_begun) = {
-            let reads = self.node.reads(self.consistency);
+            let reads = self.node.lock_read_queue(self.consistency);
             (reads.running_barriers.subscribe(), reads.last_begun)
         };
         let due = last_begun.zip(self.node.timeouts().read_spacing).map(|(last, spacing)| last + spacing);
@@ -68,8 +69,8 @@ impl BarrierTask {
 
 impl Drop for BarrierTask {
     fn drop(&mut self) {
-        let number = self.number.unwrap_or_else(|| self.node.reads(self.consistency).begin().0);
-        let served = self.node.reads(self.consistency).end(number);
+        let number = self.number.unwrap_or_else(|| self.node.lock_read_queue(self.consistency).begin().0);
+        let served = self.node.lock_read_queue(self.consistency).end(number);
         if let Some(result) = &self.result {
             served.into_iter().for_each(|read| drop(read.reply.send(result.clone())));
         }
@@ -77,15 +78,16 @@ impl Drop for BarrierTask {
 }
 
 impl Node {
-    fn reads(&self, consistency: Consistency) -> MutexGuard<'_, ReadQueue> {
+    fn lock_read_queue(&self, consistency: Consistency) -> MutexGuard<'_, ReadQueue> {
         self.reads[consistency as usize].lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the number of unanswered requests. The node loop counts a barrier as one request, so
-    /// the other reads that wait for barriers are added here.
+    /// Returns the number of unanswered requests. The node's event loop counts each read barrier as
+    /// one request, however many reads share it. This function adds the remaining reads to that
+    /// count.
     pub(crate) fn waiting_requests(&self) -> usize {
         let batched_reads = [Consistency::Linearizable, Consistency::Local].map(|consistency| {
-            let reads = self.reads(consistency);
+            let reads = self.lock_read_queue(consistency);
             reads.next_barrier_reads
                 + reads
                     .running_barriers
@@ -141,15 +143,16 @@ impl Node {
         let has_leader = || self.status().borrow().leader.is_some();
         let has_quorum = quorum_responds_by(halfway.min(self.deadline_after(QUORUM_WAIT))).await
             || has_leader() && quorum_responds_by(halfway).await;
-        // A removed or fenced node must refuse the request. Choose `Linearizable` for it, because
-        // the linearizable barrier then reports that error.
+        // A node that was removed or is fenced (barred from voting and serving clients) must refuse
+        // the request. Choose `Linearizable` for it, because the linearizable barrier then reports
+        // that error.
         if has_quorum || self.check_serving().is_err() { Consistency::Linearizable } else { Consistency::Local }
     }
 
     /// Returns a guard that lets a read run its barrier in its own task. Returns `None` if other
     /// requests are in progress or have recently shared a barrier.
     fn try_single_read(&self, consistency: Consistency) -> Option<Arc<()>> {
-        let reads = self.reads(consistency);
+        let reads = self.lock_read_queue(consistency);
         let is_idle = reads.next_barrier_reads == 0
             && reads.running_barriers.borrow().is_empty()
             && Arc::strong_count(&reads.single_read_guard) == 1;
@@ -169,7 +172,7 @@ impl Node {
         self.check_serving()?;
         let (sender, result) = oneshot::channel();
         let has_pending_task = {
-            let mut reads = self.reads(consistency);
+            let mut reads = self.lock_read_queue(consistency);
             reads.next_barrier_reads = reads.barriers.join(WaitingRead { deadline, reply: sender });
             if reads.next_barrier_reads.is_multiple_of(READS_BETWEEN_CLEANUPS) {
                 reads.barriers.retain(|read| !read.reply.is_closed());
@@ -193,7 +196,7 @@ impl Node {
             Ok(result) => result,
             Err(_)
                 if self
-                    .reads(consistency)
+                    .lock_read_queue(consistency)
                     .running_barriers
                     .borrow()
                     .values()

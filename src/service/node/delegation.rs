@@ -13,8 +13,9 @@ use stateright::actor::Id;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The reply to a request counts as late after `LATE_REPLY_BASE_TIME` plus `LATE_REPLY_ROUND_TRIPS` round trips between
-/// nodes. For comparison, a write normally takes up to two round trips.
+/// The fixed part of the time after which the reply to a request counts as late.
+/// `LATE_REPLY_ROUND_TRIPS` round trips between nodes are added. For comparison, a write normally
+/// takes up to two round trips.
 const LATE_REPLY_BASE_TIME: Duration = Duration::from_millis(250);
 const LATE_REPLY_ROUND_TRIPS: u32 = 3;
 
@@ -35,9 +36,11 @@ impl Node {
         }
     }
 
-    /// Renews a lease, bypassing admission control. Proposes the renewal at this node, and also
-    /// sends it to the leader if the reply is late. A node that is known to lag uses the opposite
-    /// order. Returns the first reply.
+    /// Renews a lease, bypassing admission control, and returns the first reply.
+    ///
+    /// Normally the renewal is proposed at this node, and is also sent directly to the leader if
+    /// the reply is late. If this node is known to lag, the renewal goes to the leader first, and
+    /// is proposed here only if the leader's reply is late.
     pub(super) async fn renew(&self, context: &Context<'_>, command: Command) -> Result<Reply, Error> {
         let late = self.late_reply_threshold().min(context.deadline.saturating_duration_since(Instant::now()) / 2);
         let is_behind = self.link.handle.is_behind_leader();

@@ -33,18 +33,18 @@ use tokio::sync::{oneshot, watch};
 /// A view of the applied state. It shares memory with the node's own state, so it is cheap to get.
 pub(crate) type State = Arc<Executor<Mvcc>>;
 
-/// The future answer to a queued request: directly from the node loop, or converted from another
-/// state machine's types.
+/// A future that yields the answer to a queued request. The answer comes either directly from the
+/// node loop, or through a conversion if the loop runs a state machine other than [`Mvcc`].
 pub(crate) type QueuedAnswer =
     Either<oneshot::Receiver<ClientAnswer<Mvcc>>, BoxFuture<'static, Result<ClientAnswer<Mvcc>, RecvError>>>;
 
-/// The future result of a queued read barrier.
+/// A future for a queued read barrier. It yields the log position that a read has to wait for.
 type Barrier = BoxFuture<'static, Result<Slot, BarrierError>>;
 
 /// The methods of [`NodeHandle`] whose signatures depend on the state machine's type.
 pub(crate) trait MachineHandle: Send + Sync {
-    /// Queues a request for the node loop. `is_alone` says that no other request is in progress, so
-    /// the loop should handle this request immediately: see [`NodeHandle::queue_for`].
+    /// Queues a request for the node loop. If `is_alone` is true, no other request is in progress,
+    /// so the loop should handle this request immediately: see [`NodeHandle::queue_for`].
     fn queue(
         &self,
         waiter: Waiter,
@@ -59,8 +59,8 @@ pub(crate) trait MachineHandle: Send + Sync {
     /// node's number.
     fn maintenance(&self, timers: Timers, config: &Options, number: u64) -> BoxFuture<'static, ()>;
 
-    /// Sends a lease renewal to the leader. The default, for a state machine without leases,
-    /// returns `None`.
+    /// Sends a lease renewal to the leader, and returns a future for the leader's reply. The
+    /// default implementation returns `None`, which suits a state machine without leases.
     fn delegate(&self, _leader: Id, _: Option<(OperationId, u64)>, _: Command) -> Option<BoxFuture<'_, Option<Reply>>> {
         None
     }
@@ -95,7 +95,8 @@ pub(crate) struct Link {
 }
 
 impl Link {
-    /// `machine` must belong to the same node as `handle`.
+    /// Creates a link to the node loop of `handle`. The caller has to pass a `machine` that refers
+    /// to the same node.
     pub(crate) fn new<M: Hosted>(handle: NodeHandle<M>, machine: impl MachineHandle + 'static) -> Link {
         Link {
             machine: Box::new(machine),

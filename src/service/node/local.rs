@@ -1,5 +1,5 @@
-//! The local node as the service sees it: its identity, its deployment options, and the state that
-//! its loop publishes.
+//! The service's view of the local node: the node's identity, its deployment options, and the state
+//! that its event loop publishes.
 
 use super::admission::AdmissionControl;
 use super::link::Link;
@@ -31,9 +31,9 @@ use tokio::sync::{Notify, watch};
 pub struct About {
     /// The node's number.
     pub node: u64,
-    /// The name of its cluster.
+    /// The name of the node's cluster.
     pub cluster: String,
-    /// The disk ID of its data directory.
+    /// The disk ID, which identifies the node's data directory.
     pub store: String,
     /// The addresses of all members in the configuration file, this node included. The index is the
     /// member's number.
@@ -44,12 +44,13 @@ pub struct About {
     pub started: Instant,
 }
 
-/// The parts of a running node outside its loop: peer connections, certificates and options.
+/// The parts of a running node that are outside its event loop: peer connections, certificates and
+/// options.
 pub(crate) struct Deployment {
-    /// The peers that this node refuses because of their disk IDs, and the peers that refuse this
-    /// node because of its disk ID.
+    /// Tracks the peer connections that were refused because a node came with an unexpected data
+    /// directory (disk ID), whether this node or the peer refused.
     pub(crate) refused_stores: Arc<RefusedStores>,
-    /// The versions that the peers have reported.
+    /// The software versions that the peers have reported.
     pub(crate) versions: Arc<PeerVersions>,
     /// The peers' addresses and disk IDs, which a handshake with a peer needs.
     pub(crate) transport: Option<(Arc<AddressBook>, Arc<Pins>)>,
@@ -66,7 +67,8 @@ pub(crate) struct Deployment {
     pub(crate) serving: ServingOptions,
     /// The settings in the node's configuration file.
     pub(crate) file: Arc<Settings>,
-    /// Whether callers are authorized once the cluster has users.
+    /// Whether this node checks the permissions of callers. The checks take effect only once the
+    /// cluster has users.
     pub(crate) authorizes: bool,
     /// Whether users can authenticate with certificates at this node.
     pub(crate) takes_certificates: bool,
@@ -130,8 +132,8 @@ impl Deployment {
     }
 }
 
-/// The service's access to the local node. It checks no permissions, so the APIs must not use it
-/// directly.
+/// The service's access to the local node. Its methods check no permissions, so the API handlers
+/// must call the service instead of using this type directly.
 pub(crate) struct Node {
     pub(super) link: Link,
     /// Notified of each request that is queued for the node loop.
@@ -143,8 +145,8 @@ pub(crate) struct Node {
     pub(super) was_last_request_alone: AtomicBool,
     /// Limits how many requests are in the node loop at once.
     pub(crate) admission: AdmissionControl,
-    /// The reads that wait for a barrier, indexed by
-    /// [`Consistency`](paxos_runtime::node::Consistency).
+    /// The reads that wait until this node has confirmed that its state is recent enough (a read
+    /// barrier). There is one queue for each [`Consistency`](paxos_runtime::node::Consistency).
     pub(super) reads: [Mutex<ReadQueue>; 2],
     /// Whether this node was started with an etcd snapshot to bootstrap from, and has not yet seen
     /// the cluster finish restoring that snapshot.
@@ -214,8 +216,8 @@ impl Node {
         self.link.health_samples.timeouts()
     }
 
-    /// Returns this node's limits on the size of a request. `None` means the fixed limits of
-    /// feature level 2.
+    /// Returns this node's limits on the size of a request. Returns `None` below feature level 3,
+    /// where the limits are fixed and cannot be configured.
     pub(crate) fn request_limits(&self) -> Option<RequestLimits> {
         self.health_samples()
             .request_constraints()
@@ -238,15 +240,16 @@ impl Node {
         self.link.handle.queue_lengths()
     }
 
-    /// Returns whether this node was removed, according to its own log or a trusted report from a
-    /// peer.
+    /// Returns whether this node was removed from the cluster, according to its own log or to a
+    /// trusted report from a peer.
     pub(crate) fn is_removed(&self) -> bool {
         let handle = &self.link.handle;
         let Deployment { refused_stores, versions, .. } = &self.deployment;
         handle.is_removed() || (*refused_stores.removed().borrow() && handle.trusts_removal_report(versions))
     }
 
-    /// Returns the reason why this node is fenced, or `None` if it is not.
+    /// Returns why this node is fenced, that is, neither votes nor serves clients. Returns `None`
+    /// if it is not fenced.
     pub(crate) fn fenced(&self) -> Option<Arc<str>> {
         self.link.handle.fenced()
     }

@@ -1,4 +1,6 @@
-//! Tracks the reads that wait for a read barrier. A node has one queue for each consistency level.
+//! Tracks the reads that wait for a *read barrier*: a check that this node has applied every write
+//! that a read has to see. One barrier serves many reads. A node has one queue for each consistency
+//! level.
 
 use super::link::State;
 use crate::service::request::Error;
@@ -7,13 +9,14 @@ use std::collections::BTreeMap;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
-/// A read that waits for a barrier.
+/// A client's read that waits for a read barrier to confirm that this node's state is recent
+/// enough.
 pub(super) struct WaitingRead {
     pub(super) deadline: Instant,
     pub(super) reply: oneshot::Sender<Result<State, Error>>,
 }
 
-/// A barrier that has begun, and has not ended.
+/// A read barrier that is in progress, with a summary of the reads that wait for it.
 pub(super) struct RunningBarrier {
     /// The latest deadline among the barrier's reads.
     pub(super) deadline: Instant,
@@ -26,15 +29,16 @@ pub(super) struct ReadQueue {
     pub(super) barriers: Barriers<WaitingRead>,
     /// Whether a task has been spawned for the next barrier, and has not begun that barrier yet.
     pub(super) has_pending_task: bool,
-    /// Whether reads are arriving concurrently: the reads that the last barrier served, plus those
-    /// that were waiting when it ended, were more than one.
+    /// Whether reads are arriving concurrently. True if there was more than one read when the last
+    /// barrier ended, counting both the reads that it served and those that waited for the next
+    /// barrier.
     pub(super) has_concurrent_reads: bool,
-    /// A read that runs its barrier in its own task holds a clone of this `Arc` meanwhile. The
-    /// reference count therefore shows whether such a read is in progress.
+    /// Shows whether a read is running a read barrier by itself, in its own task. Such a read holds
+    /// a clone of this `Arc` until its barrier ends, which raises the reference count.
     pub(super) single_read_guard: std::sync::Arc<()>,
-    /// When the latest barrier began.
+    /// When the latest read barrier began. `None` before the first one.
     pub(super) last_begun: Option<Instant>,
-    /// The barriers in progress, by number.
+    /// The read barriers in progress, keyed by the number that [`ReadQueue::begin`] returned.
     pub(super) running_barriers: watch::Sender<BTreeMap<u64, RunningBarrier>>,
     /// The number of reads that wait for the next barrier.
     pub(super) next_barrier_reads: usize,

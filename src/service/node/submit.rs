@@ -36,7 +36,8 @@ pub(crate) const INTERNAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// trimming its log and its history.
 const MEMORY_WAIT: Duration = Duration::from_secs(2);
 
-const INTERRUPTED_MESSAGE: &str = "the node was interrupted";
+const INTERRUPTED_MESSAGE: &str =
+    "the node was interrupted before it could answer: it is stopping, its replica has restarted, or its disk hangs";
 pub(super) const TIMED_OUT_MESSAGE: &str = "the node did not answer in time";
 
 /// Returns the milliseconds until `deadline`, but at least 1.
@@ -83,7 +84,8 @@ impl Node {
         if others.is_empty() { why.into() } else { format!("{why}, such as {}", others.join(", ")) }
     }
 
-    /// Fails if this node was removed or is fenced.
+    /// Fails if this node may not serve clients: it was removed from the cluster, or it has stopped
+    /// voting because its data cannot be trusted (it is fenced).
     pub(crate) fn check_serving(&self) -> Result<(), Error> {
         if self.is_removed() {
             return Err(Unavailable::Removed.because(self.removed_message()));
@@ -107,8 +109,9 @@ impl Node {
             Request::Read(_) | Request::LocalRead(_) => Error::read_failed,
         };
         let in_session = matches!(operation, Request::Write { session: Some(_), .. });
-        // If requests arrive one at a time, `queue` runs or wakes the node loop immediately.
-        // Otherwise `wake_loop` wakes the loop once for all requests that arrived together.
+        // If requests arrive one at a time, this request wakes the node loop immediately. Otherwise
+        // a background task (`wake_loop`) wakes the loop once for all requests that arrived
+        // together.
         let is_alone =
             self.submitted_since_answer.fetch_add(1, Relaxed) == 0 && self.was_last_request_alone.load(Relaxed);
         let answer = self.link.machine.queue(waiter, is_alone, operation, remaining_ms(deadline));
@@ -150,7 +153,8 @@ impl Node {
         reply.inspect_err(|_| metrics::counter!("paxos_writes_failed_total").increment(1))
     }
 
-    /// Waits for admission and, if necessary, for free memory, and then proposes `command`.
+    /// Proposes `command`, after waiting until the limit on concurrent writes admits it and, if the
+    /// memory quota is used up, until memory is freed.
     async fn write(&self, context: &Context<'_>, command: Command) -> Result<Reply, Error> {
         let mut context = context.clone();
         let bytes = Mvcc::size(&command);
@@ -175,8 +179,8 @@ impl Node {
         }
     }
 
-    /// Waits until a write of `bytes` bytes is admitted. If the request has a sliding deadline
-    /// ([`Waiter::Sliding`]), adds the time spent waiting to `context`.
+    /// Waits until the limit on concurrent writes admits a write of this size. If the request's
+    /// deadline can be extended ([`Waiter::Sliding`]), records the time spent waiting in `context`.
     async fn wait_for_admission(&self, context: &mut Context<'_>, bytes: usize) -> Result<WritePermit<'_>, Error> {
         let permit = self.admission.admit_write(self.timeouts(), bytes);
         let Waiter::Sliding(mut sliding) = context.waiter else {
@@ -258,9 +262,9 @@ impl Node {
         }
     }
 
-    /// Submits the operation `act` in a session that is opened just for it. The leader delays some
-    /// kinds of [`Act`] until its peers respond. In the node's internal session, which other writes
-    /// share, that delay would block those writes.
+    /// Submits the operation `act` in a session that is opened just for it. Use this for operations
+    /// that the leader delays until its peers respond. In the node's shared internal session, such
+    /// a delay would block other writes.
     pub(crate) async fn act_in_temporary_session(
         self: &Arc<Self>,
         deadline: Instant,
@@ -323,7 +327,8 @@ impl Node {
     /// Starts a linearizable read barrier without waiting for its result, in order to make the
     /// leader send heartbeats.
     pub(crate) fn start_barrier(&self, deadline: Instant) {
-        // Ignore a full queue: the queued reads cause heartbeats anyway.
+        // If the request queue is full, ignore the error: the queued reads make the leader send
+        // heartbeats anyway.
         drop(self.link.handle.queue_barrier(Consistency::Linearizable, remaining_ms(deadline)));
     }
 

@@ -67,7 +67,8 @@ impl Caller {
         if let Credentials::Token(token) = &self.credentials { Some(token) } else { None }
     }
 
-    /// Records that the caller's token is a valid login token for `login`.
+    /// Marks the caller as the logged-in user `login`. Call this after verifying the caller's
+    /// token.
     pub(crate) fn authenticate_login(&self, login: mvcc::Caller) {
         let _ = self.login.set(login);
     }
@@ -100,8 +101,9 @@ impl Caller {
         }
     }
 
-    /// Returns this caller in the form that the state machine authorizes. A certificate is checked
-    /// again on each call, since it may expire or be revoked while the request waits.
+    /// Converts the credentials to the [`mvcc::Caller`] whose permissions the state machine checks.
+    /// A certificate is checked again on each call, since it may expire or be revoked while the
+    /// request waits.
     pub(crate) fn to_store_caller(&self) -> mvcc::Caller {
         if let Some(login) = self.login.get() {
             return login.clone();

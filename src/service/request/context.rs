@@ -1,4 +1,5 @@
-//! The context that every operation receives in addition to its arguments.
+//! The context that accompanies every client request through the service: its caller, its deadline
+//! and its session.
 
 use super::caller::{Caller, Identity};
 use super::error::Error;
@@ -12,7 +13,7 @@ use tokio::time::Instant;
 #[derive(Clone, Debug)]
 pub(crate) struct Context<'a> {
     pub(crate) caller: &'a Caller,
-    /// When the operation must be answered.
+    /// The time by which the node has to answer the request.
     pub(crate) deadline: Instant,
     /// Whether and how `deadline` may be extended, for example while the node is making progress.
     pub(crate) waiter: Waiter,

@@ -9,15 +9,15 @@ use std::fmt::{self, Debug, Display};
 pub(crate) enum Error {
     /// The request is invalid. It was not executed, and a retry would fail again.
     Rejected(Rejection, String),
-    /// The store refused the request for a reason that has no [`Rejection`]. The request was not
-    /// executed.
+    /// An error of the key-value state machine that has no matching [`Rejection`] variant. The
+    /// request was not executed.
     Store(mvcc::Error),
     /// The condition of a write does not hold, so the write was not executed. The field is the
     /// key's current version, or `None` if the key has no value.
     ConditionFailed(Option<u64>),
     /// The request was not executed and never will be. A retry may succeed.
     Unavailable(Unavailable, String),
-    /// The outcome is unknown: the operation is executed once or not at all.
+    /// The caller cannot know whether the operation took effect. It is executed at most once.
     Unknown(Unknown, String),
     /// The node has a bug. The operation may have been executed.
     Internal(String),
@@ -26,7 +26,8 @@ pub(crate) enum Error {
 /// What is wrong with a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rejection {
-    /// Users exist, but the caller has presented neither a token nor a valid certificate.
+    /// Authentication is required because the cluster has users, but the caller has presented
+    /// neither a token nor a valid certificate.
     NoCredentials,
     /// The token or the certificate does not belong to any user.
     UnknownCaller,
@@ -35,21 +36,24 @@ pub(crate) enum Rejection {
     /// The cluster has no users yet. The first user must be created with `node token` on a node's
     /// host, and not through the API.
     NoUsers,
-    /// The feature level of the cluster is too low.
+    /// The request needs a higher feature level (the cluster-wide version of operations and
+    /// formats) than the cluster has.
     LevelTooLow,
     /// The key is empty or too long.
     InvalidKey,
     /// The idempotency key is empty or too long, or the request also uses a session.
     InvalidIdempotencyKey,
-    /// Some other argument has an invalid value.
+    /// An argument is invalid, and no more specific variant applies.
     InvalidArgument,
     /// A value or a batch is too large.
     TooLarge,
-    /// A condition cannot be combined with the rest of the write.
+    /// The write has a condition, together with a session or an explicit version that does not
+    /// allow one.
     UnsupportedCondition,
-    /// The idempotency key belongs to another request.
+    /// The client has already used this idempotency key for a different request.
     IdempotencyKeyReused,
-    /// The operation needs more time than the caller allows.
+    /// The request's timeout is shorter than the operation needs, for example to revoke a token on
+    /// all nodes.
     TooLittleTime,
     NoSuchUser,
     NoSuchNode,
@@ -62,25 +66,27 @@ pub(crate) enum Unavailable {
     Busy,
     /// No leader was reached in time, or the leader is not the node that the caller asked for.
     NoLeader,
-    /// The session that the node uses for callers without their own session ended before the
-    /// operation was applied.
+    /// The node submits requests without a client session through an internal session. That session
+    /// ended before the operation was applied.
     NodeSessionEnded,
     /// The store has no free space for values.
     StoreFull,
     /// A read got no answer in time.
     NoAnswer,
-    /// The node cannot reach a quorum, has not caught up, or is fenced.
+    /// The node cannot serve clients now. It cannot reach a quorum, has not caught up, or is fenced
+    /// (barred from voting and serving, for example because it has lost its disk).
     NotReady,
     /// The node is up to date, but a peer refuses to work with it, because the node's data
     /// directory is not the one that the peer knows for this member.
     StoreRefused,
-    /// A member does not support the next feature level, or is not connected.
+    /// The cluster cannot be upgraded, because a member does not support the next feature level
+    /// (version of operations and formats), or is not connected.
     NotUpgraded,
     /// A membership change was refused, because too few of the nodes that would be voters after the
     /// change respond.
     TooFewVoters,
-    /// A member does not respond at its new address, or the address of a member to be added is
-    /// already in use.
+    /// A change of a member's address failed because the member does not respond at the new
+    /// address. Also returned if a new member's address is already in use.
     WrongAddress,
     /// The node was removed from the cluster.
     Removed,
@@ -93,7 +99,7 @@ pub(crate) enum Unavailable {
 pub(crate) enum Unknown {
     /// The write got no response in time, or the node was interrupted.
     NoAnswer,
-    /// The caller's session is not open.
+    /// The client session in which the write was sent has ended, or never existed.
     SessionLost,
     /// The caller has already acknowledged the response, so the session has discarded it.
     Acknowledged,

@@ -21,7 +21,7 @@ pub(crate) struct IdempotencyKey<'a> {
 
 /// Returns the hash under which the cluster stores the idempotency key `text`.
 pub(crate) fn hash_idempotency_key(text: &str) -> u128 {
-    u128::from_be_bytes(*Sha256::digest(text).first_chunk().expect("a SHA-256 hash has more than 16 bytes"))
+    u128::from_be_bytes(*Sha256::digest(text).first_chunk().expect("a SHA-256 hash should have at least 16 bytes"))
 }
 
 impl IdempotencyKey<'_> {
@@ -70,5 +70,5 @@ impl IdempotencyKey<'_> {
 }
 
 fn json_of(value: &impl serde::Serialize) -> Vec<u8> {
-    serde_json::to_vec(value).expect("every request can be serialized as JSON")
+    serde_json::to_vec(value).expect("serializing a request as JSON should not fail")
 }

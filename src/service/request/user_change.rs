@@ -29,7 +29,7 @@ impl UserChangeOutcome {
     }
 }
 
-/// The result of a change to the user table that was not refused.
+/// The result of a change to the user table that was applied, or may have been applied.
 pub(crate) struct UserChangeResult {
     /// The user that the change created or updated, if known.
     pub(crate) account: Option<Account>,

@@ -9,7 +9,7 @@ use std::fmt::Debug;
 /// A caller's request to write one key.
 pub(crate) struct Write<'a> {
     pub(crate) key: Key,
-    /// The empty value deletes the key.
+    /// The value to write. An empty value deletes the key.
     pub(crate) val: Bytes,
     /// The version to write, which must be greater than the current one. `None` means the next
     /// version.
@@ -50,12 +50,12 @@ pub(crate) fn condition_holds(write: &mvcc::Write, current: &Record) -> bool {
         && write.none_of.as_ref().is_none_or(|versions| !versions.include(current))
 }
 
-/// Rejects a conditional write whose `ver` is more than 1 above the version of the `current`
-/// record. A write whose condition does not hold passes this check, since it fails for that reason
-/// instead.
+/// Rejects a conditional write that would skip a version: its new version (`write.ver`) is more
+/// than 1 above that of the `current` record. If the write's condition does not hold, returns `Ok`,
+/// because the write will fail on its condition instead.
 pub(crate) fn refuse_version_gap(write: &mvcc::Write, current: &Record) -> Result<(), Error> {
     if condition_holds(write, current) && write.ver.is_some_and(|ver| ver > current.ver + 1) {
-        let why = "with a condition, ver must be omitted or be the current version plus 1";
+        let why = "in a conditional write, `ver` must be omitted or be the key's current version plus 1";
         return Err(Rejection::UnsupportedCondition.because(why));
     }
     Ok(())

@@ -50,14 +50,14 @@ pub(crate) trait Paged: Clone + Send + Sync + 'static {
     }
 }
 
-/// The resources that a response keeps in use until the client has read it, in addition to the
-/// response's own items. Each variant also implies the variants before it.
+/// What a response keeps in memory, besides its own contents, until the client has read the
+/// response. Each variant also implies the variants before it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum PinnedResource {
     #[default]
     Nothing,
-    /// A whole applied state, which stays in memory even after the node has moved on to newer
-    /// states.
+    /// The version of the store that the response is read from. That version stays in memory even
+    /// after the node has applied newer writes.
     State,
     /// A part of the node's memory budget for sorting records.
     SortingMemory,
@@ -70,7 +70,7 @@ impl PinnedResource {
     }
 }
 
-/// The records of a range, or the records that a deletion has removed.
+/// The key-value records that a range read returns, or that a deletion has removed.
 #[derive(Clone, Default)]
 pub(crate) struct Records {
     listing: Listing,
@@ -100,7 +100,7 @@ impl Paged for Records {
 #[derive(Clone)]
 pub(crate) struct InMemoryPages<T> {
     items: Arc<Vec<T>>,
-    /// The index of the first unread item.
+    /// The index of the first element of `items` that has not been read yet.
     position: usize,
 }
 
@@ -120,7 +120,8 @@ impl<T: Clone + Send + Sync + 'static> Paged for InMemoryPages<T> {
     }
 }
 
-/// The lists of records that belong to a response but are still in the store: see [`Listing`].
+/// The key-value records of a response that have not been copied out of the store yet. There is one
+/// list for each range read or deletion, which is read page by page as the response is sent.
 #[derive(Default)]
 pub(crate) struct DeferredRecords(std::vec::IntoIter<Records>);
 
@@ -130,9 +131,11 @@ impl DeferredRecords {
         self.0.len() == 0
     }
 
-    /// Returns the records of the next range or deletion in the response. If the response deferred
-    /// no records, returns `listed`, the records that the response itself contains. Call this once
-    /// for each range and deletion, in the order of the operations.
+    /// Returns the records of the response's next range read or deletion. Call this once for each
+    /// such operation, in order.
+    ///
+    /// `listed` holds the records that the response itself contains for the operation. They are
+    /// returned if no records were left in the store to be read later.
     pub(crate) fn next_or(&mut self, listed: Vec<Record>) -> Records {
         self.0.next().unwrap_or_else(|| Records { listing: listed.into(), ..Records::default() })
     }
@@ -152,8 +155,8 @@ impl DeferredRecords {
 }
 
 impl Store {
-    /// Authorizes and executes `read`. A failure is returned as `Err`, so the `result` in the reply
-    /// is always `Ok`.
+    /// Authorizes and executes `read`. If the store rejects the read, its error is returned as
+    /// `Err`, so the field `result` of a returned [`Returned`] is always `Ok`.
     pub(super) async fn execute_read(
         &self,
         context: &Context<'_>,
@@ -201,8 +204,9 @@ impl Store {
         ))
     }
 
-    /// Sorts the `listings` that need an order other than by key. Waits until memory for sorting is
-    /// available, and fails if more than `bytes_max` is needed.
+    /// Sorts those lists of records in `listings` for which the client asked for an order other
+    /// than by key. Waits until memory for sorting is available. Fails if sorting needs more than
+    /// `bytes_max` bytes.
     async fn sort_listings(
         &self,
         context: &Context<'_>,
@@ -217,8 +221,8 @@ impl Store {
         if bytes as u64 > bytes_max {
             return Err(mvcc::Error::ReplyTooLarge(bytes_max).into());
         }
-        // A small sort needs no permits, so a request for the first few keys does not wait behind a
-        // request for all of them.
+        // A small sort does not reserve sorting memory, so a request for the first few keys does
+        // not wait behind a request for all keys.
         let is_small = bytes <= 2 * INLINE_READ_KEYS_MAX * size_of::<Record>();
         let share = sorted_bytes_max(self.node.memory()) as usize / 2;
         let permits = if is_small { 0 } else { permits_for(bytes, share) };
@@ -266,15 +270,16 @@ impl Store {
             Ok(value) => Ok(AtRevision { revision, repeated, value }),
             Err(error @ Error::Rejected(Rejection::IdempotencyKeyReused, _)) => Err(error),
             // The write was executed, so this failure must not look like a refusal to the client.
-            Err(error) => {
-                Err(Error::write_unknown(&format!("the records for the response could not be read ({error})")))
-            }
+            Err(error) => Err(Error::write_unknown(&format!(
+                "the transaction was executed, but the records for the response could not be read ({error})"
+            ))),
         }
     }
 }
 
-/// Extracts the typed result from the reply `returned` with `pick`, as [`AtRevision::from_reply`]
-/// does. Pairs that result with `deferred`, the response's records that are still in the store.
+/// Converts the store's reply `returned` to a typed result, and pairs that result with `deferred`,
+/// the records that remain to be read from the store. `pick` extracts the value from the expected
+/// variant of [`Response`].
 pub(super) fn with_deferred_records<T>(
     returned: Arc<Returned>,
     deferred: DeferredRecords,

@@ -21,7 +21,7 @@ use tokio::time::{Instant, timeout_at};
 /// The maximum number of scans (reads of many keys) that one node runs concurrently.
 const CONCURRENT_SCANS_MAX: usize = 4;
 
-/// The operations on keys, leases and sessions.
+/// The part of the service that executes clients' operations on keys, leases and sessions.
 pub(crate) struct Store {
     pub(super) node: Arc<Node>,
     pub(super) auth: Arc<Authorizer>,
@@ -54,10 +54,13 @@ impl Store {
         }
     }
 
-    /// Authorizes `request` and executes it through the log, at most once per sequence number or
-    /// idempotency key. A failure is returned as `Err`, so the `result` in the reply is always
-    /// `Ok`. If the client reuses a sequence number of its session, it gets the cached reply to the
-    /// first request with that number.
+    /// Authorizes `request` and executes it through the log.
+    ///
+    /// The request is executed at most once per session sequence number or idempotency key: a
+    /// client that reuses a sequence number gets the cached reply to the first request with that
+    /// number.
+    ///
+    /// A failure is returned as `Err`, so the `result` in the reply is always `Ok`.
     pub(crate) async fn call(
         &self,
         context: &Context<'_>,
@@ -89,7 +92,9 @@ impl Store {
         });
         match timeout_at(context.latest_deadline(), scan).await {
             Ok(Ok(found)) => Ok(found),
-            Ok(Err(error)) if error.is_panic() => Err(Error::Internal("the read has panicked".into())),
+            Ok(Err(error)) if error.is_panic() => {
+                Err(Error::Internal("the thread that was reading the keys has panicked".into()))
+            }
             Ok(Err(_)) => Err(Unavailable::Stopping.because("the node is shutting down; try another endpoint")),
             Err(_) => Err(Error::read_failed("timed out while reading the keys")),
         }

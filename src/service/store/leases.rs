@@ -1,4 +1,5 @@
-//! Grants, renews, revokes and reads leases. `paxos-runtime` expires them.
+//! Grants, renews, revokes and reads leases. The expiry of leases is handled in the crate
+//! `paxos-runtime`.
 
 use super::calls::Store;
 use super::renewals::RenewalDelay;
@@ -11,12 +12,12 @@ use tokio::time::Instant;
 
 /// How long a request waits for this node's lease timers to catch up with those of its peers.
 const TIMER_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a batch of renewals stays open, per member of the cluster, up to [`BATCH_TIME_MAX`].
-/// The time grows with the cluster's size, because each member proposes its own batches, and each
-/// batch causes a disk sync on every member.
+/// How long lease renewals are collected into one batch, for each member of the cluster. The total
+/// is capped at [`BATCH_TIME_MAX`]. It grows with the cluster's size, because each member proposes
+/// its own batches, and each batch causes a disk sync on every member.
 const BATCH_TIME_PER_MEMBER: Duration = Duration::from_millis(100);
-/// The longest time that a batch of lease renewals stays open. etcd's Go client resends a renewal
-/// if it gets no response within this time.
+/// The longest time for which lease renewals are collected into one batch. etcd's Go client resends
+/// a renewal if it gets no response within this time.
 const BATCH_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// The range from which a node picks random lease IDs. Sequential IDs from the state machine would
@@ -110,8 +111,9 @@ impl Store {
         let read = || self.execute_read(context, Read::Lease { id, keys }, consistency);
         let mut returned = read().await?.0;
         if consistency == Consistency::Linearizable && matches!(returned.result, Ok(Response::Lease(Some(_), _))) {
-            // After a wait for the lease timers, the lease is read again. Wait for at most half of
-            // the remaining time, so that the second read can finish.
+            // Wait for this node's lease timers to catch up with those of its peers, and then read
+            // the lease again. Use at most half of the time until the deadline, so that the second
+            // read can finish.
             let half = context.deadline.saturating_duration_since(Instant::now()) / 2;
             let wait = self.node.timeouts().extend(TIMER_CATCH_UP_TIMEOUT).min(half);
             if self.gate.wait_for_lease_timers(&self.lease_timers, Instant::now() + wait).await {

@@ -12,7 +12,8 @@ use paxos_runtime::telemetry::log_throttle;
 /// A function that counts the keys in a range.
 type KeyCounter<'a> = &'a dyn Fn(&KeyRange) -> u64;
 
-/// Returns the total `weight` of the operations of `txn`, taking the heavier branch at each level.
+/// Returns the largest sum of `weight` over the operations that `txn` may execute. Of the success
+/// and failure branches of each (nested) transaction, the one with the larger sum counts.
 fn max_weight(txn: &Txn, weight: &dyn Fn(&Operation) -> u64) -> u64 {
     let weight_of = |operation: &Operation| match operation {
         Operation::Txn(nested) => max_weight(nested, weight),
@@ -44,9 +45,9 @@ fn sort_bytes(request: &Request, count: KeyCounter<'_>) -> u64 {
 struct MemoryEstimate {
     /// Whether sorting the response would exceed the memory limit for sorting.
     sorts_too_much: bool,
-    /// The number of keys to delete, or `None` if the deletion is safe because it is small or
-    /// because memory is reserved for deletions. A long key needs more memory, so it counts as
-    /// several keys.
+    /// The number of keys that the request deletes, if that may exhaust the memory. A long key
+    /// counts as several keys. `None` if the deletion is small, or if memory is reserved for
+    /// deletions.
     large_deletion: Option<u64>,
 }
 
@@ -87,8 +88,8 @@ impl Store {
         let why =
             format!("this node has too little memory to delete {keys} keys at once: delete up to {advised} at a time");
         let why = why + ", where a long key counts as several keys";
-        // Log the advice, because etcd's fixed error text cannot carry it.
-        log_throttle::warn("a delete is refused", "deletion", &why);
+        // Also log the advice, because clients of the etcd API get only etcd's fixed error text.
+        log_throttle::warn("a delete is refused for lack of memory", "deletion", &why);
         Err(Unavailable::StoreFull.because(format!("{why}; the request was not carried out")))
     }
 }

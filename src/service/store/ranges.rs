@@ -7,7 +7,7 @@ use paxos_model::mvcc::{Range, RangeResponse, Read, Request, Response, Revision}
 use paxos_runtime::node::Consistency;
 
 impl Store {
-    /// Reads the records in a range.
+    /// Reads the key-value records in the key range `range`, with the given `consistency`.
     pub(crate) async fn range(
         &self,
         context: &Context<'_>,

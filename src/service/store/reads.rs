@@ -41,11 +41,13 @@ impl Paged for KeyListing {
     }
 }
 
-/// A key's record in one applied state.
+/// The result of reading one key: its record, and the position in the store's history at which it
+/// was read.
 #[derive(Clone)]
 pub(crate) struct KeyState {
     pub(crate) record: Record,
-    /// The store's revision in that applied state, or `None` below feature level 2.
+    /// The store's revision when the record was read, or `None` below feature level 2, which has no
+    /// revisions.
     pub(crate) revision: Option<Revision>,
     /// The first slot that was not yet applied when the record was read.
     pub(crate) applied: Slot,

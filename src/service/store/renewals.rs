@@ -13,9 +13,9 @@ use tokio::time::{Instant, timeout_at};
 
 /// Batching starts after this many renewals in close succession.
 const RENEWALS_TO_START_BATCHING: u32 = 8;
-/// A batch ends early if no renewal joins it for an idle timeout, and batching then pauses. These
-/// are the lengths of the pause, as multiples of that idle timeout, after the first, second, third
-/// and any later early ending in a row.
+/// How long batching pauses after a batch has ended early because no renewal joined it for an idle
+/// timeout. Each element is a multiple of that timeout. The first element applies after one early
+/// ending, the second after two in a row, and so on; the last one applies to all longer runs.
 const PAUSE_MULTIPLIERS: [u32; 4] = [1, 4, 16, 32];
 
 /// Collects lease renewals that arrive in close succession into batches.

@@ -32,8 +32,8 @@ impl Store {
         if let Some(identity) = context.caller.identify(&users)? {
             identity.check_session(Some(session))?;
         }
-        // A session from an earlier cluster is already gone, and its ID may now belong to another
-        // client.
+        // Do nothing if this cluster did not issue the session, for example because it predates a
+        // restore. Such a session no longer exists, and its ID may now belong to another client.
         if !self.gate.has_issued_session(context, session).await? {
             return Ok(());
         }

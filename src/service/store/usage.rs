@@ -31,7 +31,8 @@ pub(crate) struct UsageEntry {
 }
 
 impl Store {
-    /// Computes the usage below `prefix`, by scanning all keys that begin with it.
+    /// Returns the number and the size of the keys that begin with `prefix`, and the largest
+    /// folders among them. Scans all these keys.
     pub(crate) async fn usage(
         &self,
         context: &Context<'_>,

@@ -30,9 +30,11 @@ impl Store {
         let Condition { one_of, none_of } = condition.unwrap_or_default();
         let write = mvcc::Write { key: key.bytes().clone(), value: val, ver, lease, one_of, none_of };
         if has_condition(&write) && ver.is_some() {
-            // Refuse a `ver` that would skip a version of the key. Checking now is enough: versions
-            // only increase, so a `ver` that skips none now also skips none when the write is
-            // applied. `Box::pin` keeps the future of `write` small for writes without a condition.
+            // Refuse the write if the requested version `ver` would skip a version of the key. It
+            // is enough to check before proposing: a key's version only increases, so no gap can
+            // open later.
+            // `Box::pin` keeps this function's future small for the writes that do not take this
+            // branch.
             let current = Box::pin(self.get_authorized(context, &key, Consistency::Linearizable)).await?;
             refuse_version_gap(&write, &current.record)?;
         }

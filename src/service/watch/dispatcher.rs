@@ -21,8 +21,8 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(4);
 /// The pause before a failed read barrier is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
-/// Passes applied states to the watchers in `streams`, and ends their watches if the node cannot
-/// serve them. Does no work while there are no watchers. Never returns.
+/// Passes each new state of the store to the watchers in `streams`, and ends their watches if the
+/// node cannot serve them. Does no work while there are no watchers. Never returns.
 pub(super) async fn dispatch(node: Arc<Node>, streams: Arc<RangeWatchers>) {
     let mut has_watchers = streams.has_watchers.subscribe();
     loop {
@@ -38,19 +38,21 @@ pub(super) async fn dispatch(node: Arc<Node>, streams: Arc<RangeWatchers>) {
     }
 }
 
-/// Passes every applied state to `streams`. Never returns.
+/// Passes each new state of the store to the watchers in `streams`, as log entries are applied.
+/// Never returns.
 async fn forward_applied_states(node: &Node, streams: &RangeWatchers) {
     let mut states = node.states();
     while let Some(state) = states.next().await {
         streams.advance(state);
     }
-    // The node loop has ended. Keep waiting, because `until_contact_lost` notices that and ends the
-    // watches.
+    // The node loop has ended. Do not return: `until_contact_lost` runs concurrently, notices the
+    // end of the loop, and supplies the error that ends the watches.
     pending().await
 }
 
-/// Waits until a read barrier fails, and returns the reason: the node is fenced, removed, cut off
-/// or far behind. Without this check, clients could not distinguish such a node from an idle store.
+/// Periodically confirms with a read barrier that this node is up to date. Returns an error once
+/// the node is barred from serving, removed, cut off from the quorum or far behind. Without this
+/// check, a watching client could not tell such a node from a store in which nothing changes.
 async fn until_contact_lost(node: &Node, streams: &RangeWatchers) -> Error {
     loop {
         sleep(CONFIRM_INTERVAL).await;

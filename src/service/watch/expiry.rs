@@ -25,8 +25,8 @@ const CPU_SHARE_DIVISOR: u32 = 50;
 const DEFAULT_RETENTION_TIME: Duration = Duration::from_secs(300);
 
 /// Returns the newest revision that an automatic compaction may soon discard, because the history
-/// is halfway to its limit on size or on age. `aging_revision` is the result if only the limit on
-/// age applies: a revision that was current at most half of the retention time ago.
+/// is halfway to its size limit or its age limit. The caller supplies the estimate for the age
+/// limit in `aging_revision`: a revision that was current at most half of the retention time ago.
 fn estimate_expiring_revision(node: &Node, state: &State, aging_revision: Revision) -> Revision {
     let store = &state.machine;
     let retention = node.deployment.serving.history_retention;

@@ -27,7 +27,8 @@ pub(crate) struct WatchGroup {
     watches: Watches,
     notifier: Arc<Notifier>,
     watchers: BTreeMap<u64, Watcher>,
-    /// The watch that was polled last.
+    /// The number of the watch that was polled last. Polling continues with the watch after it, so
+    /// that all watches take turns.
     last_polled: u64,
 }
 
@@ -36,16 +37,19 @@ impl Watches {
         WatchGroup { watches: self.clone(), notifier: Arc::default(), watchers: BTreeMap::new(), last_polled: 0 }
     }
 
-    /// Performs one linearizable read barrier, and returns the position at which it passed. All
-    /// watches that the client has requested so far can start from that position.
+    /// Waits until this node has applied every write acknowledged so far (a linearizable read
+    /// barrier), and returns the slot and revision that were reached. All watches that the client
+    /// has requested so far can start from that position.
     pub(crate) async fn read_barrier(&self, context: &Context<'_>) -> Result<BarrierPosition, Error> {
         self.auth.refuse_anonymous_if_removed(context, &self.auth.published_permissions(context).await?)?;
         let mut revision = Revision::MAX;
         // A new watch starts after the revision at which the barrier passed. By the time a lagging
         // member passes the barrier, it may have applied much later writes, and the watch would
         // miss them. So if the barrier is slow, ask the leader for its current revision, and use
-        // the lower of the two. A renewal of no leases gets that revision, since the leader answers
-        // renewals at once.
+        // the lower of the two.
+        //
+        // The question is sent as a lease renewal with an empty list of leases, because the leader
+        // answers renewals at once, and the answer includes its revision.
         let ask_leader = async {
             self.node.until_reply_is_late().await;
             let renewed = Box::pin(self.store.renew_leases(context, Vec::new(), None)).await;
@@ -70,8 +74,8 @@ pub(crate) struct BarrierPosition {
 
 impl WatchGroup {
     /// Adds a watch on `keys` to the group, and returns the watch's number. The watch begins at
-    /// revision `start`, or just after the read barrier `confirmed` if `start` is 0. If `start` is
-    /// already compacted, the first poll reports the error.
+    /// revision `start`. If `start` is 0, it begins just after the revision in `confirmed`, the
+    /// result of a read barrier. If `start` is already compacted, the first poll reports the error.
     pub(crate) async fn add(
         &mut self,
         context: &Context<'_>,

@@ -33,7 +33,7 @@ pub(super) struct KeyChange {
 #[derive(Default)]
 pub(super) struct KeyWatches {
     registry: Mutex<WatchedKeys>,
-    /// Notified when a key is added.
+    /// Wakes the task [`KeyWatches::run`] when a request starts to watch a key.
     added: Notify,
 }
 
@@ -53,7 +53,8 @@ pub(super) struct KeyWatch {
 }
 
 impl KeyWatch {
-    /// Waits for a notification about the key from a state that has applied more than `seen` slots.
+    /// Waits until the key is reported as possibly changed, and returns the report. Ignores reports
+    /// from states that have applied no more than `seen` log slots.
     pub(super) async fn changed_since(&mut self, seen: Slot) -> KeyChange {
         let later = |change: &Option<KeyChange>| change.as_ref().is_some_and(|change| change.found.applied > seen);
         let change = match self.changes.wait_for(later).await {
@@ -131,9 +132,9 @@ impl KeyWatches {
         let changes: Vec<(ItemKey, Option<Item>)> = changes.take(DIFF_CHANGES_MAX).collect();
         let mut registry = self.registry();
         let mut changed = std::mem::take(&mut registry.new);
-        // Wake all watchers if the diff may miss a changed key. The version floor is the version
-        // that absent keys report, so raising it changes every absent key. Also, writes that are
-        // already compacted may not appear in the diff.
+        // Wake all watchers in two cases in which the diff may miss a changed key. First, the
+        // version that absent keys report (the floor) has risen, which changes every absent key.
+        // Second, some of the new writes are already compacted, and so may not appear in the diff.
         let floor_rose = changes.iter().any(|(item_key, _)| *item_key == ItemKey::Floor);
         let are_compacted = before.is_some_and(|before| machine.compacted() > before.revision() + 1);
         if changes.len() == DIFF_CHANGES_MAX || floor_rose || are_compacted {

@@ -30,7 +30,8 @@ const BATCH_BYTES: usize = 32 << 10;
 /// store, and are read page by page.
 #[derive(Clone)]
 pub(crate) struct Events {
-    /// The batch, with the first page of its events.
+    /// The result of the poll. If the events are too many to hold in memory, it contains only their
+    /// first page.
     pub(crate) batch: Batch,
     /// The store's revision at the time of the poll.
     pub(crate) revision: Revision,
@@ -55,8 +56,9 @@ impl Paged for Events {
 }
 
 impl Events {
-    /// Replaces the unread events with `all`, which holds them in memory. The applied state from
-    /// which further pages would have been read is released.
+    /// Replaces the events that have not been read yet with the complete list `all`. No more pages
+    /// need to be read from the store, so this also releases the store state that was kept for that
+    /// purpose.
     pub(crate) fn replace_pages(&mut self, all: Vec<Event>) {
         self.batch.events = all;
         self.batch.rest = None;
@@ -81,7 +83,7 @@ impl Events {
 #[derive(Default)]
 pub(super) struct RangeWatchers {
     registry: Mutex<WatcherRegistry>,
-    /// Whether there is any watcher.
+    /// Publishes whether at least one watcher is registered on this node.
     pub(super) has_watchers: watch::Sender<bool>,
 }
 
@@ -111,8 +113,8 @@ impl Notifier {
         self.task.notify_one();
     }
 
-    /// Returns the lowest-numbered notified watcher above `last`, without clearing its
-    /// notification.
+    /// Returns the lowest watcher number above `last` that has a pending notification. The
+    /// notification stays pending.
     pub(super) fn notified_after(&self, last: u64) -> Option<u64> {
         self.notified.lock().unwrap_or_else(PoisonError::into_inner).range(last + 1..).next().copied()
     }
@@ -133,7 +135,7 @@ impl Notifier {
     }
 }
 
-/// The dispatcher's entry for one watcher.
+/// The registry's entry for one watcher: how to wake the watcher, and whether its watch has ended.
 #[derive(Default)]
 struct WatcherEntry {
     /// The error that ended the watch, if it has ended.
@@ -162,7 +164,9 @@ impl WatcherRegistry {
     fn resume(&mut self, number: u64, caller: mvcc::Caller, cursor: &mut Cursor) -> Result<Poll, Error> {
         match self.dispatcher.resume(number, caller, cursor).zip(self.watchers.get(&number)) {
             Some((poll, entry)) => entry.ended.clone().map_or(Ok(poll), Err),
-            None => Err(Error::Internal("the watch has no applied state to read from".into())),
+            None => Err(Error::Internal(
+                "cannot read the watch's events: it is not registered, or has no applied state to read from".into(),
+            )),
         }
     }
 }
@@ -199,8 +203,8 @@ impl RangeWatchers {
         registry.ungrouped.remove(&number);
         if registry.watchers.is_empty() {
             self.has_watchers.send_replace(false);
-            // Keep the counter, so that numbers are not reused: a group may still hold the number
-            // of a watch that has ended.
+            // Reset the registry but keep `last_number`, so that watcher numbers are never reused.
+            // A `WatchGroup` may still hold the number of a watch that has ended.
             let next = WatcherRegistry { last_number: registry.last_number, ..WatcherRegistry::default() };
             let _dropped_after_unlock = std::mem::replace(&mut *registry, next);
             drop(registry);
@@ -329,17 +333,18 @@ impl Watcher {
         self.streams.registry().resume(self.number, caller, &mut self.cursor)
     }
 
-    /// Runs `poll`, which `resume` has prepared, and returns its events. The watcher's notifier
-    /// fires when there may be more events.
+    /// Reads the next batch of events as `poll` specifies, and advances the cursor past them.
+    /// `poll` comes from [`Watcher::resume`]. The watcher is notified when there may be more
+    /// events.
     pub(super) fn run(&mut self, poll: &Poll) -> Result<Events, Error> {
         let batch = poll.run(BATCH_BYTES)?;
         self.advance_past(poll, &batch);
         Ok(Events { state: batch.rest.map(|_| poll.state.clone()), revision: poll.state.machine.revision(), batch })
     }
 
-    /// Tries to reuse the result of another watcher's `poll`. If this watcher's own poll would
-    /// return the same `batch`, moves its cursor past `batch` and returns true. Call this only for
-    /// a watcher that has been notified.
+    /// Tries to reuse `batch`, the events that another watcher has read with `poll`. If this
+    /// watcher would read the same events, advances its cursor past them and returns true. Call
+    /// this only for a watcher with a pending notification.
     pub(super) fn try_share_poll(&mut self, poll: &Poll, batch: &Batch) -> bool {
         let is_same = self.cursor.keys == poll.cursor.keys && self.resume().is_ok_and(|own| own.may_share(poll));
         if is_same {
@@ -349,7 +354,8 @@ impl Watcher {
         is_same
     }
 
-    /// Moves the cursor past `batch`. Notifies the watcher at once if it must poll again.
+    /// Advances the cursor past the events in `batch`, which `poll` has returned. If more events or
+    /// an error may already be waiting, notifies the watcher so that it polls again.
     fn advance_past(&mut self, poll: &Poll, batch: &Batch) {
         self.cursor.next = batch.cursor.next;
         if !self.streams.wait(self.number, poll, &self.cursor) {

@@ -27,11 +27,11 @@ pub(crate) struct Watches {
     pub(super) auth: Arc<Authorizer>,
     gate: Arc<LevelGate>,
     pub(super) store: Arc<Store>,
-    /// The watches of ranges.
+    /// The registry of open watches on key ranges.
     pub(super) streams: Arc<RangeWatchers>,
-    /// The keys for whose changes long polls are waiting.
+    /// The registry of long polls: requests that wait for a single key to change.
     keys: Arc<KeyWatches>,
-    /// The newest revision that may soon be compacted automatically.
+    /// Publishes the highest revision that automatic compaction may soon remove from the history.
     expiring: watch::Sender<Revision>,
     connection_limit: ConnectionLimit,
     /// Permits for requests that hold a connection open indefinitely. All APIs share them.
@@ -39,7 +39,7 @@ pub(crate) struct Watches {
 }
 
 impl Watches {
-    /// Creates the component. It refuses long-lived requests, such as watches, until
+    /// Creates the registry of watches and long polls. It refuses all of them until
     /// [`Watches::limit_connections`] gives it a connection limit.
     pub(crate) fn new(node: Arc<Node>, auth: Arc<Authorizer>, gate: Arc<LevelGate>, store: Arc<Store>) -> Watches {
         Watches {
@@ -81,7 +81,8 @@ impl Watches {
         self.node.deployment.progress_interval
     }
 
-    /// Subscribes to the newest revision that may soon be compacted automatically.
+    /// Returns a receiver for the highest revision that automatic compaction may soon remove from
+    /// the history.
     pub(crate) fn expiring(&self) -> watch::Receiver<Revision> {
         self.expiring.subscribe()
     }
@@ -136,14 +137,14 @@ impl Watches {
     pub(super) fn validate(&self, keys: &KeyRange) -> Result<(), Error> {
         Read::Range(Range::of(keys.clone())).validate_within(self.node.request_limits())?;
         if !keys.contains(&keys.key) {
-            return Err(Rejection::InvalidKey.because("the range is empty: its end must be above its first key"));
+            return Err(Rejection::InvalidKey.because("the range is empty: its end must sort after its first key"));
         }
         Ok(())
     }
 
-    /// Starts a watch in `state`, which must have been read after a linearizable read barrier.
-    /// `group_notifier` is given for a watch in a `WatchGroup`. Such a watch needs no connection
-    /// permit of its own.
+    /// Starts a watch in `state`, which must have been read after a linearizable read barrier. Pass
+    /// `group_notifier` if the watch belongs to a `WatchGroup`, whose watches share one connection.
+    /// Such a watch does not count towards the connection limit by itself.
     pub(super) fn begin_watch(
         &self,
         context: &Context<'_>,

@@ -156,7 +156,8 @@ async fn deletes_free_space_for_a_large_value_in_a_store_that_was_never_quite_fu
     for key in 0..keys {
         node.write(Command::Remove(number(key))).await.unwrap();
     }
-    // An overwrite needs extra space only while it is in the log, so it succeeds eventually.
+    // Overwriting a value needs extra disk space only until the write is compacted out of the log,
+    // so a retry succeeds eventually.
     for _ in 0..10 {
         within_timeout(async { while write(0).await.is_err() {} }).await;
     }
@@ -184,8 +185,8 @@ async fn every_node_still_accepts_deletes_when_all_stores_are_full() {
         assert!(keys < 20, "the stores never become full");
     }
     for key in 0..=keys {
-        // Retry, because a node fails its pending requests if it has no space for entries that the
-        // other two nodes have stored.
+        // Retry the delete. If a node has no space for log entries that the other two nodes have
+        // already stored, it fails all its pending requests.
         within_timeout(async { while node_for(key).write(Command::Remove(number(key))).await.is_err() {} }).await;
     }
     within_timeout(async { while write(0).await.is_err() {} }).await;

@@ -15,17 +15,28 @@ pub(crate) async fn connect(peer: SocketAddr, source: Option<IpAddr>) -> io::Res
     let socket = if peer.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     match socket.bind(SocketAddr::new(source, 0)) {
         Ok(()) => {}
-        // Behind NAT, the advertised address belongs to another host.
+        // `source` is not an address of this host. That happens behind NAT, where the node's
+        // advertised address belongs to the gateway. Connect from the default address instead.
         Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => {
             let why = format_args!("this host does not have the address {source}");
-            log_throttle::warn("connections to peers come from the default address", "source", why);
+            log_throttle::warn(
+                "connections to peers use the system's default source address instead of the configured one",
+                "source",
+                why,
+            );
         }
-        Err(error) => return Err(io::Error::new(error.kind(), format!("cannot connect from {source}: {error}"))),
+        Err(error) => {
+            return Err(io::Error::new(
+                error.kind(),
+                format!("cannot use {source} as the source address of a peer connection: {error}"),
+            ));
+        }
     }
     socket.connect(peer).await
 }
 
-/// Like [`connect`], to the first address of `host:port` that accepts the connection.
+/// Resolves `peer`, given as `host:port`, and tries [`connect`] on each of its addresses until one
+/// accepts the connection.
 pub(crate) async fn connect_by_name(peer: &str, source: Option<IpAddr>) -> io::Result<TcpStream> {
     let mut last_error = io::ErrorKind::AddrNotAvailable.into();
     for address in all_addresses(peer.to_owned()).await? {
@@ -39,7 +50,8 @@ pub(crate) async fn connect_by_name(peer: &str, source: Option<IpAddr>) -> io::R
 
 #[cfg(test)]
 mod tests {
-    // Other systems have only one loopback address by default.
+    // The test connects from 127.0.0.7, but systems other than Linux have only one loopback address
+    // by default.
     #![cfg(target_os = "linux")]
 
     use super::*;

@@ -30,7 +30,8 @@ const BACKLOG: i32 = 1024;
 /// one that is free at all of its addresses.
 const FREE_PORT_ATTEMPTS_MAX: usize = 16;
 
-/// The sockets at which a node listens: one for each address of its names.
+/// The bound sockets of a node. A configured host name gets one socket for each IP address that it
+/// resolves to.
 #[derive(Debug)]
 pub struct NodeSockets {
     /// For the connections of other nodes.
@@ -63,15 +64,17 @@ impl NodeSockets {
         self.peers.are_on_loopback() && self.clients.are_on_loopback()
     }
 
-    /// Binds the sockets of node `index`. Waits for names that do not resolve yet, as happens when
-    /// a whole site boots. An error names the faulty option.
+    /// Binds the sockets of node `index`. Retries while a host name does not resolve, as can happen
+    /// when all machines boot at once. An error message names the configuration option that is at
+    /// fault.
     #[doc(hidden)]
     pub fn of_node(config: &Options, index: usize) -> BoxFuture<'_, Result<NodeSockets, String>> {
         let store = config.nodes.get(index).and_then(|node| split(&node.store));
         if config.nodes.len() > 1 && store.is_some_and(|(_, port)| port == 0) {
             tracing::warn!(
-                "{}: port 0 stands for any free port, which this node prints only in its first line of output. `kv \
-                 status --table` and `node replace` at other nodes cannot find this node",
+                "{}: port 0 stands for any free port, so other nodes do not know this node's client port, and `kv \
+                 status --table` and `node replace` cannot find this node from there. Set a fixed port, or read the \
+                 chosen one in this node's first line of output",
                 config.field(index, "store")
             );
         }
@@ -136,7 +139,9 @@ impl ListenAddress {
             Err(error) if is_ip_address(&text) => {
                 Err(ListenError::Fatal(format!("{field}: cannot listen on {text}: {error}")))
             }
-            Err(error) => Err(ListenError::Unresolved(format!("{field}: {text} has no address: {error}"))),
+            Err(error) => Err(ListenError::Unresolved(format!(
+                "{field}: {text} has no address, because its host name does not resolve: {error}"
+            ))),
         }
     }
 
@@ -179,7 +184,8 @@ async fn try_bind_ports(ports: &[Port]) -> Result<NodeSockets, ListenError> {
     for port in ports.iter().filter(|port| !port.is_unix) {
         let mut listen = ListenAddress::resolve(port.address.clone(), port.address.clone(), false).await?;
         listen.is_shared = port.is_shared;
-        // `localhost` and `127.0.0.1` may both be listed.
+        // Skip addresses that are already bound: the configuration may list both `localhost` and
+        // `127.0.0.1`.
         listen.addresses.retain(|address| !bound.contains(&(*address, port.audience, port.is_plain)));
         bound.extend(listen.addresses.iter().map(|address| (*address, port.audience, port.is_plain)));
         let is_for_peers = port.audience == PortAudience::Peers;
@@ -205,7 +211,11 @@ async fn try_bind(config: &Options, index: usize) -> Result<NodeSockets, ListenE
         match own_host::locate_peers(config, index).await {
             PeerLocation::Elsewhere => {
                 if !rpc.name_resolves_to_loopback() && rpc.advertises_loopback() {
-                    tracing::warn!("{}: no other host reaches {}, and a peer is on another host", rpc.field, rpc.text);
+                    tracing::warn!(
+                        "{}: no other host reaches {}, and a peer is on another host. Replace this loopback address with one that the peer can reach",
+                        rpc.field,
+                        rpc.text
+                    );
                 }
                 [&mut rpc, &mut http]
                     .into_iter()
@@ -215,7 +225,7 @@ async fn try_bind(config: &Options, index: usize) -> Result<NodeSockets, ListenE
             PeerLocation::Unknown if name_resolves_to_loopback => {
                 let listen = if rpc.name_resolves_to_loopback() { rpc } else { http };
                 return Err(ListenError::Unresolved(format!(
-                    "{}: {} is a loopback address of this host, and no peer's host name resolves yet",
+                    "{}: {} is a loopback address of this host, and no peer's host name resolves yet, so the node cannot tell whether other hosts need to reach it",
                     listen.field, listen.text
                 )));
             }
@@ -235,8 +245,8 @@ type BoundSockets = (Listeners, Vec<Arc<UdpSocket>>);
 fn listen_on(listen: &ListenAddress, whom: &str, datagrams: bool) -> Result<BoundSockets, ListenError> {
     let mut listening = listen_once(listen, whom, datagrams);
     if listen.addresses.iter().all(|address| address.port() == 0) {
-        // The system picks a port that is free at the first address. It may be in use at the
-        // others.
+        // Retry with another port if binding failed. The system picks a port that is free at the
+        // first address, but that port may be in use at the other addresses.
         for _ in 1..FREE_PORT_ATTEMPTS_MAX {
             if listening.is_ok() {
                 break;
@@ -275,7 +285,7 @@ fn listen_once(listen: &ListenAddress, whom: &str, datagrams: bool) -> Result<Bo
     if listeners.is_empty() {
         return Err(ListenError::AddressMissing(missing.join("; ")));
     }
-    missing.iter().for_each(|why| tracing::info!("{why}; other addresses of that name work"));
+    missing.iter().for_each(|why| tracing::info!("{why}; the node listens on the other addresses of that host name"));
     Ok((listeners.into(), sockets))
 }
 
@@ -290,7 +300,8 @@ fn bind(at: SocketAddr, datagrams: bool, is_shared: bool) -> io::Result<(TcpList
     let socket = |at: SocketAddr, kind| {
         let socket = Socket::new(Domain::for_address(at), kind, None)?;
         if at.is_ipv6() {
-            // Otherwise `[::]` would take the port of `0.0.0.0`, too.
+            // Restrict the socket to IPv6. Otherwise binding `[::]` would also occupy the port on
+            // `0.0.0.0`.
             socket.set_only_v6(true)?;
         }
         // A restarted node must get its port even while old connections linger in TIME_WAIT.

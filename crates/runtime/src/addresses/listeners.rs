@@ -12,24 +12,26 @@ use tokio::net::{TcpListener, TcpStream, UnixStream};
 /// The connection of a client.
 #[derive(Debug)]
 pub enum ClientStream {
-    /// Over TCP.
+    /// A connection over TCP.
     Tcp(TcpStream),
-    /// Over a Unix socket.
+    /// A connection over a Unix socket.
     Unix(UnixStream),
 }
 
 /// A client's connection that has just been accepted.
 #[derive(Debug)]
 pub struct AcceptedClient<'a> {
-    /// The connection.
+    /// The byte stream to and from the client.
     pub stream: ClientStream,
     /// The address of the client.
     pub address: SocketAddr,
-    /// The options of the port that the client has connected to, if the node has `ServingOptions::ports`.
+    /// The options of the port that the client has connected to. `None` if the node has no per-port
+    /// options (`ServingOptions::ports`).
     pub port: Option<&'a Port>,
 }
 
-/// Listening sockets: one for each address of a name.
+/// A set of listening sockets that accept connections as one, for example one socket for each IP
+/// address of a host name.
 #[derive(Debug)]
 pub struct Listeners {
     sockets: Vec<TcpListener>,

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 /// blocked lookups from piling up, only one runs at a time. Callers wait for it with a timeout.
 #[derive(Debug)]
 pub(crate) struct HostName {
-    /// `host:port`.
+    /// The peer's address, written as `host:port`.
     text: String,
     known: Vec<SocketAddr>,
     look_up: Option<JoinHandle<io::Result<Vec<SocketAddr>>>>,
@@ -79,7 +79,7 @@ pub(super) async fn all_addresses(text: String) -> io::Result<Vec<SocketAddr>> {
             found.push(address);
         }
     }
-    if found.is_empty() { Err(io::Error::other("the name has no address")) } else { Ok(found) }
+    if found.is_empty() { Err(io::Error::other("the host name resolves to no IP address")) } else { Ok(found) }
 }
 
 #[cfg(test)]

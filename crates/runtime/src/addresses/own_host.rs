@@ -18,7 +18,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Whether this node's peers run on the same host as this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PeerLocation {
-    /// At least one is on another host.
+    /// At least one peer is on another host.
     Elsewhere,
     /// All peers whose names resolve are on this host.
     Here,

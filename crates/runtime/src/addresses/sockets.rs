@@ -7,11 +7,11 @@ use tokio::net::{TcpListener, UdpSocket};
 /// addresses of each kind, see [`NodeSockets`](super::NodeSockets).
 #[derive(Debug)]
 pub struct Sockets {
-    /// For the connections of other nodes.
+    /// Accepts the connections of other nodes.
     pub tcp: TcpListener,
-    /// For the datagrams of other nodes. Its port is that of `tcp`.
+    /// Receives the datagrams of other nodes, on the same port number as `tcp`.
     pub udp: UdpSocket,
-    /// For the connections of clients.
+    /// Accepts the connections of clients.
     pub http: TcpListener,
 }
 

@@ -18,7 +18,8 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the variants explain their fields")]
 pub enum Desired {
-    /// A member exists at these addresses. `promotion` says whether it becomes a voter.
+    /// Add a member with the peer address `rpc` and the client address `http`. `promotion` says
+    /// whether the new member becomes a voter.
     Add {
         rpc: String,
         http: String,
@@ -28,11 +29,12 @@ pub enum Desired {
     },
     /// The node becomes a voter once it has caught up.
     Votes(Id),
-    /// The node is a learner, and does not vote.
+    /// The node becomes, or remains, a learner (a non-voting member).
     Learns(Id),
     /// The node is removed from the cluster.
     Gone(Id),
-    /// The node has these addresses. `None` leaves an address unchanged.
+    /// Change the peer address (`rpc`) or the client address (`http`) of `node`. `None` leaves an
+    /// address unchanged.
     At { node: Id, rpc: Option<String>, http: Option<String> },
 }
 
@@ -55,15 +57,16 @@ fn members_of(settings: &Settings) -> Members {
     settings.latest().members.iter().map(|(node, role)| (*node, *role)).collect()
 }
 
-/// Returns a refusal if the registration `new` uses an address in `known`, the registration of
-/// `node`. Does not compare the two peer (`rpc`) addresses with each other: the caller does that.
+/// Returns a refusal if the addresses in `new` collide with those that `node` has registered
+/// (`known`). The case that both have the same peer (`rpc`) address is left to the caller.
 fn address_conflict(node: Id, known: &Registration, new: &Registration) -> Option<Step> {
     let is_known = !new.http.is_empty() && [&known.http, &known.rpc].contains(&&new.http);
     let address = if is_known { &new.http } else { Some(&new.rpc).filter(|rpc| **rpc == known.http)? };
     Some(Step::Refused(format!("node {} has {address} already", usize::from(node))))
 }
 
-/// Whether the node with the registration `known` replaces `node`, and so may use its addresses.
+/// Whether `known` is the registration of a member that was added to replace `node`. Such a member
+/// may use the addresses of `node`.
 fn is_replacement_of(node: Id, known: &Registration) -> bool {
     known.promotion == Promotion::Replaces(node)
 }
@@ -86,8 +89,8 @@ impl Desired {
         self.step(settings, is_complete, |node| format!("kv member remove {node}"))
     }
 
-    /// Like [`Desired::next_step`]. `removal` formats the caller's command for removing a member,
-    /// which some refusals suggest.
+    /// Plans the next step, like [`Desired::next_step`]. Some refusals advise the operator to
+    /// remove a member; `removal` returns the command line for that, given the member's number.
     #[doc(hidden)]
     pub fn step(&self, settings: &Settings, is_complete: bool, removal: fn(usize) -> String) -> Step {
         let members = members_of(settings);
@@ -171,7 +174,7 @@ impl Desired {
     ) -> Step {
         let promotion = new.promotion;
         let already_votes =
-            |node| Step::Refused(format!("node {} has this address, and votes already", usize::from(node)));
+            |node| Step::Refused(format!("node {} has this address, and is already a voter", usize::from(node)));
         let registered_members = || settings.registered.iter().filter(|(node, _)| members.contains_key(node));
         let mut at_address = registered_members().filter(|(_, known)| known.rpc == new.rpc);
         let old = if let Promotion::Replaces(old) = promotion { Some(old) } else { None };
@@ -316,7 +319,8 @@ pub fn new_voters<C: Value>(settings: &Settings, act: &Act<C>) -> Option<Vec<(Id
     (!settings.latest().voters().eq(voters.iter().map(|(node, _)| *node))).then_some(voters)
 }
 
-/// Converts the operation to another state machine type. Returns `None` for application commands.
+/// Converts an operation for a state machine with commands of type `A` into the same operation for
+/// one with commands of type `B`. Returns `None` if `act` is itself such a command.
 #[doc(hidden)]
 pub fn for_other_machine<A: Value, B: Value>(act: Act<A>) -> Option<Act<B>> {
     Some(match act {
@@ -369,7 +373,8 @@ mod tests {
             self.0.apply(slot, &entry, &Configuration::of_voters(1));
         }
 
-        /// Applies steps until `desired` is reached, and returns the node that it is about.
+        /// Plans and applies steps until the membership is as `desired`. Returns the number of the
+        /// node that was added or changed.
         fn carry_out(&mut self, desired: &Desired) -> Result<usize, String> {
             for _ in 0..1000 {
                 match desired.next_step(self.settings(), Common::from_state(&self.0).is_complete) {

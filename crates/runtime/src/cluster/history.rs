@@ -25,7 +25,7 @@ use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
-/// The interval at which the rules are evaluated.
+/// The interval at which the node checks whether a compaction is due.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The minimum time between two [`Maintenance::Sweep`] commands of a node that is out of memory and
 /// has nothing to compact.
@@ -40,11 +40,11 @@ const COMPACTION_RETRY_INTERVAL: Duration = Duration::from_secs(300);
 /// How long the policy waits before it compacts a nearly full store. In this time the store may
 /// free enough space by truncating its log or by finishing the last compaction.
 const NEARLY_FULL_GRACE_PERIOD: Duration = Duration::from_secs(1);
-/// The minimum time for which the revision that a client compacted to stays readable.
+/// After a client has compacted to a revision, the node waits this long before it may compact that
+/// revision too, to free the values that were deleted in it.
 const DELETED_VALUES_DELAY: Duration = Duration::from_secs(5);
-/// After [`DELETED_VALUES_DELAY`], the revision that a client compacted to is itself compacted, if
-/// the values that it deleted take at least this many bytes. They must also take at least a quarter
-/// of the size of the current keys.
+/// The minimum size, in bytes, of the values deleted in one revision that justifies an extra
+/// compaction to free them. See [`Policy::due_for_deleted_values`].
 const DELETED_BYTES_MIN: u64 = 16 << 20;
 
 /// Limits how often a follower with a full disk compacts. Otherwise it would keep the history of
@@ -74,16 +74,16 @@ impl CompactionThrottle {
     }
 }
 
-/// The resource that a node is short of. A compaction to free it may override the retention that
-/// the operator has configured.
+/// The resource that a node is short of. To free this resource, the node may compact revisions that
+/// the operator's retention setting would otherwise keep.
 #[derive(PartialEq)]
 enum Shortage {
     Memory,
     Space,
 }
 
-/// The maintenance command that is due, if any. If a lack of memory or disk space forces the
-/// command, that shortage comes with it.
+/// The maintenance command that is due, if any. The second element is set if a lack of memory or of
+/// disk space forces the command.
 type DueCommand = Option<(Maintenance, Option<Shortage>)>;
 type AppliedState = Arc<Executor<Mvcc>>;
 
@@ -95,7 +95,8 @@ pub struct Policy {
     number: Option<u64>,
     store_bytes_max: u64,
     is_leader: bool,
-    /// Applies the operator's retention, if one is configured.
+    /// Computes the compactions that the configured history retention requires. `None` if no
+    /// retention is configured.
     auto_compaction: Option<AutoCompaction>,
     /// Tracks the age of revisions, to choose which ones to compact when freeing memory.
     ages: Retention,
@@ -113,7 +114,8 @@ pub struct Policy {
 }
 
 impl Policy {
-    /// Creates the policy for node `number`. `retention` is the operator's retention, if any.
+    /// Creates the compaction policy for the node with this `number`. `retention` says how much
+    /// history the operator wants to keep, if that is configured.
     pub fn new(number: Option<u64>, retention: Option<HistoryRetention>, store_bytes_max: u64) -> Policy {
         let ages = if retention.is_some() { Retention::by_size_only() } else { Retention::default() };
         Policy {
@@ -125,8 +127,9 @@ impl Policy {
         }
     }
 
-    /// Returns the compaction that the operator's retention setting requires, if one is due and
-    /// this node leads. Also publishes the oldest revision that the operator wants to keep.
+    /// Returns the compaction that the configured history retention requires, if one is due and
+    /// this node leads. Also tells the node's health monitoring the oldest revision that should
+    /// stay readable.
     fn due_for_retention(&mut self, node: &NodeHandle<Mvcc>, store: &Mvcc, now_ms: u64) -> DueCommand {
         store.request_ceiling()?;
         self.ages.observe(now_ms, store.revision());
@@ -154,8 +157,9 @@ impl Policy {
         let is_short = pressure >= Pressure::Short && may_help;
         let quota = Mvcc::memory_quota(&state).filter(|_| !is_short).unwrap_or(node.memory.quota());
         let shortage = (is_short || state.machine.history_bytes_max() == RETAIN_BY_AGE).then_some(Shortage::Memory);
-        // Log entries that were kept for an unreachable member are freed only by a snapshot of a
-        // later slot. So the node proposes `Sweep` commands, which move the log towards that slot.
+        // Log entries that were kept for an unreachable member are freed only by a snapshot at a
+        // later slot. So a node that is out of memory proposes `Sweep` commands just to advance the
+        // log until that snapshot is taken.
         let has_paused = self.freed_memory_at.is_none_or(|at| at.elapsed() >= OUT_OF_MEMORY_SWEEP_INTERVAL);
         let mut due = (is_short && pressure == Pressure::Exhausted && has_paused).then_some(Maintenance::Sweep);
         if (self.is_leader || is_short) && state.machine.history_bytes() > 0 {
@@ -165,8 +169,9 @@ impl Policy {
         due.inspect(|_| self.freed_memory_at = Some(Instant::now())).map(|due| (due, shortage))
     }
 
-    /// Returns the compaction that frees disk space, if one is due. A delete frees no space until
-    /// its revision is compacted. This also keeps the history from filling a small store.
+    /// Returns the compaction that frees disk space, if one is due: when space is low (deleted keys
+    /// take space until they are compacted), or when the history takes too much of the store's size
+    /// limit.
     fn due_for_space(&mut self, node: &NodeHandle<Mvcc>, store: &Mvcc, now: Instant) -> DueCommand {
         let (usage, reserve) = node.health_samples().space();
         let is_full = node.status().borrow().full;
@@ -178,8 +183,9 @@ impl Policy {
         let last = self.earlier_revision.replace(store.revision()).filter(|_| may_help && store.history_bytes() > 0)?;
         let lacks_disk = is_tight && (usage.limit < self.store_bytes_max || !usage.is_nearly_full());
         let revision = if node.health_samples().has_retention() && !is_full && !lacks_disk {
-            // Unless the store is already over its size limit, first give it time to truncate its
-            // log. Then compact enough history to leave a fifth of the limit free.
+            // A nearly full store may free enough space by truncating its log, so wait for that
+            // unless the size limit is already exceeded. Then compact enough history to leave a
+            // fifth of the size limit free.
             self.nearly_full_since = usage.is_nearly_full().then(|| self.nearly_full_since.unwrap_or(now));
             self.nearly_full_since
                 .take_if(|since| now >= *since + NEARLY_FULL_GRACE_PERIOD || usage.used > usage.limit)?;
@@ -191,9 +197,9 @@ impl Policy {
             .then_some((Maintenance::Trim(revision), Some(Shortage::Space)))
     }
 
-    /// Returns the compaction that frees large deleted values, if one is due. A client's compaction
-    /// to a revision keeps the values that were deleted in that revision itself, until the next
-    /// compaction.
+    /// Returns a compaction that frees large deleted values, if one is due. When a client compacts
+    /// to revision R, the values that were deleted in R itself stay stored. Compacting R too frees
+    /// them.
     async fn due_for_deleted_values(&mut self, state: AppliedState, now: Instant) -> DueCommand {
         let revision = self.is_leader.then(|| state.machine.compacted_by_client())?;
         if self.client_compaction != revision {
@@ -208,7 +214,8 @@ impl Policy {
     }
 }
 
-/// Applies `policy` until the task is aborted.
+/// Periodically proposes the compactions and other maintenance commands that are due under
+/// `policy`. Runs until the task is aborted or the node stops.
 pub async fn run(node: &NodeHandle<Mvcc>, mut policy: Policy, limits: Limits) -> Option<()> {
     until_level(node, LEVEL).await?;
     let begun = Instant::now();

@@ -8,13 +8,15 @@ use stateright::actor::Id;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// The interval between checks while no label is missing. The checks go on because the store may
-/// drop old labels.
+/// How often the node checks that the members' labels (names and URLs) are still stored, once none
+/// is missing. The checks continue because the store may drop old labels.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// The interval between checks while some labels are missing.
+/// How often the node checks and proposes the members' labels (names and URLs) while some are
+/// missing from the store.
 const MISSING_LABELS_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Proposes the missing `labels` on behalf of node `number`. Runs until the task is aborted.
+/// Repeatedly proposes those `labels` (member names and URLs) that the store lacks. `number` is
+/// this node's number. Runs until the task is aborted.
 pub async fn run(node: NodeHandle<Mvcc>, number: u64, labels: Vec<Label>) {
     while !labels.is_empty() {
         let Ok(state) = node.applied_states().next().await else { return };

@@ -19,9 +19,9 @@ use tokio::time::{Instant, sleep, timeout_at};
 /// late: the timers need one tick to notice its renewal, and another to notice its end.
 #[doc(hidden)]
 pub const TICK: Duration = Duration::from_millis(100);
-/// The delay before an expiry or a report of remaining times is proposed, which keeps a lease from
-/// ending early. The timers count whole milliseconds and carry the remainder over to their next
-/// update, so a new timer can run up to 1 ms ahead.
+/// How long the node waits before it proposes a lease expiry or a report of the leases' remaining
+/// times. The wait makes up for rounding: the timers count whole milliseconds, so a new timer can
+/// run up to 1 ms fast, and its lease could otherwise end early.
 #[doc(hidden)]
 pub const ROUNDING: Duration = Duration::from_millis(1);
 /// The minimum time that a read barrier waits for a quorum, in milliseconds.
@@ -43,7 +43,7 @@ pub struct LeaseTimes {
 #[derive(Clone, Debug, Default)]
 pub struct Timers {
     timers: Arc<Mutex<LeaseTimers>>,
-    /// The time of the last tick.
+    /// When the timers were last advanced, or `None` if they have not been advanced yet.
     ticked: Arc<watch::Sender<Option<Instant>>>,
 }
 
@@ -57,11 +57,11 @@ impl Timers {
     /// first.
     #[doc(hidden)]
     pub fn sort_by_expiry(&self, ids: &mut [LeaseId], store: &Mvcc) {
-        // Copy the timers instead of holding the lock during the sort, because renewals wait for
-        // it.
+        // Sort with a copy of the timers, because holding their lock during the sort would block
+        // lease renewals.
         let timers = self.timers.lock().clone();
-        // Break ties by `serial`, because leases that were granted within one tick have the same
-        // deadline.
+        // Leases that were granted within one timer update have the same deadline. Order those by
+        // their serial number, which increases with each grant and renewal.
         ids.sort_by_cached_key(|id| store.lease(*id).map(|lease| (timers.remaining_ms(*id, lease), lease.serial)));
     }
 
@@ -91,8 +91,9 @@ impl Timers {
     }
 }
 
-/// Advances the lease timers, and says which commands are due. It has no clock or channel of its
-/// own, so that the simulation can run it too.
+/// Advances the lease timers, and returns the commands that the node should propose: lease expiries
+/// and reports of remaining times. The caller passes in the current time, so that the simulation
+/// can use this type too.
 #[doc(hidden)]
 pub struct Ticker {
     timers: Timers,
@@ -121,14 +122,18 @@ impl Ticker {
         self.timers.timers.lock().observe(elapsed_ms, contact, state);
     }
 
-    /// Tells the timers how much the node currently extends its timeouts for slow links and disks.
-    /// Call this only after contact with a quorum. Timeouts grow during an outage, and with the
-    /// longer timeouts the timers would count the outage against the leases' TTLs.
+    /// Tells the timers by how much the node currently extends its timeouts for slow links and
+    /// disks.
+    ///
+    /// Call this only after contact with a quorum. During an outage the timeouts grow. If the
+    /// timers were given those longer timeouts, they would count the outage against the leases'
+    /// TTLs.
     pub fn set_timeouts(&self, timeouts: Timeouts) {
         self.timers.timers.lock().set_allowance(timeouts.extend_ms(0));
     }
 
-    /// Advances the timers as version 0.2 did, which treats a known leader as proof of a quorum.
+    /// Advances the timers in the way of release 0.2: knowing a leader counts as contact with a
+    /// quorum, without a read barrier. [`Ticker::observe`] is the current way.
     pub fn tick(&mut self, now: std::time::Instant, status: &Status, store: &Mvcc) {
         let elapsed_ms = self.elapsed_ms(now);
         self.timers.timers.lock().tick(elapsed_ms, status.leader.is_some(), store);
@@ -140,14 +145,16 @@ impl Ticker {
         self.timers.timers.lock().needs_barrier()
     }
 
-    /// Returns the expiries that are due, if any. The node proposes them after [`ROUNDING`].
+    /// Returns the command that expires the leases whose time has run out, if there are any. The
+    /// node waits for [`ROUNDING`] before it proposes the command.
     pub fn due(&self, status: &Status) -> Option<Act<Command>> {
         let due = status.leader.map(|_| self.timers.timers.lock().due(status.role == "leader"))?;
         (!due.is_empty()).then(|| Act::Apply(Maintenance::Expire(due).into()))
     }
 
-    /// Returns the report of the leases' remaining times that is due, if any: see
-    /// [`LeaseTimers::take_report`]. The node proposes it after [`ROUNDING`].
+    /// Returns the command that reports the leases' remaining times to the other nodes, if a report
+    /// is due: see [`LeaseTimers::take_report`]. The node waits for [`ROUNDING`] before it proposes
+    /// the command.
     pub fn take_report(&self, status: &Status) -> Option<Act<Command>> {
         status.leader.and_then(|_| self.timers.timers.lock().take_report()).map(|report| Act::Apply(report.into()))
     }
@@ -173,7 +180,8 @@ pub async fn expire(node: &NodeHandle<Mvcc>, timers: &Timers) -> Option<()> {
         let mut has_passed = false;
         tokio::select! {
             () = sleep(TICK) => {}
-            // Tick again at once, because more leases may be due than fit in one command.
+            // The expiry proposal has finished. Check again at once, because more leases may have
+            // run out than fit in one command.
             Some(_) = OptionFuture::from(proposal.as_mut()) => proposal = None,
             Some(is_applied) = OptionFuture::from(report.as_mut()) => {
                 report = None;

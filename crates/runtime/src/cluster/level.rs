@@ -24,12 +24,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The interval at which the leader checks which level its peers support.
+/// How often the leader checks which feature level its peers support.
 const LEVEL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Returns whether the node with the directory `data` starts for the first time. If so, and if
-/// `level`, the feature level for new clusters, is above 0, marks `store` as the store of an
-/// initial member.
+/// Returns whether the node with the data directory `data` is starting for the first time.
+///
+/// At a first start, also marks `store` as belonging to an initial member of a new cluster. `level`
+/// is the feature level at which new clusters start; at level 0, no mark is written.
 ///
 /// Call this before [`pins::Pins::open`]. Every release creates `peers.json` at its first start, so
 /// a store next to that file is never marked, even if it is empty. After a crash before the file
@@ -57,7 +58,8 @@ pub fn behind(versions: &PeerVersions, members: u64, this_node: u64) -> Vec<u64>
     peers_without_level(1, versions, 0..members, this_node)
 }
 
-/// Returns the `members` that are not connected or do not support `level`, except `this_node`.
+/// Returns the nodes among `members` that are not connected, or do not support the feature level
+/// `level`. Never includes `this_node`.
 fn peers_without_level(
     level: u32,
     versions: &PeerVersions,
@@ -82,24 +84,27 @@ pub fn first_settings(file: &Settings, versions: &PeerVersions) -> Arc<Settings>
 /// Whether the feature level can be raised by one.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Next {
-    /// The cluster has the highest level that this node supports.
+    /// The cluster already has the highest feature level that this node supports.
     Reached,
-    /// These members are not connected, or do not support the next level.
+    /// The feature level cannot be raised yet, because these members are not connected or do not
+    /// support the next level.
     Behind(Vec<u64>),
-    /// The level can be raised: submit [`Act::RaiseLevel`] with these settings.
+    /// The feature level can be raised: submit [`Act::RaiseLevel`] with these settings.
     Ready(Arc<Settings>),
 }
 
-/// Returns whether the cluster with the settings in `log` can raise its level. At level 0 the log
-/// has no settings, so those in `file` are used.
+/// Checks whether the cluster's feature level can be raised by one. `log` has the replicated
+/// settings. At feature level 0 there are none, so `file`, the settings from this node's
+/// configuration file, is used instead.
 pub fn next(log: &Common, versions: &PeerVersions, file: &Settings, this_node: u64) -> Next {
     let settings = match log.settings.as_deref() {
         None => first_settings(file, versions),
         Some(present) if present.level >= versions.own().level => return Next::Reached,
         Some(present) => {
             let mut raised = Settings { level: present.level + 1, ..present.clone() };
-            // The leader waits for every node that the settings name. Drop the earlier
-            // configurations, so that it does not wait for a removed node.
+            // Before it raises the feature level, the leader waits for every node of every
+            // membership configuration in the settings. Keep only the latest configuration, so that
+            // the leader does not wait for a removed node.
             if log.is_complete {
                 raised.configurations = Configurations::new(present.latest().clone());
             }
@@ -123,7 +128,7 @@ pub(crate) async fn run<M: Hosted>(
     file: Arc<Settings>,
     time: Duration,
 ) {
-    // The next level, and the time since which all members have supported it.
+    // The next feature level, and the time since which all members have supported that level.
     let mut supported: Option<(u32, Instant)> = None;
     loop {
         sleep(time.min(LEVEL_CHECK_INTERVAL)).await;

@@ -21,7 +21,8 @@ use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// How often the node looks for work. It looks more often if [`Limits::session_timeout`] is short.
+/// How often the node checks whether a maintenance job is due. It checks more often if
+/// [`Limits::session_timeout`] is short.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Sets how precisely unused sessions expire: a higher number ends them closer to their timeout.
 ///
@@ -45,7 +46,8 @@ const SLOTS_UNTIL_SNAPSHOT_SAVED: Slot = 2;
 /// from it, so an earlier retry might free nothing. The node releases that log once the transfer
 /// has stalled for this long.
 const FORCED_SNAPSHOT_INTERVAL: Duration = Duration::from_secs(20);
-/// The minimum timeout of one command, in milliseconds.
+/// The timeout of one maintenance command, in milliseconds. It is extended if links or disks are
+/// slow.
 const COMMAND_TIMEOUT_MS: u32 = 5000;
 
 /// Timestamped samples of a number that grows as this node applies the log, such as a slot.
@@ -62,23 +64,24 @@ impl Samples {
         limits.session_timeout.map_or(CHECK_INTERVAL, |time| Samples::sample_interval(time).min(CHECK_INTERVAL))
     }
 
-    /// Records `present`, the current value of the sampled number, and returns the value that the
-    /// number had one session timeout ago.
+    /// Adds `present` as the current sample of the counter. Returns the value that the counter had
+    /// one session timeout ago, or `None` if there is no session timeout or no sample is that old.
     pub(super) fn value_at_timeout(&mut self, now: Instant, present: u64, limits: &Limits) -> Option<u64> {
         let time = limits.session_timeout?;
         self.record(now, present, Samples::sample_interval(time));
         self.value_ago(now, time)
     }
 
-    /// Adds a sample if the latest one is at least a `step` old.
+    /// Records `applied` as a new sample, unless less time than `step` has passed since the
+    /// previous sample.
     fn record(&mut self, now: Instant, applied: Slot, step: Duration) {
         if self.0.back().is_none_or(|(at, _)| now.duration_since(*at) >= step) {
             self.0.push_back((now, applied));
         }
     }
 
-    /// Returns how far this node had applied the log `time` ago: the slot of the latest sample that
-    /// is at least that old. Returns `None` if this node has not run for that long.
+    /// Returns the value of the latest sample whose age is at least the duration `time`. Returns
+    /// `None` if this node has not run for that long.
     fn value_ago(&mut self, now: Instant, time: Duration) -> Option<Slot> {
         let old = |sample: Option<&(Instant, Slot)>| sample.is_some_and(|(at, _)| now.duration_since(*at) >= time);
         while old(self.0.get(1)) {
@@ -88,7 +91,8 @@ impl Samples {
     }
 }
 
-/// Runs maintenance until the task is aborted.
+/// Periodically expires unused sessions, removes excess tombstones and frees log space, whenever
+/// this node is the leader. Runs until the task is aborted.
 pub async fn run<M: Hosted>(node: NodeHandle<M>, limits: Limits) {
     let mut samples = Samples::default();
     let mut last_fill = None;
@@ -200,14 +204,15 @@ pub async fn submit_in_own_session<M: Hosted>(node: &NodeHandle<M>, act: Act<M::
         .ok()
 }
 
-/// The ID of an operation in a session, and the sequence number below which the session's results
-/// are acknowledged. `None` selects the node's shared session.
+/// The session in which to submit an operation: the operation's ID, and the sequence number below
+/// which the client has acknowledged the session's results. `None` selects the session that the
+/// node shares among clients without their own.
 type SessionPosition = Option<(OperationId, u64)>;
 
 /// Opens a temporary session, performs `act` in it, and ends the session. `perform` is the function
 /// that submits an operation.
 ///
-/// The leader delays some kinds of `Act` until its peers respond. Such an `Act` needs its own
+/// The leader delays some operations until its peers respond. Such an operation needs its own
 /// session: in the node's shared session, it would block the node's other requests.
 #[doc(hidden)]
 pub async fn in_temporary_session<'a, M: Hosted, E>(

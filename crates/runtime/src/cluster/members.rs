@@ -14,9 +14,9 @@ use tokio::sync::watch;
 /// The addresses of a member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Member {
-    /// The address for peers.
+    /// The address at which other nodes reach this member.
     pub rpc: String,
-    /// The address for clients.
+    /// The address at which clients reach this member.
     pub store: String,
 }
 
@@ -29,13 +29,13 @@ pub struct Members {
 }
 
 impl Members {
-    /// Creates a view that follows the log of `node`. `file` has the members of its configuration
-    /// file.
+    /// Creates a member list that stays up to date with the membership in the replicated log of
+    /// `node`. `file` lists the members in the node's configuration file.
     pub fn new<M: Hosted>(file: &[Member], node: &NodeHandle<M>) -> Members {
         Members { file: file.into(), common: node.common() }
     }
 
-    /// Returns all members, by their numbers.
+    /// Returns the addresses of all members, keyed by node number.
     pub fn all(&self) -> BTreeMap<u64, Member> {
         self.of(self.common.borrow().settings.as_deref())
     }
@@ -58,8 +58,8 @@ impl Members {
         leave.map(|node| self.in_log(settings, *node)).collect()
     }
 
-    /// Returns the number and addresses of a member in the log. A member that has not registered
-    /// its addresses gets those in the configuration file.
+    /// Returns the node number and the addresses of `node`, as recorded in the replicated
+    /// `settings`. If `settings` has no addresses for it, uses those in the configuration file.
     fn in_log(&self, settings: &Settings, node: Id) -> (u64, Member) {
         let registered = settings
             .registration(node)

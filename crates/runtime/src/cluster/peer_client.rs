@@ -9,8 +9,8 @@ use std::time::Duration;
 use ureq::Agent;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// The upper bound on the extra timeout for slow links and disks that is read from a node's
-/// `/status`.
+/// A node on slow links or disks reports in `/status` how much time it adds to its timeouts. A
+/// reported value is capped at this duration.
 const EXTRA_TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
 /// The credentials and the timeout with which a node queries other nodes over HTTP.
@@ -23,8 +23,8 @@ pub struct PeerClient {
     pub allowance: Duration,
 }
 
-/// Returns the extra time that a node adds to its timeouts for slow links and disks, as reported in
-/// `status`, the body of its `/status`.
+/// Returns the extra time that a node adds to its timeouts because of slow links and disks.
+/// `status` is the JSON body of that node's response to `GET /status`.
 pub fn reported_extra_timeout(status: &Value) -> Duration {
     Duration::from_millis(status["allowance_ms"].as_u64().unwrap_or(0)).min(EXTRA_TIMEOUT_MAX)
 }
@@ -47,7 +47,7 @@ pub fn ask(address: &str, path: &str, client: &PeerClient) -> Result<Value, Stri
 
 /// Returns the error message of a response whose status is not 200.
 pub(super) fn error_message(status: u16, body: &Value) -> String {
-    body["error"].as_str().map_or_else(|| format!("it answers with status {status}"), str::to_owned)
+    body["error"].as_str().map_or_else(|| format!("the node answers with HTTP status {status}"), str::to_owned)
 }
 
 /// Sends a GET request to the node at `address`. Returns the status and the body of the answer.
@@ -77,5 +77,5 @@ fn get_url(agent: &Agent, url: &str, client: &PeerClient) -> Result<(u16, Value)
     }
     let mut answer = request.call().map_err(|error| no_answer::in_words(&error, client.timeout()))?;
     let body = answer.body_mut().read_json();
-    Ok((answer.status().as_u16(), body.map_err(|error| format!("its answer cannot be read as JSON: {error}"))?))
+    Ok((answer.status().as_u16(), body.map_err(|error| format!("the node's answer cannot be read as JSON: {error}"))?))
 }

@@ -23,8 +23,9 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The interval at which the node estimates how much memory it needs to delete the keys of the
 /// largest lease.
 const LEASE_ESTIMATE_INTERVAL: Duration = Duration::from_secs(1);
-/// The initial pause between two leadership handovers. It doubles each time, because a voter whose
-/// quota is unknown may be just as short of memory as this node.
+/// The initial pause between two leadership handovers by a node that is out of memory. The pause
+/// doubles after each handover, because a new leader whose memory quota is unknown may be just as
+/// short of memory.
 const HAND_OVER_PAUSE_MIN: Duration = Duration::from_millis(500);
 const HAND_OVER_PAUSE_MAX: Duration = Duration::from_secs(600);
 
@@ -32,14 +33,16 @@ const HAND_OVER_PAUSE_MAX: Duration = Duration::from_secs(600);
 /// grown without a memory quota, or beyond it, the node must reserve this much so that the lease
 /// can expire.
 fn largest_lease_bytes(store: &Mvcc, memory: Gauge) -> u64 {
-    // Deleting long keys takes several times as much memory as the keys themselves.
+    // Skip the scan while less than an eighth of the memory limit is in use. The threshold is this
+    // low because deleting long keys takes several times as much memory as the keys themselves.
     let may_matter = memory::used().is_some_and(|used| used > memory.limit() / 8);
     let of_lease = |(id, _)| store.keys_of(id).iter().map(|key| memory::deletion_bytes(key)).sum::<u64>();
     store.leases().take_while(|_| may_matter).map(of_lease).max().unwrap_or(0)
 }
 
-/// Records the limits of this node, which has the number `number`, in the log. Also hands over the
-/// leadership when this node is out of memory. Runs until the task is aborted.
+/// Records this node's memory quota and request size limit in the log, and hands over the
+/// leadership whenever this node is out of memory. `number` is this node's number. Runs until the
+/// task is aborted.
 pub async fn run(node: &NodeHandle<Mvcc>, number: u64, limits: OwnLimits) {
     tokio::join!(declare_limits(node, number, limits), hand_over_when_out_of_memory(node, number));
 }
@@ -56,8 +59,8 @@ async fn hand_over_when_out_of_memory(node: &NodeHandle<Mvcc>, this_node: u64) {
             continue;
         }
         let Ok(state) = node.applied_states().next().await else { continue };
-        // The operating system may provide less memory than the quota. If its limit is reached,
-        // treat the memory in use as the quota.
+        // If the operating system has no more memory to give, although the configured quota is not
+        // reached, treat the memory in use as the quota.
         let granted = memory::used().filter(|_| node.memory.headroom() == Headroom::Exhausted);
         let quota = node.memory.quota().min(granted.unwrap_or(u64::MAX));
         let is_outgrown = Mvcc::data_has_outgrown_node(&state, this_node);
@@ -67,7 +70,7 @@ async fn hand_over_when_out_of_memory(node: &NodeHandle<Mvcc>, this_node: u64) {
         larger.retain(|voter| peers.iter().any(|peer| !peer.silent && peer.node == *voter));
         // A voter that lags ignores the request to take over, so try the candidates in turn.
         let Some(&successor) = larger.get(attempts % larger.len().max(1)) else { continue };
-        tracing::warn!(successor, "handing over: this node is out of memory");
+        tracing::warn!(successor, "handing over the leadership, because this node is out of memory");
         node.hand_over(Some(Id::from(successor as usize)));
         sleep(if is_outgrown { HAND_OVER_PAUSE_MIN } else { pause }).await;
         pause = HAND_OVER_PAUSE_MAX.min(2 * pause);

@@ -45,7 +45,7 @@ pub struct OldStore<M: Hosted> {
     pub voted: Executor<M>,
     /// Whether the node has applied its own removal.
     pub has_left: bool,
-    /// The summary of this store from which the recovery is planned.
+    /// The facts about this node's data that the recovery planner needs.
     pub facts: Survivor,
     pub data: PathBuf,
     _lock: Option<Lock>,
@@ -85,8 +85,9 @@ impl<M: Hosted> OldStore<M> {
         })
     }
 
-    /// Returns the clusters whose nodes the new cluster fences: the survivor's cluster, and the
-    /// clusters that it had replaced.
+    /// Returns the clusters that the recovered cluster replaces: the surviving node's cluster, and
+    /// any that this one had replaced earlier. The recovered cluster bars their nodes from voting
+    /// and serving.
     pub fn predecessors(&self) -> Predecessors {
         let cluster = self.voted.settings.as_ref().map(|it| it.cluster_id);
         let survivor = Id::from(self.identity.node as usize);

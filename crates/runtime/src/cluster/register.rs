@@ -13,7 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// How long the node waits to see its registration before it tries again.
+/// How long the node waits for the registration of its addresses to be applied before it submits
+/// the registration again.
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Compares `own`, the actual addresses and disk ID of node `id`, with its registration in the log.

@@ -24,7 +24,8 @@ pub(crate) async fn run<M: Hosted>(
     mut removed: watch::Receiver<bool>,
 ) {
     if removed.wait_for(|removed| *removed).await.is_ok() && is_credible(&node, versions.as_ref()) {
-        // A node that has applied its removal logs that elsewhere.
+        // If the node has applied the log entry of its own removal, other code has already logged
+        // the removal.
         if !node.is_removed() {
             tracing::warn!("peers report that this node was removed from the cluster, and can be switched off");
         }

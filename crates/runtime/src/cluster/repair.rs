@@ -1,6 +1,6 @@
-//! Replaces a damaged store with an empty one, which then catches up from its peers.
-//! `paxos_model::identity::repair` has the rules. This module gathers their inputs and moves the
-//! files.
+//! Repairs a node whose files on disk are damaged: it gets an empty store, and then catches up from
+//! its peers. `paxos_model::identity::repair` decides when a repair is allowed. This module
+//! collects the facts for that decision, and moves the damaged files aside.
 
 use crate::advice::Setup;
 use crate::cluster::maintenance::submit_in_own_session;
@@ -36,15 +36,18 @@ pub struct StartedRepair<M: Hosted> {
     pub repair: Repair,
     /// An empty store in memory, on which the node runs until the peers grant the repair.
     pub store: MemoryStore<M>,
-    /// The identity with which the node asks for the repair in its handshakes.
+    /// The node's identity and its record of the peers' disk IDs. They are set up so that each
+    /// handshake with a peer includes the request for the repair.
     pub pins: Pins,
 }
 
 impl Repair {
-    /// Begins a repair after node `number` has stopped, or failed to start, with `failure`. If the
-    /// node's store is damaged and may be repaired, returns what the node needs to ask its peers
-    /// for the repair. Otherwise returns the message of `failure`, with the reason why no repair is
-    /// possible.
+    /// Tries to begin a repair of node `number`, which has stopped or failed to start with
+    /// `failure`.
+    ///
+    /// If the node's store is damaged and may be repaired, returns what the node needs to ask its
+    /// peers for the repair. Otherwise returns the message of `failure`, with the reason why no
+    /// repair is possible.
     pub fn begin<M: Hosted>(
         config: &Options,
         index: usize,
@@ -58,7 +61,7 @@ impl Repair {
         let steps = setup.lost_disk_advice(true);
         let error = match failure {
             Failure::Damaged(_) if setup.is_etcd() => {
-                format!("{cause}. It is left as it is. Replace the node: {LOST_VOTES_EXPLANATION}")
+                format!("{cause}. The damaged store is left as it is. Replace the node: {LOST_VOTES_EXPLANATION}")
             }
             _ => failure.to_string(),
         };
@@ -105,7 +108,8 @@ impl Repair {
         Ok(StartedRepair { repair, store: MemoryStore::with_identity(store), pins })
     }
 
-    /// Waits until the peers have registered the new disk ID, and returns the new store's record.
+    /// Waits until the peers have granted the repair by registering this node's new disk ID.
+    /// Returns the identity record for the new, empty store.
     pub async fn until_granted(&mut self) -> Record {
         let record = self.granted.wait_for(Option::is_some).await.ok().and_then(|record| record.clone());
         match record {
@@ -147,33 +151,40 @@ pub(crate) fn finish<M: Hosted>(config: &Options, index: usize, number: u64, joi
         IdentityFiles::new(data).write_for_new_store(nodes, &IdentityContent { awaits_store: false, ..content });
     saved.map_err(|error| format!("{} cannot be written: {error}", pins::RECORD_FILE))?;
     let path = data.join(set_aside::DIRECTORY);
-    tracing::warn!(path = %path.display(), "the damaged files are set aside. Move them elsewhere once this node votes");
+    tracing::warn!(
+        path = %path.display(),
+        "the damaged files are set aside. Once this node has caught up and votes again, move them out of the data \
+         directory"
+    );
     Ok(())
 }
 
 fn explain_no_repair(why: NoRepair) -> String {
     let why = match why {
         NoRepair::TurnedOff => "the node was started with --no-repair",
-        NoRepair::Fenced => "this store is fenced, or belongs to another node",
-        NoRepair::Unsupported => "a repair needs feature level 3 and three voters",
+        NoRepair::Fenced => {
+            "this store is fenced (barred from voting and from serving clients), or belongs to another node"
+        }
+        NoRepair::Unsupported => "a repair needs a cluster at feature level 3 or higher, with at least three voters",
         NoRepair::FilesAside => {
-            "the files of an earlier repair are still in the subdirectory `damaged`. To have it repaired instead, \
+            "the files of an earlier repair are still in the subdirectory `damaged`. To allow a repair, \
              check the disk, move that subdirectory out of the data directory, and start the node again"
         }
         NoRepair::NewVersion => {
-            "this version has never opened the store, so it may be wrong about the damage. Try the previous version \
-             first"
+            "this version has never opened the store, so it may be wrong about the damage. First try to start the \
+             node with the version that it ran before"
         }
         NoRepair::NoSpace => {
-            "the disk has no space for a second store. To have it repaired instead, free some space and start the \
+            "the disk has no space for a second store. To allow a repair, free some space and start the \
              node again"
         }
     };
     format!("The peers do not repair this node, because {why}")
 }
 
-/// Takes the next repair step for each damaged peer that has answered a handshake. Runs until the
-/// task is aborted.
+/// Serves the repair requests that peers with damaged stores send in their handshakes. For each
+/// request, proposes the operation that advances the repair, if there is one. Runs until the task
+/// is aborted.
 pub(crate) async fn run<M: Hosted>(pins: Arc<Pins>, node: NodeHandle<M>) {
     let mut requests = pins.repair_requests.subscribe();
     while requests.changed().await.is_ok() {

@@ -22,12 +22,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// The timeout of the read barrier that precedes an admission, in milliseconds.
+/// The timeout, in milliseconds, of the linearizable read that this node makes before it accepts a
+/// peer's replacement disk.
 const BARRIER_TIMEOUT_MS: u32 = 2000;
-/// The maximum number of steps that this node takes to admit one new disk. If they do not suffice,
-/// the admission continues when that peer dials again.
+/// The maximum number of steps (waits and log writes) in one attempt to accept a peer's replacement
+/// disk. If they do not suffice, the next attempt begins when that peer connects again.
 const ADMISSION_STEPS_MAX: usize = 16;
-/// How long an admission waits before it checks again whether a membership change is complete.
+/// While this node is accepting a peer's replacement disk, it may have to wait for a membership
+/// change to complete. This is the interval at which it checks.
 const MEMBER_CHANGE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Admits the new disk of each peer that the operator has declared replaced, as soon as that is
@@ -60,7 +62,8 @@ pub(crate) async fn run<M: Hosted>(pins: Arc<Pins>, node: NodeHandle<M>) {
 /// linearizable read that has just succeeded.
 async fn admit<M: Hosted>(peer: u64, store: StoreId, barrier: Slot, pins: &Pins, node: &NodeHandle<M>) {
     for _ in 0..ADMISSION_STEPS_MAX {
-        // The peer may meanwhile have lost this disk too, and dialed with yet another one.
+        // Stop if the peer has meanwhile lost this disk too, and has connected with another disk
+        // ID.
         if pins.newcomers().borrow().get(&peer) != Some(&store) {
             return;
         }
@@ -73,8 +76,9 @@ async fn admit<M: Hosted>(peer: u64, store: StoreId, barrier: Slot, pins: &Pins,
     }
 }
 
-/// Fills two slots with operations that have no lasting effect. When this node saves its vote in
-/// the second slot, it also saves that the first is decided.
+/// Makes this node save its progress to disk, by writing two log entries that have no lasting
+/// effect. When the node saves its vote for the second entry, it also saves that the first is
+/// decided.
 async fn fill_two_slots<M: Hosted>(node: &NodeHandle<M>) {
     if let Some(Done::Opened(session)) = submit(node, Act::OpenSession).await {
         submit(node, Act::ExpireSession(session)).await;

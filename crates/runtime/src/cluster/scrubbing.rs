@@ -12,12 +12,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The pause between two scrubs is this many times the duration of the last scrub, and at least
-/// [`SCRUB_PAUSE_MIN`].
+/// The pause between two scrubs (checks of the data directory for damage) is this many times the
+/// duration of the last scrub, and at least [`SCRUB_PAUSE_MIN`].
 const SCRUB_PAUSE_FACTOR: u32 = 4;
 const SCRUB_PAUSE_MIN: Duration = Duration::from_secs(5);
 
-/// The handle of the scrub thread. Dropping it ends the thread.
+/// The handle of the thread that periodically checks the data directory for damage. Dropping the
+/// handle ends the thread.
 pub(crate) struct ScrubThread {
     scrub: Arc<Scrub>,
     health_samples: Arc<HealthSamples>,
@@ -49,7 +50,11 @@ impl ScrubThread {
         if self.health_samples.read().damage.is_some()
             && let Err(error) = self.scrub.evict()
         {
-            tracing::warn!(%error, "the next start may read the page cache, and miss the damage on the disk");
+            tracing::warn!(
+                %error,
+                "cannot evict the damaged store from the page cache, so the next start may read an intact cached \
+                 copy and miss the damage on the disk"
+            );
         }
     }
 }
@@ -63,7 +68,8 @@ fn run(scrub: &Scrub, health_samples: &HealthSamples, remedy: &str, passes: &met
     while pause(wait) {
         let begin = Instant::now();
         let check_identity_files = || identity_files::find_damage(|name| scrub.read(name));
-        // The identity files count as damaged only if a second read fails too.
+        // The files that record the identities of this node and its peers count as damaged only if
+        // two reads in a row find damage.
         let ended = match check_identity_files().and_then(|_| check_identity_files()) {
             Some(why) => Err(ScrubError::Damaged(why)),
             None => scrub.pass(&pause),
@@ -74,13 +80,20 @@ fn run(scrub: &Scrub, health_samples: &HealthSamples, remedy: &str, passes: &met
             Ok(()) => None,
             Err(ScrubError::Damaged(why)) => Some(why),
             Err(ScrubError::Inconclusive(why)) => {
-                log_throttle::warn("a scrub could not be completed", "scrub", why);
+                log_throttle::warn(
+                    "a scrub (the periodic check of the data directory for damage) could not be completed",
+                    "scrub",
+                    why,
+                );
                 continue;
             }
         };
         match (health_samples.set_damage(damage.clone()), damage) {
             (None, Some(why)) => tracing::error!(why, "the data directory is damaged: {remedy}"),
-            (Some(_), None) => tracing::warn!("the damaged data has been overwritten or dropped. Check this disk"),
+            (Some(_), None) => tracing::warn!(
+                "the data directory shows no damage any more: the damaged data has been overwritten or dropped. \
+                 Check this disk"
+            ),
             _ => {}
         }
         passes.increment(1);

@@ -14,18 +14,20 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The number of consecutive checks with a slow sync after which the disk counts as slow. Checks
-/// without a new sync do not count, here and in the next two constants.
+/// The disk counts as slow after this many consecutive periodic checks have seen a slow sync. A
+/// check is skipped if the disk has not synced since the previous check.
 const CHECKS_UNTIL_SLOW: u32 = 3;
 /// The number of consecutive checks with a fast sync after which the disk counts as fast again.
 const CHECKS_UNTIL_FAST: u32 = 10;
-/// The leader hands over after this many consecutive checks have found a much faster majority.
+/// The leader hands the leadership over after this many consecutive periodic checks have found that
+/// a majority of the voters have much faster disks.
 const CHECKS_UNTIL_HAND_OVER: u32 = 10;
 /// A peer's disk counts as much faster than the leader's if the round trip to that peer takes at
 /// most this fraction of the leader's sync time.
 const FASTER_RATIO: f64 = 0.25;
-/// The initial minimum time between two handovers of one node. It doubles after each handover,
-/// because the disk may be slow only under the extra load of leading, which any leader would have.
+/// The initial minimum time between two leadership handovers by one node. The time doubles after
+/// each handover: a disk may be slow only under the extra load of leading, and then changing the
+/// leader does not help.
 const HAND_OVER_PAUSE_MIN: Duration = Duration::from_secs(60);
 const HAND_OVER_PAUSE_MAX: Duration = Duration::from_secs(3600);
 
@@ -60,7 +62,8 @@ impl DiskSpeed {
     }
 }
 
-/// Limits how often this node hands over because of its disk, so that the leadership does not flap.
+/// Limits how often this node gives up the leadership because of its slow disk, so that the
+/// leadership does not flap.
 #[derive(Default)]
 struct HandoverDamper {
     checks: u32,
@@ -69,8 +72,8 @@ struct HandoverDamper {
 }
 
 impl HandoverDamper {
-    /// Records whether this check has found a much faster voter to take over, and returns whether
-    /// to hand over now.
+    /// Records whether the latest periodic check found a voter with a much faster disk. Returns
+    /// whether this node should hand the leadership over now.
     fn check(&mut self, has_successor: bool, now: Instant) -> bool {
         self.checks = if has_successor { self.checks + 1 } else { 0 };
         if self.checks < CHECKS_UNTIL_HAND_OVER || self.last.is_some_and(|(at, pause)| now < at + pause) {

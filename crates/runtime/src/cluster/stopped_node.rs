@@ -22,7 +22,8 @@ use std::time::Duration;
 /// The minimum timeout of a `/readyz` request.
 const READY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The error code of a node that is up to date, but whose store a peer refuses.
+/// The error code with which `/readyz` reports that the node is up to date, but that some peer does
+/// not accept the node's new disk yet.
 const STORE_REFUSED: &str = "store_refused";
 
 /// Asks `/readyz` whether the node at `address` has applied everything that was chosen before this
@@ -78,9 +79,9 @@ impl<'a, M: Hosted> StoppedNode<'a, M> {
         identity::is_pair(&self.replica, &self.state, self.number.into(), peer.into())
     }
 
-    /// Whether `--accept-lost-writes` is allowed, which depends on the feature level. The node may
-    /// have voted for an undecided entry of a higher level, so the highest level among its votes is
-    /// used.
+    /// Whether the cluster's feature level is high enough for `--accept-lost-writes`. Undecided
+    /// entries that this node has voted for count too, because they may belong to a higher level
+    /// than the applied one.
     pub fn may_accept_lost_writes(&self) -> bool {
         let voted = self.state.durable.log.range(self.decided..).map(|(_, entry)| entry_level::<M>(entry));
         let level = voted.fold(self.state.executor.level(), u32::max);
@@ -142,7 +143,9 @@ impl<'a, M: Hosted> StoppedNode<'a, M> {
         let decided = self.decided;
         let members = self.members();
         if !self.is_member(peer as u64) {
-            return Err(format!("node {peer} was removed, and comes back under a new number: see `kv member add`"));
+            return Err(format!(
+                "node {peer} was removed from the cluster, and can rejoin only with a new node number: see `kv member add`"
+            ));
         }
         self.check_is_lost(peer, known)?;
         let client = &self.client()?;
@@ -150,18 +153,20 @@ impl<'a, M: Hosted> StoppedNode<'a, M> {
             members.voters().map(usize::from).filter(|other| ![index, peer].contains(other)).collect();
         for other in &others {
             let (address, status) = self.find_status(*other, client).map_err(|tried| {
-                let why = "and may be the only one that has some writes";
+                let why = "and it may hold the only remaining copy of some writes";
                 format!("node {other} does not answer at {tried}, {why}. Start it first")
             })?;
             if let Some(why) = status["fenced"].as_str() {
-                return Err(format!("node {other} is fenced, so no majority can admit a new store: {why}"));
+                return Err(format!(
+                    "node {other} is fenced, so no majority can accept the new disk of node {peer}: {why}"
+                ));
             }
             let catch_up =
                 format!("start node {index}, wait until /readyz answers 200 at node {other}, and stop it again");
             // Check that `other` is up to date. Its `/readyz` needs a quorum, but this node is
             // stopped and `peer` has lost its store. So ask `/readyz` only if the remaining nodes
-            // form a majority. Otherwise, require that `other` is at most `window` decided slots
-            // behind this node.
+            // form a majority. Otherwise compare the decided slots: `other` may lag behind this
+            // node by at most `config.window` slots.
             if others.len() > members.voters().count() / 2 {
                 is_up_to_date(&address, client)
                     .map_err(|why| format!("node {other} is not ready (it says: {why}): {catch_up}"))?;

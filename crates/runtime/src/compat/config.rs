@@ -71,8 +71,8 @@ pub struct Config {
     /// The options for TLS. Without them, no connection is encrypted.
     pub tls: Option<TlsOptions>,
     /// How many deleted keys are remembered with their versions. Beyond that number, the deleted
-    /// keys with the lowest versions are forgotten. A read of a forgotten or never written key then
-    /// reports the highest forgotten version.
+    /// keys with the lowest versions are forgotten. Reading a key that was forgotten, or never
+    /// written, reports the highest version of any forgotten key.
     pub tombstones_max: usize,
     /// How much a node's store may hold, in MiB. Once nine tenths are in use, the node refuses to
     /// write values but still accepts deletes.
@@ -97,8 +97,8 @@ pub struct NodeDetails {
 #[derive(Clone, Debug, Default, Eq)]
 struct ExtraOptions(Box<Options>);
 
-/// Ignores `pipeline`, so that a file that sets this option to its default value equals a file that
-/// omits the option.
+/// Compares all options except `pipeline`. That way, a configuration file that sets `pipeline` to
+/// its default value compares equal to a file that omits it.
 impl PartialEq for ExtraOptions {
     fn eq(&self, other: &ExtraOptions) -> bool {
         Options { pipeline: other.0.pipeline, ..*self.0.clone() } == *other.0
@@ -236,7 +236,7 @@ impl Config {
         Options::from(self).field(index, name)
     }
 
-    /// Returns the options of the replica.
+    /// Returns the options that configure the Paxos replica.
     pub fn options(&self) -> replica::Options {
         Options::from(self).replica_options()
     }

@@ -23,7 +23,8 @@ use std::thread::JoinHandle;
 use std::time::Instant;
 use tokio::sync::watch;
 
-/// A job for the disk.
+/// A disk operation that the driver asks its caller to perform: a commit, or a check for free
+/// space.
 #[derive(Debug)]
 pub enum Order<M: Hosted = Kv> {
     /// Write the batch's durable state to disk, and then send the messages that wait for this
@@ -52,7 +53,8 @@ pub enum Report<M: Hosted = Kv> {
     /// The node must stop. Either a commit failed for a reason other than lack of space, so the
     /// content of the disk is unknown, or the store cannot be read.
     Failed(String),
-    /// Answers [`Order::Probe`]: whether the store has free space again, and how full it is.
+    /// The result of [`Order::Probe`]. The fields are whether the store has free space again, and
+    /// how full the store is.
     Room(bool, Usage),
 }
 

@@ -29,8 +29,8 @@ impl Pins {
     /// is called.
     pub fn admit(&self, node: u64, store: StoreId) -> bool {
         let mut state = self.lock();
-        // Without a handshake this node's own number is unknown, so use one that differs from the
-        // peer's.
+        // This method is called without a handshake, so this node's own number is unknown. Use a
+        // placeholder that differs from the peer's number.
         if state.identity.record().store == 0 {
             state.node = node.wrapping_add(1);
             state.edit(|_| ());

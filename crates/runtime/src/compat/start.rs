@@ -86,8 +86,9 @@ impl<M: Hosted> Running<M> {
     }
 }
 
-/// Checks that the stopped node `index` may safely accept a new data directory for `peer`. `stored`
-/// is the durable state of the stopped node.
+/// Checks that the stopped node `index` may safely accept that `peer` now has a new data directory.
+/// `known` is the disk ID that the node has on record for `peer`, and `stored` is the node's
+/// durable state.
 #[cfg(feature = "server")]
 pub fn check(
     config: &Config,

@@ -1,4 +1,5 @@
-//! This node's identity in handshakes, and the addresses of its peers at startup.
+//! Defines [`AddressBook`]: how this node identifies itself in handshakes, and the addresses that
+//! its peers have at startup.
 
 use crate::wire::codec::Hello;
 use std::collections::BTreeMap;

@@ -10,12 +10,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Notify;
 
-/// For each peer, a signal that is notified when this node has admitted the peer.
+/// One notification for each peer. It fires when this node has accepted a connection from that
+/// peer.
 #[derive(Debug, Default)]
 pub(crate) struct Arrivals(Mutex<BTreeMap<u64, Arc<Notify>>>);
 
 impl Arrivals {
-    /// Returns the signal of `peer`. A notification is stored until a task waits for it.
+    /// Returns the notification that fires when `peer` connects to this node. If no task is waiting
+    /// at that moment, the next task that waits is woken immediately.
     pub(crate) fn signal_for(&self, peer: u64) -> Arc<Notify> {
         self.0.lock().entry(peer).or_default().clone()
     }

@@ -55,8 +55,8 @@ pub(crate) fn explain_exclusion(identity: &Identity, view: &View, setup: &Setup)
         )
     };
     let remedy = match fence {
-        // At feature level 0 there is no cluster ID. So the peer whose evidence has fenced this
-        // node may belong to an unrelated cluster.
+        // At feature level 0 there is no cluster ID. So the peer that has caused this node to stop
+        // serving, by reporting another disk for it, may belong to an unrelated cluster.
         Fence::OtherStore { .. } if record.cluster.is_none() && view.history != History::Blank => {
             format!("That node may belong to another cluster. {}. {}", how_to_keep_data(), how_to_replace())
         }
@@ -98,8 +98,9 @@ pub(crate) fn explain_exclusion(identity: &Identity, view: &View, setup: &Setup)
     Some(format!("{}. {remedy}{}", describe_cause(fence, false), as_new.unwrap_or_default()))
 }
 
-/// Explains `fence` without a specific remedy. This is for commands that read the fence from a data
-/// directory: they do not know the node's flags, which a remedy would have to name.
+/// Explains why a node is fenced (neither votes nor serves), without giving a specific remedy. This
+/// is for commands that read `fence` from a data directory: they do not know the node's flags,
+/// which a remedy would have to name.
 pub(crate) fn explain_fence(fence: Fence) -> String {
     format!(
         "{}. While it runs, its log and `kv doctor` print the commands that lift the fence",
@@ -107,7 +108,8 @@ pub(crate) fn explain_fence(fence: Fence) -> String {
     )
 }
 
-/// Describes why the node has `fence`. A fence's `witness` is the peer that supplied the evidence.
+/// Describes why the node is fenced, that is, has stopped voting and serving. The `witness` field
+/// in `fence` is the peer that reported the problem.
 fn describe_cause(fence: Fence, is_embedded: bool) -> String {
     let number = usize::from;
     match fence {
@@ -118,7 +120,8 @@ fn describe_cause(fence: Fence, is_embedded: bool) -> String {
             number(witness)
         ),
         Fence::Copy { witness } => format!(
-            "it runs on a copy of its data directory, and node {} has met the original since the copy was taken",
+            "it runs on a copy of its data directory, and node {} has been connected to the original since the copy \
+             was taken",
             number(witness)
         ),
         Fence::Removed => "it was removed from the cluster, and can be switched off".into(),
@@ -132,12 +135,14 @@ fn describe_cause(fence: Fence, is_embedded: bool) -> String {
     }
 }
 
-/// Explains a refusal of node `refused` by node `refuser`. Returns `None` if the text of the
-/// corresponding [`crate::transport::Rejection`] is sufficient.
+/// Explains why node `refuser` has refused a connection with node `refused`. Returns `None` if the
+/// text of the corresponding [`crate::transport::Rejection`] is sufficient.
 pub(crate) fn explain_refusal(refusal: Refusal, refuser: u64, refused: u64) -> Option<String> {
     Some(match refusal {
         Refusal::Copy => {
-            format!("node {refused} runs on a copy of its data directory, and node {refuser} has met the original")
+            format!(
+                "node {refused} runs on a copy of its data directory: node {refuser} has been connected to the original"
+            )
         }
         Refusal::Displaced => {
             format!(
@@ -145,7 +150,7 @@ pub(crate) fn explain_refusal(refusal: Refusal, refuser: u64, refused: u64) -> O
                  copy instead"
             )
         }
-        Refusal::PeerExcluded => format!("node {refused} is fenced: its log says why"),
+        Refusal::PeerExcluded => format!("node {refused} is fenced, so it neither votes nor serves: its log says why"),
         Refusal::Excluded => format!(
             "node {refuser} is fenced, or its store is refused by node {refused}: the log of node {refuser} says why"
         ),
@@ -159,8 +164,8 @@ pub(crate) fn explain_refusal(refusal: Refusal, refuser: u64, refused: u64) -> O
     })
 }
 
-/// Explains `fence` for a node that is embedded in another program. The remedy names functions of
-/// the library instead of commands.
+/// Explains why a node that is embedded in another program is fenced (neither votes nor serves).
+/// The remedy names functions of the library instead of commands.
 fn explain_embedded_fence(fence: Fence, is_paused: bool) -> String {
     let remedy = match fence {
         Fence::Removed | Fence::Succeeded { .. } => JOIN_AGAIN_ADVICE,
@@ -172,8 +177,8 @@ fn explain_embedded_fence(fence: Fence, is_paused: bool) -> String {
     format!("{}{pause}. {remedy}", describe_cause(fence, true))
 }
 
-/// Explains `rejection`. Its `Display` text suggests commands of the server, so for an embedded
-/// node this function returns a text that names functions of the library instead.
+/// Explains why a peer connection was rejected. A server gets the `Display` text of `rejection`,
+/// which suggests commands. An embedded node gets a text that names library functions instead.
 pub(crate) fn explain_rejection(rejection: &Rejection, setup: &Setup) -> String {
     match rejection {
         _ if !setup.is_embedded => rejection.to_string(),
@@ -183,7 +188,10 @@ pub(crate) fn explain_rejection(rejection: &Rejection, setup: &Setup) -> String 
         ),
         Rejection::Removed(node) => format!("node {node} was removed from the cluster. {JOIN_AGAIN_ADVICE}"),
         Rejection::Store(node) => {
-            format!("node {node} has another disk than before. If the old disk is lost, call `Handle::replace`")
+            format!(
+                "node {node} has a different data directory than before. If the old disk is lost, call \
+                 `Handle::replace`"
+            )
         }
         Rejection::Level(level, _) => {
             format!(

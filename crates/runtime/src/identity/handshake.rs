@@ -43,7 +43,8 @@ pub(crate) struct IdentityPart {
     /// Whether the dialer only wants to find out which node answers at this address. No messages
     /// follow such a handshake.
     pub(crate) is_probe: bool,
-    /// In an answer, the reason why the dialer is refused.
+    /// Why the accepting node refuses the node that opened the connection. Set only in the
+    /// accepting node's reply.
     pub(crate) refusal: Option<Refusal>,
     /// The addresses that the sender no longer dials: see [`paxos_model::identity::Calling`].
     pub(crate) abandoned: Abandoned,
@@ -58,33 +59,35 @@ pub(crate) struct Handshake {
     pub(crate) identity_part: Option<IdentityPart>,
     /// The hosts of the members, as far as the sender knows them. Only nodes with TLS send any.
     pub(crate) hosts: Hosts,
-    /// If the sender's highest feature level is still in development, the number of its draft. 0 if
-    /// that level is released.
+    /// If the sender's highest feature level is still in development, the number of the development
+    /// version (draft) of that level which the sender implements. 0 if that level is released.
     pub(crate) draft: u32,
     /// If the sender asks for a repair, the ID of the disk that is to replace its damaged one.
     pub(crate) successor: Option<u128>,
     /// Whether the sender can decode a message that is followed by a report of free disk space: see
     /// [`paxos_model::replica::room`].
     pub(crate) reads_reports: bool,
-    /// The clusters that the sender's cluster has replaced by a recovery.
+    /// The earlier clusters that the sender's cluster has replaced through disaster recovery.
     pub(crate) predecessors: Predecessors,
     /// A digest of the sender's list of initial members: see
     /// [`ServingOptions::initial_members_digest`](crate::options::ServingOptions::initial_members_digest).
     pub(crate) initial_members_digest: u64,
-    /// Whether the sender reads the frames that measure a link: see `node/flow/probe.rs`.
+    /// Whether the sender understands probe frames, which measure the latency and bandwidth of a
+    /// link: see `node/flow/probe.rs`.
     pub(crate) reads_probes: bool,
-    /// Whether the sender would lack a quorum even with the receiver: see
-    /// [`Greeting::lacks_quorum`].
+    /// Whether the sender, its connected peers and the receiver together are still too few for a
+    /// quorum: see [`Greeting::lacks_quorum`].
     pub(crate) lacks_quorum: bool,
     /// A summary of the sender's data, which helps the operator to tell two clusters apart.
     pub(crate) data_summary: Option<DataSummary>,
-    /// Whether the sender reads the frames of `node/requests/delegation.rs`.
+    /// Whether the sender understands the frames with which a node passes lease renewals directly
+    /// to the leader: see `node/requests/delegation.rs`.
     pub(crate) reads_delegations: bool,
     pub(crate) digests: DigestKind,
 }
 
 fn append(bytes: Vec<u8>, part: &impl Serialize) -> Vec<u8> {
-    postcard::to_extend(part, bytes).expect("a handshake can be serialized")
+    postcard::to_extend(part, bytes).expect("serializing a handshake into a vector should not fail")
 }
 
 /// Decodes the next field. Once a field is missing or malformed, all later calls return `None`.
@@ -156,7 +159,8 @@ impl Handshake {
         Some((verdict, Handshake::read(rest)))
     }
 
-    /// Encodes an answer for [`Handshake::read_answer`].
+    /// Encodes the reply to a peer's handshake: `verdict` (accept or reject), followed by this
+    /// node's handshake `own`, if given. [`Handshake::read_answer`] decodes it.
     pub(crate) fn write_answer(verdict: &Result<(), Rejection>, own: Option<&Handshake>) -> Vec<u8> {
         own.into_iter().fold(append(Vec::new(), verdict), |bytes, own| own.write(bytes))
     }

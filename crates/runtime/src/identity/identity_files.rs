@@ -27,11 +27,12 @@ const PEERS_FILE_REMEDY: &str = "This file records how many nodes the cluster ha
     disk, you may instead write a new file, where N is the number of nodes in the cluster: {\"nodes\": N, \
     \"stores\": {}}";
 
-/// The disk ID that `peers.json` lists for a peer whose new disk is not admitted yet
-/// ([`Holder::Expected`]). The first release reads it as an ordinary ID, and so refuses the peer
-/// too, because no store has this ID.
+/// A special disk ID in `peers.json`. It means that the peer lost its disk, and that its new disk
+/// is not accepted yet ([`Holder::Expected`]). The first release does not know this meaning, but
+/// refuses the peer too, because no real disk has this ID.
 const EXPECTED_DISK_ID: StoreId = StoreId(0);
-/// The disk ID that `peers.json` lists for a peer that is admitted with any disk ([`Holder::Any`]).
+/// A special disk ID in `peers.json`. It means that this node accepts the peer whatever disk ID the
+/// peer presents ([`Holder::Any`]).
 const ANY_DISK_ID: StoreId = StoreId(u128::MAX);
 
 fn disk_id_in_peers_file(holder: Holder) -> StoreId {
@@ -39,7 +40,10 @@ fn disk_id_in_peers_file(holder: Holder) -> StoreId {
 }
 
 fn checksum(content: &impl Serialize) -> String {
-    format!("{:08x}", crc32fast::hash(&serde_json::to_vec(content).expect("the content can be serialized as JSON")))
+    format!(
+        "{:08x}",
+        crc32fast::hash(&serde_json::to_vec(content).expect("an identity file should be serializable as JSON"))
+    )
 }
 
 fn verify_checksum(stored: &str, content: &impl Serialize) -> Result<(), String> {
@@ -80,13 +84,14 @@ impl PeersFile {
 #[serde(deny_unknown_fields)]
 pub(crate) struct IdentityContent {
     pub(crate) record: Record,
-    /// The addresses that the configuration had at the last start, this node's included.
+    /// The address of each node, including this one, as configured at this node's last start.
     pub(crate) addresses: BTreeMap<u64, String>,
     /// The old peer addresses that this node no longer dials: see
     /// [`paxos_model::identity::Calling`].
     pub(crate) abandoned: Abandoned,
-    /// The [`binary_version`] that last ran on the store. Earlier releases refuse a file
-    /// with `opened_by` or `awaits_store`, so these fields are saved only from feature level 3 on.
+    /// The version of the binary that last ran on the store. Earlier releases refuse a file that
+    /// has this field or `awaits_store`, so both are saved only once the cluster has been upgraded
+    /// to feature level 3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) opened_by: Option<String>,
     /// Whether a repair is unfinished: `record` already describes the new store that replaces a
@@ -108,7 +113,8 @@ pub(crate) fn find_damage(read: impl Fn(&str) -> io::Result<Vec<u8>>) -> Option<
             Ok(bytes) => parse(&bytes)?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => "it is missing".into(),
             Err(error) if error.raw_os_error() == Some(libc::EIO) => error.to_string(),
-            // Other errors, such as a lack of file descriptors, say nothing about the file.
+            // Other errors, such as a lack of file descriptors, do not mean that the file is
+            // damaged.
             Err(_) => return None,
         };
         Some(format!("{name}: {why}"))
@@ -159,9 +165,11 @@ impl IdentityFiles {
         IdentityFiles { directory: directory.into(), peers: PeersFile::default() }
     }
 
-    /// Reads `peers.json` and `identity.json`. Creates `peers.json` if it is missing and the store
-    /// was never `used`. Fails if `peers.json` records another cluster size than `nodes`, unless
-    /// the members come from the log (`in_log`).
+    /// Reads `peers.json` and `identity.json`.
+    ///
+    /// `used` says whether the store has been used before. If it has not, a missing `peers.json` is
+    /// created. `nodes` is the configured cluster size. It has to equal the size in `peers.json`,
+    /// unless `in_log` says that the log defines the membership.
     pub(crate) fn open(&mut self, nodes: u64, used: bool, in_log: bool) -> Result<IdentityContent, Failure> {
         let file = self.directory.join(FILE);
         let path = file.display();
@@ -172,7 +180,7 @@ impl IdentityFiles {
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound && used => {
                 return Err(Failure::DamagedDiskIds(format!(
-                    "{path} is missing, although the store beside it was used. {PEERS_FILE_REMEDY}"
+                    "{path} is missing, although this data directory has been used before. {PEERS_FILE_REMEDY}"
                 )));
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -183,9 +191,9 @@ impl IdentityFiles {
         }
         if self.peers.nodes != nodes && !in_log {
             return Err(format!(
-                "it was used in a cluster of {} nodes, and the configuration has {nodes}: the members of a cluster \
-                 cannot be changed by editing its configuration. Configure all nodes as they were, or name another \
-                 directory",
+                "this directory was used in a cluster of {} nodes, and the configuration has {nodes}: the members \
+                 of a cluster cannot be changed by editing its configuration. Configure all nodes as they were, \
+                 or name another directory",
                 self.peers.nodes
             )
             .into());
@@ -208,8 +216,8 @@ impl IdentityFiles {
         Ok(content)
     }
 
-    /// Returns the number of nodes that `peers.json` records; 0 if this node joined its cluster
-    /// later.
+    /// Returns the cluster size that `peers.json` records. The size is 0 if this node was not an
+    /// initial member, but joined an existing cluster.
     pub(crate) fn read_nodes(&self) -> Result<u64, String> {
         let file = self.directory.join(FILE);
         let path = file.display();
@@ -217,7 +225,8 @@ impl IdentityFiles {
         Ok(PeersFile::read(&bytes).map_err(|why| format!("{path} is damaged: {why}. {PEERS_FILE_REMEDY}"))?.nodes)
     }
 
-    /// Reads `identity.json`. Returns `None` for a store that only earlier releases have used.
+    /// Reads `identity.json`. Returns `None` if the file does not exist, which is the case if only
+    /// releases that predate this file have used the data directory.
     pub(crate) fn read_record(&self) -> Result<Option<IdentityContent>, Failure> {
         let file = self.directory.join(RECORD_FILE);
         let path = file.display();
@@ -234,8 +243,8 @@ impl IdentityFiles {
     }
 
     /// Writes and syncs `identity.json`, then `peers.json`. The order matters when a peer's disk is
-    /// replaced. The new disk ID must not take effect without its `floor`, the slot below which the
-    /// lost disk may have voted, and only `identity.json` stores that slot.
+    /// replaced. Only `identity.json` stores the slot below which the lost disk may have voted, and
+    /// that slot has to be durable before the new disk ID takes effect.
     pub(crate) fn write(&mut self, content: &IdentityContent) -> io::Result<()> {
         self.write_record(content)?;
         let pins = content.record.pins.iter();

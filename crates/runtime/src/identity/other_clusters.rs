@@ -65,8 +65,8 @@ impl OtherClusters {
         summaries
     }
 
-    /// Counts the keys of `node` whenever a handshake needs a summary. Runs until the task is
-    /// aborted.
+    /// Runs the background task that counts the keys of `node` on request, for the data summary
+    /// that handshakes send to nodes of other clusters. Runs until the task is aborted.
     pub(crate) async fn count_keys<M: Hosted>(&self, node: NodeHandle<M>) {
         loop {
             self.summary_wanted.notified().await;

@@ -58,9 +58,9 @@ pub(crate) fn now_ms() -> u64 {
 pub(crate) struct IdentityState {
     pub(crate) identity: Identity,
     pub(crate) node: u64,
-    /// How much data the store had when it was opened, for example none, or votes.
+    /// Whether the store was empty or held data, such as votes, when it was opened.
     history: History,
-    /// The content of the identity files as last read or written.
+    /// The content of the identity files, as this node last read it from disk or wrote it to disk.
     pub(crate) saved: IdentityContent,
     /// The last handshake of each peer that was admitted, and whether this node would still admit
     /// it.
@@ -77,9 +77,9 @@ impl IdentityState {
         result
     }
 
-    /// Whether something that keeps a replacement disk from voting unsafely is not saved yet: the
-    /// disk ID of `peer`, or the `floor` of `peer` or of this node. A `floor` is the slot below
-    /// which a node's lost disk may have voted.
+    /// Whether the identity record has an unsaved change that is needed to keep a replacement disk
+    /// from voting unsafely. Such a change concerns the disk ID of `peer`, or the slot below which
+    /// a lost disk of `peer` or of this node may have voted (the field `floor`).
     pub(crate) fn is_unsaved_for(&self, peer: Id) -> bool {
         let pin = |record: &Record| record.pins.get(&peer).map(|pin| (pin.holder.store(), pin.floor));
         let record = self.identity.record();
@@ -110,24 +110,26 @@ impl IdentityState {
 /// them. It also holds the other state that the node's handshakes share.
 #[derive(Debug)]
 pub struct Pins {
-    /// Held while the files are written. Lock order: `files` before `state`.
+    /// The identity files, or `None` if nothing is saved to disk. The mutex is held while the files
+    /// are written. Code that needs both mutexes must lock `files` before `state`.
     files: Option<Mutex<IdentityFiles>>,
     state: Mutex<IdentityState>,
     /// The state of the replica, as far as the identity checks need it. Unset until the replica
     /// runs.
     view: OnceLock<watch::Receiver<View>>,
-    /// Whether this node may vote and serve. Receivers are also notified when a peer's admission
-    /// changes.
+    /// Publishes whether this node may vote and serve. Receivers are also notified when this node
+    /// starts or stops accepting one of its connected peers.
     pub(crate) admission: watch::Sender<Admission>,
     /// The new disk IDs of replaced peers that have dialed this node and are not admitted yet.
     pub(crate) newcomers: watch::Sender<BTreeMap<u64, StoreId>>,
-    /// Wakes the task in `cluster/replacement.rs`. It is notified when a replaced peer dials with
-    /// its new disk, or when a new disk cannot take part until this node proposes a write.
+    /// Wakes the task that admits the new disks of replaced peers (`cluster/replacement.rs`).
+    /// Notified when such a peer connects with its new disk, and when a new disk cannot take part
+    /// in the cluster until this node proposes a write.
     pub(crate) wake_replacement_task: Notify,
     /// Pending repair requests of damaged peers, by node.
     pub(crate) repair_requests: watch::Sender<BTreeMap<u64, Request>>,
-    /// While this node asks for a repair of its damaged store, this receives the identity record
-    /// for the new store, once the peers have registered the new disk ID.
+    /// Delivers the identity record for the store that will replace this node's damaged one. The
+    /// record is sent during a repair, once the peers have registered the new disk ID.
     pub(crate) successor: watch::Sender<Option<Record>>,
     pub(crate) timeouts: TimeoutSource,
     /// Asks the background task to save the identity files now.
@@ -154,14 +156,14 @@ pub struct Pins {
     pub(crate) source: Option<IpAddr>,
     /// Whether the store was created by restoring a snapshot: see [`View::is_restored`].
     pub(crate) is_restored: bool,
-    /// A restored node waits for a moment at startup before it votes. Each handshake that it begins
-    /// in that time holds a read lock, and the task that ends the wait takes the write lock. So the
-    /// wait lasts until these handshakes have finished.
+    /// Keeps a node that was restored from a snapshot from voting before its first handshakes have
+    /// finished. Such a node waits briefly at startup. Each handshake that it begins during the
+    /// wait holds the read lock, and the task that ends the wait must first take the write lock.
     pub(crate) initial_handshakes: tokio::sync::RwLock<()>,
 }
 
-/// Returns why the node with the data in `directory` is fenced, if it is. This may be called while
-/// the node is running.
+/// Returns why the node with the data in `directory` is fenced (barred from voting and serving), or
+/// `None` if it is not fenced. This may be called while the node is running.
 pub fn fence_in(directory: &Path) -> Result<Option<String>, String> {
     Ok(IdentityFiles::new(directory)
         .read_record()?
@@ -169,8 +171,9 @@ pub fn fence_in(directory: &Path) -> Result<Option<String>, String> {
         .map(explanation::explain_fence))
 }
 
-/// Lifts the fence of the stopped node whose data is in `directory`, as `node init --force` does.
-/// Returns false, and changes nothing, if the node is not fenced.
+/// Lets a fenced node vote and serve again, as `node init --force` does. The node must be stopped,
+/// and `directory` is its data directory. Returns false, and changes nothing, if the node is not
+/// fenced.
 #[doc(hidden)]
 pub fn unfence_directory(directory: &Path) -> Result<bool, String> {
     let _lock = crate::storage::directory::lock(directory).map_err(|error| error.to_string())?;
@@ -198,8 +201,8 @@ pub fn joined_existing_cluster(directory: &Path) -> Result<bool, String> {
 }
 
 impl Pins {
-    /// Creates the `Pins` of a node that asks its peers to repair its damaged store. They are kept
-    /// only in memory, and never saved.
+    /// Creates the identity state that a node uses while it asks its peers to repair its damaged
+    /// store. This state is kept only in memory, and is never saved.
     pub(crate) fn for_repair(node: u64, identity: Identity, saved: IdentityContent) -> Result<Pins, String> {
         let pins = Pins::read(None, 0, false, true)?;
         *pins.lock() = IdentityState { identity, node, history: History::Voted, saved, handshakes: BTreeMap::new() };
@@ -249,25 +252,27 @@ impl Pins {
     }
 
     /// Returns the earlier clusters that this node's cluster has replaced by a recovery, for use in
-    /// a handshake. Returns none if this node is fenced.
+    /// a handshake. The list is empty while this node is barred from voting and serving.
     pub(crate) fn predecessors(&self) -> Predecessors {
         if self.lock().identity.is_excluded() { Predecessors::default() } else { self.predecessors.get() }
     }
 
-    /// Returns why this node is fenced, if it is.
+    /// Returns why this node is fenced (barred from voting and serving), or `None` if it is not
+    /// fenced.
     #[doc(hidden)]
     pub fn fence(&self) -> Option<Fence> {
         self.lock().identity.record().fence
     }
 
-    /// Whether this node has a fence that `node init --force` would lift.
+    /// Whether this node is barred from voting and serving (fenced) for a reason that `node init
+    /// --force` can override.
     #[doc(hidden)]
     pub fn can_unfence(&self) -> bool {
         self.fence().is_some() && self.lock().identity.record().clone().init(true)
     }
 
-    /// Whether this node is fenced until an operator acts, as opposed to a pause that ends by
-    /// itself.
+    /// Whether this node is barred from voting and serving (fenced) until an operator acts. Returns
+    /// false for a temporary pause, which ends by itself.
     #[doc(hidden)]
     pub fn is_permanently_fenced(&self) -> bool {
         self.apply(|identity, view| identity.record().fence.is_some() && !identity.is_paused(view))
@@ -298,8 +303,8 @@ impl Pins {
         }
     }
 
-    /// Records that this node has started, under a new random run number. `cluster` is the ID of
-    /// the cluster that the node joins, or 0 if none was given.
+    /// Records that this node has started, and draws a random *run number* that identifies this
+    /// start. `cluster` is the ID of the cluster that the node joins, or 0 if none was given.
     pub(crate) fn begin_run(&self, node: u64, store: StoreId, cluster: u64) {
         self.set_own_ids(node, store);
         let before = {
@@ -314,10 +319,10 @@ impl Pins {
             before
         };
         if let Err(error) = self.save() {
-            // Undo the change. Peers must not see a run number that is not saved, because this node
-            // would not know that number after a restart.
+            // Undo the change, so that peers never see the unsaved run number (the random ID of
+            // this start). After a restart, this node would not recognize that number as its own.
             self.lock().identity = before;
-            tracing::warn!(%error, "{RECORD_FILE} cannot be written");
+            tracing::warn!(%error, "{RECORD_FILE} cannot be written, so this start of the node is not recorded in it");
         }
         let mut state = self.lock();
         let mut view = View::default();
@@ -335,9 +340,10 @@ impl Pins {
         self.view.get().is_some()
     }
 
-    /// Calls `rule` with the identity and the latest state of the replica. If the identity then has
-    /// changes that must be durable at once, saves them. If no replica runs, `rule` gets the state
-    /// of an empty replica in a cluster of `node_count` nodes.
+    /// Runs `rule`, an identity check or update, on this node's identity and the latest state of
+    /// the replica. Then saves the identity if it has changes that must be durable at once.
+    /// `node_count` matters only if the replica is not running: `rule` then gets the state of an
+    /// empty replica in a cluster of that many nodes.
     pub(crate) fn apply_with_node_count<T>(&self, node_count: u64, rule: impl FnOnce(&mut Identity, &View) -> T) -> T {
         let mut state = self.lock();
         let mut view = View::default();
@@ -370,14 +376,15 @@ impl Pins {
         self.apply_with_node_count(0, rule)
     }
 
-    /// For each peer whose disk ID changed from `before` to `record`: logs the admission, clears
-    /// the refusal, and wakes the task that dials the peer.
+    /// Reacts to each peer whose disk ID differs between the old record `before` and the new
+    /// `record`. Logs that the peer's new disk is admitted, removes the peer from the list of
+    /// refused peers, and wakes the task that connects to it.
     fn report_admissions(&self, before: &Record, record: &Record) {
         for (node, pin) in &record.pins {
             let peer = usize::from(*node) as u64;
             let Some(store) = pin.holder.store().map(StoreId) else { continue };
             if before.pins.get(node).is_some_and(|before| before.holder.store() != Some(store.0)) {
-                tracing::info!(peer, %store, "the new store of a replaced node is admitted");
+                tracing::info!(peer, %store, "a peer whose disk was replaced is now admitted with its new disk");
                 self.newcomers.send_if_modified(|newcomers| newcomers.remove(&peer).is_some());
                 self.refused.admit(peer);
                 self.arrivals.signal_for(peer).notify_one();
@@ -402,7 +409,8 @@ impl Pins {
         };
         self.admission.send_if_modified(|known| {
             match (&known.fenced, &admission.fenced) {
-                // The node loop logs the removal itself.
+                // Log nothing if this node was removed from the cluster, because the node loop
+                // already logs that.
                 _ if admission.is_removed => {}
                 (before, Some(why)) if before.as_ref() != Some(why) => tracing::warn!("this node is fenced: {why}"),
                 (Some(_), None) => tracing::info!("this node is no longer fenced, and takes part in the cluster again"),
@@ -412,9 +420,9 @@ impl Pins {
         });
     }
 
-    /// Counts and logs a connection or datagram that was dropped for `reason`. A fenced node
-    /// refuses all connections of its peers. Those refusals are counted but not logged, so that
-    /// they do not bury the log line that says how to lift the fence.
+    /// Counts and logs a connection or datagram that was dropped for `reason`. A node that is
+    /// fenced (barred from voting and serving) refuses all connections of its peers. Those refusals
+    /// are only counted, so that they do not bury the log line that tells the operator what to do.
     pub(crate) fn note_dropped(&self, reason: &'static str, why: fmt::Arguments<'_>) {
         if reason == "recipient" && self.admission.borrow().fenced.is_some() {
             log_throttle::count_dropped(reason);
@@ -423,7 +431,7 @@ impl Pins {
         }
     }
 
-    /// Writes and syncs the files, if the record has changed.
+    /// Writes and syncs the identity files, if the identity record has changed since the last save.
     pub(crate) fn save(&self) -> io::Result<()> {
         self.save_with(|_| ())
     }
@@ -448,15 +456,15 @@ impl Pins {
         Ok(())
     }
 
-    /// Whether [`Pins::save`] would write.
+    /// Whether the identity record has changes that are not saved to disk yet.
     pub(crate) fn is_unsaved(&self) -> bool {
         let state = self.lock();
         *state.identity.record() != state.saved.record
     }
 
-    /// Waits until the identity record is saved, which includes the run number of a peer that was
-    /// just admitted. Gives up after [`SAVE_TIMEOUT`], because a full or hanging disk must not cut
-    /// this node off from its peers.
+    /// Waits until the identity record is saved. After a handshake, this makes durable the random
+    /// ID of the peer's current start (its run number). Gives up after [`SAVE_TIMEOUT`], because a
+    /// full or hanging disk must not cut this node off from its peers.
     pub(crate) async fn until_saved(&self) {
         let mut tried = self.save_tried.subscribe();
         if self.has_replica() && self.is_unsaved() {
@@ -467,7 +475,7 @@ impl Pins {
 
     /// Allows this store to bootstrap a new cluster, as `node init` does. Returns false, and
     /// changes nothing, for a store that has data, unless `force` is set. Fails if the node is
-    /// fenced.
+    /// barred from voting and serving (fenced), and this call cannot lift that fence.
     pub fn init(&self, force: bool) -> Result<bool, String> {
         let mut state = self.lock();
         let fence = state.identity.record().fence;
@@ -500,7 +508,8 @@ impl Pins {
         self.lock().identity.record().pins.get(&id(node))?.holder.store().map(StoreId)
     }
 
-    /// Whether the recorded disk of the peer `node` has replaced a lost one.
+    /// Whether the disk that this node has recorded for the peer `node` is the replacement of a
+    /// disk that the peer lost.
     #[doc(hidden)]
     pub fn is_successor(&self, node: u64) -> bool {
         self.lock().identity.record().pins.get(&id(node)).is_some_and(|pin| pin.floor > 0)
@@ -522,8 +531,9 @@ impl Pins {
         self.save().map(|()| was_known)
     }
 
-    /// Forgets the disk ID of the peer `node`, so that the next ID that the peer presents is
-    /// recorded, whichever ID the log has. Returns false if none was recorded.
+    /// Forgets the disk ID of the peer `node`. The next ID that the peer presents is then accepted
+    /// and recorded, even if the replicated log lists a different one. Returns false if no ID was
+    /// recorded.
     pub fn forget(&self, node: u64) -> io::Result<bool> {
         let was_known = self.lock().edit(|record| {
             let is_any = record.pins.get(&id(node)).is_some_and(|pin| pin.holder == Holder::Any);
@@ -532,15 +542,16 @@ impl Pins {
         self.save().map(|()| was_known)
     }
 
-    /// Whether this node's store holds everything that was ever stored under its node number. That
-    /// may not be so if the store has replaced a lost one. `stored` is the store's first undecided
-    /// slot.
+    /// Whether this node's store is known to lack nothing that the node ever stored. A store that
+    /// has replaced a lost disk may lack data until it has caught up. `stored` is the store's first
+    /// undecided slot.
     pub fn is_whole(&self, stored: u64) -> bool {
         self.lock().identity.record().is_whole(stored)
     }
 
-    /// Whether this node has met a majority of the `nodes` nodes in its configuration file. If so,
-    /// it may use that file although the log lists the members: see
+    /// Whether this node knows the disk IDs of at least half of the nodes in its configuration
+    /// file, counting itself. `nodes` is the number of nodes in that file. If so, this node may use
+    /// the file even though the replicated log defines the membership: see
     /// [`Identity::has_met_majority_of`].
     pub(crate) fn has_met_majority_of(&self, nodes: usize) -> bool {
         self.lock().identity.has_met_majority_of(nodes)

@@ -22,13 +22,14 @@ pub struct PredecessorFile {
 
 impl PredecessorFile {
     /// Reads `predecessors.json` in `directory`. A missing or unreadable file counts as an empty
-    /// list, because the list is needed only to fence leftover nodes of the replaced clusters.
+    /// list, because the list is needed only to shut out nodes that still run in a replaced
+    /// cluster.
     pub fn open(directory: &Path) -> PredecessorFile {
         let read = || io::Result::Ok(serde_json::from_slice(&std::fs::read(directory.join(FILE_NAME))?)?);
         let known = read().unwrap_or_else(|error| {
             if error.kind() != ErrorKind::NotFound {
-                tracing::warn!(%error, "{FILE_NAME} cannot be read, so this node cannot fence leftover nodes of a cluster \
-                    that a recovery has replaced");
+                tracing::warn!(%error, "{FILE_NAME} cannot be read, so this node cannot shut out nodes that still \
+                    run in an earlier cluster that `node recover` has replaced");
             }
             Predecessors::default()
         });
@@ -40,21 +41,22 @@ impl PredecessorFile {
         self.known.lock().clone()
     }
 
-    /// Writes and syncs the file in `directory`.
+    /// Writes `predecessors` to `predecessors.json` in `directory`, and syncs the file.
     pub fn write(directory: &Path, predecessors: &Predecessors) -> io::Result<()> {
         let mut file = NewFile::in_data_directory(&directory.join(FILE_NAME))?;
         file.write_all(&serde_json::to_vec(predecessors)?)?;
         file.finish(true)
     }
 
-    /// Adopts the list of replaced clusters that an admitted peer has `advertised`, and saves the
-    /// list if it has changed.
+    /// Updates this node's list of replaced clusters from the list in a peer's handshake, and saves
+    /// the result if it has changed.
     pub(crate) fn adopt(&self, advertised: &Predecessors) {
         let mut known = self.known.lock();
         if known.adopt(advertised)
             && let Some(Err(error)) = self.directory.as_ref().map(|directory| Self::write(directory, &known))
         {
-            tracing::warn!(%error, "{FILE_NAME} cannot be written");
+            tracing::warn!(%error, "{FILE_NAME} cannot be written, so the updated list of clusters that this cluster \
+                has replaced is kept only in memory");
         }
     }
 }

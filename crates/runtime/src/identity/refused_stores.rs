@@ -19,8 +19,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// A refusal is forgotten if it was not repeated for this long. On a slow network, a refused node's
-/// attempts to connect are up to six seconds apart.
+/// How long this node remembers that it refused a peer's disk, or that a peer refused its own,
+/// unless the refusal is repeated. This must exceed the time between a refused node's attempts to
+/// connect, which is up to six seconds on a slow network.
 pub(super) const REFUSAL_TTL: Duration = Duration::from_secs(10);
 
 /// Part of the advice for a peer that must start again with an empty data directory.
@@ -36,13 +37,15 @@ pub(crate) enum RefusalReason {
     /// The peer was declared replaced, but its new disk is not empty: it has a log that may come
     /// from another cluster.
     NotEmpty,
-    /// The peer's data directory is a copy, or a copy of it was admitted in its place.
+    /// Two copies of the peer's data directory have been started. Either this peer runs on the
+    /// copy, or this node has already admitted the copy instead of the original.
     Copy,
     /// This node cannot save the peer's disk ID.
     NotSaved,
 }
 
-/// The latest observation about each node, with its time.
+/// For each node number, the latest value recorded about that node (such as why it was refused),
+/// and when the value was recorded.
 #[derive(Debug)]
 struct Observations<T>(Mutex<BTreeMap<u64, (T, Instant)>>);
 
@@ -57,7 +60,8 @@ impl<T: Copy> Observations<T> {
         self.0.lock()
     }
 
-    /// Returns the observations that have not expired at `now`.
+    /// Returns the node number and the value of each record that is younger than [`REFUSAL_TTL`] at
+    /// `now`.
     fn unexpired_at(&self, now: Instant) -> Vec<(u64, T)> {
         let notes = self.lock();
         let recent = notes.iter().filter(|(_, (_, noted))| now.saturating_duration_since(*noted) < REFUSAL_TTL);
@@ -69,39 +73,43 @@ impl<T: Copy> Observations<T> {
 /// node because of its disk ID.
 #[derive(Debug, Default)]
 pub struct RefusedStores {
-    /// The peers that this node refuses.
+    /// The peers whose connections this node refuses because of their disks, each with the reason.
     of_peers: Observations<RefusalReason>,
-    /// The peers that refuse this node.
+    /// The peers that refuse this node's connections because of its disk ID.
     by_peers: Observations<()>,
-    /// The peers that this node has refused since its start.
+    /// The peers whose disks this node has refused at any time since it started. These records
+    /// never expire.
     refused_since_start: Observations<()>,
     /// The peers whose configured address is answered by a node of another cluster.
     displaced: Observations<()>,
-    /// Whether a client has connected to the peer port since the node's start.
+    /// Whether a client has mistakenly connected to the port for peers, and was refused, since this
+    /// node started.
     pub(crate) has_refused_client: AtomicBool,
     /// The nodes that are refused because they belong to another cluster.
     pub other_clusters: OtherClusters,
     /// Whether a peer has said that this node was removed from the cluster.
     removed: watch::Sender<bool>,
-    /// This node's addresses and paths, which are filled into the commands that the advice
-    /// suggests. Set before the node starts.
+    /// This node's addresses and paths. Error messages fill them into the commands that they
+    /// suggest to the operator. Set before the node starts.
     pub setup: OnceLock<Setup>,
 }
 
 impl RefusedStores {
-    /// Returns this node's addresses and paths for use in advice. If they were never set, as in a
-    /// node that a library runs, returns placeholders.
+    /// Returns this node's addresses and paths, for the commands that error messages suggest to the
+    /// operator. Returns placeholders if they were never set, as in a node that is embedded as a
+    /// library.
     pub(crate) fn setup_of(&self, this_node: u64) -> &Setup {
         self.setup.get_or_init(|| Setup::unknown(this_node))
     }
 
-    /// Notes that a peer has said that this node was removed.
+    /// Records that a peer has reported that this node was removed from the cluster.
     pub(crate) fn note_removed(&self) {
         self.removed.send_replace(true);
     }
 
-    /// Discards an earlier report of removal. Call this when the node learns its cluster ID: until
-    /// then, the report could have come from another cluster.
+    /// Discards a peer's earlier report that this node was removed from the cluster. Call this when
+    /// the node learns its cluster ID, because a report from before then could have come from
+    /// another cluster.
     pub(crate) fn forget_removed(&self) {
         self.removed.send_replace(false);
     }
@@ -117,7 +125,8 @@ impl RefusedStores {
         self.refused_since_start.lock().insert(peer, ((), Instant::now()));
     }
 
-    /// Notes that this node admits the store of `peer` from now on.
+    /// Clears the record that this node refuses the disk of `peer`, because that disk is now
+    /// accepted.
     pub(crate) fn admit(&self, peer: u64) {
         self.of_peers.lock().remove(&peer);
     }
@@ -143,7 +152,8 @@ impl RefusedStores {
         self.displaced.unexpired_at(Instant::now()).into_iter().map(|(peer, ())| peer).collect()
     }
 
-    /// Whether a client has connected to the peer port since the node's start.
+    /// Whether a client has mistakenly connected to the port for peers, and was refused, since this
+    /// node started.
     #[doc(hidden)]
     pub fn has_refused_client(&self) -> bool {
         self.has_refused_client.load(Ordering::Relaxed)
@@ -203,7 +213,7 @@ fn refusal_advice(setup: &Setup, peer: u64, reason: RefusalReason) -> String {
              that lost its disk"
         ),
         RefusalReason::NotSaved => {
-            format!("this node refuses node {peer}, because it cannot write its file peers.json")
+            format!("this node refuses node {peer}, because this node cannot save that peer's disk ID in peers.json")
         }
     }
 }

@@ -25,10 +25,11 @@ use tokio::sync::watch;
 /// The maximum number of peers that this node connects to although the log does not list them.
 const UNLISTED_PEERS_MAX: usize = 64;
 
-/// The hosts of nodes, by their numbers.
+/// Maps each node's number to its host name or IP address.
 pub(crate) type Hosts = BTreeMap<u64, String>;
 
-/// The sources of this node's knowledge about its peers' addresses.
+/// The information from which this node finds its peers' addresses: the replicated log, the peers'
+/// handshakes and the configuration.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PeerSources {
     pub(crate) log: Common,
@@ -36,12 +37,13 @@ pub(crate) struct PeerSources {
     advertised: BTreeMap<u64, AdvertisedAddress>,
     /// The hosts of the members, as reported by the peer that has the newest cluster settings.
     reported_hosts: Hosts,
-    /// The slot at which the cluster settings of the peer that reported `reported_hosts` took
+    /// How recent `reported_hosts` is: the slot at which the reporting peer's cluster settings took
     /// effect.
     reported_since: Slot,
     /// Decides which of the addresses in the log this node dials.
     pub(crate) dialing: Calling,
-    /// The configured addresses of the members that the configuration identifies by name.
+    /// Peer addresses from the configuration, by node number, for members that are configured by
+    /// name (as in etcd) and not by number.
     pub(crate) named: BTreeMap<u64, String>,
 }
 
@@ -51,14 +53,14 @@ struct AdvertisedAddress {
     address: String,
     /// Whether the address was not yet in the log, as far as the peer knew.
     is_new: bool,
-    /// The slot at which the cluster settings that the peer had applied took effect. It shows
-    /// whether the peer's log is newer than this node's.
+    /// How recent the peer's log is: the slot at which the peer's current cluster settings took
+    /// effect.
     since: Slot,
     /// The peer's address in this node's log at the time of the handshake.
     before: Option<String>,
 }
 
-/// The peers of this node.
+/// Tracks which nodes are this node's peers, and at which addresses they can be reached.
 #[derive(Debug, Default)]
 pub struct Roster {
     pub(crate) known: watch::Sender<PeerSources>,
@@ -72,7 +74,7 @@ pub struct Roster {
 pub(crate) struct OwnNode {
     /// Whether the node joins a running cluster, and so takes its members only from the log.
     pub(crate) joins: bool,
-    /// Whether the roster is updated from the log that this node applies.
+    /// Whether this node updates its list of peers and their addresses as it applies the log.
     pub(crate) follows_log: bool,
     /// The number of this node.
     pub(crate) number: u64,
@@ -80,13 +82,14 @@ pub(crate) struct OwnNode {
     pub(crate) address: String,
     /// The largest snapshot interval, in slots, for which this node's store has space.
     pub(crate) snapshot_every_max: u64,
-    /// The hosts to assume for peers whose host neither the log nor another peer provides.
+    /// Fallback hosts of peers, by node number. A peer's entry is used only if no other source,
+    /// such as the log, has a host for that peer.
     pub(crate) peer_hosts: BTreeMap<u64, String>,
     /// A digest of the list of initial members: see
     /// [`ServingOptions::initial_members_digest`](crate::options::ServingOptions::initial_members_digest).
     pub(crate) founders: u64,
-    /// Whether this node leaves changes of its peer address in the log to the operator, as in etcd,
-    /// instead of registering a new address itself.
+    /// Whether only the operator may change this node's peer address in the log, as in etcd. If
+    /// false, the node registers a new address by itself.
     pub(crate) keeps_address: bool,
 }
 
@@ -97,7 +100,7 @@ pub(crate) struct Advertisement {
     pub(crate) address: String,
     /// Whether `address` is not registered in the log yet, as far as the node knows.
     pub(crate) is_new: bool,
-    /// The largest snapshot interval, in slots, for which its store has space.
+    /// The largest interval between snapshots, in slots, for which the node's store has space.
     pub(crate) snapshot_every_max: u64,
     /// The node's cluster ID, or 0 if the node does not know it yet.
     pub(crate) cluster_id: u64,
@@ -129,8 +132,9 @@ impl Roster {
         self.is_registered.store(true, Ordering::Relaxed);
     }
 
-    /// If only the operator may change this node's address, and the node has a new address, makes
-    /// it wait until a peer dials it before it dials any peer. Such a node may be a copy.
+    /// Makes this node wait to be dialed before it dials any peer, if its address has changed. Such
+    /// a node may run on a copy of another node's data directory. This applies only if address
+    /// changes are left to the operator, as in etcd.
     pub(crate) fn wait_for_dial_if_moved(&self, dialing: &mut Calling, stored: &Common) {
         if let Some(log) = stored.settings.as_ref().filter(|_| self.own.keeps_address) {
             dialing.require_dial_after_move(id(self.own.number), log);
@@ -169,9 +173,10 @@ impl Roster {
         let is_new = !self.is_registered.load(Ordering::Relaxed);
         let OwnNode { number, address, snapshot_every_max, .. } = &self.own;
         let known = self.known.borrow();
-        // Prefer the address in the log: the operator may have set one at which others reach this
-        // node. But skip it if it is an old address that this node no longer dials. This node may
-        // then be a copy, and must not direct its peers to the original.
+        // Prefer the address in the log, because the operator may have registered one at which
+        // others reach this node. The exception is an old address that this node no longer dials.
+        // This node may then run on a copied data directory, and advertising the old address would
+        // send its peers to the node that it was copied from.
         let in_log =
             known.registered_address(*number).filter(|address| !is_new && known.dialing.calls(*number, address));
         Advertisement {
@@ -220,9 +225,9 @@ impl Roster {
         known.peers().filter_map(|node| Some((node, known.host(node, book)?))).collect()
     }
 
-    /// Records the members' `hosts` as an admitted peer reports them, unless a peer with newer
-    /// cluster settings has reported them before. `since` is the slot at which the peer's settings
-    /// took effect.
+    /// Records the members' `hosts`, as reported by a peer whose handshake was accepted. `since` is
+    /// the slot at which that peer's cluster settings took effect. The report is ignored if a peer
+    /// with newer settings has already reported.
     pub(crate) fn record_hosts(&self, since: Slot, hosts: &Hosts) {
         self.known.send_if_modified(|known| {
             if !hosts.is_empty() && since >= known.reported_since {
@@ -234,7 +239,7 @@ impl Roster {
         });
     }
 
-    /// Records the address that the admitted peer `node` has advertised.
+    /// Records the address that the peer `node` has advertised in an accepted handshake.
     pub(crate) fn record_advertised(&self, node: u64, advertised: &Advertisement, book: &AddressBook) {
         if advertised.address.is_empty() {
             return;
@@ -258,9 +263,9 @@ impl Roster {
 }
 
 impl PeerSources {
-    /// Returns the members, and the nodes that the latest change has removed. Once the change is
-    /// complete, removed nodes are refused. They are still dialed, so that the handshake informs
-    /// them.
+    /// Returns the numbers of the members, and of the nodes that the latest membership change has
+    /// removed. This node still dials removed nodes, so that the handshake tells them of their
+    /// removal.
     fn peers(&self) -> impl Iterator<Item = u64> {
         let configurations = self.log.settings.iter().flat_map(|settings| settings.configurations.iter());
         let members = configurations.flat_map(|(_, configuration)| configuration.members.keys());

@@ -35,7 +35,8 @@ pub(crate) enum Refused {
 }
 
 impl Refused {
-    /// Whether the peer has a wrong disk, as opposed to a new one that awaits its admission.
+    /// Whether the peer was refused because its data directory is the wrong one, such as a copy or
+    /// another cluster's. False for a new data directory that only has yet to be admitted.
     pub(crate) fn is_for_wrong_disk(&self) -> bool {
         matches!(self, Refused::Store(Refusal::OtherCluster | Refusal::OtherStore | Refusal::Copy | Refusal::Displaced))
     }
@@ -112,8 +113,8 @@ impl AddressBook {
         Ok(())
     }
 
-    /// Checks a peer's handshake, and records what it advertises. If this node dialed the peer,
-    /// `verdict` is the peer's verdict on this node.
+    /// Checks a peer's handshake, and records the address, versions and capabilities in it. If this
+    /// node opened the connection, `verdict` says whether the peer has accepted this node.
     pub(crate) fn check_handshake(
         &self,
         peer: &Handshake,
@@ -208,8 +209,8 @@ impl AddressBook {
         checked.map(|()| id(hello.from)).map_err(|refused| refused.rejection(hello))
     }
 
-    /// Explains why this node refused the sender of `hello`. For a refused store, includes the
-    /// remedy.
+    /// Explains to the operator why this node refused the sender of `hello`. If the sender's data
+    /// directory was the cause, the text also says how to fix that.
     pub(crate) fn explain(&self, refused: &Refused, hello: &Hello, pins: &Pins) -> String {
         let rejection = refused.rejection(hello);
         let advice =
@@ -245,8 +246,8 @@ impl Pins {
                         .is_none_or(|pin| pin.holder.store().is_some_and(|it| it != greeting.store))
             }
         };
-        // An empty peer that this handshake fences shows this node's data summary to the operator,
-        // so the summary is needed for such a peer too.
+        // A peer without data may be barred from the cluster by this handshake. It then shows a
+        // summary of this node's data to the operator, so compute the summary in that case too.
         if is_foreign || !has_data {
             self.refused.other_clusters.request_data_summary();
         }
@@ -267,9 +268,9 @@ impl Pins {
         }
     }
 
-    /// Handles `verdict`, this node's decision whether to admit `peer`. Records a refusal so that
-    /// the operator sees it, and wakes the task that admits new disks. Also refuses an acceptable
-    /// peer if its disk ID could not be saved.
+    /// Acts on this node's decision whether to admit `peer`, and returns the final result. A
+    /// refusal is recorded for the operator. If the peer has a new disk, wakes the task that admits
+    /// replacement disks. An accepted peer is still refused if its disk ID could not be saved.
     pub(crate) fn apply_verdict(&self, peer: &Greeting, verdict: Result<(), Refusal>) -> Result<(), Refused> {
         let node = usize::from(peer.node) as u64;
         if peer.testimony.as_ref().is_some_and(|evidence| evidence.floor > 0) {
@@ -298,9 +299,9 @@ impl Pins {
     }
 }
 
-/// Lets this node stop dialing the old addresses that the admitted peer `node` no longer dials
-/// (`abandoned`). This node may be unable to detect by itself that the cluster has moved.
-/// `address`, the peer's own current address, is always dialed.
+/// Stops dialing the outdated member addresses (`abandoned`) that the peer `node` reports it has
+/// stopped dialing. This node may have no other way to learn that the cluster has moved to new
+/// addresses. The peer's current `address` stays in use.
 fn adopt_abandoned_addresses(node: u64, address: &str, abandoned: &Abandoned, pins: &Pins) {
     let known = &pins.roster.known;
     if known.send_if_modified(|known| known.dialing.follow(abandoned) | known.dialing.met_at(node, address)) {
@@ -316,6 +317,7 @@ fn adopt_abandoned_addresses(node: u64, address: &str, abandoned: &Abandoned, pi
 /// Logs a warning if saving the identity files has failed.
 pub(crate) fn warn_if_not_saved(saved: std::io::Result<()>) {
     if let Err(error) = saved {
-        tracing::warn!(%error, "{RECORD_FILE} cannot be written");
+        tracing::warn!(%error, "{RECORD_FILE} cannot be written, so a change to this node's records of its peers \
+            is not saved");
     }
 }

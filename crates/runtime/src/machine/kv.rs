@@ -12,14 +12,14 @@ use paxos_model::machine::StateMachine;
 use std::borrow::Cow;
 use std::sync::Arc;
 
-/// The memory that one write of a command takes in addition to its key and value.
+/// The estimated memory, in bytes, that each key write in a command takes beyond its key and value.
 const WRITE_OVERHEAD_BYTES: usize = 128;
 /// Stands for the empty key on disk, because LMDB does not allow empty keys. No UTF-8 text contains
 /// the byte 0xff.
 const EMPTY_KEY_ON_DISK: &[u8] = b"\xffusers";
 
-/// Whether `key` and `val` are within the size limits. The empty key is hidden from clients, and
-/// its value must be a valid user table.
+/// Whether `key` and `val` are within the size limits. The empty key is reserved for storing the
+/// table of users, so for that key `val` also has to be a valid encoding of this table.
 fn is_valid_entry(key: &str, val: &str) -> bool {
     val.len() <= VALUE_MAX && key.len() <= KEY_MAX && (!key.is_empty() || is_users_record(val))
 }
@@ -40,7 +40,8 @@ impl Hosted for Kv {
         Kv::changes(self, before)
     }
 
-    /// A write of an empty value is a delete, and needs little space.
+    /// Whether `command` stores a non-empty value. A write of an empty value does not count,
+    /// because it is a delete and needs little space.
     fn brings_values(command: &Command) -> bool {
         Kv::adds_data(command)
     }

@@ -5,7 +5,7 @@ use super::Hosted;
 use super::readable::{LMDB_KEY_BYTES_MAX, check_command, check_item, check_reply};
 use std::collections::BTreeMap;
 
-/// The number of commands to apply.
+/// The number of steps for which [`broken_law`] cycles through the given commands.
 const COMMANDS_TO_APPLY: usize = 200;
 
 /// Applies `commands` to a machine of type `M`, and checks that its methods of [`Hosted`] meet
@@ -44,7 +44,8 @@ pub fn broken_law<M: Hosted>(commands: &[M::Command]) -> Option<String> {
     None
 }
 
-/// Checks that `changes` reports exactly the items that differ, and describes a violation.
+/// Checks that `after.changes(before)` reports exactly the entries in which the two machines
+/// differ. Returns a description of the mismatch, or `None` if there is none.
 fn check_changes<M: Hosted>(before: &M, after: &M) -> Option<String> {
     let old: BTreeMap<_, _> = before.items(None).collect();
     let new: BTreeMap<_, _> = after.items(None).collect();
@@ -53,11 +54,12 @@ fn check_changes<M: Hosted>(before: &M, after: &M) -> Option<String> {
     expected.retain(|place, item| old.get(place) != item.as_ref());
     let reported: Vec<_> = after.changes(before).collect();
     (!reported.iter().cloned().eq(expected.clone()))
-        .then(|| format!("`changes` reports {reported:?}, but these items differ: {expected:?}"))
+        .then(|| format!("the method `changes` reports {reported:?}, but these items differ: {expected:?}"))
 }
 
-/// Checks that each item has its own key on disk, and that reading all records back restores the
-/// same machine. Describes a violation.
+/// Checks that each entry of `machine` has its own key on disk, and that reading all records back
+/// restores an equal machine. Returns a description of the first violation, or `None` if there is
+/// none.
 fn check_disk_round_trip<M: Hosted>(machine: &M) -> Option<String> {
     let mut records = BTreeMap::new();
     let mut restored = M::default();
@@ -66,7 +68,7 @@ fn check_disk_round_trip<M: Hosted>(machine: &M) -> Option<String> {
         let Some(key) = M::key(&place) else { continue };
         if key.len() > LMDB_KEY_BYTES_MAX {
             return Some(format!(
-                "`key` has {} bytes for {place:?}, but at most {LMDB_KEY_BYTES_MAX} are allowed",
+                "the method `key` returns a disk key of {} bytes for {place:?}, but at most {LMDB_KEY_BYTES_MAX} are allowed",
                 key.len()
             ));
         }
@@ -77,7 +79,9 @@ fn check_disk_round_trip<M: Hosted>(machine: &M) -> Option<String> {
             Err(why) => return Some(format!("the record of {place:?} cannot be read: {why}")),
         }
         if let Some(other) = records.insert(key.into_owned(), place.clone()) {
-            return Some(format!("{other:?} and {place:?} have the same `key`"));
+            return Some(format!(
+                "{other:?} and {place:?} have the same `key` on disk, so one would overwrite the other"
+            ));
         }
     }
     (restored != *machine)
@@ -160,7 +164,7 @@ mod tests {
     #[test]
     fn an_unreported_change_and_a_shared_key_are_detected() {
         let violation = broken_law::<FaultyMachine<true>>(&[1]).unwrap_or_default();
-        assert!(violation.starts_with("`changes` reports []"), "{violation}");
+        assert!(violation.starts_with("the method `changes` reports []"), "{violation}");
         let violation = broken_law::<FaultyMachine<false>>(&[1]).unwrap_or_default();
         assert!(violation.starts_with("false and true have the same `key`"), "{violation}");
     }

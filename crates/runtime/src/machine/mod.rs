@@ -74,8 +74,8 @@ pub struct RequestConstraints {
     /// Whether the data has reached the memory quota: the most that a quorum of nodes can hold in
     /// memory.
     pub lacks_memory: bool,
-    /// Whether the data has grown without a memory quota, or well beyond the quota. Deleting keys
-    /// needs extra memory, and in that case none has been kept free for it.
+    /// Whether the node may lack the extra memory that deleting keys needs. That is the case if the
+    /// data has grown without a memory quota, or well beyond the quota.
     pub lacks_headroom: bool,
     /// For each [`AlarmKind`](paxos_model::mvcc::AlarmKind), whether such an alarm is raised.
     pub alarms: [bool; 2],
@@ -108,8 +108,8 @@ pub trait Hosted: StateMachine {
     /// same log. Embedded nodes compare their states only with peers of the same version.
     const VERSION: u32 = 0;
 
-    /// Whether this is the built-in key-value store. It is cheap to clone, and its values are known
-    /// to survive encoding and decoding.
+    /// Whether this state machine is the built-in key-value store. The runtime may then assume that
+    /// the machine is cheap to clone, and that encoding and decoding do not change its values.
     #[doc(hidden)]
     const IS_BUILT_IN: bool = false;
 
@@ -123,8 +123,8 @@ pub trait Hosted: StateMachine {
     /// can overflow the decoder's stack. The replica's own types take fewer than 16 levels.
     const NESTING_MAX: usize = usize::MAX;
 
-    /// Returns any query that is cheap to answer. Nodes use it to find out whether the cluster
-    /// responds.
+    /// Returns a query that is cheap to answer; its content does not matter. Nodes submit this
+    /// query to find out whether the cluster responds.
     fn probe() -> Self::Query;
 
     /// The snapshot items that changed since `before`, ordered by their keys (`Place`). Each key
@@ -170,7 +170,7 @@ pub trait Hosted: StateMachine {
         false
     }
 
-    /// Whether the queries that reach the node loop take only microseconds.
+    /// Whether every query that the node's event loop answers takes only microseconds.
     #[doc(hidden)]
     const HAS_QUICK_QUERIES: bool = false;
 
@@ -181,9 +181,9 @@ pub trait Hosted: StateMachine {
         false
     }
 
-    /// Whether a follower may ask the leader to submit `command` on its behalf, and also submit the
-    /// command itself. This is safe only if applying the command twice is harmless, as it is for a
-    /// lease renewal.
+    /// Whether `command` may be submitted twice: by the follower that received it, and by the
+    /// leader on that follower's behalf. This is safe only if applying the command twice is
+    /// harmless, as it is for a lease renewal.
     #[doc(hidden)]
     fn is_delegable(_command: &Self::Command) -> bool {
         false
@@ -225,8 +225,8 @@ pub trait Hosted: StateMachine {
         true
     }
 
-    /// Saves memory while a snapshot is being received: if this state already has an item equal to
-    /// the received `item`, makes `item` point to the existing allocation.
+    /// Deduplicates memory while a snapshot is being received. If this state already contains data
+    /// equal to the received snapshot `item`, makes `item` share the existing allocation.
     #[doc(hidden)]
     fn share_memory(&self, _item: &mut Self::Item) {}
 
@@ -235,9 +235,9 @@ pub trait Hosted: StateMachine {
         Self::size(command) <= COMMAND_MAX
     }
 
-    /// Whether a snapshot from another node may contain `item` under the key `place`. If `item` is
-    /// `None`, checks only the key, which a peer may send as the position at which to resume a
-    /// snapshot transfer.
+    /// Whether a snapshot from another node may contain the entry `item` under the key `place`. If
+    /// `item` is `None`, only the key is checked: a peer sends a key alone to say where a snapshot
+    /// transfer should resume.
     fn is_allowed_at(place: &Self::Place, item: Option<&Self::Item>) -> bool {
         item.is_none_or(|item| Self::item_size(place, item) <= ITEM_MAX)
     }
@@ -270,28 +270,30 @@ pub trait Hosted: StateMachine {
         0
     }
 
-    /// Estimates the size of all items, if the machine can do so without visiting them.
+    /// Estimates the size of the whole state in bytes. Returns `None` if that would need a scan of
+    /// the state.
     #[doc(hidden)]
     fn state_bytes(&self) -> Option<u64> {
         None
     }
 
-    /// The number of deleted items that the machine remembers.
+    /// Returns the number of tombstones: the records that the machine keeps of deleted entries.
     #[cfg_attr(not(feature = "server"), doc(hidden))]
     fn tombstones(&self) -> usize {
         0
     }
 
-    /// The command that makes the machine forget all but `keep` of its tombstones, the records of
-    /// deleted items. `None` if the machine has no such command.
+    /// Returns the command that garbage-collects tombstones (the records of deleted entries) until
+    /// at most `keep` remain. Returns `None` if the machine has no such command.
     #[cfg_attr(not(feature = "server"), doc(hidden))]
     fn collect(_keep: u64) -> Option<Self::Command> {
         None
     }
 
-    /// Returns one number of the machine's state that is saved on disk separately from the snapshot
-    /// items. The key-value store uses this for its version floor: the version that it reports for
-    /// keys that do not exist. A snapshot item that holds only this number needs no record on disk.
+    /// Returns a number that the machine saves on disk separately from its snapshot items.
+    ///
+    /// The key-value store saves its version floor here: the version that it reports for keys that
+    /// do not exist. A snapshot item that holds only this number needs no record on disk.
     #[cfg_attr(not(feature = "server"), doc(hidden))]
     fn floor(&self) -> u64 {
         0
@@ -302,14 +304,17 @@ pub trait Hosted: StateMachine {
     #[cfg_attr(not(feature = "server"), doc(hidden))]
     fn set_floor(&mut self, _floor: u64) {}
 
-    /// Returns the key under which the snapshot item at `place` is stored on disk. Returns `None`
-    /// if the item is stored through [`Hosted::floor`] instead. Different places must have
-    /// different keys, and a key may be at most 511 bytes long.
+    /// Returns the database key for the snapshot item whose position in the snapshot is `place`.
+    /// Different positions must have different keys, of at most 511 bytes.
+    ///
+    /// Returns `None` for an item that needs no record, because it holds only the separately saved
+    /// number of [`Hosted::floor`].
     fn key(place: &Self::Place) -> Option<Cow<'_, [u8]>> {
         Some(shorten_key(append_encoded(place, vec![0])).into())
     }
 
-    /// Appends the on-disk record of `item` to the buffer `to`, and returns the buffer.
+    /// Encodes the snapshot entry `item`, whose key is `place`, as a record for the disk. Appends
+    /// the record to the buffer `to`, and returns the buffer.
     fn write_item(place: &Self::Place, item: &Self::Item, to: Vec<u8>) -> Vec<u8> {
         append_encoded(&(place, item), to)
     }
@@ -333,7 +338,7 @@ fn shorten_key(mut key: Vec<u8>) -> Vec<u8> {
 
 /// Encodes `value`, and appends the bytes to `to`.
 pub(crate) fn append_encoded<T: Serialize + ?Sized>(value: &T, to: Vec<u8>) -> Vec<u8> {
-    postcard::to_io(value, to).expect("every saved value can be encoded")
+    postcard::to_io(value, to).expect("encoding should succeed, because the state machine's types must be serializable")
 }
 
 /// Decodes a value that must span all of `bytes`. An error describes what is wrong with them.

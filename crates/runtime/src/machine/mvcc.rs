@@ -26,7 +26,7 @@ pub(crate) const COMMAND_BYTES_MAX: usize = RequestLimits::CEILING.bytes + COMMA
 /// An upper bound on the size of any snapshot item, in bytes. An item may be one revision of a key,
 /// or the whole user table.
 const ITEM_BYTES_MAX: usize = COMMAND_BYTES_MAX;
-/// The approximate memory of a tombstone: a deleted key whose `ver` is remembered.
+/// The approximate memory use, in bytes, of a tombstone: a deleted key whose version is remembered.
 const TOMBSTONE_BYTES: u64 = 128;
 /// The first byte of the disk keys that feature level 2 adds. No legacy key contains it, because it
 /// never occurs in UTF-8.
@@ -124,7 +124,8 @@ impl Hosted for Mvcc {
         }
     }
 
-    /// Peers refuse a request that is not valid, so a node must not submit one.
+    /// Returns whether `command` is valid and within the size limits. A node submits only such
+    /// commands, because its peers would refuse any other.
     fn is_allowed(command: &Command) -> bool {
         let fits = || Mvcc::size(command) <= COMMAND_BYTES_MAX;
         match command {
@@ -189,9 +190,9 @@ impl Hosted for Mvcc {
         self.put(ItemKey::Floor, Item::Released(Versioned { val: "".into(), ver: floor }));
     }
 
-    /// Revisions of keys, and requests that are remembered to detect retries, get disk keys that
-    /// sort by age. New items of each kind are then adjacent, so saving a snapshot writes adjacent
-    /// pages.
+    /// Returns the key under which a part of the snapshot is stored on disk. For key revisions and
+    /// for idempotency records, these disk keys sort by age. New records of each kind are then
+    /// adjacent, so saving a snapshot writes adjacent pages.
     fn key(place: &ItemKey) -> Option<Cow<'_, [u8]>> {
         let key = match place {
             ItemKey::Floor => return None,

@@ -1,5 +1,6 @@
-//! Checks that a machine's commands, replies and items can be read back after they are sent or
-//! stored. This applies [`check_round_trip`] with the machine's limits and disk format.
+//! Checks that a state machine's commands, replies and snapshot items can be read back after they
+//! are sent or stored. The checks call [`check_round_trip`] with the machine's limits and disk
+//! format.
 
 use super::mvcc::COMMAND_BYTES_MAX;
 use super::{COMMAND_MAX, Hosted, ITEM_MAX};
@@ -12,9 +13,10 @@ pub(super) const LMDB_KEY_BYTES_MAX: usize = 511;
 /// Fails unless every node can decode and accept `command`.
 pub fn check_command<M: Hosted>(command: &M::Command) -> Result<(), String> {
     if !M::is_allowed(command) {
-        return Err(format!("the command is larger than {COMMAND_MAX} bytes, or not allowed"));
+        return Err(format!("the command is larger than {COMMAND_MAX} bytes, or not allowed by `Hosted::is_allowed`"));
     }
-    // A machine may allow commands above `COMMAND_MAX`, as long as they fit in a promise message.
+    // A state machine may allow commands larger than `COMMAND_MAX` bytes, as long as they fit in a
+    // Paxos `Promise` message.
     let round_trip = if M::IS_BUILT_IN { Ok(()) } else { check_round_trip(command, COMMAND_BYTES_MAX, M::NESTING_MAX) };
     round_trip.map_err(|why| format!("the command {why}"))
 }
@@ -25,14 +27,15 @@ pub fn check_reply<M: Hosted>(reply: &M::Reply) -> Result<(), String> {
     check_round_trip(reply, ITEM_MAX, M::NESTING_MAX).map_err(|why| format!("the reply {} {why}", debug_prefix(reply)))
 }
 
-/// Fails unless the item can be decoded again, both from a message and from disk.
+/// Checks that the snapshot item `item` and its key `place` can be decoded again after they are
+/// sent in a message or written to disk.
 pub fn check_item<M: Hosted>(place: &M::Place, item: &M::Item) -> Result<(), String> {
     check_round_trip(place, ITEM_MAX, M::NESTING_MAX)
         .map_err(|why| format!("the key {} {why}", debug_prefix(place)))?;
     let fault = |why: &str| format!("the item at {} {why}", debug_prefix(place));
     check_round_trip(item, ITEM_MAX - encoded_bytes(place), M::NESTING_MAX).map_err(|why| fault(&why))?;
     if !M::is_allowed_at(place, None) || !M::is_allowed_at(place, Some(item)) {
-        return Err(fault(&format!("is larger than {ITEM_MAX} bytes, or not allowed")));
+        return Err(fault(&format!("is larger than {ITEM_MAX} bytes, or not allowed by `Hosted::is_allowed_at`")));
     }
     let Some(key) = M::key(place) else { return Ok(()) };
     match M::read_item(&key, &M::write_item(place, item, Vec::new())) {

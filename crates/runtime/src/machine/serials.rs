@@ -14,15 +14,16 @@ const REMOVED_NAMES_MAX: usize = 1000;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct UserSerials {
-    /// The highest serial number assigned so far.
+    /// The highest serial number that has been assigned to a user so far.
     last: u64,
     /// For each name, the serial number of its current or next user.
     by_name: BTreeMap<String, u64>,
     /// Whether the names of removed users have ever been dropped from `by_name` to limit its size.
     /// If so, any name may have had an earlier user, so every new user gets a serial number.
     forgotten: bool,
-    /// The users that existed when all users were last removed at once. Each is stored as its owner
-    /// string (see [`UserSerials::owner`]) and the hash of its token. Creating a user clears this list.
+    /// The users that existed when all users were last removed at once. Each entry holds the user's
+    /// name with its serial number (see [`UserSerials::owner`]), and the hash of the user's token.
+    /// Creating a user clears this list.
     pub(super) former: Vec<(String, Option<String>)>,
 }
 
@@ -42,7 +43,8 @@ impl UserSerials {
         }
     }
 
-    /// Records that the user `name` was removed. `is_user` says whether a name still has a user.
+    /// Records that the user `name` was removed, and reserves a new serial number for the next user
+    /// with that name. `is_user` returns whether a user with a given name currently exists.
     pub(super) fn remove(&mut self, name: &str, is_user: impl Fn(&str) -> bool) {
         self.assign_new_serial(name);
         if self.by_name.keys().filter(|name| !is_user(name)).count() > REMOVED_NAMES_MAX {

@@ -15,8 +15,9 @@ use stateright::actor::Id;
 
 /// The memory that a request, operation or message takes in addition to its keys and values.
 pub(crate) const OVERHEAD_BYTES: usize = 128;
-/// The decoder limits the number of sequence elements in a message. An element that is large in
-/// memory counts as several: one for every `ELEMENT_BYTES` bytes.
+/// The unit, in bytes, in which the message decoder counts the elements of sequences. The decoder
+/// limits their number in one message, and counts a large element once for each such unit of memory
+/// that it takes.
 pub(crate) const ELEMENT_BYTES: usize = 80;
 
 /// Estimates the memory that `request` takes, in bytes.

@@ -20,18 +20,19 @@ pub const USERS_KEY: &str = "";
 const USERS_MAX: usize = 1000;
 /// The maximum number of permissions of one user.
 const PERMISSIONS_MAX: usize = 64;
-/// The key in the map `first_tokens` under which the users' serial numbers are stored. The other
-/// keys of that map are node numbers, and no node has this number. The serial numbers cannot have a
-/// field of their own, because release 0.2.0 rejects unknown fields, whereas it preserves
-/// `first_tokens` when it changes the users.
+/// The reserved key in the map `first_tokens` under which the users' serial numbers are stored. All
+/// other keys are node numbers, and no node has this number.
+///
+/// The serial numbers are kept in that map for compatibility with release 0.2.0, which would reject
+/// a new field but preserves `first_tokens`.
 const SERIALS_KEY: u64 = u64::MAX;
 /// The longest name of a user, in bytes.
 const USER_NAME_BYTES_MAX: usize = 64;
 /// The size of the HMAC tag that proves who owns a session, in bytes. The tag is part of the
 /// session's name. See [`Users::owner_tag`].
 const OWNER_TAG_BYTES: usize = 16;
-/// The name that takes the place of a user's name when the token for requests between nodes is
-/// signed. No user can have this name, because it contains a slash.
+/// The pseudo user name from which the token for requests between nodes is derived. No real user
+/// can have this name, because it contains a slash.
 pub const NODES_OWNER_NAME: &str = "nodes/";
 /// The prefix of every token, by which secret scanners can recognize it.
 const TOKEN_PREFIX: &str = "pxs_";
@@ -40,7 +41,8 @@ const TOKEN_PREFIX: &str = "pxs_";
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct User {
-    /// The user's permissions.
+    /// What the user may do: for example read or write under a key prefix, or administer the
+    /// cluster.
     #[serde(rename = "rights")]
     pub permissions: Vec<Permission>,
     /// The hash of the user's token. Without one, the user needs a certificate.
@@ -56,9 +58,9 @@ pub struct Users {
     pub users: BTreeMap<String, User>,
     /// The random key with which session names are signed. See [`Users::owner_tag`].
     secret: String,
-    /// For each node, identifies the last administrator token that was created locally with `node
-    /// token` and that the node has submitted. Remembering this ensures that such a token takes
-    /// effect only once.
+    /// Maps each node's number to an identifier of the last administrator token that was created on
+    /// that node with `node token` and then submitted to the cluster. This record keeps such a
+    /// token from taking effect twice.
     #[serde(default)]
     pub first_tokens: BTreeMap<u64, String>,
     #[serde(skip)]
@@ -82,10 +84,10 @@ impl Users {
     pub fn value(&self) -> String {
         let mut stored = self.clone();
         if self.serials != UserSerials::default() {
-            let serials = serde_json::to_string(&self.serials).expect("serial numbers can be serialized as JSON");
+            let serials = serde_json::to_string(&self.serials).expect("serial numbers should always serialize as JSON");
             stored.first_tokens.insert(SERIALS_KEY, serials);
         }
-        serde_json::to_string(&stored).expect("users can be serialized as JSON")
+        serde_json::to_string(&stored).expect("users should always serialize as JSON")
     }
 
     /// Whether permissions are enforced. They are enforced as soon as at least one user exists.
@@ -154,7 +156,9 @@ impl Users {
     pub fn check_has_admin(&self, takes_certificates: bool) -> Result<(), String> {
         let mut admins = self.users.values().filter(|user| user.permissions.contains(&Permission::Admin)).peekable();
         let remedy = match admins.peek() {
-            None => "`kv user remove-all` lets everybody do everything again",
+            None => {
+                "To turn off access control instead, run `kv user remove-all`, which lets everybody do everything again"
+            }
             Some(_) => {
                 "No administrator would have a token, and this node accepts no client certificates (`tls.client_ca`)"
             }
@@ -162,7 +166,7 @@ impl Users {
         if admins.any(|user| takes_certificates || user.token.is_some()) {
             return Ok(());
         }
-        Err(format!("then nobody could administer the cluster. {remedy}"))
+        Err(format!("after this change, nobody could administer the cluster. {remedy}"))
     }
 
     /// Whether any token or permission that was valid in `before` is missing from `self`.
@@ -176,7 +180,7 @@ impl Users {
     }
 }
 
-/// Converts the entry of [`USERS_KEY`] into a record of permissions.
+/// Returns the version and the serialized users from the store's `entry` for [`USERS_KEY`].
 pub fn permissions_record(entry: Entry) -> PermissionsRecord {
     // If the key is absent, report version 0. The store's own version for an absent key rises
     // whenever it forgets deleted keys, which would look like a change of the permissions.
@@ -213,7 +217,7 @@ pub fn check_name(name: &str) -> Result<(), String> {
     if is_plain {
         Ok(())
     } else {
-        Err(format!("a name must have 1 to {USER_NAME_BYTES_MAX} bytes, and contain no / or control characters"))
+        Err(format!("a user name must have 1 to {USER_NAME_BYTES_MAX} bytes, and contain no / or control characters"))
     }
 }
 

@@ -42,7 +42,7 @@ impl ConnectionLimit {
         ConnectionLimit { connections_max, shared_memory: Some(SharedMemory { memory, nodes }) }
     }
 
-    /// Returns the limit under the current quota.
+    /// Returns the maximum number of client connections that the current memory quota allows.
     pub fn current(self) -> usize {
         let Some(SharedMemory { memory, nodes }) = self.shared_memory else { return self.connections_max };
         let by_memory = memory.share(shares::CONNECTIONS, usize::MAX) / CONNECTION_BYTES / nodes;
@@ -83,7 +83,9 @@ impl ConnectionPermits {
         let total = self.total.into_inner().unwrap_or_else(PoisonError::into_inner);
         let _ = self
             .free
-            .acquire_many(u32::try_from(total).expect("the configuration limits the number of connections"))
+            .acquire_many(
+                u32::try_from(total).expect("the permits should fit in a u32, because `connections_max` is limited"),
+            )
             .await;
     }
 }

@@ -22,8 +22,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Limits {
     pub(super) quota: u64,
-    /// The memory use at which the system kills the process. If the operator has set a quota, this
-    /// field equals that quota instead.
+    /// The hard memory limit, at which the system kills the process. If the operator has configured
+    /// a memory quota, this field equals that quota instead.
     pub(super) ceiling: u64,
     /// The cgroup's limit, or else the machine's total memory.
     pub(super) resident_max: u64,
@@ -32,7 +32,7 @@ pub(super) struct Limits {
 /// The inputs from which [`Limits`] are computed, in bytes.
 #[derive(Debug, Default)]
 pub(super) struct LimitSources {
-    /// The quota that the operator has set.
+    /// The memory limit that the operator has configured for the node, if any.
     explicit_quota: Option<u64>,
     /// The machine's total memory.
     machine: u64,
@@ -90,7 +90,8 @@ impl LimitSources {
         let lowest_limit = resident_max.min(self.data_max.unwrap_or(u64::MAX));
         match self.explicit_quota {
             Some(quota) => Limits { quota, ceiling: quota, resident_max },
-            // The last quarter is left for the binary's code, socket buffers and dirty pages.
+            // Use three quarters of the limit as the quota. The rest is left for the binary's code,
+            // socket buffers and dirty pages.
             None if lowest_limit < machine => {
                 Limits { quota: lowest_limit / 4 * 3, ceiling: lowest_limit, resident_max }
             }

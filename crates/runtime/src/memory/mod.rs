@@ -46,8 +46,8 @@ pub fn deletion_bytes(key: &[u8]) -> u64 {
     DELETION_BYTES + paxos_model::mvcc::long_key_bytes(key)
 }
 
-/// How close memory use is to the quota. Each level names what a node does to save memory. The node
-/// also keeps doing what the lower levels name.
+/// How close memory use is to the quota. Each variant describes what a node does to save memory at
+/// that pressure, in addition to what it does at the lower pressures.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Pressure {
     /// Less than 5/8 of the quota is used. The node does nothing to save memory.
@@ -73,7 +73,7 @@ pub(crate) enum Headroom {
     Exhausted,
 }
 
-/// The result of one call of [`Gauge::measure`].
+/// The memory pressure and the remaining headroom, as found by one call of [`Gauge::measure`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct MemoryReading {
     pressure: Pressure,
@@ -83,8 +83,8 @@ struct MemoryReading {
 /// A memory limit of the system, and the bytes that are free below it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct SystemLimit {
-    /// This field comes first, so that the derived `Ord` sorts the limit with the fewest free bytes
-    /// lowest.
+    /// The bytes that are still free below the limit. This field comes first, so that the derived
+    /// `Ord` sorts the limit with the fewest free bytes lowest.
     free: u64,
     limit: u64,
 }
@@ -127,7 +127,8 @@ struct GaugeState {
     /// The size of the largest recent request or message, in bytes. Each measurement lowers the
     /// value by 1/128, so that old requests are gradually forgotten.
     largest_recent_bytes: AtomicU64,
-    /// The last measurement. Until there is one, the system's limit is not enforced.
+    /// The latest memory measurement. Before the first one, the node does not react to the system's
+    /// memory limit.
     reading: watch::Sender<Option<MemoryReading>>,
     has_refused_load: AtomicBool,
     pools: Mutex<Vec<&'static (dyn Any + Send + Sync)>>,
@@ -151,13 +152,15 @@ impl Gauge {
         Gauge(Box::leak(Box::new(GaugeState { limits, sources: Mutex::new(sources), ..GaugeState::default() })))
     }
 
-    /// Returns the quota in bytes.
+    /// Returns the memory quota of the process, in bytes. [`Gauge::limit`] is the limit that is
+    /// actually enforced.
     pub fn quota(self) -> u64 {
         self.0.limits.load().quota
     }
 
-    /// Returns the one value of type `T`, such as a pool of buffers, that all nodes with this gauge
-    /// share. The first call for a type creates the value with `create`.
+    /// Returns a process-wide shared object of type `T`, such as a pool of buffers. All nodes that
+    /// use this gauge get the same object. The first call for a type builds the object with
+    /// `create`.
     pub fn pool<T: Any + Send + Sync>(self, create: impl FnOnce() -> T) -> &'static T {
         let mut pools = self.0.pools.lock();
         pools.iter().find_map(|pool| pool.downcast_ref()).unwrap_or_else(|| {
@@ -167,12 +170,13 @@ impl Gauge {
         })
     }
 
-    /// Sets whether the default quota, which is derived from the system's limits, is enforced. It
-    /// is enforced only if `is_new_store` is true, which means that the store has had a quota since
-    /// its creation. Otherwise, and before this call, only a quota that the operator has set is
-    /// enforced.
+    /// Decides whether the node enforces the default memory quota, which is derived from the
+    /// system's limits. Pass true for `is_new_store` if the store has had a quota since its
+    /// creation: the default quota is then enforced. Otherwise, and before this call, only a quota
+    /// that the operator has set is enforced.
     ///
-    /// Returns the quota if [`Gauge::limit`] now equals it, and `None` if the process may use more.
+    /// Returns the quota if the process is now limited to it, and `None` if the process may use
+    /// more.
     pub(crate) fn enforce_default_quota(self, is_new_store: bool) -> Option<u64> {
         self.0.is_enforced.store(is_new_store, Relaxed);
         let limits = self.0.limits.load();
@@ -185,8 +189,8 @@ impl Gauge {
     }
 
     fn effective_limit(self, Limits { quota, ceiling, .. }: Limits) -> u64 {
-        // Keep a margin: the system counts more memory than `used` does, and kills the process
-        // without warning.
+        // Stay below the system's limit by a margin. The system charges the process for more memory
+        // than [`used`] reports, and kills the process without warning.
         let safe_max = ceiling.saturating_sub((ceiling / 16).max(48 << 20));
         if self.0.is_enforced.load(Relaxed) { quota } else { quota.max(safe_max) }
     }
@@ -230,8 +234,9 @@ impl Gauge {
     pub fn measure(self, purge: impl FnOnce()) -> u64 {
         let limit = self.limit();
         let largest_recent_bytes = self.0.largest_recent_bytes.load(Relaxed);
-        // Expect several copies of the largest recent request to be allocated soon. The last 16th
-        // of the limit is always kept free, so subtract it from the memory that these copies need.
+        // Estimate the memory that will be allocated soon: several copies of the largest recent
+        // request. These copies can use the last 1/16 of the limit, which is kept free anyway, so
+        // count only the excess.
         let expected = (REQUEST_COPIES * largest_recent_bytes).saturating_sub(limit / 16).min(limit / 3)
             + self.0.reserved.load(Relaxed);
         self.0.largest_recent_bytes.fetch_sub(largest_recent_bytes / 128, Relaxed);
@@ -252,7 +257,7 @@ impl Gauge {
         (limit / 2).saturating_sub(used).min(free.saturating_sub(2 * safety_margin(system_limit)))
     }
 
-    /// Returns the pressure at the last measurement.
+    /// Returns how close memory use was to the quota when it was last measured.
     pub fn pressure(self) -> Pressure {
         self.0.reading.borrow().map_or(Pressure::Low, |reading| reading.pressure)
     }

@@ -9,7 +9,7 @@
 
 use paxos_model::replica::Options;
 
-/// A fraction of the quota.
+/// A fraction of the node's memory quota.
 #[derive(Clone, Copy, Debug)]
 pub struct Share {
     divisor: u64,
@@ -56,7 +56,8 @@ shares! {
         ADMITTED_WRITES = 1 / 64;
         /// Entries that are proposed but not yet decided.
         PROPOSALS = 1 / 64;
-        /// Log entries that are kept although the snapshot covers them.
+        /// Old log entries that are kept in memory although the snapshot already includes their
+        /// effects.
         LOG_TAIL = 1 / 64;
     }
     lagging_peer {
@@ -97,12 +98,13 @@ shares! {
     }
 }
 
-/// The total number of permits in a semaphore that is used with [`permits_for`].
+/// The number of permits in a semaphore that guards a memory budget. All permits together stand for
+/// the whole budget, and [`permits_for`] converts bytes to permits.
 pub const ALL_PERMITS: usize = 1 << 28;
 
-/// Returns how many of the [`ALL_PERMITS`] semaphore permits a request of `bytes` bytes takes, if
-/// all permits together stand for `bytes_max` bytes. A larger request takes all permits. So even if
-/// the quota shrinks while a request waits, the request never needs more permits than exist.
+/// Converts a request for `bytes` bytes of a memory budget of `bytes_max` bytes to semaphore
+/// permits. The whole budget corresponds to [`ALL_PERMITS`]. A request that exceeds the budget
+/// takes all permits, so it never waits for more permits than exist, even if the budget shrinks.
 pub fn permits_for(bytes: usize, bytes_max: usize) -> u32 {
     if bytes >= bytes_max {
         return ALL_PERMITS as u32;

@@ -39,12 +39,12 @@ pub struct Status {
     pub log_slots: usize,
     /// The number of open sessions.
     pub sessions: usize,
-    /// The number of deleted keys whose version is remembered.
+    /// The number of tombstones: deleted keys whose last version the store still keeps.
     pub tombstones: usize,
     /// The number of client requests that the replica has not answered yet.
     pub requests: usize,
-    /// The slot at which this node's state was found to differ from that of a majority. If this is
-    /// set, the node stops with an error.
+    /// The slot at which this node's applied state was found to have diverged from the state of a
+    /// majority of the nodes. If this is set, the node stops with an error.
     pub differs: Option<Slot>,
     /// Whether this node was removed from the cluster, and the other nodes no longer need it.
     pub removed: bool,
@@ -52,10 +52,11 @@ pub struct Status {
     pub full: bool,
 }
 
-/// The cluster-wide settings, as far as this node has applied the log.
+/// The cluster-wide settings that result from the log entries that this node has applied.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Common {
-    /// The settings in the log; `None` at feature level 0.
+    /// The settings that are replicated through the log. `None` while the cluster is at feature
+    /// level 0, which has no replicated settings.
     pub settings: Option<Arc<Settings>>,
     /// Whether the latest membership change is complete.
     pub is_complete: bool,
@@ -71,22 +72,25 @@ impl Common {
     }
 }
 
-/// Whether this node may take part in the cluster. The checks of its data directory's identity
-/// decide this: see [`paxos_model::identity`].
+/// Whether this node may vote and serve clients. The checks of its data directory's identity decide
+/// this: see [`paxos_model::identity`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Admission {
     pub(crate) participation: Participation,
-    /// If the node is fenced, so that it neither votes nor serves clients: the reason and the
-    /// remedy.
+    /// A message for the operator that says why the node is fenced (it neither votes nor serves
+    /// clients), and how to fix that. `None` if the node is not fenced.
     pub(crate) fenced: Option<Arc<str>>,
-    /// Whether the node is fenced because it was removed from the cluster.
+    /// Whether the node refuses to vote and to serve clients because it was removed from the
+    /// cluster.
     pub(crate) is_removed: bool,
-    /// Whether the node is fenced because its data does not fit in its memory.
+    /// Whether the node refuses to vote and to serve clients because its data does not fit in its
+    /// memory.
     pub(crate) is_too_small: bool,
 }
 
 impl Admission {
-    /// Returns the value for a node that is fenced because it lacks the memory to load its data.
+    /// Returns the admission state of a node that lacks the memory to load its data, and so neither
+    /// votes nor serves clients.
     pub(crate) fn too_small() -> Admission {
         let fenced = Some(INSUFFICIENT_MEMORY_MESSAGE.into());
         Admission { participation: Participation::Excluded, fenced, is_removed: false, is_too_small: true }
@@ -112,12 +116,13 @@ pub(super) enum Input<M: Hosted> {
     Committed(Completion<M>),
 }
 
-/// The node loop's receiving ends of the channels.
+/// The receivers from which the node's event loop takes peer messages, client requests and control
+/// signals.
 pub(super) struct Inbox<M: Hosted> {
     pub(super) peers: Receiver<PeerMessage<M>>,
     pub(super) requests: Receiver<NumberedRequest<M>>,
-    /// Reads, lease renewals and administrative requests. The loop handles them even while it
-    /// leaves ordinary writes in their queue.
+    /// The queue of reads, lease renewals and administrative requests. The node loop keeps handling
+    /// these even while it holds back ordinary writes.
     pub(super) urgent: Receiver<NumberedRequest<M>>,
     /// Requests to hand the leadership over, each to the given node, or to any voter if `None`.
     pub(super) handover_requests: Receiver<Option<Id>>,
@@ -125,7 +130,7 @@ pub(super) struct Inbox<M: Hosted> {
     pub(super) admission: watch::Receiver<Admission>,
 }
 
-/// The node loop's sending ends of the channels on which it publishes its state.
+/// The senders through which the node's event loop publishes its state to other threads.
 pub(super) struct Publishers<M: Hosted> {
     pub(super) status: watch::Sender<Status>,
     pub(super) state: StatePublisher<M>,
@@ -141,8 +146,8 @@ pub(super) struct Signals {
     pub(super) actor: Notifier,
     /// Wakes the disk thread.
     pub(super) disk: Notifier,
-    /// Whether the loop holds messages or unsaved state that wait for the running commit to end. If
-    /// not, the disk thread need not wake the loop when the commit completes.
+    /// Whether the node loop has messages or unsaved state that are waiting for the current commit
+    /// to finish. If false, the disk thread need not wake the loop when that commit finishes.
     pub(super) awaits_completion: AtomicBool,
     /// The total size of the queued peer messages, in bytes.
     pub(super) inbox_bytes: AtomicUsize,

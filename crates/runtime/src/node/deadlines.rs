@@ -12,14 +12,16 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 /// The minimum time that a node must be without a leader before it reports a lost quorum.
 const LEADERLESS_TIME_MIN: Duration = Duration::from_secs(3);
-/// The maximum number of consecutive reads and writes in a change of members, users or settings.
+/// The most requests, one after another, that a change of members, users or settings needs. The
+/// timeout of such a change allows for this many requests.
 const REQUESTS_PER_ADMIN_CHANGE_MAX: u32 = 4;
-/// How late the node loop may be in reporting an expired deadline.
+/// The longest expected delay between the expiry of a request's deadline and the moment when the
+/// node's event loop reports the expiry.
 const DEADLINE_REPORT_DELAY_MAX: Duration = Duration::from_millis(250);
 
 impl Timeouts {
-    /// Returns the timeout for one small request: `floor`, the timeout that suffices on fast links
-    /// and disks, plus the measured delays.
+    /// Returns the timeout for one small request: the base timeout `floor`, which suffices on fast
+    /// links and disks, plus the measured network and disk delays.
     pub fn extend(&self, floor: Duration) -> Duration {
         floor + self.request(0)
     }
@@ -29,9 +31,9 @@ impl Timeouts {
         floor_ms.saturating_add(u32::try_from(self.request(0).as_millis()).unwrap_or(u32::MAX))
     }
 
-    /// Returns how long a node may be without a leader during an ordinary failover. The node's
-    /// peers can keep following the old leader for twice the maximum election timeout. That equals
-    /// four of etcd's election timeouts, whereas etcd itself waits for three.
+    /// Returns the longest time for which an ordinary failover may leave a node without a leader.
+    /// It is at least twice the maximum election timeout, because the node's peers can keep
+    /// following the old leader for that long.
     pub fn leaderless_time_max(&self) -> Duration {
         self.extend(LEADERLESS_TIME_MIN.max(2 * self.election))
     }
@@ -82,8 +84,8 @@ impl DefaultTimeout {
         if is_set_by_operator { DefaultTimeout::Fixed(configured) } else { DefaultTimeout::AtLeast(configured) }
     }
 
-    /// Returns how a request with this timeout waits: a configured timeout gives a fixed deadline,
-    /// and a default timeout gives a deadline that may be extended.
+    /// Returns the kind of deadline that a request with this timeout gets: fixed if the operator
+    /// has configured the timeout, and otherwise extendable.
     pub fn waiter(self) -> Waiter {
         if matches!(self, DefaultTimeout::Fixed(_)) { Waiter::FixedDeadline } else { Waiter::ExtendableDeadline }
     }
@@ -113,8 +115,8 @@ impl DefaultTimeout {
 }
 
 impl Waiter {
-    /// Waits for the loop's `answer` until `end`, or longer if the loop may have extended the
-    /// deadline. Returns `None` if no answer arrives in time.
+    /// Waits until `end` for the answer from the node's event loop. Waits longer if this kind of
+    /// deadline can be extended. Returns `None` if no answer arrives in time.
     pub async fn wait<F: Future + Unpin>(
         self,
         mut answer: F,

@@ -32,11 +32,13 @@ use std::time::{Duration, Instant};
 /// The maximum number of passes over the input queues between two checks of the timers. A pass
 /// takes at most one input from each queue.
 const INPUT_PASSES_MAX: usize = 1024;
-/// When another thread runs the loop in place of the actor thread, it makes at most this many
-/// passes over the node's messages to itself. The actor thread handles the rest.
+/// The maximum number of rounds in which a thread other than the node's own (the actor thread)
+/// processes the messages that the node has sent to itself. Messages that remain after these rounds
+/// are left to the actor thread.
 const SELF_MESSAGE_PASSES_MAX: usize = 4;
-/// How often the loop checks for changes that do not wake it: in the memory pressure, in whether
-/// the node is fenced, and in whether the node's handles and its disk thread still exist.
+/// How often the loop polls for changes that do not wake it. It checks the memory pressure, whether
+/// the node has been barred from voting and serving (fenced), and whether the node's handles and
+/// its disk thread still exist.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// How often the node takes an early snapshot, to free its log, while memory is tight but not
 /// exhausted. This is longer than `CHECK_INTERVAL`, because memory may stay tight indefinitely.
@@ -54,7 +56,7 @@ pub(super) struct EventLoop<M: Hosted> {
     jobs: Sender<Job<M>>,
     completions: Receiver<Completion<M>>,
     iterations: u64,
-    /// When the actor thread wakes if no input arrives.
+    /// The time at which the loop's own thread will wake up if no input arrives earlier.
     wakes_at: Instant,
     /// The latest value in `inbox.admission`, copied so that the loop can read it without a lock.
     current_admission: Admission,
@@ -122,8 +124,9 @@ impl<M: Hosted> EventLoop<M> {
 
     /// Runs until nothing is left to do. Returns when to run again, or `None` if the node stopped.
     pub(super) fn run(&mut self) -> Result<Option<Instant>, Failure> {
-        // Other threads run the loop only while `wakes_at` is in the future. Reset it first, so
-        // that they cannot run the loop any more if this call stops the node.
+        // Other threads may run the loop only while `wakes_at` is in the future. Set `wakes_at` to
+        // the present first, so that no other thread runs the loop after this call has stopped the
+        // node.
         self.wakes_at = now();
         loop {
             self.iterations += 1;
@@ -134,7 +137,11 @@ impl<M: Hosted> EventLoop<M> {
             match self.completions.try_recv() {
                 Ok(completion) => self.handle_disk_completion(completion)?,
                 Err(TryRecvError::Empty) => {}
-                Err(TryRecvError::Disconnected) => return Err(Failure::Other("the disk thread ended".into())),
+                Err(TryRecvError::Disconnected) => {
+                    return Err(Failure::Other(
+                        "the disk thread ended unexpectedly, so the node cannot save its state".into(),
+                    ));
+                }
             }
             if self.inbox.stop.try_recv() != Err(TryRecvError::Empty) {
                 return self.commit_before_stop().map(|()| None);
@@ -169,16 +176,18 @@ impl<M: Hosted> EventLoop<M> {
         is_idle && is_undisturbed && now < self.wakes_at && self.driver.has_only_quick_work()
     }
 
-    /// Handles `input` on the calling thread. Returns whether the actor thread must be woken.
+    /// Handles `input` on the calling thread, to avoid a thread switch. Returns whether work
+    /// remains for which the loop's own thread must be woken.
     pub(super) fn handle_quick_input(&mut self, input: Input<M>, now: Instant) -> bool {
         self.iterations += 1;
         self.router.keepalive.begin_iteration(self.iterations);
         match input {
             Input::Message(delivered) => self.handle_peer_message(delivered, now),
             Input::Request(request) => self.driver.take_request(request, now),
-            Input::Committed(completion) => {
-                self.driver.complete(completion, now).expect("only successful commits are handled on this path")
-            }
+            Input::Committed(completion) => self
+                .driver
+                .complete(completion, now)
+                .expect("completing the commit should succeed, because only successful commits are handled here"),
         }
         for _ in 0..SELF_MESSAGE_PASSES_MAX {
             while self.driver.take_own(now) {}
@@ -297,21 +306,23 @@ impl<M: Hosted> EventLoop<M> {
             self.publish_progress();
         }
         if let Some(job) = self.driver.next_job(now()) {
-            self.jobs.send(job).expect("the disk thread runs as long as the node loop");
+            self.jobs.send(job).expect("the disk thread should accept a job, because it outlives the node loop");
             self.signals.disk.ring();
         }
     }
 
-    /// Publishes the permissions, the state for the identity checks, and the cluster-wide settings.
-    /// Other threads must see these before the replica's latest messages are sent.
+    /// Publishes to other threads what they need from the replica: the users' permissions, the
+    /// replica's state as used to check peers' disk IDs, and the cluster-wide settings. Call this
+    /// before the replica's latest messages are sent.
     fn publish_progress(&mut self) {
-        // Answers are authorized against these permissions: see `NodeHandle::permissions`.
+        // Other threads check against these permissions whether a client may see an answer: see
+        // `NodeHandle::permissions`.
         let permissions = self.driver.applied().machine.permissions();
         if self.publish.permissions.borrow().as_ref().is_none_or(|(version, _)| *version != permissions.0) {
             self.publish.permissions.send_replace(Some(permissions));
         }
-        // The checks of disk identities must see this node's votes and new ballots before any peer
-        // receives them.
+        // Publish this node's votes and new ballots before any peer receives them, because the code
+        // that checks peers' disk IDs relies on knowing them.
         let view = self.driver.view();
         self.publish.view.send_if_modified(|known| {
             *known = view;
@@ -352,7 +363,11 @@ impl<M: Hosted> EventLoop<M> {
                 // running node would now restart its replica, but this node is stopping anyway.
                 Ok(Completion { outcome: Outcome::Full { .. }, .. }) => return Ok(()),
                 Ok(completion) => self.driver.complete(completion, now())?,
-                Err(RecvTimeoutError::Disconnected) => return Err(Failure::Other("the disk thread ended".into())),
+                Err(RecvTimeoutError::Disconnected) => {
+                    return Err(Failure::Other(
+                        "the disk thread ended during shutdown, before the last commit was done".into(),
+                    ));
+                }
                 Err(RecvTimeoutError::Timeout) if now() >= end => {
                     return Err(format!(
                         "the disk did not respond for {stop_timeout:.0?}, so the node stopped without its last commit; \
@@ -369,8 +384,8 @@ impl<M: Hosted> EventLoop<M> {
     fn log_changes(&mut self) {
         let now = now();
         self.publish_health_samples(now);
-        // A fenced node ignores all peers, so their silence says nothing about them or about the
-        // leader.
+        // A node that is excluded from the cluster (fenced) ignores all messages from its peers. It
+        // therefore cannot tell whether a peer or the leader has really fallen silent.
         if self.current_admission.participation == Participation::Excluded {
             self.leadership.record_fenced(now);
             self.contact.log_silent_peers(false, now);
@@ -443,7 +458,7 @@ impl<M: Hosted> EventLoop<M> {
     }
 }
 
-/// Publishes that the node is a follower without a leader once its loop ends, even after a panic.
+/// When the loop ends, even by a panic, sets the published status to "follower, no leader known".
 impl<M: Hosted> Drop for EventLoop<M> {
     fn drop(&mut self) {
         self.publish.status.send_modify(|status| (status.role, status.leader) = ("follower", None));

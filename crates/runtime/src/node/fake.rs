@@ -44,7 +44,7 @@ impl FakeLoop {
         self.publisher.lock().publish(state);
     }
 
-    /// Answers request `number`.
+    /// Sends `answer` to the client that waits for the request with the given number.
     pub fn answer(&self, number: u64, answer: ClientAnswer) {
         self.handle.clients.answer(number, answer);
     }

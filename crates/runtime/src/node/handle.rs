@@ -48,11 +48,11 @@ pub struct NodeHandle<M: Hosted = Kv> {
     pub(super) status: watch::Receiver<Status>,
     common: watch::Receiver<Common>,
     permissions: watch::Receiver<Option<PermissionsRecord>>,
-    /// The memory gauge of the node's process.
+    /// Tracks the memory usage of the node's process against its memory quota.
     #[doc(hidden)]
     pub memory: Gauge,
-    /// The part of the replica's state that the checks of disk identities need: see
-    /// [`paxos_model::identity`].
+    /// The part of the replica's state that the node needs in order to decide whether its own disk
+    /// ID and those of its peers are acceptable. See [`paxos_model::identity`].
     pub(crate) view: watch::Receiver<View>,
     pub(super) admission: watch::Receiver<Admission>,
     pub(super) health_samples: Arc<HealthSamples>,
@@ -61,7 +61,9 @@ pub struct NodeHandle<M: Hosted = Kv> {
 }
 
 impl<M: Hosted> NodeHandle<M> {
-    /// Creates the handle, and the loop's ends of its channels. Each queue holds `capacity` inputs.
+    /// Creates the handle, together with the channel ends on which the node loop receives inputs
+    /// and publishes its state. Each queue of messages or client requests holds up to `capacity`
+    /// inputs.
     pub(super) fn new(
         router: &OutputRouter<M>,
         capacity: usize,
@@ -127,8 +129,8 @@ impl<M: Hosted> NodeHandle<M> {
         is_queued
     }
 
-    /// Queues a request and wakes the node loop. The answer arrives at most a moment after
-    /// `timeout_ms` has passed.
+    /// Queues a request and wakes the node loop. The returned receiver gets an answer at the latest
+    /// shortly after `timeout_ms` milliseconds.
     pub fn request(
         &self,
         request: RequestOf<M>,
@@ -149,9 +151,12 @@ impl<M: Hosted> NodeHandle<M> {
         self.queue_for(Waiter::Detached, false, request, timeout_ms)
     }
 
-    /// Like [`NodeHandle::queue`], but `waiter` says whether the request's deadline may move. Set
-    /// `is_alone` if the caller has no further requests to queue. This call then wakes the loop, or
-    /// runs the loop on the calling thread if the loop is idle and the request is small.
+    /// Queues a request, like [`NodeHandle::queue`]. `waiter` says how the caller waits for the
+    /// answer, which determines whether the request's deadline may be extended.
+    ///
+    /// Set `is_alone` if the caller has no further requests to queue. This call then wakes the node
+    /// loop. If the loop is idle and the request is small, the call instead handles the request on
+    /// the calling thread.
     #[doc(hidden)]
     pub fn queue_for(
         &self,
@@ -179,9 +184,9 @@ impl<M: Hosted> NodeHandle<M> {
         Ok(answer)
     }
 
-    /// Wakes the loop for the requests that are queued.
+    /// Wakes the node loop, so that it handles the queued requests.
     pub fn ring(&self) {
-        // Ringing twice is harmless: one pending signal wakes the loop for all queued requests.
+        // Repeated calls are harmless: one pending signal wakes the loop for all queued requests.
         self.shared.signals.actor.ring();
     }
 
@@ -191,7 +196,8 @@ impl<M: Hosted> NodeHandle<M> {
         self.applied_states().next().await.map(Arc::unwrap_or_clone)
     }
 
-    /// Subscribes to the applied state.
+    /// Returns a subscription from which the caller can repeatedly get the node's latest applied
+    /// state.
     #[doc(hidden)]
     pub fn applied_states(&self) -> AppliedStates<M> {
         self.states.subscribe()
@@ -207,13 +213,15 @@ impl<M: Hosted> NodeHandle<M> {
         self.status.clone()
     }
 
-    /// Returns the node's health samples.
+    /// Returns the health measurements, and the other shared state, that the node's threads
+    /// publish.
     #[doc(hidden)]
     pub fn health_samples(&self) -> Arc<HealthSamples> {
         self.health_samples.clone()
     }
 
-    /// Returns the current timeouts.
+    /// Returns the node's current estimates of how long elections, consensus rounds and transfers
+    /// take. Timeouts are derived from these estimates.
     #[doc(hidden)]
     pub fn timeouts(&self) -> super::Timeouts {
         self.health_samples.timeouts()
@@ -239,7 +247,8 @@ impl<M: Hosted> NodeHandle<M> {
         fenced.or_else(|| self.stays_out().then(|| INSUFFICIENT_MEMORY_MESSAGE.into()))
     }
 
-    /// Whether this node is fenced for lack of memory.
+    /// Whether this node neither votes nor serves clients because it has too little memory for the
+    /// data.
     #[doc(hidden)]
     pub fn stays_out(&self) -> bool {
         self.shared.signals.is_fenced_for_memory.load(Ordering::Relaxed) || self.admission.borrow().is_too_small

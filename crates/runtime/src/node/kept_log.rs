@@ -15,9 +15,9 @@ use std::time::{Duration, Instant};
 
 /// When the node decides whether a snapshot is due, this many bytes of commands count as one slot.
 pub const SLOT_BYTES: u64 = 16 << 10;
-/// Once the log has this size, each of its bytes counts `LONG_LOG_WEIGHT` times toward the next
-/// snapshot. Otherwise a log of inserts would never become large enough, relative to the state that
-/// it creates, to justify a snapshot. A store writes a snapshot of this size in several parts.
+/// The log size, in bytes, from which each byte counts `LONG_LOG_WEIGHT` times in deciding whether
+/// a snapshot is due. Without this weight, a log of inserts would never trigger a snapshot, because
+/// the state grows as fast as the log.
 const LONG_LOG_BYTES: u64 = SNAPSHOT_IN_PARTS_BYTES_MIN * 3 / 2;
 const LONG_LOG_WEIGHT: u64 = 8;
 /// The memory that an entry takes in addition to its commands, in bytes.
@@ -43,8 +43,8 @@ pub(super) struct LogLimiter {
     counted_slot: Slot,
     /// The size of the log from `snapshot` to `counted_slot`.
     bytes: u64,
-    /// The greatest log length, in slots, at which the state machine has declined a snapshot as too
-    /// costly. It is asked again when the log is twice as long.
+    /// The log length, in slots, at which the state machine last declined a snapshot as too costly.
+    /// The node asks the state machine again when the log is twice as long.
     declined_at_log_slots: u64,
     /// The slot and the time of the last snapshot attempt.
     last_attempt: Option<(Slot, Instant)>,
@@ -89,8 +89,8 @@ impl LogLimiter {
         self.snapshot_failure.is_none()
     }
 
-    /// Returns the length of the log since the snapshot in slots, where large entries count as
-    /// several.
+    /// Returns the number of slots in the log since the latest snapshot, counting a large entry as
+    /// several slots.
     fn weighted_log_slots(&self) -> u64 {
         let weight = if self.bytes >= LONG_LOG_BYTES { LONG_LOG_WEIGHT } else { 1 };
         (self.counted_slot - self.snapshot).max(weight * self.bytes / SLOT_BYTES)

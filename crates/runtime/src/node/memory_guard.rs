@@ -14,13 +14,15 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-/// If a memory shortage lasts this long, the node fences itself, so that clients use other nodes.
+/// If a memory shortage lasts this long, the node stops serving clients ("fences" itself), so that
+/// they use other nodes.
 const SHORTAGE_TIME_BEFORE_FENCING: Duration = Duration::from_secs(2);
 
 /// Decides which peer messages to drop for lack of memory.
 pub(super) struct MemoryGuard {
     memory: Gauge,
-    /// Set while the node ignores its peers.
+    /// The current memory shortage, during which the node ignores all peer messages. `None` if
+    /// there is none.
     ignoring: Option<MemoryShortage>,
 }
 
@@ -54,8 +56,9 @@ impl MemoryGuard {
             // Forwarded writes can be dropped safely: the node that forwarded them sends them
             // again, to this leader or the next.
             Payload::Operations(operations) if self.lacks_memory(false) => return !writes_any_value::<M>(operations),
-            // Accept entries for which an allocation still succeeds. Otherwise a node whose data
-            // barely fits in its memory would start to ignore its peers at the first put.
+            // Even when memory is short, accept log entries as long as their copies can still be
+            // allocated. Otherwise a node whose data barely fits in its memory would start to
+            // ignore its peers at the first put.
             Payload::Entries(entries)
                 if self.lacks_memory(false) && !self.memory.can_allocate(REQUEST_COPIES * bytes as u64, 1) =>
             {
@@ -70,9 +73,10 @@ impl MemoryGuard {
         self.ignoring.is_none()
     }
 
-    /// Stops ignoring the peers once memory is available again. Sets the flag `fenced_flag`, which
-    /// marks the node as fenced, while the peers have been ignored for at least
-    /// [`SHORTAGE_TIME_BEFORE_FENCING`]. Call this regularly.
+    /// Stops ignoring the peers once memory is available again. Call this regularly.
+    ///
+    /// Sets `fenced_flag`, which stops the node from serving clients, while the peers have been
+    /// ignored for at least [`SHORTAGE_TIME_BEFORE_FENCING`].
     pub(super) fn update(&mut self, fenced_flag: &AtomicBool, now: Instant) {
         self.ignoring = self.ignoring.filter(|shortage| self.lacks_memory(shortage.is_for_chunk));
         let is_fenced = self.ignoring.is_some_and(|shortage| now >= shortage.since + SHORTAGE_TIME_BEFORE_FENCING);

@@ -10,7 +10,8 @@ use std::sync::{Arc, OnceLock};
 use std::thread::{self, Thread};
 use std::time::Duration;
 
-/// A wake-up signal. Call `ring` after adding to a queue. Only one thread may wait on it.
+/// A wake-up signal for a thread that consumes several queues. A producer calls [`Notifier::ring`]
+/// after it adds an item to a queue. Only one thread may wait for the signal.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Notifier(Arc<NotifierState>);
 

@@ -32,7 +32,8 @@ const STORE_IDLE_DELAY: Duration = Duration::from_millis(500);
 
 type LaunchedNode<M, E> = (NodeHandle<M>, JoinHandle<Result<(), E>>);
 
-/// A node's connections to the outside: its store, its transport and its trace.
+/// The components through which a node does its I/O: its store, its transport to the peers, and the
+/// optional recorder of its steps.
 pub(crate) struct NodeIo<M: Hosted> {
     pub(crate) store: Box<dyn Store<M>>,
     /// The durable state that `store` holds, if any.
@@ -79,7 +80,7 @@ pub(crate) fn launch<M: Hosted, E: From<Failure> + Send + 'static>(
         let closing = (CloseOnDrop { shared: &shared, router: router.clone() }, keepalive_guard);
         let mut driver = ReplicaDriver::new(&settings, stored, usage, router.clone(), rand::random(), now());
         pipeline.into_iter().for_each(|_| driver.use_fixed_pipeline());
-        let lock = || shared.event_loop.lock().expect("no thread has panicked while running the node loop");
+        let lock = || shared.event_loop.lock().expect("the node loop's mutex should not be poisoned");
         let channels = LoopChannels { inbox, publish, signals: shared.signals.clone(), jobs, completions };
         *lock() = Some(EventLoop::new(driver, router, &settings, configured, channels));
         let ended = loop {

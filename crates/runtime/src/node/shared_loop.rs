@@ -30,7 +30,8 @@ pub(super) struct IdleLoopGuard<'a, M: Hosted> {
 }
 
 impl<M: Hosted> SharedLoop<M> {
-    /// Locks the loop if it is idle and no other thread holds it. Never blocks.
+    /// Locks the node's event loop if the loop is idle and no other thread holds its lock. Never
+    /// blocks.
     pub(super) fn try_lock_idle(&self) -> Option<IdleLoopGuard<'_, M>> {
         let guard = self.event_loop.try_lock().ok()?;
         let now = now();

@@ -26,8 +26,8 @@ use serde::{Deserialize, Serialize};
 const PROBE_TAG: u8 = 0x7f;
 const DELEGATION_TAG: u8 = 0x7e;
 
-/// The size limit of a [`SideFrame::Delegation`], in bytes, including its tag. The largest batch of
-/// lease renewals takes less than half of this limit.
+/// The size limit of a frame with lease renewals for the leader ([`SideFrame::Delegation`]), in
+/// bytes, including its tag. The largest batch of renewals takes less than half of this limit.
 pub(crate) const DELEGATION_BYTES_MAX: usize = 64 << 10;
 
 /// A message between peers that the runtime handles itself, without passing it to the replica.
@@ -39,8 +39,8 @@ pub(crate) enum SideFrame<M: Hosted = Kv> {
     /// Measures the round trip time and the bandwidth of the link. Sent only to peers whose
     /// handshake has `reads_probes`.
     Probe(Probe),
-    /// Renews leases through the leader. Sent only to peers whose handshake has
-    /// `reads_delegations`.
+    /// A follower's request that the leader renew leases, or the leader's answer. Sent only to
+    /// peers that have set `reads_delegations` in their handshake.
     Delegation(Delegation<M::Command, M::Reply>),
 }
 
@@ -48,7 +48,7 @@ pub(crate) enum SideFrame<M: Hosted = Kv> {
 /// releases read this type, so variants and fields may only be added at the end.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Delegation<C, R> {
-    /// Asks the leader to submit `command` as a request of its own.
+    /// Asks the leader to submit `command` as if the leader had received it from a client.
     Request {
         ticket: Ticket,
         /// The operation's ID in its client's session, and the sequence number below which the
@@ -59,7 +59,7 @@ pub(crate) enum Delegation<C, R> {
     /// The leader's answer to the request with the same `ticket`.
     Outcome {
         ticket: Ticket,
-        /// `None` unless the leader has applied the command.
+        /// The result of the command, or `None` if the leader has not applied the command.
         reply: Option<R>,
         /// Roughly how far the leader had applied the log when it answered.
         applied: Slot,
@@ -90,7 +90,8 @@ impl<M: Hosted> SideFrame<M> {
     }
 }
 
-/// Decodes a delegation in bounded memory. Rejects a request whose command may not be delegated.
+/// Decodes a follower's request to renew leases, or the leader's answer, in bounded memory. Rejects
+/// a request with a command that followers may not hand to the leader in this way.
 fn decode_delegation<M: Hosted>(payload: &[u8]) -> Option<Delegation<M::Command, M::Reply>> {
     let bounds = Bounds { elements: DELEGATION_BYTES_MAX, element_bytes: ELEMENT_BYTES, nesting: M::NESTING_MAX };
     let mut deserializer = postcard::Deserializer::from_bytes(payload);
@@ -139,7 +140,8 @@ mod tests {
         })
     }
 
-    /// Returns the ticket that identifies a node's first delegated request in its incarnation 5.
+    /// Returns a sample request ID: that of the first request that a node delegates in its run
+    /// number 5.
     fn ticket() -> Ticket {
         Delegations::new(5).begin(())
     }

@@ -13,14 +13,15 @@ use std::time::{Duration, Instant};
 /// The minimum age of a snapshot before it is replaced early. A busy node replaces it sooner
 /// anyway.
 const SNAPSHOT_AGE_MIN: Duration = Duration::from_secs(2);
-/// An early snapshot must free at least this many bytes, and at least a 16th of the state's size.
+/// The replica takes a snapshot ahead of schedule only if that frees at least this many bytes of
+/// memory, and at least a 16th of the state's size.
 const FREED_BYTES_MIN: u64 = 2 << 20;
 
 /// Decides when a new snapshot would free enough memory to be worth taking early.
 pub(super) struct StaleSnapshotDetector {
-    /// The slot of the snapshot.
+    /// The slot of the replica's current snapshot, as of the last check.
     snapshot_slot: Slot,
-    /// When that snapshot was first seen.
+    /// When this detector first saw the snapshot at `snapshot_slot`.
     seen_at: Instant,
     /// The slot up to which the log's size has been counted.
     counted_slot: Slot,

@@ -43,15 +43,17 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 use std::time::Duration;
 
-/// The largest allowed `window`. A promise reports the votes of all undecided slots, so it grows
-/// with the window. At this limit, a promise still fits into one message between nodes.
+/// The upper limit of the option `window`, the number of slots that may be undecided at a time. A
+/// promise reports the votes of all undecided slots, so it grows with that number. At this limit, a
+/// promise still fits into one message between nodes.
 pub const WINDOW_MAX: u64 = settings::WINDOW_MAX;
 /// Limits `snapshot_every` to this many slots per MiB of store size. The log between two snapshots
 /// must not fill the store, and even a slot without a value takes space.
 const SNAPSHOT_SLOTS_PER_STORE_MIB: u64 = 1024;
 /// The default interval of progress notifications for an idle etcd watch.
 pub const WATCH_PROGRESS: Duration = Duration::from_secs(1);
-/// The default of `request_timeout_ms`.
+/// The timeout, in milliseconds, of a client's request, unless the configuration or the request
+/// sets another.
 pub(crate) const REQUEST_TIMEOUT_MS: u32 = 5000;
 /// The longest cluster name, in bytes. A longer one would not fit in a datagram.
 #[doc(hidden)]
@@ -115,7 +117,7 @@ options! {
         check |config| match config.nodes.len() {
             1 | 2 | 3 | 5 | 7 => Ok(()),
             4 | 6 | 8 | 9 if config.serving.is_like_etcd => Ok(()),
-            count => Err(format!("there are {count}; a cluster has 1, 2, 3, 5 or 7 nodes")),
+            count => Err(format!("there are {count} in the list, but a cluster has 1, 2, 3, 5 or 7 nodes")),
         };
 
     /// The feature level at which a new cluster starts: by default the newest. A node reads it only
@@ -243,13 +245,14 @@ options! {
     /// then only reports its status.
     #[serde(skip)] stays_out: bool = false;
 
-    /// The exact name that [`Options::cluster_of`] returns, if an embedded node got one from the
-    /// ticket with which it joined. The name cannot be derived from `cluster`, because recovering a
-    /// cluster changes its name.
+    /// Overrides the result of [`Options::cluster_of`]. An embedded node that joins a cluster takes
+    /// this name from its join ticket. The name cannot be derived from the option `cluster`,
+    /// because recovering a cluster changes its name.
     #[serde(skip)] full_cluster_name: Option<String> = None;
 }
 
-/// Returns the default options of the replica.
+/// Returns the default options of the Paxos replica, which are also the defaults of the node
+/// options of the same meaning.
 fn replica_defaults() -> replica::Options {
     replica::Options::default()
 }
@@ -258,7 +261,8 @@ fn to_millis(time: Duration) -> u64 {
     time.as_millis() as u64
 }
 
-/// Fails with the message "must `what`" unless `is_valid` is true.
+/// Returns an error unless `is_valid` is true. The error text is "must " followed by `what`, as in
+/// "must be at least 1".
 fn require(is_valid: bool, what: &str) -> Result<(), String> {
     if is_valid { Ok(()) } else { Err(format!("must {what}")) }
 }
@@ -347,15 +351,16 @@ impl Options {
         self.initial_feature_level.unwrap_or(NEWEST_LEVEL)
     }
 
-    /// Returns the cluster's name in handshakes and stores. A custom state machine's name is
-    /// appended, so that its nodes are never mistaken for those of the key-value store.
+    /// Returns the full cluster name, which is sent in handshakes and saved in the store. For a
+    /// custom state machine, the machine's name is appended, so that its nodes are never mistaken
+    /// for those of the key-value store.
     pub fn cluster_of<M: Hosted>(&self) -> String {
         let usual = || if M::NAME == Kv::NAME { self.cluster.clone() } else { format!("{}/{}", self.cluster, M::NAME) };
         self.full_cluster_name.clone().unwrap_or_else(usual)
     }
 
-    /// Lowers `store_max_mib` if `nodes` stores of that size would exceed the process's resource
-    /// limits.
+    /// Lowers `store_max_mib` if stores of that size would exceed the process's resource limits.
+    /// `nodes` is the number of nodes, each with its own store, that run in this process.
     pub fn limit_store(&mut self, nodes: usize) -> Result<(), String> {
         let by_limits = store_mib_max(nodes).filter(|smaller| smaller.mib < self.store_max_mib);
         let Some(SmallerStore { mib, limit }) = by_limits.or_else(|| largest_mappable_store(self.store_max_mib, nodes))
@@ -406,7 +411,7 @@ impl Options {
     /// that are recorded in the log.
     pub fn with_peers(mut self, peers: impl IntoIterator<Item = (u64, String)>) -> Result<Options, ConfigError> {
         for (node, address) in peers {
-            address::check(&address).or_else(|why| error(format!("the address of node {node}: {why}")))?;
+            address::check(&address).or_else(|why| error(format!("the address of node {node} is invalid: {why}")))?;
             self.details.iter_mut().for_each(|details| drop(details.peers.insert(node, address.clone())));
         }
         Ok(self)
@@ -441,7 +446,8 @@ impl Options {
         self.replica_options().validate().or_else(error)
     }
 
-    /// Returns the options of the replica.
+    /// Derives the options of the Paxos replica, such as its timeouts and log limits, from the
+    /// node's options.
     pub fn replica_options(&self) -> replica::Options {
         let [start, end] = self.election_timeout_ms.map(Duration::from_millis);
         let defaults = replica::Options::default();
@@ -456,10 +462,14 @@ impl Options {
             snapshot_every: self.snapshot_every,
             tail: self.tail,
             // Cap the log that is kept for lagging peers, because in a small store the default
-            // limits would leave no space for the keys. `tail_bytes` limits the entries that the
-            // snapshot already covers, to an eighth of the store. `kept_bytes` limits the entries
-            // that a peer will need after receiving a snapshot, to a quarter. The replica adds to
-            // `kept_bytes` the number of snapshot bytes that the peer has received.
+            // limits would leave no space for the keys.
+            //
+            // `tail_bytes` limits the entries that the snapshot already covers: at most an eighth
+            // of the store.
+            //
+            // `kept_bytes` limits the entries that a peer will need after receiving a snapshot: at
+            // most a quarter of the store. The replica extends this limit by the number of snapshot
+            // bytes that the peer has received.
             tail_bytes: defaults.tail_bytes.min(self.store_max_mib << 20 >> 3),
             kept_bytes: defaults.kept_bytes.min(self.store_max_mib << 20 >> 2),
             requests_max: self.requests_max,
@@ -481,7 +491,8 @@ impl Options {
         SNAPSHOT_SLOTS_PER_STORE_MIB.saturating_mul(self.store_max_mib.max(1) as u64)
     }
 
-    /// Returns the limits that the leader's maintenance enforces.
+    /// Returns the session timeout, the tombstone limit and the snapshot interval, which the leader
+    /// enforces in its periodic maintenance task.
     pub fn limits(&self) -> Limits {
         let time = (self.session_timeout_ms > 0).then(|| Duration::from_millis(self.session_timeout_ms));
         Limits { session_timeout: time, tombstones_max: self.tombstones_max, snapshot_every: self.snapshot_every }

@@ -35,7 +35,8 @@ pub struct NodeConfig {
 pub struct NodeOptions {
     /// Where the node listens.
     pub listen: Listen,
-    /// Peer addresses that override outdated ones in the log: `host:port`, by node number.
+    /// The `host:port` addresses of peers, by node number. They override the addresses in the
+    /// replicated log, for use when those are outdated.
     pub peers: BTreeMap<u64, String>,
     pub(crate) spelling: OptionSpelling,
 }
@@ -71,7 +72,8 @@ pub(crate) struct OptionSpelling {
     http: bool,
 }
 
-/// All spellings are equal, so that configurations with the same meaning compare as equal.
+/// Any two values compare as equal, so that configurations that differ only in which alias of an
+/// option they use are equal.
 impl PartialEq for OptionSpelling {
     fn eq(&self, _: &Self) -> bool {
         true

@@ -9,9 +9,11 @@ use std::path::PathBuf;
 /// The options of a node that come from flags, not from its configuration file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServingOptions {
-    /// Whether the node is operated like an etcd member. If so, the node takes its own peer address
-    /// only from the log, an operator may change a member's address before that member is reachable
-    /// at the new one, and metrics need no login.
+    /// Whether the node is operated like an etcd member. If so:
+    ///
+    /// - The node takes its own peer address only from the replicated log.
+    /// - A member's address may be changed before the member is reachable at the new address.
+    /// - Reading the metrics needs no login.
     pub is_like_etcd: bool,
     /// Whether anybody may create etcd's users and roles while permissions are not enforced.
     pub is_auth_open: bool,
@@ -23,7 +25,8 @@ pub struct ServingOptions {
     pub root_password: Option<PasswordHash>,
     /// bcrypt's cost for new passwords, if not the default.
     pub bcrypt_cost: Option<u32>,
-    /// Whether the `Snapshot` RPC streams etcd's format instead of a backup.
+    /// Whether etcd's `Snapshot` RPC returns an etcd database file, instead of this store's own
+    /// backup format.
     pub has_etcd_snapshots: bool,
     /// By how much the revision is raised when a backup is restored through this node.
     pub revision_jump: RevisionJump,
@@ -45,11 +48,12 @@ pub struct ServingOptions {
     /// A digest of the list of initial members. All initial members must have the same digest. The
     /// value 0 matches any digest.
     pub initial_members_digest: u64,
-    /// The name and the peer address of each member, according to the flags of the current start.
+    /// The name and the peer address of each member, as given by the flags with which this process
+    /// was started.
     pub named_peers: Vec<(String, String)>,
-    /// The numbers of the initial members whose configured addresses must not be dialed. This node
-    /// has moved to a new address, and its flags no longer list these members, so they may belong
-    /// to the cluster from which this node's data was copied.
+    /// The node numbers of initial members that this node must not connect to at their configured
+    /// addresses. This applies when the node has moved to a new address and its flags no longer
+    /// list them: they may belong to the cluster from which its data was copied.
     pub outdated_peers: Vec<u64>,
     /// How many old revisions are kept before they are compacted. `None` uses the store's default
     /// policy.
@@ -57,8 +61,8 @@ pub struct ServingOptions {
     /// The database size, in bytes, at which the node begins to refuse new values, if the operator
     /// has set one.
     pub quota_bytes: Option<u64>,
-    /// The number of nodes in this process, which divide the memory for client connections among
-    /// them. `None` if `connections_max` applies regardless of the memory quota.
+    /// The number of nodes in this process that share the memory budget for client connections.
+    /// `None` if only the option `connections_max` limits the connections, regardless of memory.
     pub nodes_sharing_connections: Option<usize>,
 }
 
@@ -69,8 +73,8 @@ impl ServingOptions {
         self.ports.is_empty() || self.ports.iter().any(|port| port.audience == PortAudience::Peers && !port.is_unix)
     }
 
-    /// Whether clients can log in with a certificate at the HTTP gateway, as a result of
-    /// `--client-cert-auth`. etcd refuses such logins.
+    /// Whether `--client-cert-auth` lets clients log in with a TLS certificate at the HTTP/JSON
+    /// gateway. This differs from etcd, whose gateway refuses certificate logins.
     pub fn has_gateway_certificate_login(&self) -> bool {
         self.tls.requires_client_certificate
             && self.tls.login == CertificateLogin::On
@@ -150,7 +154,7 @@ pub enum PortAudience {
 }
 
 impl PortAudience {
-    /// The audience of a port that serves every client API.
+    /// The value for a port that serves every client API: gRPC, HTTP and metrics.
     pub const ALL: PortAudience = PortAudience::Clients { grpc: true, gateway: true, metrics: true };
 
     /// Whether the port serves gRPC.
@@ -165,7 +169,7 @@ impl PortAudience {
 }
 
 impl Port {
-    /// Whether a client can reach keys here without TLS.
+    /// Whether a client can read or write keys through this port without TLS.
     pub fn serves_keys_without_tls(&self) -> bool {
         let audience = if self.is_plain { Some(self.audience) } else { self.plain_audience };
         audience.is_some_and(|audience| audience.has_grpc() || audience.has_gateway())
@@ -179,11 +183,12 @@ pub struct TlsRules {
     pub requires_client_certificate: bool,
     /// Whether a client's certificate logs the client in as a user.
     pub login: CertificateLogin,
-    /// Whether etcd's rules apply. If so, a certificate with several common names is identified by
-    /// the last one, and incoming connections must also pass the checks in `tls/like_etcd.rs`.
+    /// Whether certificates are checked the way etcd checks them. If so, the last of several common
+    /// names identifies a certificate, and incoming connections must also pass the checks in
+    /// `tls/like_etcd.rs`.
     pub is_like_etcd: bool,
-    /// Whether the node may start even if peers would refuse its certificate. This is useful
-    /// because the node may have no peers.
+    /// Whether the node may start with a certificate that its peers would refuse. Such a
+    /// certificate is harmless in a single-node cluster.
     pub may_start_with_untrusted_certificate: bool,
     /// If not empty, the certificate of an incoming connection must have one of these common names.
     pub allowed_names: Vec<String>,
@@ -195,9 +200,10 @@ pub struct TlsRules {
     pub skips_verification: bool,
     /// The TLS 1.2 cipher suites that clients may use, by their standard names. `None` allows all.
     pub tls12_suites: Option<Vec<String>>,
-    /// Whether clients cannot use TLS 1.3.
+    /// Whether TLS 1.3 is disabled for client connections.
     pub disables_tls13: bool,
-    /// Whether this node queries the client addresses of other nodes without TLS.
+    /// Whether this node uses plain connections instead of TLS when it sends queries to the client
+    /// ports of other nodes.
     pub queries_peers_without_tls: bool,
     /// The certificate that the node presents when it connects to others, if it has a separate one.
     pub outgoing: Option<CertificateFiles>,
@@ -231,14 +237,16 @@ pub struct CertificateFiles {
 /// The request limits of one node, which override the cluster's settings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OwnLimits {
-    /// Overrides `max_txn_ops`.
+    /// The maximum number of operations in a transaction. Overrides the cluster setting
+    /// `max_txn_ops`.
     pub operations: Option<usize>,
-    /// Overrides `max_request_bytes`.
+    /// The maximum size of a request, in bytes. Overrides the cluster setting `max_request_bytes`.
     pub bytes: Option<usize>,
 }
 
 impl OwnLimits {
-    /// Returns the effective limits, given the cluster's `settings`.
+    /// Returns the request limits that apply on this node: its overrides where they are set, and
+    /// otherwise the cluster's `settings`.
     pub fn effective_limits(self, settings: RequestLimits) -> RequestLimits {
         let RequestLimits { operations, bytes } = RequestLimits::CEILING;
         RequestLimits {
@@ -257,7 +265,7 @@ impl Options {
         }
     }
 
-    /// Whether neither peers nor clients can connect without TLS.
+    /// Whether TLS is required on all connections, from both peers and clients.
     pub fn requires_tls(&self) -> bool {
         let ServingOptions { ports, peer_tls, .. } = &self.serving;
         let has_plain_port = ports.iter().any(Port::serves_keys_without_tls);

@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 /// The placeholder for the node's number in file names, so that one configuration suits all nodes.
 const NODE_PLACEHOLDER: &str = "{node}";
 
-/// Whether connections of one kind are encrypted.
+/// Whether TLS is off, optional or required. Peer connections and client connections each have a
+/// mode.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum TlsMode {
@@ -23,13 +24,13 @@ pub enum TlsMode {
     Required,
 }
 
-/// The options for TLS.
+/// The node's TLS configuration: its certificate files, and which connections are encrypted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TlsOptions {
     /// The node's certificate, followed by any intermediate certificates.
     pub certificate: PathBuf,
-    /// The private key of that certificate.
+    /// The file with the private key of the node's certificate.
     pub key: PathBuf,
     /// The certificates of the CAs that are trusted for nodes.
     #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
@@ -49,7 +50,7 @@ pub struct TlsOptions {
 }
 
 impl TlsOptions {
-    /// Whether neither peers nor clients can connect without TLS.
+    /// Whether TLS is mandatory for both peers and clients.
     pub fn is_required(&self) -> bool {
         self.peers == TlsMode::Required && self.clients == TlsMode::Required
     }
@@ -83,17 +84,20 @@ pub(super) fn deserialize_options<'de, D: Deserializer<'de>>(deserializer: D) ->
     Ok(Option::deserialize(deserializer)?.map(|Object(options)| options))
 }
 
-/// Checks the options for TLS.
+/// Validates the option `tls`. No file name may be empty, and TLS between peers needs a CA file and
+/// the TCP transport.
 pub(super) fn check(config: &Options) -> Result<(), String> {
     let Some(tls) = &config.tls else { return Ok(()) };
     if let Some((name, _)) = tls.files().find(|(_, file)| file.as_os_str().is_empty()) {
-        return Err(format!("{name} is empty, and must name a file"));
+        return Err(format!("{name} is empty, but this TLS option must name a file"));
     }
     if tls.peers == TlsMode::Off {
         return Ok(());
     }
     if tls.ca.is_none() {
-        return Err("ca is missing: it names the file with the CAs that are trusted for nodes".into());
+        return Err(
+            "ca is missing: TLS between nodes needs a file with the CAs that sign the nodes' certificates".into()
+        );
     }
     let has_datagrams = config.transport == Kind::Udp || config.nodes.iter().any(|n| n.transport == Some(Kind::Udp));
     if has_datagrams {

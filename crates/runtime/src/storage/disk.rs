@@ -75,7 +75,9 @@ impl<M: Hosted> DiskStore<M> {
     /// Returns false if no checkpoint was running.
     #[doc(hidden)]
     pub fn await_checkpoint(&mut self) -> bool {
-        self.storage.end_checkpoint(&mut self.files).expect("the checkpoint causes no fatal error")
+        self.storage
+            .end_checkpoint(&mut self.files)
+            .expect("the checkpoint should finish without a fatal storage error")
     }
 
     /// Whether anything was ever committed to the store.
@@ -147,8 +149,8 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
             return has_room;
         }
         let (class, compacted) = self.storage.smallest_commit(&self.files, value);
-        // Answer no while a snapshot from a peer is only partly received. Its remaining keys need
-        // further space, which the dry run would not measure.
+        // Report that there is no space while a snapshot from a peer is only partly received. Its
+        // remaining keys need further space, which the trial transaction would not measure.
         value.arriving.is_none() && self.files.lmdb.has_room_for(class, &compacted)
     }
 
@@ -188,7 +190,7 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
         self.files.lmdb.free_buffers();
         if let Err(fault) = self.storage.while_idle(&mut self.files) {
             self.last_committed = None;
-            tracing::error!(error = %SaveError::from_fault(&self.files.path, fault), "a checkpoint has failed");
+            tracing::error!(error = %SaveError::from_fault(&self.files.path, fault), "a checkpoint (a background write from the journal to LMDB) has failed");
         }
     }
 
@@ -214,8 +216,8 @@ pub fn peek_of<M: Hosted>(path: &Path) -> Result<(Identity, Option<StoredOf<M>>)
     peek_locked(path, None)
 }
 
-/// Like [`peek_of`]. If the caller holds the directory's `lock`, no file changes, not even LMDB's
-/// reader table.
+/// Reads the identity and the last committed state of the store in `path`, like [`peek_of`]. If the
+/// caller passes the directory's `lock`, no file is modified, not even LMDB's reader table.
 #[doc(hidden)]
 pub fn peek_locked<M: Hosted>(
     path: &Path,
@@ -275,7 +277,8 @@ impl<M: Hosted> DiskStore<M> {
         self.files.lmdb.budget.enforce_limit();
     }
 
-    /// Sets whether all later snapshots are written in several transactions, or none of them.
+    /// Forces all later snapshots to be written in several transactions if `is_gradual` is true,
+    /// and in a single transaction otherwise.
     pub(super) fn set_writes_snapshots_in_parts(&mut self, is_gradual: bool) {
         self.files.snapshot_in_parts_bytes_min = if is_gradual { 0 } else { u64::MAX };
     }

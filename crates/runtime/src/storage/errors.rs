@@ -34,7 +34,7 @@ pub enum OpenError {
     Newer {
         /// The directory of the store.
         path: PathBuf,
-        /// The format of the store.
+        /// The version number of the disk format that the store has.
         found: u32,
     },
     /// The store belongs to another node or cluster.
@@ -154,7 +154,8 @@ pub enum SaveError {
     /// possibly the new one.
     #[error("no space in the store: {0}")]
     Full(String),
-    /// It is unknown what the disk holds, so nothing more may be committed.
+    /// The commit failed in a way that leaves the disk's contents unknown, so the node must not
+    /// commit again.
     #[error(transparent)]
     Fatal(Failure),
 }

@@ -22,8 +22,9 @@ use std::fmt;
 /// - Format 8 can hold data of feature level 3, and has a checksum in every journal sector.
 /// - Format 9 can hold data of feature level 4. Its layout is that of format 8.
 pub const FORMAT: u32 = 9;
-/// An unreleased draft of a format is numbered `format * DRAFT_FACTOR + draft`. For example, 8007
-/// was draft 7 of format 8.
+/// The factor in the version number of a disk format that is still in development. Each draft of
+/// such a format is numbered `format * DRAFT_FACTOR + draft`. For example, 8007 was draft 7 of
+/// format 8.
 pub(super) const DRAFT_FACTOR: u32 = 1000;
 /// Disk format 5, which only unreleased versions wrote. It encodes the cluster's settings
 /// differently from the released formats, so it is refused.
@@ -46,8 +47,14 @@ pub(super) const fn format_at(level: u32) -> u32 {
 const _: () = {
     let format = format_at(NEWEST_LEVEL);
     let draft = if format > DRAFT_FACTOR { format % DRAFT_FACTOR } else { 0 };
-    assert!(format > format_at(NEWEST_LEVEL - 1), "a new feature level needs a format of its own");
-    assert!(draft == DRAFT, "the format of the newest feature level must name its draft");
+    assert!(
+        format > format_at(NEWEST_LEVEL - 1),
+        "`format_at` should give the newest feature level a higher disk format than the previous level"
+    );
+    assert!(
+        draft == DRAFT,
+        "the draft number in the newest feature level's disk format (see `format_at`) should equal `DRAFT`"
+    );
 };
 
 /// Whether this binary knows the layout of the disk format `format`.
@@ -88,7 +95,8 @@ impl fmt::Debug for StoreId {
     }
 }
 
-/// The identity of a store.
+/// Identifies a node's store on disk: the cluster and node that own it, its format version and its
+/// disk ID.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     /// The version of the disk format.
@@ -97,12 +105,13 @@ pub struct Identity {
     pub cluster: String,
     /// The ID of the node in its cluster.
     pub node: u64,
-    /// The disk ID.
+    /// The disk ID: a random number, chosen when the store was created, that distinguishes it from
+    /// all other stores.
     pub store: StoreId,
 }
 
 impl Identity {
-    /// The identity of a new store.
+    /// Creates the identity of a new store for node `node` of `cluster`, with a random disk ID.
     pub fn new(cluster: &str, node: u64) -> Self {
         Identity { format: FORMAT_AT_LEVEL_0, cluster: cluster.to_owned(), node, store: StoreId::random() }
     }

@@ -114,8 +114,8 @@ pub trait Store<M: Hosted = Kv>: Send + 'static {
         self.room().is_some_and(|space| space.is_tight)
     }
 
-    /// Tells the store how many bytes of log entries the node has promised the leader to accept
-    /// (its *credit*). Later commits may use the store's reserved disk space for those entries.
+    /// Tells the store how many bytes of log entries this node has promised the leader to accept.
+    /// Later commits may use the store's reserved disk space for those entries.
     #[doc(hidden)]
     fn owe(&mut self, _credit: Credit) {}
 
@@ -142,9 +142,9 @@ pub trait Store<M: Hosted = Kv>: Send + 'static {
         false
     }
 
-    /// Offers the replica's current state machine, with its sessions, to the store. If compaction
-    /// is allowed, the store can save this state as its snapshot, which shortens the log. It does
-    /// so only after a commit has marked all of the applied slots as decided.
+    /// Offers the replica's applied state, including its sessions, for use as the store's next
+    /// snapshot, which shortens the stored log. The store uses the state only if compaction is
+    /// allowed, and only after a commit has recorded all of the state's slots as decided.
     fn offer_applied(&mut self, _applied: Executor<M>) {}
 
     /// Lets the store continue its background work between commits. If that work fails, the next
@@ -169,7 +169,7 @@ pub fn identity_in(path: &Path) -> Result<Identity, OpenError> {
 pub struct Usage {
     /// The size of the stored data in bytes, including the overhead of its tables.
     pub used: u64,
-    /// The configured limit for `used`.
+    /// The configured maximum size of the stored data, in bytes.
     pub limit: u64,
 }
 

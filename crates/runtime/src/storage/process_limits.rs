@@ -40,7 +40,8 @@ pub(crate) fn largest_mappable_store(mib: usize, stores: usize) -> Option<Smalle
     let file = std::fs::File::open(std::env::current_exe().ok()?).ok()?;
     let fits = |mib: &usize| {
         let bytes = mib.saturating_mul((stores * MAP_SIZE_FACTOR) << 20);
-        // SAFETY: the system chooses unused addresses, and nothing reads them.
+        // SAFETY: the kernel places the test mappings at unused addresses, and nothing accesses
+        // them.
         unsafe {
             let map = libc::mmap(std::ptr::null_mut(), bytes, libc::PROT_READ, libc::MAP_SHARED, file.as_raw_fd(), 0);
             map != libc::MAP_FAILED && libc::munmap(map, bytes) == 0
@@ -50,8 +51,9 @@ pub(crate) fn largest_mappable_store(mib: usize, stores: usize) -> Option<Smalle
     Some(SmallerStore { mib, limit: "the size of memory maps" })
 }
 
-/// Computes the result of [`store_mib_max`] from the address space limit, the address space already
-/// `in_use`, and the `file` size limit, all in bytes.
+/// Computes the result of [`store_mib_max`]. `address_space` is the limit of the address space,
+/// `in_use` is the part of it that is already used, and `file` is the limit of a file's size, all
+/// in bytes.
 fn largest_store_within_limits(address_space: u64, in_use: u64, file: u64, stores: u64) -> Option<SmallerStore> {
     let mib = |bytes: u64| ((bytes / MAP_SIZE_FACTOR as u64) >> 20) as usize;
     let stores = stores.max(1);

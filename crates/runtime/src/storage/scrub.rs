@@ -31,7 +31,8 @@ const READ_BYTES_PER_SECOND: f64 = (8 << 20) as f64;
 /// writes checkpoints all the time needs the disk's bandwidth.
 const SLOWDOWN_FACTOR: u32 = 4;
 const SLOWDOWN_DURATION: Duration = Duration::from_secs(1);
-/// Smaller reads count as this many bytes, which limits the scrubber to 512 reads per second.
+/// For rate limiting, every read counts as at least this many bytes. This limits the scrubber to
+/// 512 reads per second.
 const READ_BYTES_MIN: usize = 16 << 10;
 /// The scrubber checks this many bytes of LMDB's file in one batch, and then pauses.
 const BATCH_BYTES: usize = 512 << 10;
@@ -54,7 +55,7 @@ pub(crate) enum ScrubError {
     Inconclusive(String),
 }
 
-/// The scrubber of one store.
+/// Checks the files of one running store for damage, by reading them in the background.
 pub struct Scrub {
     pub(super) path: PathBuf,
     pub(super) writer: WriterLock,
@@ -72,7 +73,11 @@ impl ThrottledFile<'_> {
     /// Sleeps long enough to keep the reads since the last call within the rate limit.
     fn throttle(&self) -> Result<(), ScrubError> {
         let may_continue = (self.pause)(Duration::from_secs_f64(self.bytes.take() as f64 / READ_BYTES_PER_SECOND));
-        if may_continue { Ok(()) } else { Err(ScrubError::Inconclusive("the node is stopping".into())) }
+        if may_continue {
+            Ok(())
+        } else {
+            Err(ScrubError::Inconclusive("the scrub was cancelled because the node is stopping".into()))
+        }
     }
 }
 
@@ -134,10 +139,10 @@ impl Scrub {
             let bytes = self.read_journal(start.sectors, pause, &is_valid_sector)?;
             Ok(Scan::from_file(&bytes, sectors, start, format).and_then(|scan| scan.check_remaining_sectors()).err())
         };
-        // Guard against two false alarms. First, a read during appends may miss one record, yet see
-        // the next. A second read would find both records, so the same error must occur twice.
-        // Second, an LMDB commit moves the start of the journal, so no LMDB commit may have
-        // happened meanwhile.
+        // Two races can make an intact journal look damaged. First, a read that overlaps with
+        // appends may miss one record, yet see the next. So report an error only if a second read
+        // finds the same error. Second, an LMDB commit moves the start of the journal. So report an
+        // error only if LMDB has committed nothing since this pass began.
         let is_same_commit = || commit.is_some() && *self.writer.lock() == commit;
         if self.memory.can_allocate((2 * start.sectors * journal::SECTOR_BYTES) as u64, 2)
             && let Some(why) = check_record_sequence()?.filter(|_| is_same_commit())
@@ -194,7 +199,9 @@ impl Scrub {
     fn read_and_confirm_damage<T>(&self, read: impl Fn() -> CheckResult<T>) -> Result<T, ScrubError> {
         read().or_else(|_| match *self.writer.lock() {
             Some(_) => read().map_err(ScrubError::Damaged),
-            None => Err(ScrubError::Inconclusive("the last write to LMDB has failed".into())),
+            None => Err(ScrubError::Inconclusive(
+                "a read error could not be confirmed as damage, because the last write to LMDB failed".into(),
+            )),
         })
     }
 
@@ -228,7 +235,7 @@ impl Scrub {
             // sector.
             let mut find_damage = || {
                 if let Err(error) = file.read_bytes(bytes, at as u64) {
-                    return Some((format!("it cannot be read from sector {first} on: {error}"), Vec::new()));
+                    return Some((format!("the file cannot be read, starting at sector {first}: {error}"), Vec::new()));
                 }
                 let (at, sector) = (first..)
                     .zip(bytes.chunks(journal::SECTOR_BYTES))

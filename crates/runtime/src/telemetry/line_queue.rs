@@ -22,7 +22,7 @@ thread_local! {
     static IS_WRITER_THREAD: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Lines that wait to be written. Clones share one queue.
+/// A bounded queue of output lines that a background thread writes. Clones share one queue.
 #[derive(Clone)]
 pub struct LineQueue(Arc<SharedQueue>);
 
@@ -50,7 +50,7 @@ struct QueueState {
 struct LineBatch {
     /// Whole lines, each with its line feed.
     lines: Vec<u8>,
-    /// The number of later lines that were dropped because the queue was full.
+    /// The number of lines that were dropped after those in `lines`, because the queue was full.
     dropped: u64,
 }
 

@@ -22,7 +22,7 @@ struct Throttle(BTreeMap<&'static str, LastWarning>);
 #[derive(Debug)]
 struct LastWarning {
     logged_at: Instant,
-    /// The number of warnings that were suppressed since then.
+    /// The number of warnings with the same reason that were suppressed since `logged_at`.
     suppressed: u64,
 }
 
@@ -47,12 +47,14 @@ impl Throttle {
     }
 }
 
-/// The maximum number of changes of one state that are logged per [`MINUTE`].
+/// The maximum number of log lines per minute about one state that keeps changing, such as a peer's
+/// reachability.
 const LOGGED_CHANGES_PER_MINUTE_MAX: u64 = 10;
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// Limits the log lines about a state that keeps changing to [`LOGGED_CHANGES_PER_MINUTE_MAX`]. If
-/// changes were suppressed, the caller logs the current state once more at the end of the minute.
+/// Rate-limits the log lines about a state that keeps changing, such as a peer's reachability, to
+/// [`LOGGED_CHANGES_PER_MINUTE_MAX`] per minute. If changes were suppressed, the caller logs the
+/// current state once more at the end of the minute.
 #[derive(Debug, Default)]
 pub(crate) struct ChangeLimit {
     /// The current one-minute window. `None` until a change starts one.
@@ -67,15 +69,17 @@ struct ChangeWindow {
 }
 
 impl ChangeLimit {
-    /// Counts a change. Returns whether to log it.
+    /// Counts one change of the state. Returns true if the change should be logged, and false if
+    /// the limit for the current minute has been reached.
     pub(crate) fn should_log(&mut self, now: Instant) -> bool {
         let window = self.window.get_or_insert(ChangeWindow { began: now, changes: 0 });
         window.changes += 1;
         window.changes <= LOGGED_CHANGES_PER_MINUTE_MAX
     }
 
-    /// Closes the window if its minute has passed. Returns the number of changes that were
-    /// suppressed in that window, or `None` if there were none or the window is still open.
+    /// Ends the current one-minute window if that minute has passed, and returns how many state
+    /// changes were not logged during it. Returns `None` if all were logged, or the minute is not
+    /// over.
     pub(crate) fn take_suppressed_count(&mut self, now: Instant) -> Option<u64> {
         let window = self.window.take_if(|window| now >= window.began + MINUTE)?;
         window.changes.checked_sub(LOGGED_CHANGES_PER_MINUTE_MAX).filter(|suppressed| *suppressed > 0)
@@ -130,17 +134,17 @@ pub const DROP_REASONS: &[(&str, &str)] = &[
     ("store_full", "handling the message needs a write to disk, but the store is full"),
     ("receive", "the system could not accept a connection or receive a datagram"),
     ("introduction", "a connection to the port for peers did not begin with a node's handshake"),
-    ("strangers", "too many connections without a handshake were open"),
+    ("strangers", "too many connections to the port for peers were open without a handshake"),
     ("frame", "a frame was corrupted in transit, or did not come from a node"),
-    ("undecodable", "a message cannot be decoded by this version"),
-    ("replaced", "a peer connected again while it was connected"),
+    ("undecodable", "a peer's message cannot be decoded by the version that this node runs"),
+    ("replaced", "a peer opened a new connection, which replaced its previous one"),
     ("protocol", "a node speaks another version of the protocol"),
     ("certificate", "a connection did not use TLS although TLS is required, or a certificate was refused"),
-    ("cluster", "a node belongs to another cluster"),
-    ("members", "a node's configuration lists a different number of nodes"),
+    ("cluster", "the node at the other end of a connection belongs to another cluster"),
+    ("members", "a peer's configuration lists a different number of nodes than this node's"),
     (
         "recipient",
-        "a peer with wrong addresses in its configuration mistook this node for another, or either node is fenced",
+        "a peer with wrong addresses mistook this node for another, or one of the two is fenced (barred from voting)",
     ),
     ("sender", "the sender's node number is not in this node's configuration"),
     ("level", "a peer runs a version that does not support the feature level of the cluster"),
@@ -154,14 +158,15 @@ pub(crate) fn count_dropped(reason: &'static str) {
     metrics::counter!("paxos_dropped_total", group::labels(&[("reason", &reason)])).increment(1);
 }
 
-/// Counts a dropped message or connection in the metrics, and logs a throttled warning. `why`
-/// describes this one case.
+/// Counts a dropped message or connection in the metrics under the label `reason`, and logs a
+/// rate-limited warning with the details `why`.
 pub(crate) fn dropped(reason: &'static str, why: impl Display) {
     count_dropped(reason);
     warn("dropped", reason, why);
 }
 
-/// Logs the warning `what`, at most once in ten seconds for each `reason`.
+/// Logs a warning with the message `what` and the details `why`. Warnings with the same `reason`
+/// are logged at most once in ten seconds.
 #[allow(clippy::disallowed_methods, reason = "only log output depends on the time")]
 pub fn warn(what: &'static str, reason: &'static str, why: impl Display) {
     static THROTTLE: Mutex<Throttle> = Mutex::new(Throttle::new());
@@ -221,8 +226,9 @@ mod tests {
         assert_eq!(many.iter().filter(|why| reasons.should_log(why)).count(), LOGGED_REASONS_MAX - 1);
     }
 
-    /// Checks the reasons that are string literals at call sites. The reasons for rejected
-    /// handshakes are not passed as literals, so this test does not see them.
+    /// Checks that `DROP_REASONS` lists every reason that is passed as a string literal to
+    /// `dropped` or `count_dropped`. The reasons for rejected handshakes are not passed as
+    /// literals, so this test does not see them.
     #[test]
     fn the_table_has_the_reason_of_each_call() {
         let mut paths = ["node", "transport"].map(|folder| crate::util::source_directory().join(folder)).to_vec();

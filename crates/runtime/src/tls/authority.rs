@@ -58,8 +58,8 @@ impl Display for Wanted {
 }
 
 impl Wanted {
-    /// Returns whether a certificate for `self` names all the hosts that `other` needs. Always true
-    /// for users, who have no hosts.
+    /// Returns whether every host of the node `other` is also a host of `self`, so that a
+    /// certificate for `self` would do for `other`. Always true for users, who have no hosts.
     fn covers_hosts_of(&self, other: &Wanted) -> bool {
         let (Wanted::Node(_, own), Wanted::Node(_, hosts)) = (self, other) else { return true };
         let is_same = |own: &str, host: &str| match (own.parse::<IpAddr>(), host.parse::<IpAddr>()) {
@@ -205,13 +205,17 @@ impl Authority {
         Ok(self.issued_certificates()?.into_iter().map(|issued| issued.wanted).collect())
     }
 
-    /// Issues a key and a certificate that is valid for `days` days, and returns the certificate's
-    /// path. Returns `None` and changes nothing if a valid certificate already names all wanted
-    /// hosts, unless `may_replace` is set.
+    /// Issues a key and a certificate for `wanted`, valid for `days` days, and returns the
+    /// certificate's path.
+    ///
+    /// If a valid certificate already names all wanted hosts, it is replaced only if `may_replace`
+    /// is true. Otherwise nothing changes, and the result is `None`.
     pub fn certify(&self, wanted: &Wanted, days: u32, may_replace: bool) -> Result<Option<PathBuf>, String> {
         let name = wanted.file_stem();
         if name.contains('/') {
-            return Err(format!("{name:?} cannot be the name of a file"));
+            return Err(format!(
+                "cannot create a certificate for {name:?}: the name is used as a file name, so it may not contain '/'"
+            ));
         }
         let file = self.directory.join(format!("{name}.pem"));
         // A revoked or expired certificate is treated as missing.
@@ -219,8 +223,9 @@ impl Authority {
         let existing =
             issued.iter().find(|issued| issued.file == file && !issued.has_expired).map(|issued| &issued.wanted);
         if let Some(existing) = existing {
-            // The hosts of the existing certificate are copied to the new one. Without this check,
-            // the CA would sign hosts taken from a certificate that it never issued.
+            // The host names in the existing certificate are copied to the new one. So verify the
+            // existing certificate first, or the CA could sign host names from a certificate that
+            // it never issued.
             let untrusted_error = |why| {
                 format!("{}: {why}. Move the file away, or use --renew to replace all certificates", file.display())
             };

@@ -46,8 +46,8 @@ impl LocalNode {
     }
 }
 
-/// Returns the names that identify node `number` in a certificate: the DNS name from
-/// [`names::of_node`], and the node's `host` if that is known.
+/// Returns the names that identify a node in a certificate: the DNS name that [`names::of_node`]
+/// derives from the node's number, and the node's host if that is known.
 pub(super) fn node_names(cluster: &str, number: u64, host: Option<&str>) -> Vec<ServerName<'static>> {
     let host = host.map(|host| host.trim_matches(['[', ']']).to_owned());
     let names = [Some(names::of_node(cluster, number)), host];
@@ -255,7 +255,7 @@ impl Credentials {
             return Err("no CA for nodes is configured".into());
         };
         let name_verifier = self.any_name_verifier(verifier, names);
-        let (first, rest) = chain.split_first().ok_or("no certificate was presented")?;
+        let (first, rest) = chain.split_first().ok_or("no certificate was presented by the peer")?;
         describe_error(name_verifier.check(first, rest, &[], UnixTime::now()))
     }
 
@@ -339,8 +339,9 @@ impl AnyNameVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let Some(names) = &self.names else { return Ok(ServerCertVerified::assertion()) };
-        // If no name matches, report the error for the last name, which is the peer's host. Any CA
-        // can issue a certificate for a host, so that error suggests the most practical remedy.
+        // If no name matches, report the error for the last name, which is the peer's host name.
+        // That error is the most helpful one, because any CA can issue a certificate for a host
+        // name.
         let mut last_error = None;
         for name in names {
             match self.verifier.verify_server_cert(certificate, intermediates, name, ocsp, now) {

@@ -21,7 +21,7 @@ fn chain(names: &[&str]) -> String {
     blocks.filter(pem::PemBlock::is_certificate).map(|block| block.text()).collect()
 }
 
-/// A directory with the files of node 0.
+/// A temporary directory with the TLS files of node 0.
 struct NodeFiles(TempDir);
 
 impl NodeFiles {

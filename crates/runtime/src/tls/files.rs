@@ -80,7 +80,11 @@ impl TlsFiles {
                 None => {
                     let is_pipe = path.metadata().is_ok_and(|metadata| metadata.file_type().is_fifo());
                     if is_pipe && previous.is_some() {
-                        return Err(format!("{option}: {}: a pipe can only be read at startup", path.display()));
+                        return Err(format!(
+                            "{option}: {}: this path is a pipe and cannot be reloaded: a pipe can only be \
+                         read at startup",
+                            path.display()
+                        ));
                     }
                     let text = read_pem(path).or_else(|why| {
                         (option == "revoked").then(|| read_der_revocation_list(path)).flatten().ok_or(why)

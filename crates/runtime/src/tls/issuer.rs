@@ -72,7 +72,8 @@ impl rcgen::SigningKey for CaKey {
     }
 }
 
-/// A CA with its key.
+/// A certificate authority (CA) together with its private key, with which it signs certificates and
+/// revocation lists.
 #[derive(Debug)]
 pub(super) struct Issuer {
     certificate: CertificateDer<'static>,
@@ -109,7 +110,7 @@ impl Issuer {
         let constraints = content.get_extension::<BasicConstraints>().map_err(damaged_error)?;
         let is_ca = constraints.map_or(content.version() == Version::V1, |(_, constraints)| constraints.ca);
         if !is_ca {
-            return Err("it is not a CA certificate: create it with `basicConstraints=critical,CA:TRUE`".into());
+            return Err("this is not a CA certificate: create it with `basicConstraints=critical,CA:TRUE`".into());
         }
         if content.get_extension::<KeyUsage>().map_err(damaged_error)?.is_some_and(|(_, usage)| !usage.key_cert_sign())
         {
@@ -170,8 +171,8 @@ impl Issuer {
         )
     }
 
-    /// Sets the CA as the issuer of the certificate or list `der`, signs it again, and returns it
-    /// as a PEM block with this `label`.
+    /// Replaces the issuer name in `der`, a DER-encoded certificate or revocation list, with the
+    /// CA's name, and signs the result again. Returns a PEM block of the type `label`.
     fn resign_with_ca_name(&self, label: &str, der: &[u8]) -> Result<String, String> {
         let sign = |message: &[u8]| self.unnamed_issuer.key().signer.sign(message).ok();
         let reissued =

@@ -40,8 +40,9 @@ fn is_named_issuer(certificate: &[u8], ca: &[u8]) -> bool {
     issuer.is_ok_and(|issuer| SignedDer::read(ca).and_then(|ca| ca.subject()).is_ok_and(|subject| subject == issuer))
 }
 
-/// Fails unless `chain` leads to a CA in `roots` that is currently valid and may sign it. rustls
-/// ignores the validity periods and the constraints of trusted CAs.
+/// Fails unless `chain` leads to a CA in `roots` that is currently valid and is allowed to sign the
+/// certificates below it. This check is needed because rustls ignores the validity periods and the
+/// constraints of trusted CAs.
 pub(super) fn check_cas(roots: &Chain, chain: &Chain) -> Result<(), String> {
     // A certificate that is itself a trust anchor needs no CA. cert-manager's self-signed issuer
     // creates such certificates.
@@ -82,15 +83,19 @@ pub(super) fn check_revoked(file: &Path, chain: &Chain) -> Result<(), String> {
     let lists = read_revocation_lists(file);
     let mut serials = chain.iter().filter_map(|certificate| SignedDer::read(certificate).ok()?.serial().ok());
     if serials.any(|serial| lists.iter().any(|list| list.serials.contains(&serial))) {
-        return Err(format!("its serial number is revoked in {}", file.display()));
+        return Err(format!("the serial number of a presented certificate is revoked in {}", file.display()));
     }
     Ok(())
 }
 
-/// Rejects a peer if its certificate lists IP addresses, but not the address `from` that the peer
-/// connects from. The peer is still accepted if the certificate also has a DNS name; the name
-/// `localhost` counts only if `from` is a loopback address. DNS names are not resolved, so that an
-/// outage of the name server cannot partition a cluster.
+/// Checks that a peer's certificate permits the address `from` that the peer connects from. The
+/// check passes if any of these conditions holds:
+///
+/// - The certificate lists no IP addresses.
+/// - The certificate lists that address.
+/// - The certificate has a DNS name. `localhost` counts only for a loopback address.
+///
+/// DNS names are not resolved, so that an outage of the name server cannot partition a cluster.
 pub(super) fn check_source_address(chain: &Chain, from: IpAddr) -> Result<(), String> {
     let Some(certificate) = chain.first() else { return Ok(()) };
     let CertificateInfo { names, addresses, .. } = CertificateInfo::parse(certificate)?;

@@ -126,7 +126,8 @@ pub struct Tls {
     last_read: Mutex<TlsFiles>,
     /// The error of the last attempt to read the files, if it failed.
     read_error: Mutex<Option<String>>,
-    /// Why the files that were read last failed validation. `None` if they are in use.
+    /// Why the most recently read TLS files failed validation. `None` if they were valid and are in
+    /// use.
     validation_error: Mutex<Option<String>>,
 }
 
@@ -188,13 +189,14 @@ impl Tls {
         self.options.clients
     }
 
-    /// Returns the certificate names accepted for peer `number`. `host` is the peer's host, if
-    /// known from the configuration or the log.
+    /// Returns the names that a certificate may contain to be accepted as that of the peer with the
+    /// node number `number`. `host` is the peer's host, if the configuration or the log gives one.
     pub(crate) fn accepted_names(&self, number: u64, host: Option<&str>) -> Vec<ServerName<'static>> {
         self.node.accepted_names(number, host)
     }
 
-    /// Returns whether `chain` identifies peer `number`, whose address has this `host`.
+    /// Returns whether the certificate `chain` is accepted as that of the peer with the node number
+    /// `number`. `host` is the host in that peer's address, if known.
     pub(crate) fn is_node(&self, chain: &Chain, number: u64, host: Option<&str>) -> bool {
         rules::is_valid_for_any_host(self.rules(), chain)
             || chain
@@ -307,8 +309,10 @@ impl Tls {
         stream: TcpStream,
         names: &[ServerName<'static>],
     ) -> io::Result<Secured<TcpStream>> {
-        let config =
-            self.credentials().config_for_dialing(names).ok_or(io::Error::other("no CA for nodes is configured"))?;
+        let config = self
+            .credentials()
+            .config_for_dialing(names)
+            .ok_or(io::Error::other("cannot verify the peer's certificate, because no CA for nodes is configured"))?;
         let name = names
             .first()
             .ok_or(io::Error::other("the peer has no host name against which to verify its certificate"))?
@@ -334,7 +338,7 @@ impl Tls {
         let texts = match TlsFiles::read(&self.options, self.rules(), Some(&last_read)) {
             Ok(texts) => {
                 if self.read_error.lock().take().is_some() {
-                    tracing::info!("the certificates can be read again");
+                    tracing::info!("the TLS certificate files are readable again after an earlier read error");
                 }
                 texts
             }
@@ -355,7 +359,7 @@ impl Tls {
         // valid since.
         if is_unchanged && validation_error.is_none() {
             if always_logs {
-                tracing::info!("the certificates have not changed");
+                tracing::info!("the TLS certificates have not changed on disk, so there is nothing to reload");
             }
             return;
         }
@@ -414,7 +418,7 @@ impl Tls {
     }
 
     /// Finds the certificate that expires first. Returns the number of whole days until it expires,
-    /// and the name of the option that gives its file.
+    /// and the name of the configuration option that holds the path of its file.
     pub fn first_expiry(&self) -> Option<(u64, &'static str)> {
         #[allow(clippy::disallowed_methods, reason = "certificates end by the clock")]
         let now = SystemTime::now();
@@ -491,7 +495,7 @@ where
         let plain = Secured::Plain(peeked);
         return Ok(if mode == TlsMode::Optional { Incoming::Secured(plain) } else { Incoming::Refused(plain) });
     }
-    let timed_out = |_| io::Error::new(io::ErrorKind::TimedOut, "the handshake was not completed in time");
+    let timed_out = |_| io::Error::new(io::ErrorKind::TimedOut, "the TLS handshake was not completed in time");
     let mut stream =
         timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(config).accept(peeked)).await.map_err(timed_out)??;
     stream.get_mut().1.set_buffer_limit(Some(buffer_bytes));

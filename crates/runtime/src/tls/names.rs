@@ -35,7 +35,8 @@ fn cluster_label(cluster: &str) -> String {
     if fits && !cluster.starts_with('-') && !cluster.ends_with('-') && !cluster.starts_with(HASHED_LABEL_PREFIX) {
         return cluster.to_owned();
     }
-    let hash: [u8; 16] = *Sha256::digest(cluster).first_chunk().expect("a SHA-256 hash has 32 bytes");
+    let hash: [u8; 16] =
+        *Sha256::digest(cluster).first_chunk().expect("taking 16 bytes should succeed, because a SHA-256 hash has 32");
     format!("{HASHED_LABEL_PREFIX}{:032x}", u128::from_be_bytes(hash))
 }
 
@@ -52,7 +53,7 @@ pub enum Holder {
 /// The names and the validity period of a certificate.
 #[derive(Clone, Debug)]
 pub(crate) struct CertificateInfo {
-    /// The DNS names.
+    /// The DNS names among the certificate's subject alternative names.
     pub(super) names: Vec<String>,
     pub(super) addresses: Vec<IpAddr>,
     /// The subject's first common name, or an empty string if it has none.

@@ -44,8 +44,9 @@ impl PresentedChain {
         &self.chain
     }
 
-    /// Verifies the chain with `check`. A success is cached until the next reload or expiry, so
-    /// `check` must be the same function on every call.
+    /// Verifies the chain by calling `check`. A success is cached until the node reloads its TLS
+    /// files or a certificate expires. Because of this cache, callers must pass the same `check`
+    /// every time.
     pub(crate) fn check(&self, check: impl Fn(&Credentials, &Chain) -> Result<(), String>) -> Result<(), String> {
         let credentials = self.tls.credentials();
         #[allow(clippy::disallowed_methods, reason = "certificates end by the clock")]

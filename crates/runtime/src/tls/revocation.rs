@@ -16,7 +16,7 @@ use x509_cert::der::{self, Decode, Encode};
 use x509_cert::ext::Extensions;
 use x509_cert::name::Name;
 
-/// One revocation list.
+/// A parsed certificate revocation list (CRL): the certificates that one CA has revoked.
 #[derive(Debug)]
 pub(super) struct RevocationList {
     pub(super) issuer: Name,
@@ -33,7 +33,7 @@ impl RevocationList {
     pub(super) fn parse_all(text: &str) -> Result<Vec<RevocationList>, String> {
         let blocks = pem::blocks(text.as_bytes())?;
         if !blocks.iter().any(pem::PemBlock::is_revocation_list) {
-            return Err("it has no revocation list (`BEGIN X509 CRL`)".into());
+            return Err("the file has no revocation list (`BEGIN X509 CRL`)".into());
         }
         blocks
             .iter()

@@ -47,9 +47,9 @@ pub(super) fn has_host(chain: &Chain, host: &str) -> bool {
 /// Returns whether a peer that connects with `chain` is accepted even if its certificate does not
 /// name the peer's host. The chain must already be verified.
 pub(super) fn is_valid_for_any_host(rules: &TlsRules, chain: &Chain) -> bool {
-    // A cluster may give each node a separate certificate for outgoing connections. Such
-    // certificates often name no host, and etcd accepts them. In any other cluster, a certificate
-    // without a host probably belongs to a user, and must not pass as a peer's.
+    // If the nodes have separate certificates for outgoing connections, accept a certificate that
+    // names no host, as etcd does. Otherwise refuse it: such a certificate probably belongs to a
+    // user, who must not be able to act as a peer.
     let names_no_host = || {
         let content = chain.first().and_then(|certificate| CertificateInfo::parse(certificate).ok());
         let is_wildcard = |name: &String| name.starts_with('*');

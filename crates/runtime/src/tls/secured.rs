@@ -9,10 +9,10 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio_rustls::TlsStream;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
-/// One predicate for each of the first three bytes of a TLS handshake, of any TLS version.
-/// Unencrypted traffic never satisfies all three. An HTTP request starts with a letter. A peer's
-/// first message starts with its length, and any length that starts with these bytes exceeds the
-/// size limit of that message.
+/// Tests for the first three bytes of a connection, which all pass if it begins with a TLS
+/// handshake of any version. Unencrypted traffic never passes all three. An HTTP request starts
+/// with a letter. A peer's first message starts with its length, and a length with these bytes
+/// would exceed the size limit.
 const HANDSHAKE_PREFIX: [fn(u8) -> bool; 3] = [|byte| byte == 0x16, |byte| byte == 3, |byte| byte > 0];
 
 /// A stream whose first bytes may have been read ahead to detect TLS. Reads return these bytes

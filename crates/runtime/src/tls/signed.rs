@@ -18,7 +18,8 @@ const SUBJECT_INDEX: usize = 3;
 /// The index of the public key among a certificate's fields of type `SEQUENCE`.
 const PUBLIC_KEY_INDEX: usize = 4;
 
-/// A certificate or a revocation list.
+/// A certificate or a revocation list, split into its signed fields (as raw DER), the signature
+/// algorithm and the signature.
 #[derive(Clone, Debug)]
 pub(super) struct SignedDer {
     fields: Vec<Any>,
@@ -27,8 +28,8 @@ pub(super) struct SignedDer {
 }
 
 /// Returns the elements of a DER sequence.
-fn elements(nth_sequence_field: &Any) -> Result<Vec<Any>> {
-    Vec::from_der(&nth_sequence_field.to_der()?)
+fn elements(sequence: &Any) -> Result<Vec<Any>> {
+    Vec::from_der(&sequence.to_der()?)
 }
 
 fn missing_field_error() -> x509_cert::der::Error {

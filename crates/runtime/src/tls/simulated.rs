@@ -41,10 +41,12 @@ impl Nodes {
     /// Connects node `from` to node `to`, and completes the handshake.
     pub fn connect(&self, from: usize, to: usize) -> Result<Link, String> {
         let names = self.0[from].accepted_names(to as u64, None);
-        let config = self.0[from].credentials().config_for_dialing(&names).ok_or("no CA is configured")?;
-        let name = names.into_iter().next().ok_or("the node has no name")?;
+        let config =
+            self.0[from].credentials().config_for_dialing(&names).ok_or("the dialing node has no CA configured")?;
+        let name = names.into_iter().next().ok_or("the dialed node has no name to verify its certificate against")?;
         let sender = ClientConnection::new(Arc::new(config), name).map_err(|error| error.to_string())?;
-        let config = self.0[to].credentials().peer_server_config.clone().ok_or("no CA is configured")?;
+        let config =
+            self.0[to].credentials().peer_server_config.clone().ok_or("the accepting node has no CA configured")?;
         let receiver = ServerConnection::new(config).map_err(|error| error.to_string())?;
         let mut link = Link { sender: sender.into(), receiver: receiver.into() };
         link.sender.set_buffer_limit(None);

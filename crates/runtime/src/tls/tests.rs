@@ -129,8 +129,9 @@ async fn a_node_accepts_valid_certificates_and_explains_why_it_rejects_others() 
         let own = options(directory, name, "ca.pem");
         let refused = open(&own, 1).expect_err("no peer would accept the certificate");
         assert!(refused.contains(expected) && refused.starts_with("tls.certificate: "), "{name}: {refused}");
-        // The faulty certificate must also be rejected by peers, because its owner may not check
-        // it. To test that, load the certificate with peer TLS off, which skips the owner's check.
+        // Peers have to reject the faulty certificate too, in case the node that presents it has
+        // not checked it. Load the certificate with peer TLS off, which skips that node's own
+        // check.
         let bad = open(&TlsOptions { peers: TlsMode::Off, ..own }, 1)
             .expect("without peer TLS, a node does not check its own certificate");
         let ConnectionOutcomes { server, client } = try_connect(&good, &bad, 0).await;
@@ -156,7 +157,7 @@ async fn a_certificate_identifies_one_node_or_its_host() {
     let holder = |name: &str| good.holder(&chain(name)).expect("a certificate");
     assert_eq!(holder("node1.pem"), Holder::Node(names::of_node(CLUSTER, 1)));
     assert_eq!(holder("user-node 1.pem"), Holder::User("node 1".into()));
-    // The certificate of another cluster's node is treated as a user's.
+    // A node certificate that was issued for another cluster counts as a user's certificate here.
     Authority::open(temp_dir.path(), "other").unwrap().certify(&Wanted::Node(7, Vec::new()), 90, false).unwrap();
     assert_eq!(holder("node7.pem"), Holder::User("node 7".into()));
 }

@@ -28,13 +28,14 @@ const JOIN_REQUEST_TAG: u16 = u16::MAX;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause between two rounds of join requests.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
-/// How long a joining node keeps asking after it is told that its member has already started on
-/// another disk. The members that answer may lag, and not yet know that it was added again.
+/// How long a joining node keeps asking after it is told that its node number is already in use
+/// with another disk. That answer may come from lagging members, which do not yet know that the
+/// node was removed and added again under a new number.
 const NUMBER_TAKEN_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a node tries to join before it gives up.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
-/// The minimum time for which a node that restores a snapshot by itself checks whether other
-/// initial members are running.
+/// A node that restores a snapshot on its own first looks for other initial members that are
+/// running. If none answers, it keeps looking for at least this long.
 const INITIAL_MEMBERS_TIMEOUT: Duration = Duration::from_secs(2);
 /// How many join requests a node answers concurrently before it has started.
 const CONCURRENT_REQUESTS_MAX: usize = 16;
@@ -44,7 +45,8 @@ const CONCURRENT_REQUESTS_MAX: usize = 16;
 struct JoinResponse {
     join_answer: JoinAnswer,
     cluster: String,
-    /// The hosts of members, which their certificates must name.
+    /// The host name of each member, by node number. A member's TLS certificate must contain its
+    /// host name.
     hosts: BTreeMap<u64, String>,
 }
 
@@ -93,7 +95,7 @@ pub struct JoinInfo {
     pub cluster: String,
     /// The cluster ID.
     pub cluster_id: u64,
-    /// The number of the node.
+    /// The node number that the joining node must use.
     pub node: u64,
     /// The hosts of the members, by node number. Their certificates are checked against these
     /// hosts.
@@ -117,7 +119,7 @@ pub(super) fn encode_answer(request: &JoinRequest, book: &AddressBook, pins: &Pi
     let encode_with = |mut hosts: BTreeMap<u64, String>| {
         hosts.extend(own_host.clone().map(|host| (book.me.from, host)));
         let answer = JoinResponse { join_answer: join_answer.clone(), cluster: book.me.cluster.clone(), hosts };
-        postcard::to_stdvec(&answer).expect("an answer can be serialized")
+        postcard::to_stdvec(&answer).expect("a join response should serialize, because it holds only plain data")
     };
     let whole = pins.tls.as_ref().map(|_| encode_with(pins.roster.hosts(book)));
     // If the answer is too long with the hosts of the other members, omit them. The new node learns
@@ -152,24 +154,26 @@ async fn send_join_request_on(
             .map_err(|it| describe_io_error(&it))?,
         None => Secured::plain(stream),
     };
-    let request = postcard::to_stdvec(&(JOIN_REQUEST_TAG, request)).expect("a join request can be serialized");
+    let request = postcard::to_stdvec(&(JOIN_REQUEST_TAG, request))
+        .expect("a join request should serialize, because it holds only plain data");
     write(&mut stream, &request).await.map_err(|error| describe_io_error(&error))?;
     let answer = read(&mut stream, Seal::NONE, HANDSHAKE_BYTES_MAX).await.ok();
-    let not_a_node = "it does not answer the join request. It may be an etcd server, which cannot be in one cluster \
-        with this node. Or its TLS settings differ from this node's, or it refuses this node's peer certificate";
+    let not_a_node = "the server at this address does not answer the join request. Check that it is not an etcd server, \
+        which cannot be in one cluster with this node, that its TLS settings match this node's, and that it accepts \
+        this node's peer certificate";
     answer.and_then(|answer| postcard::from_bytes(&answer).ok()).ok_or_else(|| not_a_node.into())
 }
 
 /// Asks the nodes at the addresses `members` for their cluster's name and ID, and for this node's
-/// number. They look the number up by `own`, this node's peer addresses. Uses the peer certificates
-/// of `config`.
+/// number. The members find that number by looking up `own`, this node's peer addresses, in their
+/// member list. The connections use the peer certificates of `config`.
 pub async fn find_join_info(
     members: &[String],
     own: &[String],
     initial_member: InitialMemberId,
     config: &Options,
 ) -> Result<JoinInfo, String> {
-    let first = own.first().ok_or("the node has no address for peers")?;
+    let first = own.first().ok_or("cannot join a cluster, because this node has no peer address")?;
     let questions = Vec::from_iter(members.iter().flat_map(|member| own.iter().map(move |own| (member, own))));
     let tls = peer_tls(config, first)?;
     let begin = Instant::now();
@@ -187,16 +191,17 @@ pub async fn find_join_info(
         let mut reasons = Vec::new();
         let mut answers = Vec::new();
         for ((member, own), answer) in questions.iter().zip(join_all(asked).await) {
-            let answer = answer.unwrap_or_else(|_| Err("no answer in time".into()));
+            let answer = answer.unwrap_or_else(|_| Err("the join request got no answer in time".into()));
             reasons.push(match &answer {
                 Ok(JoinResponse { join_answer: JoinAnswer::Unmet { others, .. }, .. }) => format!(
-                    "{member} has never seen this initial member, but all {} other members must confirm that. If one \
-                     is down, start it. If members were added since, remove this member and add it again",
+                    "{member} has never seen this initial member running, but this member may join only when all {} \
+                     other members confirm the same. If one of them is down, start it. If members were added since \
+                     the bootstrap, remove this member and add it again",
                     others.len()
                 ),
                 Ok(_) => format!(
-                    "{member} knows no member at {own}: add it with `etcdctl member add`, after `member remove` if it \
-                     is listed"
+                    "{member} knows no member at {own} that is waiting to join: add it with `etcdctl member add`. If \
+                     `etcdctl member list` already shows that address, run `etcdctl member remove` first"
                 ),
                 Err(why) => format!("{member}: {why}"),
             });
@@ -212,8 +217,10 @@ pub async fn find_join_info(
                     JoinAnswer::Open(_, id) | JoinAnswer::Unmet { place: (_, id), .. } => id == cluster_id,
                     JoinAnswer::Taken(_) | JoinAnswer::Unknown => false,
                 };
-                let JoinResponse { cluster, hosts, .. } =
-                    answers.into_iter().find(is_from_that_cluster).expect("one of the answers has this cluster ID");
+                let JoinResponse { cluster, hosts, .. } = answers
+                    .into_iter()
+                    .find(is_from_that_cluster)
+                    .expect("an answer should have this cluster ID, because the ID was taken from the answers");
                 return Ok(JoinInfo { cluster, cluster_id, node: usize::from(node) as u64, hosts });
             }
             JoinAnswer::Taken(node) => Some(usize::from(node)),
@@ -237,12 +244,11 @@ pub async fn find_join_info(
     }
 }
 
-/// Returns an address among `others` at which a node of the cluster of `config` answers, if one
-/// answers soon.
+/// Looks for a running node of this node's cluster (the one named in `config`) at the addresses
+/// `others`. Returns the address of such a node, or `None` if none answers within a few seconds.
 ///
-/// While it asks, this node also answers join requests on its `listeners`, although it has not
-/// started. So two nodes that ask at the same time find each other. `own` is this node's peer
-/// address.
+/// Meanwhile this node answers join requests on its `listeners`, although it has not started, so
+/// that two nodes that search at the same time find each other. `own` is this node's peer address.
 pub async fn find_initial_member(
     others: &[String],
     own: &str,
@@ -262,7 +268,8 @@ pub async fn find_initial_member(
         }
         other.clone()
     };
-    // On a slow link, a member may accept the connection in time but answer much later.
+    // Also ask each member once with a longer timeout for the answer than for the connection. On a
+    // slow link, a member may accept the connection in time but answer much later.
     let ask_once = async |other: &String| {
         let stream =
             timeout(INITIAL_MEMBERS_TIMEOUT, connect_by_name(other, config.serving.peer_source)).await.ok()?.ok()?;
@@ -279,8 +286,9 @@ pub async fn find_initial_member(
     }
 }
 
-/// Answers join requests with `Unknown`, for a node that has not started. Returns only when it can
-/// no longer accept connections, with the reason.
+/// Answers every join request with [`JoinAnswer::Unknown`], because this node has not started and
+/// knows no members yet. Returns an error message when accepting a connection fails, and otherwise
+/// runs for ever.
 async fn answer_before_start(own: &str, listeners: &Listeners, config: &Options, tls: Option<&Tls>) -> String {
     let answer = async |stream: TcpStream| {
         let mut stream = match tls {
@@ -300,7 +308,7 @@ async fn answer_before_start(own: &str, listeners: &Listeners, config: &Options,
             _ = timeout(JOIN_TIMEOUT / 4, answer(stream)).await
         })
         .await;
-    format!("cannot accept connections at {own}")
+    format!("cannot accept connections at this node's peer address {own}")
 }
 
 /// Asks each of the other initial `members` whether this node may take part in a bootstrap, and
@@ -319,7 +327,8 @@ pub async fn is_new_to_all(
 ) -> Result<bool, String> {
     let tls = peer_tls(config, own)?;
     let is_new_to = async |member: &String| {
-        // Ask the member about its own address: only a node that belongs to a cluster knows it.
+        // First ask the member to look up its own address. An answer of `Unknown` shows that the
+        // member does not belong to a cluster yet.
         let of_itself =
             send_join_request(member, JoinRequest::anonymous(member), tls.as_ref(), config).await?.join_answer;
         let response = send_join_request(member, JoinRequest::new(own, initial_member), tls.as_ref(), config).await?;
@@ -333,8 +342,9 @@ pub async fn is_new_to_all(
     let until_answered = async |member: &String| {
         let mut logged = String::new();
         loop {
-            let answer: Result<bool, String> =
-                timeout(JOIN_TIMEOUT / 4, is_new_to(member)).await.unwrap_or_else(|_| Err("no answer in time".into()));
+            let answer: Result<bool, String> = timeout(JOIN_TIMEOUT / 4, is_new_to(member))
+                .await
+                .unwrap_or_else(|_| Err("the join request got no answer in time".into()));
             match answer {
                 Ok(is_new) => return is_new,
                 Err(why) if why != logged => {

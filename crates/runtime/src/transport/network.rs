@@ -38,8 +38,9 @@ impl<M: Hosted> Network<M> {
         Network { kind, tcp, udp, versions: Arc::default(), awaits_handshake: false, machine: PhantomData }
     }
 
-    /// Makes the network respect the peers' handshakes. It then sends newer message types only to
-    /// peers that support them, and nothing to peers that refuse this node.
+    /// Gives the network access to the results of the peers' handshakes, which `pins` holds. The
+    /// network then sends newer message types only to peers that support them, and nothing to peers
+    /// that refuse this node.
     pub(crate) fn with_pins(self, pins: &Pins) -> Self {
         Network { versions: pins.versions.clone(), awaits_handshake: true, ..self }
     }
@@ -84,7 +85,10 @@ impl<M: Hosted> Network<M> {
         let mut by_tcp = SmallVec::<[(Id, Encoded); 8]>::new();
         for (to, message) in messages {
             let Some(encoded) = codec::encode_for::<M>(&message) else {
-                dropped("too_large", format_args!("a message to a peer has more than {MESSAGE_MAX} bytes"));
+                dropped(
+                    "too_large",
+                    format_args!("a message to a peer was not sent, because it has more than {MESSAGE_MAX} bytes"),
+                );
                 continue;
             };
             // A promise is never sent by UDP. A datagram identifies its receiver only by node

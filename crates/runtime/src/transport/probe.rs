@@ -41,7 +41,13 @@ pub async fn has_quorum(members: &[(Id, Role)], book: &AddressBook, pins: &Pins)
             probes.push(async move {
                 let answer = probe(number, address, book, pins).await;
                 answer
-                    .inspect_err(|why| tracing::debug!(node = number, why, "a voter does not answer"))
+                    .inspect_err(|why| {
+                        tracing::debug!(
+                            node = number,
+                            why,
+                            "a voter does not answer while this node checks for a quorum"
+                        )
+                    })
                     .ok()
                     .map(|_| node)
             });
@@ -54,9 +60,9 @@ pub async fn has_quorum(members: &[(Id, Role)], book: &AddressBook, pins: &Pins)
     true
 }
 
-/// Checks whether the previous process of `peer`, which has just dialed this node after a restart,
-/// still answers. If so, two processes have the same disk ID, so one of them runs on a copy of the
-/// data directory.
+/// Detects two processes that run on copies of one data directory. Call this when `peer` has
+/// connected to this node after a restart. Returns true if the peer's previous process, which has
+/// the same disk ID, still answers.
 pub(crate) async fn rival_answers(peer: &Handshake, book: &AddressBook, pins: &Pins) -> bool {
     let node = peer.hello.from;
     let greeting = peer.greeting();

@@ -51,8 +51,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// lost reply leads to a quick retry. It doubles after each attempt that times out, up to
 /// [`HANDSHAKE_TIMEOUT`], so that a slow peer is still reached. Any other outcome resets it.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
-/// The number of round trips, as measured on the last connection, that are added to
-/// [`ANSWER_TIMEOUT`].
+/// The timeout for the reply to a handshake is [`ANSWER_TIMEOUT`] plus this many round-trip times,
+/// as measured on the last connection to the peer.
 const HANDSHAKE_ROUND_TRIPS: u32 = 3;
 /// The first pause between two attempts to connect. It doubles up to [`BACKOFF_MAX`].
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
@@ -120,11 +120,12 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
                 };
                 links.connected(id(node), peer.reads_probes);
                 let stalls = adjust_stall_timeout(stream.socket(), id(node), links.clone());
-                // Other threads write to the connection while `write_queued` sleeps, so that
-                // function cannot check whether the peer is still trusted.
+                // Watch here for the peer's certificate or identity becoming invalid.
+                // `write_queued` cannot check that for each message, because other threads write to
+                // the connection while it sleeps.
                 let ended = tokio::select! {
                     biased;
-                    why = distrusted => Err(io::Error::other(format!("the certificate of the other side: {why}"))),
+                    why = distrusted => Err(io::Error::other(format!("the peer's certificate is no longer accepted: {why}"))),
                     refused = book.until_refused(&peer, &pins) => {
                         Err(io::Error::other(book.explain(&refused, &peer.hello, &pins)))
                     }
@@ -149,9 +150,9 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
             }
             Err(DialFailure { why, timed_out }) => {
                 failures.increment(1);
-                // Allow the next attempt twice the time that this one took. A distant peer may have
-                // paused itself because of this node's handshakes, and stays paused only while they
-                // keep arriving.
+                // Give the next attempt twice the time that this one took, so that handshakes reach
+                // even a distant peer. That matters if the peer has suspended its own work because
+                // of this node's handshakes: it resumes when they stop arriving.
                 answer_timeout = (2 * if timed_out { answer_timeout } else { dialed_at.elapsed() })
                     .clamp(ANSWER_TIMEOUT, HANDSHAKE_TIMEOUT);
                 (why, pins.roster.address_after(node, &address, &book))
@@ -231,7 +232,9 @@ async fn write_queued(
             Err(_) => codec::frame(&mut buffer, seal, &[]),
         }
         sent_bytes.increment((buffer.len() + large.len()) as u64);
-        let to_peer = writing_half.as_mut().expect("the queue task has the connection back");
+        let to_peer = writing_half
+            .as_mut()
+            .expect("the connection's write half should be here, because `take_back` has just reclaimed it");
         for bytes in buffer.chunks(2 * WRITE_BATCH_BYTES).chain(large.chunks(2 * WRITE_BATCH_BYTES)) {
             timeout(IDLE_TIMEOUT, to_peer.write_all(bytes))
                 .await
@@ -381,14 +384,20 @@ async fn receive<M: Hosted>(
                 (peer, stream)
             }
             Ok(Err(fault)) => return Some(fault),
-            Err(_) => return Some(("introduction", format!("it sent no handshake within {HANDSHAKE_TIMEOUT:?}"))),
+            Err(_) => {
+                return Some((
+                    "introduction",
+                    format!("the remote host sent no handshake within {HANDSHAKE_TIMEOUT:?}"),
+                ));
+            }
         }
     };
     let (book, pins) = to.upgrade().map(|listening| (listening.book.clone(), listening.pins.clone()))?;
     let _connected = pins.versions.track_connection(peer.hello.from);
     pins.arrivals.signal_for(peer.hello.from).notify_one();
     tracing::debug!(peer = peer.hello.from, %from, "a peer connected");
-    // A peer that is refused from now on learns the reason in its next handshake.
+    // Receive messages until the connection ends or this node stops accepting the peer. In the
+    // latter case, the peer learns the reason in its next handshake.
     let refused = tokio::select! {
         ended = receive_frames(stream, &peer, to) => match ended? {
             Err(refused) => refused,
@@ -399,9 +408,12 @@ async fn receive<M: Hosted>(
     Some((refused.rejection(&peer.hello).name(), book.explain(&refused, &peer.hello, &pins)))
 }
 
-/// Passes the messages of an admitted peer to the node loop. Returns `Some(Ok(_))` with the reason
-/// if a frame or the peer's certificate is invalid, `Some(Err(_))` if the peer is no longer
-/// admitted, and `None` if the connection ends.
+/// Passes the messages of an accepted peer to the node's event loop, until the connection ends.
+/// Returns:
+///
+/// - `Some(Ok(reason))` if a frame or the peer's certificate is invalid;
+/// - `Some(Err(refusal))` if this node no longer accepts the peer;
+/// - `None` if the connection has closed.
 async fn receive_frames<M: Hosted>(
     stream: Secured<TcpStream>,
     handshake: &Handshake,
@@ -432,7 +444,7 @@ async fn receive_frames<M: Hosted>(
             }
         }
         if let Some(Err(why)) = presented.as_ref().map(|presented| presented.check(Credentials::check_peer)) {
-            return Some(Ok(("certificate", format!("the certificate of node {peer}: {why}"))));
+            return Some(Ok(("certificate", format!("the certificate of node {peer} is no longer accepted: {why}"))));
         }
         if body.is_empty() {
             continue;
@@ -445,8 +457,8 @@ async fn receive_frames<M: Hosted>(
             }
             continue;
         }
-        // A link probe or delegation frame that is damaged or has an unknown tag also ends up here,
-        // and fails to decode as a message.
+        // Any other frame must be a protocol message. A damaged or unknown side frame (such as a
+        // link probe) also gets here, and fails to decode.
         let Some(envelope) = codec::decode_envelope::<M>(&body) else {
             return Some(Ok(("undecodable", format!("a frame of {} bytes is not a valid message", body.len()))));
         };
@@ -477,7 +489,7 @@ async fn accept_handshake(
     stream.read_exact(&mut start).await.map_err(fault)?;
     if CLIENT_REQUEST_PREFIXES.contains(&&start) {
         pins.refused.has_refused_client.store(true, Ordering::Relaxed);
-        let why = "only the client URLs serve clients, so its request has had no effect";
+        let why = "the request has had no effect: point the client at one of the client URLs instead";
         log_throttle::warn("a client has called the peer port", "client", why);
         return Err(("introduction", "it comes from a client, not from a peer".into()));
     }
@@ -495,20 +507,21 @@ async fn accept_handshake(
     };
     if let Some(question) = joining::decode_request(&hello) {
         let address = &question.address;
-        // An initial member that checks whether this node already has a cluster asks about this
-        // node's address instead of its own, so its certificate need not name that address.
+        // A join request normally names the sender's address, which its certificate must cover. The
+        // exception is an initial member that only asks whether this node already has a cluster:
+        // that request names this node's address.
         let asks_about_this_node = *address == pins.roster.own_address();
         let host = split(address).map(|(host, _)| host);
         if !asks_about_this_node && !certifies_host(&stream, address) && !certifies_source_address(host).await {
             return Err((
                 "certificate",
-                format!("it asks to join at {address:?}, which its certificate does not name"),
+                format!("the remote node asks to join at {address:?}, which its certificate does not name"),
             ));
         }
         return write(&mut stream, &joining::encode_answer(&question, book, pins)).await.map(|()| None).map_err(fault);
     }
-    let peer =
-        Handshake::read(&hello).ok_or_else(|| ("introduction", "its first frame is not a handshake".to_owned()))?;
+    let peer = Handshake::read(&hello)
+        .ok_or_else(|| ("introduction", "the first frame received is not a handshake".to_owned()))?;
     let hello = &peer.hello;
     // Check the certificate before anything is recorded about the peer.
     let is_certified = match (&pins.tls, &chain) {
@@ -544,9 +557,10 @@ async fn accept_handshake(
         log_throttle::warn("a node of another cluster tries to connect", "founders", why);
         name_check = Err(Rejection::Namesake(hello.cluster.clone()));
     }
-    // Only initial members that were started by `paxos-etcd` have a digest of the initial members.
-    // Their cluster name comes from the cluster token in their flags. A restore or a recovery
-    // renames the cluster, but their flags keep the old token.
+    // Detect whether the peer's cluster is this node's cluster under a new name. A restore or a
+    // recovery renames a cluster, but an initial member that `paxos-etcd` started still derives the
+    // old name from the cluster token in its flags. Only such members have a nonzero digest of the
+    // initial members.
     let is_renamed = own_digest != 0 && descends_from(&hello.cluster, !peer.predecessors.is_empty(), &book.me.cluster);
     if (has_same_cluster_name || is_renamed) && name_check.is_err() && !peer.is_probe() {
         let is_proven = certifies_host(&stream, &peer.advertised.address);

@@ -12,9 +12,10 @@ use tokio::net::UdpSocket;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 
-/// The handle of the peer thread. Dropping it ends the thread and all its tasks.
+/// The handle of the thread that does the network I/O with other nodes. Dropping the handle ends
+/// the thread and all its tasks.
 pub(crate) struct PeerThread {
-    /// Spawns tasks on the thread.
+    /// The handle of the peer thread's Tokio runtime, for spawning tasks on that thread.
     pub(crate) runtime: Handle,
     keep_alive: oneshot::Sender<()>,
     closed: oneshot::Receiver<()>,
@@ -36,7 +37,8 @@ impl PeerThread {
             Err(error) => drop(handle_sender.send(Err(format!("cannot start: {error}")))),
         };
         group::spawn("peers", work).map_err(|error| thread_spawn_error(&error))?;
-        let runtime = handle_receiver.recv().map_err(|_| "the thread for peers has panicked")??;
+        let runtime =
+            handle_receiver.recv().map_err(|_| "the thread that handles the connections to peers has panicked")??;
         Ok(PeerThread { runtime, keep_alive, closed })
     }
 

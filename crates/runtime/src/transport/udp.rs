@@ -1,4 +1,5 @@
-//! Messages over UDP: each datagram holds a [`Hello`] and one message.
+//! Sends and receives messages between peers over UDP. Each datagram holds a [`Hello`], which
+//! identifies the sender and the recipient, followed by one message.
 
 use super::peers::peer_queue::{PeerQueueEnd, PeerQueues};
 use crate::addresses::HostName;
@@ -24,11 +25,13 @@ use tokio::time::{Instant, sleep};
 /// drop fragments. With its IP and UDP headers, a datagram of this size fits in 1280 bytes, the
 /// minimum MTU of IPv6.
 const SENT_DATAGRAM_BYTES_MAX: usize = 1200;
-/// The largest datagram that is received, in bytes. The first release sends datagrams of this size.
+/// The largest datagram that is received, in bytes. It exceeds the limit for sending, because peers
+/// that run this project's first release send datagrams up to this size.
 const RECEIVED_DATAGRAM_BYTES_MAX: usize = 65_507;
-/// The time between two look-ups of a peer's name, until the peer is reached over TCP.
+/// The interval between DNS lookups of a peer's host name. The lookups stop once a TCP connection
+/// shows which of the peer's addresses works.
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a look-up may hold up the messages for the peer.
+/// How long the messages to a peer wait, at most, for a DNS lookup of the peer's host name.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause after receiving a datagram has failed.
 const RECEIVE_RETRY_DELAY: Duration = Duration::from_millis(20);
@@ -63,7 +66,8 @@ impl UdpSockets {
                 return Ok(length);
             }
         }
-        // All of the node's sockets may be of the other IP version, so use a temporary one.
+        // No socket could send the datagram, perhaps because all are IPv4 and the peer is IPv6, or
+        // the reverse. Try a temporary socket of the peer's IP version.
         let any: IpAddr = if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
         UdpSocket::bind((any, 0)).await?.send_to(datagram, to).await
     }
@@ -79,7 +83,7 @@ pub(crate) fn queues(book: &Arc<AddressBook>, sockets: UdpSockets, memory: Gauge
 
 /// Sends what is queued for one peer, until the queue is closed.
 async fn send_to(address: String, mut queue: PeerQueueEnd, hello: Hello, sockets: UdpSockets) {
-    let hello = postcard::to_stdvec(&hello).expect("a hello can be serialized");
+    let hello = postcard::to_stdvec(&hello).expect("serializing a `Hello` into a vector should never fail");
     let mut name = HostName::new(address.clone());
     let sent_bytes = metrics::counter!("paxos_peer_sent_bytes_total", group::labels(&[]));
     // Use the first resolved address until a TCP connection shows which one works.
@@ -96,7 +100,7 @@ async fn send_to(address: String, mut queue: PeerQueueEnd, hello: Hello, sockets
         codec::frame(&mut framed, Seal::NONE, &[hello.as_slice(), &message].concat());
         let sent = match connected_address.or(first) {
             Some(to) => sockets.send_to(&framed, to).await,
-            None => Err(io::Error::other("its host name does not resolve yet")),
+            None => Err(io::Error::other("the peer's host name does not resolve yet")),
         };
         match sent {
             Ok(length) => sent_bytes.increment(length as u64),
@@ -139,20 +143,23 @@ fn deliver_datagram<M: Hosted>(
     node: &NodeHandle<M>,
     received: &metrics::Counter,
 ) -> Result<(), DropReason> {
-    let (header, body) = datagram.split_first_chunk::<HEADER>().ok_or_else(drop_reason("frame", "it is too short"))?;
-    let altered = drop_reason("frame", "the checksum of its length does not match");
+    let (header, body) = datagram
+        .split_first_chunk::<HEADER>()
+        .ok_or_else(drop_reason("frame", "the datagram is shorter than a frame header"))?;
+    let altered = drop_reason("frame", "the length field in the datagram's header fails its checksum");
     let (length, checksum) = codec::header(Seal::NONE, *header).ok_or_else(altered)?;
     if length != body.len() || Seal::NONE.checksum(body) != checksum {
-        return Err(drop_reason("frame", "its checksum does not match")());
+        return Err(drop_reason("frame", "the datagram's body does not match the length or checksum in its header")());
     }
     let introduction = postcard::take_from_bytes::<Hello>(body);
-    let (hello, message) =
-        introduction.map_err(|_| drop_reason("introduction", "it does not begin with a handshake")())?;
+    let (hello, message) = introduction.map_err(|_| {
+        drop_reason("introduction", "the datagram does not begin with a handshake that identifies its sender")()
+    })?;
     let src = book.check(&hello, pins).and_then(|src| pins.versions.admit_datagram(hello.from).map(|()| src));
     let src = src.map_err(|rejection| (rejection.name(), book.explain(&Refused::Outright(rejection), &hello, pins)))?;
     received.increment(message.len() as u64);
-    let envelope =
-        codec::decode_envelope::<M>(message).ok_or_else(drop_reason("undecodable", "its message cannot be decoded"))?;
+    let envelope = codec::decode_envelope::<M>(message)
+        .ok_or_else(drop_reason("undecodable", "the message in the datagram cannot be decoded"))?;
     node.links.arrived(src, message.len(), message.len(), Duration::ZERO, Instant::now().into_std());
     let is_ignored = has_incomparable_digests::<M>(&envelope.0, || pins.versions.capabilities(hello.from).digests);
     if is_ignored || node.deliver_envelope(src, envelope, true) {

@@ -13,5 +13,5 @@ pub(crate) fn source_directory() -> std::path::PathBuf {
     above
         .map(|it| it.join("crates/runtime/src"))
         .find(|it| it.is_dir())
-        .expect("the workspace contains crates/runtime/src")
+        .expect("CARGO_MANIFEST_DIR or one of its ancestors should contain crates/runtime/src")
 }

@@ -61,9 +61,9 @@ pub fn open(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
     Ok(file)
 }
 
-/// Makes existing files in the directory `path` private: only the owner of the directory may use
-/// them. Only files for whose names `ours` returns true are changed. If the directory contains no
-/// other files, it is made private too, unless all users share it, like `/tmp`.
+/// Restricts the files in the directory `path` to the directory's owner. Only files whose names the
+/// predicate `ours` accepts are changed. If the directory contains no other files, it is restricted
+/// too, unless all users share it, like `/tmp`.
 ///
 /// This repairs files that an earlier release or another user created. Files that this process may
 /// not change stay as they are.
@@ -107,7 +107,8 @@ pub fn file_of_another_owner(path: &Path) -> Option<String> {
 fn make_private(file: &File, path: &Path) -> io::Result<()> {
     let entry = path.symlink_metadata()?;
     let opened = file.metadata()?;
-    // A link in the directory may lead to somebody else's file, which must stay as it is.
+    // Check that `path` is the opened file itself and not a symbolic link to it. A link may lead to
+    // another user's file, whose owner and mode must not be changed.
     let is_here = (entry.dev(), entry.ino()) == (opened.dev(), opened.ino());
     if !is_here || !opened.is_file() || opened.nlink() > 1 {
         return Ok(());
@@ -200,7 +201,7 @@ impl Write for NewFile {
 pub enum Output {
     /// The standard output, a pipe, a FIFO or a device. It gets the bytes as they come.
     Stream(Box<dyn Write + Send>),
-    /// A regular file.
+    /// A regular file, which appears at its path only once it is complete.
     File(NewFile),
 }
 

@@ -12,8 +12,8 @@ use paxos_model::replica::registration::Registration;
 use paxos_model::replica::settings::Settings;
 use paxos_model::replica::snapshot_items::{SnapshotItem, SnapshotItemOf, SnapshotKey, SnapshotKeyOf};
 
-/// Whether `message` may come from another node: nodes exchange messages of its kind, and each key
-/// and value in it is within the limits for clients.
+/// Whether `message` is acceptable from another node. It must be of a kind that nodes send to each
+/// other, and each key and value in it must be within the limits that apply to clients.
 pub(crate) fn is_allowed_from_peer<M: Hosted>(message: &MessageOf<M>) -> bool {
     let Properties { between_nodes, payload, .. } = message.properties();
     between_nodes

@@ -13,19 +13,21 @@ pub enum Rejection {
     Cluster(String),
     /// The configurations have different numbers of nodes: first the sender's, then the receiver's.
     Members(u64, u64),
-    /// The sender wants to talk to another node, with this number.
+    /// The sender meant to connect to a different node than the receiver. Holds the number of the
+    /// intended node.
     Recipient(u64),
     /// The sender claims this node number, which is not a peer of the receiver.
     Sender(u64),
     /// The sender's disk ID (the ID of its data directory) differs from the one that the receiver
     /// recorded when the two first connected. Holds the sender's node number.
     Store(u64),
-    /// The two nodes share no protocol version. The flag is true if the sender of the `Hello`
-    /// speaks the older versions. The string is the program version of the receiver, which rejects
-    /// the `Hello`.
+    /// The two nodes have no protocol version in common. The `bool` is true if the connecting node
+    /// is the older one. The `String` is the release version of the node that rejects the
+    /// connection.
     Versions(bool, String),
-    /// The sender of the `Hello` does not support the cluster's feature level. The number is that
-    /// level. The string is the program version of the receiver, which rejects the `Hello`.
+    /// The connecting node is too old for the cluster's feature level, the replicated version
+    /// number that enables newer features. Holds that level, and the release version of the node
+    /// that rejects the connection.
     Level(u32, String),
     /// The sender was removed from the cluster. Holds the sender's node number.
     Removed(u64),

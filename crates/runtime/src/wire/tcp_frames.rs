@@ -1,7 +1,8 @@
 //! Reads and writes frames on a TCP connection. `codec.rs` defines the frame format.
 //!
-//! The first frame in each direction is the handshake. Each later frame carries one message of the
-//! replica, or one side frame (`node/side_frame.rs`).
+//! The first frame in each direction is the handshake. Each later frame carries either one message
+//! of the Paxos replica, or a *side frame*: a message between peers that is not part of the
+//! replica's protocol (`node/side_frame.rs`).
 
 use super::codec::{self, HEADER, Seal};
 use std::io;
@@ -44,13 +45,14 @@ pub(crate) async fn read_observed<R: AsyncRead + Unpin>(
     mut body: Vec<u8>,
     observe: impl Fn(usize, usize, Duration, std::time::Instant),
 ) -> io::Result<Vec<u8>> {
-    // Keep only a small buffer between frames.
+    // Shrink the reused buffer, so that an idle connection does not hold the memory of a large
+    // frame.
     body.clear();
     body.shrink_to(4 << 10);
     let mut header = [0; HEADER];
     timeout(IDLE_TIMEOUT, stream.read_exact(&mut header)).await??;
     let mut arrived = Instant::now();
-    let bad_header = || io::Error::new(io::ErrorKind::InvalidData, "a frame header has a wrong checksum");
+    let bad_header = || io::Error::new(io::ErrorKind::InvalidData, "a received frame header has a wrong checksum");
     let (length, checksum) = codec::header(seal, header).ok_or_else(bad_header)?;
     if length > length_max {
         return Err(io::Error::new(
@@ -71,7 +73,7 @@ pub(crate) async fn read_observed<R: AsyncRead + Unpin>(
         observe(count, length, arrived - before, arrived.into_std());
     }
     if seal.checksum(&body) != checksum {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "a frame has a wrong checksum"));
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "the body of a received frame has a wrong checksum"));
     }
     Ok(body)
 }

@@ -50,8 +50,8 @@ pub struct Versions {
 }
 
 impl Versions {
-    /// The versions that this binary supports with a state machine that has no feature levels of
-    /// its own.
+    /// The protocol versions that this binary speaks, and its default feature level. The default
+    /// applies if the state machine defines no feature levels itself.
     pub const OWN: Versions = Versions { oldest: PROTOCOL, newest: NEWEST, level: LEVEL };
     /// The versions that the first release supports. Its nodes do not advertise any.
     pub const RELEASED: Versions = Versions { oldest: PROTOCOL, newest: PROTOCOL, level: 0 };
@@ -86,7 +86,7 @@ pub(crate) struct PeerCapabilities {
     pub(crate) digests: DigestKind,
     /// How many connections the peer has to this node.
     connections: usize,
-    /// The most slots between snapshots for which the peer's store has space.
+    /// The largest snapshot interval, in log slots, that the peer's disk has space for.
     pub(crate) snapshot_every_max: Option<u64>,
 }
 
@@ -200,8 +200,8 @@ impl PeerVersions {
         needed == PROTOCOL || self.capabilities(usize::from(peer) as u64).versions.is_some_and(spoken)
     }
 
-    /// Returns the most slots between two snapshots for which the stores of all `nodes` have space.
-    /// Nodes that have reported no limit are ignored.
+    /// Returns the largest snapshot interval, in log slots, that the disks of all `nodes` have
+    /// space for. Nodes that have reported no limit are ignored.
     #[doc(hidden)]
     pub fn snapshot_every_max(&self, nodes: impl Iterator<Item = u64>) -> u64 {
         nodes.filter_map(|node| self.capabilities(node).snapshot_every_max).min().unwrap_or(u64::MAX)

@@ -9,8 +9,8 @@ crate::coverage_points! {
     /// A leader sends its own vote to a follower, so that the follower can decide the slot without
     /// waiting for a heartbeat.
     VoteShared,
-    /// A follower receives its leader's vote, and has itself voted only in an earlier ballot of
-    /// that leader.
+    /// A follower receives its leader's vote for a slot. The follower's own vote in that slot is
+    /// from an earlier ballot of the same leader.
     SharedVoteOfSecondBallot,
     /// A node ignores the vote of a leader that it does not follow.
     SharedVoteUnfollowed,
@@ -25,10 +25,11 @@ crate::coverage_points! {
     /// A leader answers a follower's read without a round of heartbeats, because the request itself
     /// confirms that the follower has promised no higher ballot.
     ReadVouchedFor,
-    /// A follower's read request confirms the leadership, but the follower and the leader do not
-    /// form a quorum.
+    /// A follower's read request shows that the follower still accepts the leader, but these two
+    /// nodes alone do not form a quorum.
     VouchedWithoutQuorum,
-    /// A follower's read request confirms the leadership of a node that is no longer a voter.
+    /// A follower's read request shows that the follower still accepts its leader, but that leader
+    /// is no longer a voter.
     VouchedForDemotedLeader,
     /// A leader does not let a follower answer in one round trip, because a membership change is
     /// incomplete.
@@ -55,7 +56,8 @@ crate::coverage_points! {
     /// A node sends its requests to a peer that relays them to the leader, and fetches entries from
     /// that peer.
     RequestsTakeDetour,
-    /// The resend timer fires, and a request is not resent, because its retry is not due yet.
+    /// The resend timer fires, but a client request is not resent, because flow control reports
+    /// that its retry is not due yet.
     RequestNotDue,
     /// The resend timer fires, and a request to raise the feature level or to change the members is
     /// resent, although its retry is not due.
@@ -63,9 +65,11 @@ crate::coverage_points! {
     /// A request for decided entries is not answered, because flow control allows no more catch-up
     /// data in flight.
     WindowClosed,
-    /// An answer to a fetch skips the entries that are already in flight.
+    /// A replica that answers a request for decided entries leaves out those that it has already
+    /// sent and that are still in flight.
     EntriesUnderWay,
-    /// An answer to a fetch skips the items of a snapshot that are already in flight.
+    /// A replica that answers a catch-up request with snapshot data leaves out the data that it has
+    /// already sent and that is still in flight.
     ItemsUnderWay,
     /// A replica sends three or more chunks of a snapshot in one step.
     ThirdChunk,
@@ -82,35 +86,43 @@ crate::coverage_points! {
     ChunkUnsaved,
     /// A replica saves a decided entry at once, because the entry changes permissions.
     PermissionsSaved,
-    /// The election timeout doubles, because the replica has given up a ballot.
+    /// The election timeout doubles, because the replica has abandoned its attempt to lead in a
+    /// ballot.
     TimeoutDoubled,
-    /// The election timeout falls again under a stable leader.
+    /// The election timeout, which had been raised, is lowered again because the leader is stable.
     TimeoutShortened,
-    /// A node that was restored from a snapshot and has not voted pauses, because a peer knows
-    /// another disk under its node number.
+    /// A node that was restored from a snapshot and has not voted yet suspends its service, because
+    /// a peer has recorded a different disk ID for that node.
     RestoredDiskWaits,
-    /// A single-node cluster pauses, because another cluster dials its address as that of a member.
+    /// A single-node cluster suspends its service, because another cluster dials its address and
+    /// expects one of its own members there. The node may be that member, with a wiped disk.
     WipedMemberPauses,
-    /// A single-node cluster does not pause, because the cluster that dials it lacks a quorum.
+    /// Another cluster dials a single-node cluster, which may be a wiped member of it. The single
+    /// node keeps serving, because the other cluster lacks a quorum.
     WitnessLacksQuorum,
-    /// A paused node resumes, because the cluster that caused the pause has not dialed it for a
-    /// whole period.
+    /// A node that had suspended its service because another cluster dialed it resumes, because
+    /// that cluster has not dialed it for a whole listening period.
     PauseEnds,
-    /// A single-node cluster that has changed its address is not taken for a wiped member.
+    /// A single-node cluster has changed its address. It is therefore not suspected of being
+    /// another cluster's member whose disk was wiped.
     MovedOnPurpose,
-    /// From feature level 1 on, evidence from another cluster does not fence a disk that has voted.
+    /// A node that has voted gets a handshake from another cluster. From feature level 1 on, the
+    /// node refuses that peer, but does not permanently stop voting (fence itself).
     OtherClusterOnlyRefused,
-    /// A node that has moved stops waiting, because a peer has dialed its new address.
+    /// A node whose address has changed stops waiting to be contacted, because a peer has dialed
+    /// its new address.
     MovedNodeCalled,
-    /// A `--force-new-cluster` that is left over from the previous start creates no new cluster.
+    /// The flag `--force-new-cluster` is still set from the previous start, so the node does not
+    /// create a new cluster again.
     ForceFlagForgotten,
-    /// A node that was restored from a snapshot pauses, because another initial member has restored
-    /// that snapshot without the other members.
+    /// A node that was restored from a snapshot suspends its service, because another initial
+    /// member has restored the same snapshot as a cluster without the other members.
     FounderRestoredAlone,
-    /// The resend timer fires, and the replica saves decided entries that differ from its stored
-    /// votes, or for which it has stored none.
+    /// When the resend timer fires, the replica saves decided entries that its disk lacks. The disk
+    /// has either no vote for their slots, or a vote for a different entry.
     LearnedSaved,
-    /// A starting node finishes a recovery that was interrupted after its commit point.
+    /// A node finds at startup that a recovery of its data directory was committed but then
+    /// interrupted, and completes that recovery.
     OperationFinished,
     /// A node refuses to start from a recovered data directory, because the directory from which it
     /// was recovered has changed since.

@@ -20,20 +20,21 @@ use std::fmt;
 pub struct Bounds {
     /// The maximum total number of elements in all sequences and maps.
     pub elements: usize,
-    /// The size in bytes that counts as one element. An element whose `size_of` is larger counts as
-    /// several towards the limit `elements`.
+    /// The memory that one element is assumed to take, in bytes. A larger element (by `size_of`)
+    /// counts as several elements towards [`Bounds::elements`].
     pub element_bytes: usize,
     /// The maximum nesting depth.
     pub nesting: usize,
 }
 
-/// Decodes a value from `from`, unless it exceeds the `bounds`.
+/// Decodes a value with the deserializer `from`. Fails if the value has more elements or deeper
+/// nesting than `bounds` allows.
 pub fn deserialize<'de, T: Deserialize<'de>, D: Deserializer<'de>>(from: D, bounds: Bounds) -> Result<T, D::Error> {
     deserialize_within(from, &Cell::new(bounds))
 }
 
-/// Like [`deserialize`], but takes the remaining bounds from `remaining` and updates them. Sets
-/// `nesting` in `remaining` to 0 if the value is nested too deeply.
+/// Like [`deserialize`], but reads the limits from `remaining`, and subtracts what the value has
+/// used. If the value is nested too deeply, sets the `nesting` field of `remaining` to 0.
 pub(super) fn deserialize_within<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
     from: D,
     remaining: &Cell<Bounds>,

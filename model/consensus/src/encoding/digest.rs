@@ -13,7 +13,8 @@ use std::fmt::Error;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Digest {
     pub hash: u64,
-    /// The approximate number of bytes hashed. Like the hash, it does not depend on names.
+    /// The approximate number of bytes hashed so far. The names of fields and variants are not
+    /// counted, because they are not hashed.
     pub bytes: usize,
     /// The index of the next field or element.
     next_index: u64,
@@ -102,9 +103,10 @@ impl Serializer for Digest {
     }
 }
 
-/// Implements serde's traits for compound values, such as `SerializeSeq`. A line that ends in
-/// `true` also hashes the number of elements. Sequences and maps need that, because an element that
-/// is zero or empty would otherwise not affect the hash.
+/// Implements serde's traits for compound values, such as `SerializeSeq`, one trait for each line
+/// of the macro's input. If a line ends in `true`, that implementation also hashes the number of
+/// elements. Sequences and maps need the count, because an element that is zero or empty would
+/// otherwise not affect the hash.
 macro_rules! impl_compound_serializers {
     ($($name:ident: $($method:ident($($field:ty)?)),+ $(, ~$skip:ident)?; $counts:literal)*) => {$(
         impl ser::$name for Digest {

@@ -17,14 +17,14 @@ use std::cell::Cell;
 
 /// The maximum size of a command of a user-defined state machine, in bytes.
 pub const COMMAND_MAX: usize = 1 << 20;
-/// The maximum size of a snapshot item with its key, and of a reply, in bytes. One network frame
-/// can carry this much.
+/// The maximum size of one reply, and of one snapshot item (an entry of the state machine) with its
+/// key, in bytes. A value of this size fits in one network frame.
 pub const ITEM_MAX: usize = 64 << 20;
 /// The maximum number of nesting levels that a message adds around a value of the state machine.
 /// The worst case is a command inside a `Promise`.
 pub const MESSAGE_NESTING_LEVELS: usize = 7;
-/// By how much the number of collection elements in a value may exceed its encoded length in bytes.
-/// Only elements of size zero, as in a `Vec<()>`, can cause such an excess.
+/// A decoded value may have at most one collection element for each encoded byte, plus this many.
+/// The extra elements allow for short lists whose elements take no bytes, such as a `Vec<()>`.
 const EMPTY_ELEMENTS_MAX: usize = 16;
 
 /// How the values of a state machine are encoded for digests and traces.
@@ -33,7 +33,8 @@ pub enum EncodingFormat {
     /// JSON, as in earlier releases. It includes field names, and cannot express every value.
     #[default]
     Json,
-    /// Without field names: a [`Digest`] for comparisons, and the wire encoding in traces.
+    /// A compact format without field names. States are compared by their [`Digest`], and traces
+    /// contain values in the encoding that is used on the network.
     Nameless,
 }
 
@@ -47,11 +48,12 @@ pub struct DigestKind {
 }
 
 impl Bounds {
-    /// Returns the bounds for decoding `bytes` encoded bytes: one collection element for each byte,
-    /// plus `extra_elements`. Such bounds add up: if each value in a message has passed
-    /// [`check_round_trip`], the message is within the bounds for its own length. So in memory, a
-    /// decoded message takes at most its encoded length times the size of the state machine's
-    /// largest element.
+    /// Returns the limits for decoding an input of length `bytes`: at most one collection element
+    /// for each byte, plus `extra_elements`. This bounds the memory of the decoded value by its
+    /// encoded length times the size of the largest element type.
+    ///
+    /// The limit is proportional to the length. So if each value in a message has passed
+    /// [`check_round_trip`], the whole message is within the limits for its own length.
     pub fn for_encoded_length(bytes: usize, extra_elements: usize, nesting: usize) -> Bounds {
         Bounds { elements: bytes + extra_elements, element_bytes: usize::MAX, nesting }
     }

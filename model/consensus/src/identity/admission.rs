@@ -17,14 +17,17 @@ pub enum Holder {
     /// The disk's ID is registered in the log. The second field is the slot of the settings change
     /// that registered it.
     Registered(StoreNumber, Slot),
-    /// The disk was admitted in place of a lost one, and the log does not register it.
+    /// The disk was accepted as the replacement for a lost disk, but its ID is not yet recorded in
+    /// the replicated log.
     Admitted(StoreNumber),
-    /// Like `Admitted`, but the operator forced the admission without a quorum. The second field is
-    /// the run (start) of the disk to which the admission applies.
+    /// The disk replaces a lost one, and the operator forced its admission without a quorum. The
+    /// second field identifies the start of the peer's process to which the admission applies.
     Forced(StoreNumber, Option<u64>),
-    /// The operator has declared the disk lost. The replacement disk is admitted once that is safe.
+    /// The operator has declared the peer's disk lost. A replacement disk will be accepted, but
+    /// only once that is safe.
     Expected,
-    /// The operator has declared the disk lost. The replacement disk is admitted at once.
+    /// The operator has declared the peer's disk lost. A replacement disk will be accepted
+    /// immediately, without waiting until that is safe.
     Any,
 }
 
@@ -52,13 +55,14 @@ impl Holder {
 pub struct Pin {
     /// The recorded disk ID.
     pub holder: Holder,
-    /// If the peer's disk replaced a lost one, this is the first slot in which the lost disk's
-    /// votes cannot matter. Otherwise 0.
+    /// If the peer's disk replaced a lost one: the lost disk's votes may matter only in log slots
+    /// below this one. Otherwise 0.
     pub floor: Slot,
     /// The disk that the operator has declared lost. Cleared when the log registers the replacement
     /// disk.
     pub lost: Option<Holder>,
-    /// The runs (recent starts) that the disk reported when it was last admitted.
+    /// The random IDs of the peer's most recent process starts on this disk, as reported when the
+    /// peer was last accepted. They serve to detect a copy of the disk.
     pub runs: Runs,
     /// The disk's creation time, as the peer reported it; 0 if unknown.
     pub created: u64,
@@ -90,9 +94,11 @@ pub enum Refusal {
     Copy,
     /// A copy of the peer's disk has taken the peer's place while the peer was running.
     Displaced,
-    /// The peer is fenced, or awaits admission.
+    /// The peer may not take part in the cluster: it is barred from voting and serving (fenced), or
+    /// it is still waiting to be admitted.
     PeerExcluded,
-    /// This node is fenced, awaits admission, or is refused by the peer.
+    /// This node may not take part in the cluster: it is barred from voting and serving (fenced),
+    /// or it is still waiting to be admitted, or the peer refuses it.
     Excluded,
     /// This node has a replacement disk, and the peer lacks slots in which the lost disk may have
     /// voted.
@@ -119,9 +125,12 @@ impl Identity {
         self.meet(peer, contact, view)
     }
 
-    /// If `peer` has the recorded disk ID but has restarted, returns the random number of its
-    /// previous start (run). The runtime then checks whether the process of that start still
-    /// answers, and sets [`Contact::rival_answers`]. If it does answer, the disk was copied.
+    /// If `peer` has the recorded disk ID but has restarted, returns the random ID of its previous
+    /// process.
+    ///
+    /// The caller then checks whether that previous process still answers, and sets
+    /// [`Contact::rival_answers`]. If it does, two processes have the same disk ID, so the disk was
+    /// copied.
     pub fn rival_of(&self, peer: &Greeting) -> Option<u64> {
         let pin = self.record.pins.get(&peer.node).filter(|pin| pin.holder.store() == Some(peer.store))?;
         pin.runs
@@ -142,8 +151,9 @@ impl Identity {
             Standing::Removed => return Err(Refusal::Removed),
             Standing::Member | Standing::MayBeNew => {}
         }
-        // A peer that names a successor disk is damaged, and only asks for a repair. Its damaged
-        // disk must not be mistaken for a replacement disk that the operator has announced.
+        // A peer whose handshake announces a new disk ID (`successor`) has a damaged disk, and
+        // connects only to ask for a repair. Refuse it here, so that the damaged disk is not
+        // mistaken for the replacement of a lost disk.
         if peer.successor.is_some() {
             return Err(Refusal::PeerExcluded);
         }
@@ -204,13 +214,15 @@ impl Identity {
         }
     }
 
-    /// Refuses the connection if either node is fenced or otherwise excluded. If this disk replaced
-    /// a lost one, also refuses a peer that has not stored every slot in which the lost disk's
-    /// votes may matter (the slots below [`super::Record::floor`]).
+    /// Refuses the connection if either node is barred from taking part in the cluster.
+    ///
+    /// If this node's disk replaced a lost one, also refuses a peer whose stored log ends below
+    /// [`super::Record::floor`], because the lost disk's votes may matter in the slots up to there.
     fn check_exclusion_and_floor(&self, peer: &Greeting) -> Result<(), Refusal> {
         let evidence = peer.testimony.as_ref();
-        // A peer that the operator has admitted without a quorum also lacks the slots below
-        // `floor`. Accept it anyway, because no other node is left from which it could catch up.
+        // A peer that the operator has admitted without a quorum may lack slots in which this
+        // node's lost disk voted. Accept that peer anyway, because no other node is left from which
+        // it could catch up.
         let is_forced = self.record.pins.get(&peer.node).is_some_and(|pin| matches!(pin.holder, Holder::Forced(..)));
         if self.is_excluded() || evidence.is_some_and(|evidence| self.is_refused_by(evidence)) {
             Err(Refusal::Excluded)
@@ -245,8 +257,8 @@ impl Identity {
         }
         let is_later = match (pin.holder, pin.lost) {
             (Holder::Met(_) | Holder::Registered(..), _) => slot > pin.holder.registration_slot(),
-            // The log names the lost disk until the replacement disk registers. That must not undo
-            // the operator's declaration of the loss.
+            // The log keeps naming the lost disk until the replacement disk's ID is recorded there.
+            // Ignore such an old registration, so that the disk stays declared as lost.
             (_, Some(lost)) => lost.store() != Some(store) && slot > lost.registration_slot(),
             (_, None) => {
                 pin.lost = Some(registered);
@@ -260,15 +272,16 @@ impl Identity {
 }
 
 impl Pin {
-    /// Records the recent starts (runs) and the creation time that an admitted peer has reported
-    /// for its disk.
+    /// Records what an accepted peer has reported about its disk: the IDs of the latest process
+    /// starts on it, and its creation time.
     fn record_evidence(&mut self, evidence: &Testimony) {
         self.runs.clone_from(&evidence.runs);
         self.created = evidence.created;
     }
 
-    /// Returns the evidence in the handshake of `peer`, but only if the peer has the disk that this
-    /// record describes: the recorded disk, or else the one that was declared lost.
+    /// Returns what the handshake of `peer` reports about its disk. Returns `None` unless the peer
+    /// has the disk that this record describes: the recorded disk, or else the one that was
+    /// declared lost.
     fn evidence_from_same_disk<'a>(&self, peer: &'a Greeting) -> Option<&'a Testimony> {
         let is_same_disk = self.holder.store().or(self.lost.and_then(Holder::store)) == Some(peer.store);
         peer.testimony.as_ref().filter(|_| is_same_disk)

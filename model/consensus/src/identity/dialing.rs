@@ -84,8 +84,8 @@ impl Calling {
         )
     }
 
-    /// If node `own` waits to be dialed because its address has changed, disables the timeout of
-    /// that wait, provided that another member has ever run. Call this at startup if only the
+    /// Makes a node whose address has changed wait without a timeout until a peer dials it. Has no
+    /// effect unless a member other than `own` has ever run. Call this at startup if only the
     /// operator can change a member's address, as in etcd. Peers then know the new address and dial
     /// it, so a moved node that nobody dials may be a copy.
     #[doc(hidden)]
@@ -100,8 +100,9 @@ impl Calling {
         self.awaits_dial
     }
 
-    /// Call this when a peer was admitted. Returns true if this node has moved, and was waiting for
-    /// just that before it dials its peers. The node must then save its new address.
+    /// Ends the wait of a node that has changed its address and may dial its peers only after one
+    /// of them has dialed it. Call this after accepting a peer's handshake. Returns true if the
+    /// node was in that wait; the caller must then save the node's new address.
     #[doc(hidden)]
     pub fn end_wait_for_dial(&mut self) -> bool {
         LaterPoint::MovedNodeCalled.hit_if(self.only_dial_ends_wait && self.awaits_dial);
@@ -119,9 +120,10 @@ impl Calling {
         self.abandoned.iter().take(ABANDONED_MAX).copied().collect()
     }
 
-    /// Stops dialing the old addresses that an admitted peer has `advertised` as abandoned, if this
-    /// node cannot detect a move by itself. Returns whether any address was added; the node must
-    /// then save [`Calling::abandoned`].
+    /// Adds the old addresses that a peer no longer dials (`advertised`) to those that this node
+    /// does not dial. Does so only on a node that cannot detect by itself that the cluster has
+    /// moved, such as a new member. Returns whether any address was added; the caller must then
+    /// save [`Calling::abandoned`].
     pub fn follow(&mut self, advertised: &Abandoned) -> bool {
         let before = self.abandoned.len();
         if self.adopts_abandoned_addresses && before < ABANDONED_MAX {
@@ -130,9 +132,10 @@ impl Calling {
         self.abandoned.len() > before
     }
 
-    /// Call this when the admitted peer `node` advertises `address` as its own. The peer may have
-    /// moved back to an old address, which may then be dialed again. Returns whether that is the
-    /// case; the node must then save [`Calling::abandoned`].
+    /// Allows dialing `node` at `address` again, if that address had been given up as outdated.
+    /// Call this when an accepted peer advertises the address as its own, since the peer may have
+    /// moved back. Returns whether anything changed; the caller must then save
+    /// [`Calling::abandoned`].
     pub fn met_at(&mut self, node: u64, address: &str) -> bool {
         self.abandoned.remove(&(node, address_digest(address)))
     }
@@ -143,9 +146,9 @@ impl Calling {
         &self.abandoned
     }
 
-    /// Call this once the node has been up for long enough that its peers would have dialed it.
-    /// Returns true if the node was waiting to be dialed, and may now dial the addresses in its
-    /// log.
+    /// Handles the timeout of a moved node's wait for a peer to dial it. Call this once the node
+    /// has been up for long enough that its peers would have dialed it. Returns true if this ends
+    /// the wait, so that the node may now dial the addresses in its log.
     pub fn listened(&mut self) -> bool {
         !self.only_dial_ends_wait && std::mem::take(&mut self.awaits_dial)
     }

@@ -1,13 +1,13 @@
-//! Decides when a node stops voting and serving.
+//! Decides when a node is *fenced*: barred from voting and serving.
 //!
-//! A *witness* is a peer that has voted or decided, and is not fenced. If a witness reports that
-//! this node's number belongs to another disk, or was removed, the result depends on this node's
-//! disk:
+//! A *witness* is a peer that has voted or decided, and is not fenced itself. A witness may report
+//! that this node's number belongs to another disk, or was removed. Whether that fences this node
+//! depends on this node's disk:
 //!
-//! | this disk | the result |
-//! |---|---|
-//! | has not voted, and was not initialized | any witness fences it |
-//! | has voted, or was initialized | only its own cluster fences it, and only by a later entry |
+//! - If the disk has not voted and was not initialized, a report from any witness fences the node.
+//! - If the disk has voted or was initialized, the witness must belong to the node's own cluster.
+//!   Also, a report of another disk counts only if the log registered that disk later than this
+//!   one.
 //!
 //! So two running clusters refuse each other's connections, but neither fences the other: nobody
 //! can tell which is the real one. `pausing.rs` describes two kinds of disk that pause instead of
@@ -25,37 +25,38 @@ use stateright::actor::Id;
 #[non_exhaustive]
 pub enum Fence {
     /// Another disk ID is recorded for the node's number, so the node has probably lost its disk.
-    /// The fence ends if a peer admits this disk as the replacement.
+    /// The node may vote and serve again once a peer admits its current disk as the replacement.
     OtherStore {
         /// The peer that reported the other disk ID; this node itself if it found that ID in its
         /// own log.
         witness: Id,
-        /// The disk ID that the node `witness` has recorded; `None` if that node did not send it.
+        /// The other disk ID, which the reporting node has recorded for this node's number. `None`
+        /// if the reporting node did not send the ID.
         holder: Option<Holder>,
     },
     /// The node seems to have bootstrapped a second cluster in the place of an existing one. From
-    /// feature level 1 on, this is only a pause: see `pausing.rs`.
+    /// feature level 1 on, this stops the node only temporarily: see `pausing.rs`.
     SecondCluster {
-        /// A node of the other cluster.
+        /// The node of the existing cluster that revealed the conflict.
         witness: Id,
     },
-    /// The node runs on a copy of its disk.
+    /// The node was started on a copy of its data directory instead of the original.
     Copy {
-        /// The peer that detected the copy, because it has been connected to the original disk's
-        /// node.
+        /// The peer that detected the copy. That peer was connected to this node earlier, when the
+        /// node ran on the original disk.
         witness: Id,
     },
     /// The node was removed from the cluster.
     Removed,
-    /// The node's data directory is damaged, and the node asks its peers for a repair. This fence
-    /// is never saved.
+    /// The node's data directory is damaged, and the node asks its peers for a repair. This variant
+    /// is never written to the identity file.
     Damaged {
         /// The ID of the disk that will replace the damaged one.
         successor: StoreNumber,
     },
     /// `node recover` has replaced the node's cluster with a new one.
     Succeeded {
-        /// The member at whose address the new cluster has answered.
+        /// The member of the old cluster at whose address a node of the new cluster has answered.
         witness: Id,
     },
 }
@@ -72,8 +73,8 @@ pub(super) enum DialKind {
 }
 
 impl Identity {
-    /// Whether this node must neither vote nor serve, because it is fenced, is paused, or awaits
-    /// admission.
+    /// Whether this node must neither vote nor serve. That is so if it has a [`Fence`], is paused
+    /// temporarily, or is waiting to be admitted to the cluster.
     pub fn is_excluded(&self) -> bool {
         self.record.fence.is_some()
             || self.record.origin == Origin::Awaiting
@@ -81,9 +82,9 @@ impl Identity {
             || self.record.member_restored_alone.is_some()
     }
 
-    /// Whether this disk has neither a vote nor a snapshot, so that erasing it loses nothing. Any
-    /// other disk may hold the only copy of some data, even if another cluster answers at the
-    /// addresses of all its peers.
+    /// Whether this node's disk has neither a vote nor a snapshot, and so holds no data that could
+    /// be lost. A disk with a vote or a snapshot may hold the only copy of some data, even if
+    /// another cluster answers at the addresses of all its peers.
     #[doc(hidden)]
     pub fn has_nothing_to_lose(view: &View) -> bool {
         view.history == History::Blank && !view.is_restored
@@ -99,8 +100,10 @@ impl Identity {
     }
 
     /// Whether this disk is obsolete, given that the log registered another disk ID for this node's
-    /// number in `slot`. It is not if its own registration is at least as late, or if it is an
-    /// admitted replacement that has yet to register.
+    /// number in `slot`. This disk stays valid in two cases:
+    ///
+    /// - Its own ID was registered in `slot` or later.
+    /// - It was admitted as a replacement, and has not registered its ID yet.
     fn is_superseded_at(&self, slot: Slot) -> bool {
         let record = &self.record;
         let is_about_to_register = record.registered == 0 && (record.is_replacement || record.is_admitted_by_release);
@@ -108,10 +111,11 @@ impl Identity {
     }
 
     /// Handles the handshake of a peer that cannot prove its node number, because its certificate
-    /// names a host that this node does not know. A node with an empty disk does not know the
-    /// members that joined after the bootstrap. So it believes such a peer if the peer reports that
-    /// this node's number is taken or removed, and then does not bootstrap. The handshake has no
-    /// other effect.
+    /// names a host that this node does not know.
+    ///
+    /// The handshake matters only if this node has an empty disk, and so cannot know the members
+    /// that joined after the bootstrap. If the peer reports that this node's number is taken or
+    /// removed, this node believes the report and does not bootstrap a cluster.
     pub fn overhear(&mut self, peer: &Greeting, view: &View) {
         if self.may_have_lost_disk(view) && self.record.origin == Origin::Implicit {
             self.handle_witness(peer, DialKind::Matching(Contact::default()), view);
@@ -143,9 +147,9 @@ impl Identity {
         self.record.pins.get(&peer.node).is_some_and(|pin| pin.detects_copy(peer))
     }
 
-    /// Whether this node should ignore that `peer` has refused it: `peer` runs on a copied disk, or
-    /// is not known to belong to this node's cluster. A node that may have lost its disk ignores no
-    /// refusal.
+    /// Whether this node should ignore that `peer` has refused its connection. A refusal is ignored
+    /// if `peer` runs on a copied disk, or is not known to belong to this node's cluster. But if
+    /// this node may have lost its own disk, it takes every refusal seriously.
     #[doc(hidden)]
     pub fn ignores_refusal_by(&self, peer: &Greeting, view: &View) -> bool {
         let is_stranger = self.record.cluster.is_some() && !self.is_of_same_cluster(peer);
@@ -153,17 +157,17 @@ impl Identity {
     }
 
     /// Handles the part of the handshake in which `peer` reports which disk it has recorded for
-    /// this node's number. That report may fence this node, or admit it as the replacement of a
-    /// lost disk.
+    /// this node's number. That report may bar this node from voting and serving, or confirm that
+    /// this node's disk is admitted as the replacement of a lost one.
     pub(super) fn handle_evidence(&mut self, peer: &Greeting, contact: Contact, view: &View) {
         let Some(evidence) = peer.testimony.as_ref().filter(|evidence| !evidence.is_excluded) else { return };
         match evidence.of_receiver {
-            // A peer with an empty disk must not lift this node's fence. The peer may have lost its
-            // disk, too, and the two nodes would then bootstrap a second cluster.
+            // A peer with an empty disk must not allow this node to vote again. The peer may have
+            // lost its disk, too, and the two nodes would then bootstrap a second cluster.
             _ if evidence.history == History::Blank && self.record.fence.is_some() => {}
-            // The peer has recorded this very disk, with the slot (`floor`) below which a lost
-            // predecessor's votes may matter. That record counts even if the peer's disk looks
-            // empty, because the peer may have lost its applied state in a crash.
+            // The peer has recorded this node's current disk. `floor` is the slot below which this
+            // node's previous, lost disk may have voted. Trust the record even if the peer's own
+            // disk looks empty, because the peer may have lost its applied state in a crash.
             Known::Pinned { holder, floor } if holder.store() == Some(self.record.store) => {
                 if !self.is_of_other_cluster(peer, view) {
                     self.handle_own_admission(peer, evidence, holder, floor, view);
@@ -173,9 +177,9 @@ impl Identity {
         }
     }
 
-    /// Fences or pauses this node if `peer` reports that this node's number belongs to another
-    /// disk, or was removed. Only a *witness* is believed: a peer that has voted or decided, and is
-    /// not fenced. Implements the table in the module documentation.
+    /// Stops this node from voting and serving if `peer` reports that this node's number belongs to
+    /// another disk, or was removed. The report is believed only if `peer` has voted or decided,
+    /// and may itself still vote. The module documentation lists the further conditions.
     fn handle_witness(&mut self, peer: &Greeting, dial: DialKind, view: &View) {
         let is_witness = |evidence: &&Testimony| !evidence.is_excluded && evidence.history != History::Blank;
         let Some(evidence) = peer.testimony.as_ref().filter(is_witness) else { return };
@@ -203,7 +207,8 @@ impl Identity {
         }
     }
 
-    /// Fences the node, unless it is already fenced. A removal overrides any earlier fence.
+    /// Records `fence` as the reason why this node may not vote or serve. An earlier reason is
+    /// kept, unless the new one is [`Fence::Removed`].
     pub(super) fn set_fence(&mut self, fence: Option<Fence>) {
         if self.record.fence.is_none() || fence == Some(Fence::Removed) {
             self.record.fence = fence;
@@ -226,8 +231,8 @@ impl Identity {
         }
     }
 
-    /// Handles a registration in the log: the settings of `slot` register the disk `store` for this
-    /// node's number. Fences the node if that is a newer disk.
+    /// Handles a log entry, decided in `slot`, that registers the disk ID `store` for this node's
+    /// number. If that disk has replaced this node's disk, the node stops voting and serving.
     pub(super) fn apply_own_registration(&mut self, store: StoreNumber, slot: Slot) {
         if store == self.record.store {
             if self.record.registered == 0 {

@@ -21,8 +21,8 @@ pub struct Greeting {
     pub testimony: Option<Testimony>,
     /// If the sender asks for a repair, the ID of the disk that is to replace its damaged one.
     pub successor: Option<StoreNumber>,
-    /// Whether the sender, its connected peers and the receiver together would still not form a
-    /// quorum. Earlier releases do not report this.
+    /// Whether the sender would still have no quorum if the receiver joined the peers that the
+    /// sender is connected to. Earlier releases do not send this field.
     #[doc(hidden)]
     pub lacks_quorum: bool,
 }
@@ -50,14 +50,16 @@ pub struct Testimony {
     pub is_admitted_by_release: bool,
     pub floor: Slot,
     pub runs: Runs,
-    /// Whether the sender is fenced, or awaits admission.
+    /// Whether the sender neither votes nor serves: either it has been fenced off, or it waits for
+    /// the cluster to admit its new disk.
     pub is_excluded: bool,
     /// Which disk the sender has recorded for the receiver's node number.
     pub of_receiver: Known,
     /// The creation time of the disk that the sender has recorded for the receiver's node number; 0
     /// if unknown.
     pub pinned_created: u64,
-    /// Whether the receiver is at the address that the sender has for the receiver's node number.
+    /// Whether the sender has found the receiver at the expected address: the one that the sender
+    /// has recorded for the receiver's node number.
     pub is_at_its_address: bool,
 }
 
@@ -65,11 +67,11 @@ pub struct Testimony {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Known {
-    /// No disk ID is recorded for the number.
+    /// No disk ID is recorded for the peer's node number.
     Nothing,
-    /// A disk ID is recorded for the number.
+    /// A disk ID is recorded for the peer's node number.
     Pinned {
-        /// The disk, and how the node learned of it.
+        /// The recorded disk ID, and how this node learned that ID.
         holder: Holder,
         /// If the disk replaced a lost one, the first slot in which the lost disk's votes cannot
         /// matter. Otherwise 0.
@@ -85,8 +87,9 @@ pub enum Known {
 pub struct Contact {
     /// Whether the peer is at the address that this node knows for the peer's node number.
     pub is_at_its_address: bool,
-    /// Whether the process of the peer's previous start ([`Identity::rival_of`]) has answered since
-    /// the peer dialed. If so, two copies of the disk are running.
+    /// Whether the process from the peer's previous start still answers, although a newer process
+    /// has connected (see [`Identity::rival_of`]). If so, nodes are running on two copies of one
+    /// disk.
     pub rival_answers: bool,
 }
 

@@ -1,4 +1,5 @@
-//! Tells a new node its node number, if it knows only its own address and those of some members.
+//! Lets a new node find out its node number by asking members. The new node needs to know only its
+//! own address and the addresses of some members.
 //!
 //! The answer does not admit the new node. The node starts as if the operator had given it that
 //! number, and never bootstraps. So a wrong answer from a lagging member can only cause a refused
@@ -13,25 +14,29 @@ use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
 use std::collections::BTreeSet;
 
-/// A member's answer to a joining node: what the member knows about the node at that address.
+/// A member's answer to a joining node that asks which node number belongs to its peer address.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum JoinAnswer {
-    /// The member knows no node at the address. It may lack the entry that added the node.
+    /// The answering member knows no node at the joining node's address. That member may not yet
+    /// have applied the log entry that added the node.
     Unknown,
-    /// The address belongs to this member, which already had a disk. So the joining node is a
-    /// member that has lost its disk.
+    /// The joining node's address belongs to the member with the given number, which already had a
+    /// disk. So the joining node is that member, and has lost its disk.
     Taken(Id),
-    /// The address belongs to this node number, for which no disk is known yet. The joining node
-    /// may use the number. The second field is the cluster ID.
+    /// The joining node's address belongs to a member for which no disk is known yet, so the
+    /// joining node may use that member's number. The fields are the node number and the cluster
+    /// ID.
     Open(Id, u64),
     /// The address belongs to a voter whose disk the answering member has never seen. The joining
     /// node may use the number only if all other members give the same answer.
     Unmet {
-        /// The voter's number, and the ID of the cluster.
+        /// The node number that the joining node would take, and the cluster ID.
         place: (Id, u64),
-        /// The member that gives this answer.
+        /// The member that gives this answer, and so confirms that it has never seen the voter's
+        /// disk.
         witness: Id,
-        /// The members that must all give the same answer.
+        /// All members except the voter itself. Each of them has to give this answer before the
+        /// joining node may use the number.
         others: BTreeSet<Id>,
     },
 }
@@ -63,9 +68,9 @@ impl Identity {
 }
 
 impl JoinAnswer {
-    /// Combines the `answers` of several members into one. The result is never
-    /// [`JoinAnswer::Unmet`]: that answer becomes [`JoinAnswer::Open`] if all members have given
-    /// it, and is otherwise ignored.
+    /// Combines the `answers` of several members into one. An answer that a voter's disk was never
+    /// seen ([`JoinAnswer::Unmet`]) counts as permission to use the number ([`JoinAnswer::Open`])
+    /// if all members have given it. Otherwise that answer is ignored, so it is never the result.
     pub fn combine(answers: &[JoinAnswer]) -> JoinAnswer {
         let has_confirmed = |member: &Id, wanted: &(Id, u64)| {
             answers

@@ -3,9 +3,10 @@
 //! which they change a [`Record`].
 //!
 //! At level 0 a cluster has no ID, so a node cannot tell its own cluster from another. A node that
-//! bootstrapped by itself from an empty disk is then fenced by a peer that has voted and knows an
-//! older disk at the same address. If two nodes report that about each other, the one with the
-//! younger disk is fenced. Only these rules compare the times at which disks were created.
+//! bootstrapped by itself from an empty disk is then fenced (stopped from voting and serving
+//! clients) by a peer that has voted and knows an older disk at the same address. If two nodes
+//! report that about each other, the one with the younger disk is fenced. Only these rules compare
+//! the times at which disks were created.
 //!
 //! At level 0 the log does not list the members, so each peer admits the replacement of a lost disk
 //! by itself. It does so once it has applied a slot that was proposed after the new disk connected,
@@ -21,16 +22,17 @@ use super::{
 use crate::replica::ballot::Slot;
 use stateright::actor::Id;
 
-/// An event that only matters at feature level 0, or with peers of the first two releases.
+/// Information about the identity of a node's disk that matters only at feature level 0, or with
+/// peers that run one of the first two releases.
 pub(super) enum LegacyEvidence<'a> {
     /// This node is at feature level 0, and a peer that has voted reports that this node's number
     /// belongs to another disk, or was removed.
     Witness(&'a Greeting, &'a Testimony, DialKind),
-    /// A node of an early release has accepted or refused the connection. It sends no other
-    /// evidence.
+    /// A peer that runs an early release has accepted or refused this node's connection. Such a
+    /// peer reports nothing else about this node's disk.
     Verdict(Id, Result<(), Refusal>),
-    /// The handshake of a peer at level 0, which may report that another node has admitted it in
-    /// place of a lost disk.
+    /// The handshake of a peer at feature level 0. The peer may claim that another node has
+    /// accepted its new disk as the replacement for a lost one.
     ReplacementClaim(&'a Greeting, &'a Testimony),
     /// A peer has connected with a new disk, and a linearizable read that began afterwards has
     /// completed. The fields are the peer, its new disk ID, and the read index.
@@ -44,10 +46,10 @@ impl Record {
 }
 
 impl Pin {
-    /// Whether `peer` runs an earlier release on a replacement disk, and must wait until this node
-    /// has applied every slot below [`Pin::floor`]. The lost disk's votes may matter in those
-    /// slots. A current release would refuse a lagging node by itself, but an earlier one does not
-    /// know that rule.
+    /// Whether this node must refuse `peer` for now. That is the case if the peer runs an earlier
+    /// release on a replacement disk, and this node has not yet applied all slots in which the lost
+    /// disk's votes may matter (those below [`Pin::floor`]). A peer of a current release would
+    /// itself refuse such a lagging node, but an earlier release does not know that rule.
     pub(super) fn delays_legacy_peer(&self, peer: &Greeting, view: &View) -> bool {
         peer.testimony.is_none() && view.applied < self.floor
     }
@@ -76,10 +78,10 @@ impl Identity {
         }
     }
 
-    /// Whether this node, which has no cluster ID, believes a peer's report that the log has
-    /// registered the peer's new disk. A peer that refuses this node's disk may belong to a second
-    /// cluster. Its report must not overwrite the disk ID that this node has recorded for it,
-    /// because only that ID reveals the second cluster.
+    /// Whether this node, which has no cluster ID, believes a peer's report that the peer's new
+    /// disk is registered in the log. The report is not believed if the peer refuses this node's
+    /// disk, because that peer may belong to a second cluster. The disk ID that this node has
+    /// recorded for the peer must then be kept, since only that ID reveals the second cluster.
     pub(super) fn trusts_reported_registration(&self, evidence: &Testimony) -> bool {
         evidence.is_replacement && !self.is_refused_by(evidence)
     }
@@ -100,8 +102,9 @@ impl Identity {
     }
 
     fn handle_witness_at_level_0(&mut self, peer: &Greeting, evidence: &Testimony, dial: DialKind, view: &View) {
-        // Addresses get reused. So this node can only be a wiped member of the peer's cluster if
-        // the peer's disk is older than its own.
+        // The peer may belong to a newer cluster that reuses the same addresses. This node can be a
+        // member of the peer's cluster that has lost its data only if the peer's disk is older than
+        // this node's disk.
         let is_peer_older = evidence.created < self.record.created;
         let second_cluster =
             self.is_of_other_cluster(peer, view).then_some(Fence::SecondCluster { witness: peer.node });
@@ -127,17 +130,19 @@ impl Identity {
         self.record.fence = self.record.fence.or(fence);
     }
 
-    /// Whether `peer` must belong to another cluster, when only one of the two nodes has a cluster
-    /// ID. A cluster that began at level 1 has never applied a slot at level 0.
+    /// Whether `peer` certainly belongs to another cluster, in the case that only one of the two
+    /// nodes has a cluster ID. The proof is that one node's cluster was created at feature level 1,
+    /// while the other node has applied slots at feature level 0.
     pub(super) fn began_at_another_level(&self, peer: &Greeting, view: &View) -> bool {
         let Some(evidence) = &peer.testimony else { return false };
         self.record.cluster.is_some() && self.record.begins_at_level_1 && evidence.history == History::AtLevel0
             || peer.cluster.is_some() && evidence.begins_at_level_1 && view.history == History::AtLevel0
     }
 
-    /// Whether this node gives way to `peer`, which may belong to another cluster and disputes this
-    /// node's number. Only a node that bootstrapped by itself gives way. It does not if it disputes
-    /// the peer's disk ID in turn, and has the older disk.
+    /// Whether this node is the one that must stop voting, after `peer` has reported that this
+    /// node's number belongs to another disk or was removed. The peer may belong to another
+    /// cluster. Only a node that bootstrapped by itself stops. Even that node continues if it also
+    /// knows a different disk ID for the peer, and its own disk is the older of the two.
     fn gives_way_to_peer(&self, peer: &Greeting, evidence: &Testimony, contact: Contact) -> bool {
         let record = &self.record;
         let has_counter_evidence = contact.is_at_its_address
@@ -146,8 +151,9 @@ impl Identity {
         record.origin == Origin::Implicit && !(has_counter_evidence && is_older)
     }
 
-    /// Decides whether to fence this node at feature level 0, after `peer` has reported that it has
-    /// recorded another disk (`holder`) for this node's number.
+    /// Decides whether to fence this node (stop it from voting and serving clients) at feature
+    /// level 0, after `peer` has reported that it has recorded another disk (`holder`) for this
+    /// node's number.
     fn fence_for_other_disk(
         &self,
         peer: &Greeting,
@@ -165,9 +171,10 @@ impl Identity {
         if self.is_of_other_cluster(peer, view) {
             return Some(Fence::SecondCluster { witness });
         }
-        // The peer may belong to this node's own cluster. This node gives way if the disk that the
-        // peer has recorded is registered in the log, was admitted by the operator, or is older
-        // than this disk. At level 0, age is the only way to tell two clusters apart.
+        // The peer may belong to this node's own cluster. This node stops voting if the other disk,
+        // which the peer has recorded for this node's number, is registered in the log, was
+        // admitted by the operator, or is older than this node's disk. At feature level 0, only the
+        // age of the disks tells two clusters apart.
         let knows_a_disk = holder.store().is_some() || evidence.pinned_created > 0;
         let is_younger = knows_a_disk && evidence.pinned_created < record.created;
         let is_replaced = matches!(holder, Holder::Admitted(_) | Holder::Forced(..));

@@ -24,10 +24,13 @@ fn truncate(name: &str, bytes: usize) -> &str {
     &name[..name.floor_char_boundary(bytes)]
 }
 
-/// Whether `token` (etcd's `--initial-cluster-token`) can be used as a cluster name unchanged. It
-/// must be short, because a restore would truncate long tokens with the same beginning to the same
-/// name. It must not look like a derived name either: `prod-20261230` would be taken for a recovery
-/// of `prod`.
+/// Whether `token` (etcd's `--initial-cluster-token`) can be used as a cluster name unchanged.
+/// There are two conditions:
+///
+/// - The token is short. A restore truncates long names, so two long tokens could end up as the
+///   same name.
+/// - The token does not look like the name of a restored or recovered cluster. For example,
+///   `prod-20261230` would be mistaken for a recovery of `prod`.
 pub fn is_usable_as_cluster_name(token: &str) -> bool {
     token.len() <= RESTORED_PREFIX_BYTES_MAX
         && !token.contains(RESTORED_SEPARATOR)
@@ -42,15 +45,16 @@ pub fn restored_cluster_name(token: &str, id: u64) -> String {
 
 /// The parts of a restored cluster's name.
 struct RestoredName<'a> {
-    /// The cluster token of the members, possibly truncated.
+    /// The members' `--initial-cluster-token`, possibly truncated.
     token: &'a str,
     /// The hexadecimal digits that identify the member list and the snapshot.
     id: &'a str,
 }
 
-/// Splits the name of a restored cluster into its parts, or returns `None` for any other name. A
-/// later recovery may have truncated the ID. A recovery of a cluster called "prod+restored" has a
-/// similar name, but is told apart by its shorter suffix.
+/// Splits the name of a restored cluster (`<token>+restored-<ID>`) into its parts, or returns
+/// `None` for any other name. The ID may be incomplete, because a later recovery can truncate the
+/// name. Recovering a cluster that is called `prod+restored` gives a similar name, but its suffix
+/// is too short to be taken for an ID.
 fn parse_restored_name(name: &str) -> Option<RestoredName<'_>> {
     let (token, rest) = name.split_once(RESTORED_SEPARATOR)?;
     let id = rest.split('-').next()?;
@@ -81,9 +85,9 @@ pub fn recovered_cluster_name(old: &str, random: u32) -> String {
     format!("{}-{random:0RECOVERED_DIGITS$x}", prefix_kept_by_recovery(old))
 }
 
-/// Whether the cluster called `name` descends from the cluster called `first`, by a restore or by
-/// recoveries. A recovery's suffix counts only if `is_recovered` confirms that the cluster was
-/// recovered.
+/// Whether the cluster called `name` was derived from the cluster called `first`, by a restore or
+/// by recoveries. An ordinary name can look like that of a recovered cluster, so the suffix that a
+/// recovery appends is considered only if `is_recovered` is true.
 pub fn descends_from(name: &str, is_recovered: bool, first: &str) -> bool {
     if let Some(RestoredName { token, .. }) = parse_restored_name(name) {
         return token == truncate(first, RESTORED_PREFIX_BYTES_MAX);
@@ -98,8 +102,8 @@ pub fn are_related(one: &str, other: &str) -> bool {
     one == other
 }
 
-/// Whether two clusters have the same token, but were restored from different snapshots or with
-/// different members.
+/// Whether the cluster names `one` and `other` belong to restored clusters that have the same
+/// `--initial-cluster-token`, but differ in their snapshot or their member list.
 pub fn are_different_restores(one: &str, other: &str) -> bool {
     let [one, other] = [one, other].map(parse_restored_name);
     one.zip(other).is_some_and(|(one, other)| one.token == other.token && one.id != other.id)

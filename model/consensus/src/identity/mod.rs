@@ -126,8 +126,9 @@ pub enum Origin {
     Implicit,
     /// The operator initialized the disk for a new cluster.
     Explicit,
-    /// The node found its data directory empty, and was told not to bootstrap. It neither votes nor
-    /// serves until the operator initializes the disk, or a peer admits it in place of a lost disk.
+    /// The node found its data directory empty, and `--require-init` forbids it to bootstrap a
+    /// cluster. It neither votes nor serves until the operator initializes the disk, or a peer
+    /// admits the disk in place of a lost one.
     Awaiting,
     /// The disk joined an existing cluster, or an earlier release created it.
     Existing,
@@ -155,16 +156,17 @@ pub struct Record {
     pub registered: Slot,
     /// Whether a peer has admitted the disk in place of a lost one.
     pub is_replacement: bool,
-    /// Whether a node of an earlier release has admitted the disk while it was empty. Such a node
-    /// does not report whether the disk is new or a replacement.
+    /// Whether a peer that runs an earlier release has admitted this disk while the disk was empty.
+    /// Such a peer does not report whether it took the disk for a new one or for a replacement.
     pub is_admitted_by_release: bool,
-    /// If this disk replaced a lost one, this is the first slot in which the lost disk's votes
-    /// cannot matter. It is 0 for any other disk, and is reset to 0 once this disk has voted in
-    /// that slot or a later one.
+    /// If this disk replaced a lost one: the first log slot that is unaffected by any vote that the
+    /// lost disk may have cast. It is reset to 0 once this disk has voted in that slot or a later
+    /// one. For a disk that replaced none, it is always 0.
     pub floor: Slot,
     /// Why the node must not vote or serve clients; `None` if it is not fenced.
     pub fence: Option<Fence>,
-    /// The recent starts (runs) of the node on this disk.
+    /// The random IDs of the node's recent starts on this disk. Peers use them to tell the disk
+    /// from an old copy of it.
     pub runs: Runs,
     /// The disk ID that the node has recorded for each peer.
     pub pins: BTreeMap<Id, Pin>,
@@ -205,9 +207,10 @@ impl Record {
         }
     }
 
-    /// Records the operator's declaration that this disk belongs to a new cluster (`node init`). If
-    /// the disk is fenced, returns false and changes nothing. With `force`, it lifts a fence that
-    /// another cluster may have caused, but never one that the disk's own cluster has caused.
+    /// Records the operator's declaration that this disk belongs to a new cluster (`node init`).
+    ///
+    /// If the disk is fenced (barred from voting and serving), returns false and changes nothing.
+    /// The exception is a fence that another cluster may have caused: `force` lifts such a fence.
     pub fn init(&mut self, force: bool) -> bool {
         let is_overruled = match self.fence {
             None => true,
@@ -242,17 +245,20 @@ pub struct Identity {
     /// Whether the node has been up for long enough that, if it is a member that lost its disk, the
     /// other members would have dialed it by now.
     has_waited_for_dials: bool,
-    /// If this disk was restored from a snapshot and is paused: the peer that reported that this
-    /// node's number belongs to another disk, or was removed. See `pausing.rs`.
+    /// Set while a node that was restored from a snapshot pauses, neither voting nor serving. Holds
+    /// the peer that caused the pause, by reporting that this node was removed or has another disk.
+    /// See `pausing.rs`.
     paused_by_peer: Option<Id>,
-    /// Whether a peer has given this node a reason to pause since the last call of
-    /// [`Identity::end_listening_period`]. If so, the pause lasts for another period.
+    /// Whether a peer has again given this node a reason to pause voting and serving, since the
+    /// last call of [`Identity::end_listening_period`]. If so, the next call does not end the
+    /// pause.
     is_pause_renewed: bool,
 }
 
 impl Identity {
-    /// Starts node `node` from its saved `record`. `run` is a random number that identifies this
-    /// start. `None` continues the previous run, for a node that cannot save a new one.
+    /// Creates the identity of a starting node from its number and its saved `record`. `run` is a
+    /// random ID for this start. A node that cannot save a new ID passes `None`, and keeps the ID
+    /// of its previous start.
     pub fn start(node: Id, mut record: Record, run: Option<u64>) -> Identity {
         if let Some(run) = run {
             record.runs.record_start(run);
@@ -265,7 +271,8 @@ impl Identity {
         &self.record
     }
 
-    /// Updates the record from the state that the replica has applied and stored.
+    /// Updates the node's identity [`Record`] from the state that the replica has applied and
+    /// stored.
     pub fn observe(&mut self, view: &View) {
         let record = &mut self.record;
         if view.history == History::AtLevel0 {

@@ -16,23 +16,26 @@ pub struct Opened {
 }
 
 impl Opened {
-    /// Classifies a disk that holds `stored`. If a slot is decided, the other fields of `stored`
-    /// are ignored. `joins` says whether the node was told to join a cluster.
+    /// Classifies a data directory by its durable state `stored`. If `stored` has a decided slot,
+    /// its other fields are ignored. `joins` says whether the node was told to join a cluster.
     pub fn of<S: StateMachine>(stored: &Durable<S>, joins: bool) -> Opened {
         let history = History::of_stored(stored);
         Opened { history, has_bootstrap_marker: history == History::Blank && !stored.accepted.is_empty(), joins }
     }
 
-    /// Whether the disk is empty, or has voted or decided.
+    /// Returns [`History::Voted`] if the disk holds a vote or a decision, and [`History::Blank`] if
+    /// it counts as empty.
     pub fn history(self) -> History {
         self.history
     }
 }
 
 impl Record {
-    /// Turns this record into a fresh record for the disk with the ID `store`, unless it already
-    /// belongs to that disk. The peers' disk IDs are kept, because earlier releases saved only
-    /// those. `now` is the current time by the node's clock, and must not be 0.
+    /// Resets this identity record so that it describes the disk whose ID is `store`. Does nothing
+    /// if the record already belongs to that disk.
+    ///
+    /// The recorded disk IDs of the peers are kept, because a record from an earlier release holds
+    /// only those. `now` is the current time by the node's clock; the caller must not pass 0.
     pub fn adopt(&mut self, store: StoreNumber, opened: Opened, now: u64) {
         if self.store == store {
             return;
@@ -41,8 +44,9 @@ impl Record {
         let origin = if is_empty && !opened.joins { Origin::Implicit } else { Origin::Existing };
         *self = Record {
             pins: std::mem::take(&mut self.pins),
-            // The log on this disk may still register the ID of the disk that this one replaced, or
-            // was recovered from. This flag keeps that registration from fencing this disk.
+            // The log on this disk may still name an older disk as this node's: the one that this
+            // disk replaced, or was recovered from. This flag keeps the node from being barred from
+            // voting because of that mismatch.
             is_admitted_by_release: !is_empty,
             ..Record::new(store, origin, opened.has_bootstrap_marker, if is_empty { now } else { 0 })
         };

@@ -18,9 +18,9 @@ pub enum Participation {
     /// The node votes, serves clients and may lead.
     #[default]
     Full,
-    /// The node has replaced a lost disk. It votes and serves, but does not try to lead before it
-    /// has applied every slot below the given one. Under the membership of an earlier slot, it
-    /// might form a quorum by itself.
+    /// The node has replaced a lost disk. It votes and serves clients, but does not try to lead
+    /// until it has applied every slot below the given one. Before that, it might use an outdated
+    /// membership in which it is a quorum by itself.
     From(Slot),
     /// The node has an empty disk, and waits for a while in case an existing cluster dials it.
     /// Until then it takes no part in elections, and so does not bootstrap a cluster.

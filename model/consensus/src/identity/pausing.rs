@@ -1,7 +1,7 @@
-//! Pauses a node that looks like a member that lost its disk, but may be just what the operator
-//! wants. Such a node is not fenced permanently. It stops voting and serving for as long as a
-//! *witness* keeps dialing it: a peer that has voted, and knows another disk under this node's
-//! number. There are two cases:
+//! Temporarily stops a node from voting and serving if it looks like a member that lost its disk,
+//! although the operator may have set it up on purpose. The pause lasts as long as a *witness*
+//! keeps dialing the node. A witness is a peer that has voted, and that knows a different disk
+//! under this node's number. There are two cases:
 //!
 //! - **A restored disk that has not voted.** Two restores of one snapshot look alike. The second
 //!   waits until the cluster of the first is switched off.
@@ -35,14 +35,16 @@ impl Identity {
         self.paused_by_peer
     }
 
-    /// Compares this node's list of initial members with that of a peer. The peer has this
-    /// cluster's name, and has answered at the address of the initial member `dialed`. `own_digest`
-    /// and `peer_digest` are the digests of the two lists. A node that joined later has the digest
-    /// 0.
+    /// Pauses a node with a freshly restored disk if its list of initial members differs from a
+    /// peer's. The peer has this cluster's name, and has answered at the address of the initial
+    /// member `dialed`.
     ///
-    /// If the lists differ, a node with a freshly restored disk pauses. The pause ends when the
-    /// same peer reports this node's list. It also ends when any peer with that list has voted
-    /// (`has_voted`), because their cluster then exists and needs this node.
+    /// `own_digest` and `peer_digest` are the digests of the two lists. A node that joined later
+    /// has the digest 0.
+    ///
+    /// The pause ends when the same peer reports a list equal to this node's. It also ends when any
+    /// peer with an equal list has voted (`has_voted`), because their cluster then exists and needs
+    /// this node.
     #[doc(hidden)]
     pub fn compare_initial_members(
         &mut self,
@@ -67,8 +69,9 @@ impl Identity {
         self.record.origin == Origin::Implicit && !view.is_restored && members_ever == 1 && !self.record.is_at_level_0()
     }
 
-    /// Pauses this single-node cluster if `peer` dials its address as that of a member of another
-    /// cluster, and that cluster could form a quorum.
+    /// Pauses this single-node cluster if it is probably a wiped member of `peer`'s cluster. The
+    /// sign is that `peer` dials this node's address expecting one of its own members, and that
+    /// `peer`'s cluster could form a quorum.
     pub(super) fn pause_if_wiped(&mut self, peer: &Greeting, evidence: &Testimony, dial: DialKind, view: &View) {
         LaterPoint::WitnessLacksQuorum.hit_if(peer.lacks_quorum && self.may_be_wiped_member(view));
         let is_address_proven = !matches!(dial, DialKind::Misdirected { is_address_proven: false });
@@ -80,7 +83,8 @@ impl Identity {
         }
     }
 
-    /// Whether this node's fence is only a pause, which ends without the operator.
+    /// Whether this node is barred from voting and serving only temporarily, as a suspected wiped
+    /// member of another cluster. Such a pause ends without the operator's help.
     #[doc(hidden)]
     pub fn is_paused(&self, view: &View) -> bool {
         matches!(self.record.fence, Some(Fence::SecondCluster { .. })) && self.may_be_wiped_member(view)
@@ -100,8 +104,9 @@ impl Identity {
         }
     }
 
-    /// Call this if the node starts at a different address than before. The operator has then moved
-    /// it on purpose, so it is not a wiped member of a cluster that dials this address.
+    /// Stops suspecting this node of being a wiped member of another cluster. Call this if the node
+    /// starts at a different address than before, because the operator has then moved it on
+    /// purpose.
     #[doc(hidden)]
     pub fn handle_address_change(&mut self, view: &View) {
         if self.may_be_wiped_member(view) && !self.may_have_lost_disk(view) {

@@ -59,15 +59,16 @@ pub enum NoRepair {
     NoSpace,
 }
 
-/// A request for a repair: the answer of a damaged peer that this node has dialed.
+/// A damaged peer's request to have its disk replaced. The peer makes the request in its handshake,
+/// when this node dials it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Request {
     /// The peer's handshake.
     pub peer: Greeting,
     /// Whether the dialed address is the one that the log has for the peer's node number.
     pub is_at_its_address: bool,
-    /// Whether another, admitted process with the peer's node number is connected to this node. The
-    /// damaged peer may then be only a copy.
+    /// Whether another process with the damaged peer's node number is connected to this node and
+    /// was accepted as a member. The damaged peer may then be only a copy of that member.
     pub original_answers: bool,
     /// The slot of the latest settings change ([`Settings::since`]) just before this node dialed
     /// the peer.
@@ -75,8 +76,9 @@ pub struct Request {
 }
 
 impl Identity {
-    /// Starts node `node` without its replica's state, only to ask for a repair. The node begins no
-    /// new run, and saves nothing. The ID of the replacement disk is derived from `random`.
+    /// Starts node `node` without its replica's state, only to ask its peers for a repair. Nothing
+    /// is saved, and this start is not added to the disk's list of starts. The ID of the
+    /// replacement disk is derived from `random`.
     pub fn start_damaged(node: Id, mut record: Record, damage: Damage, random: u64) -> Result<Identity, NoRepair> {
         let obstacles = [
             (!damage.may_repair, NoRepair::TurnedOff),
@@ -101,9 +103,9 @@ impl Identity {
         Some(successor)
     }
 
-    /// Returns the record for this damaged node's replacement disk, if `peer` reports that the log
-    /// has registered that disk. Only then may the damaged files be moved aside. `now` is the
-    /// current time by the node's clock.
+    /// Returns the identity record to write to this damaged node's replacement disk, if the
+    /// handshake `peer` reports that the log has registered that disk. Only then may the damaged
+    /// files be moved aside. `now` is the current time by the node's clock.
     pub fn successor(&self, peer: &Greeting, now: u64) -> Option<Record> {
         let Known::Pinned { holder: Holder::Registered(..), .. } = peer.testimony.as_ref()?.of_receiver else {
             return None;
@@ -133,12 +135,13 @@ impl Identity {
         let pending_voters = pending_voters(settings);
         let agrees = (is_member || is_left_over)
             && self.is_of_same_cluster(peer)
-            // This is false if the operator has declared the disk lost; no repair is done then.
+            // The disk ID recorded for the peer must be the one in the log. It is not if the
+            // operator has declared the disk lost, and then no automatic repair is done.
             && pin.holder.store() == Some(registered)
             && request.is_at_its_address
             && !request.original_answers
-            // An old request must not replace a disk that the peer has created since, in a later
-            // repair.
+            // Ignore the request if the settings have changed since it was made. Otherwise an old
+            // request could replace a disk that the peer has created in a later repair.
             && request.dialed_at == settings.since
             && allows_repair(settings)
             && (pending_voters.is_empty() || pending_voters.contains(&peer.node));
@@ -149,8 +152,9 @@ impl Identity {
     }
 }
 
-/// Computes the ID of a replacement disk. Its upper 64 bits are the random number of the damaged
-/// disk's last start (run), so that peers can tell which disk it replaces.
+/// Computes the ID of a replacement disk. Each start of a node draws a random number, which `runs`
+/// records. The ID's upper 64 bits are that number for the damaged disk's last start, so that peers
+/// can tell which disk is being replaced.
 fn replacement_disk_id(runs: &Runs, random: u64) -> StoreNumber {
     StoreNumber::from(runs.latest().unwrap_or_default()) << 64 | StoreNumber::from(random)
 }

@@ -31,7 +31,7 @@ use stateright::actor::Id;
 pub enum Step<C: Value> {
     /// The node waits until the replica has applied more entries.
     Wait,
-    /// The node proposes any write, so that a further slot is decided.
+    /// The node proposes a write, whose content does not matter, so that one more slot is decided.
     Save,
     /// The node submits this operation.
     Submit(Act<C>),
@@ -55,9 +55,10 @@ pub fn is_pair<S: StateMachine>(replica: &Replica<S>, state: &State<S>, id: Id, 
 }
 
 impl Record {
-    /// Whether this disk holds everything that was ever stored under its node number: it is not
-    /// fenced, and if it replaced a lost disk, it has caught up. `stored` is its first undecided
-    /// slot. Only such a disk can restore a cluster of two by itself: see [`is_pair`].
+    /// Whether this disk holds everything that was ever stored under its node number. That requires
+    /// that the node is not barred from voting (fenced) and, if the disk replaced a lost one, that
+    /// it has caught up. `stored` is the first undecided slot on the disk. Only such a disk can
+    /// restore a two-node cluster by itself: see [`is_pair`].
     pub fn is_whole(&self, stored: Slot) -> bool {
         self.fence.is_none() && self.origin != Origin::Awaiting && self.floor <= stored
     }
@@ -101,9 +102,9 @@ impl Identity {
     /// Records the disk ID of `peer`, if that disk is known to replace the one recorded so far.
     pub(super) fn accept_replacement_disk(&mut self, peer: &Greeting, view: &View) {
         let evidence = peer.testimony.as_ref();
-        // The peer may have applied the registration of its new disk before this node has. It is
-        // safe to believe the peer, because the peer itself refuses nodes that lack slots in which
-        // the lost disk's votes may matter.
+        // The peer may have applied the log entry that registers its new disk before this node has.
+        // Trusting the peer's report is safe: the peer refuses every node that has not stored all
+        // slots in which the lost disk may have voted.
         if let Some(evidence) = evidence.filter(|evidence| evidence.registered > 0 && !evidence.is_excluded)
             && (self.record.cluster.is_some() || self.trusts_reported_registration(evidence))
             && self.record.pins.get(&peer.node).is_some_and(|pin| pin.holder.store() != Some(peer.store))
@@ -119,10 +120,10 @@ impl Identity {
         }
     }
 
-    /// Handles a peer that reports this node's current disk ID, in `holder`, as the one that it has
-    /// recorded. If the peer has admitted the disk as the replacement of a lost one, lifts this
-    /// node's fence and adopts `floor`, the first slot in which the lost disk's votes cannot
-    /// matter.
+    /// Handles a handshake in which the peer confirms this node's current disk ID. `holder` is the
+    /// peer's record of that disk. If the peer has accepted the disk as the replacement of a lost
+    /// one, this node may vote again. It then records `floor`, the first slot in which the lost
+    /// disk's votes cannot matter.
     pub(super) fn handle_own_admission(
         &mut self,
         peer: &Greeting,
@@ -137,8 +138,9 @@ impl Identity {
         let is_admitted = match (record.fence, holder) {
             (_, Holder::Met(_) | Holder::Expected | Holder::Any) => false,
             (Some(Fence::OtherStore { .. }), _) if may_have_other_log => false,
-            // The peer has this disk as registered or admitted. An empty disk cannot have
-            // registered itself, so another node must have admitted it as a replacement.
+            // The peer reports that this disk was registered in the log or accepted as a
+            // replacement. An empty disk cannot have registered itself, so another node must have
+            // accepted it as a replacement.
             (None, _) => is_empty && !record.is_replacement,
             (Some(Fence::OtherStore { .. } | Fence::Copy { .. }), Holder::Forced(_, run))
                 if run == record.runs.latest() =>
@@ -146,9 +148,9 @@ impl Identity {
                 true
             }
             (Some(Fence::OtherStore { holder: other, .. }), Holder::Registered(_, slot)) => {
-                // A disk that has voted may have registered itself in a second cluster, which a
-                // peer at feature level 0 cannot tell from its own cluster. Such a registration
-                // does not show that the disk was admitted as a replacement.
+                // A disk that has voted may have registered itself in a second cluster, and a peer
+                // at feature level 0 cannot tell the two clusters apart. So a reported registration
+                // alone does not prove that this disk was accepted as a replacement.
                 let fenced_at = other.map_or(0, Holder::registration_slot);
                 slot > fenced_at.max(record.registered) && (is_empty || fenced_at > 0)
             }
@@ -191,17 +193,17 @@ impl Identity {
         replace_in_log(settings, peer, store, view.is_member_change_complete())
     }
 
-    /// Whether this disk is a replacement that has caught up to [`Record::floor`], and needs one
-    /// more vote to complete the replacement. An idle cluster has nothing to vote on, so the node
-    /// should then propose any write.
+    /// Whether this node runs on a replacement disk that has caught up with all slots in which the
+    /// lost disk may have voted, and needs to vote once more to complete the replacement. An idle
+    /// cluster has nothing to vote on, so the caller should then propose a write.
     pub fn owes_vote(&self, view: &View) -> bool {
         let is_voter = view.settings.as_ref().is_none_or(|settings| settings.latest().is_voter(self.node));
         is_voter && !self.is_excluded() && (1..=view.applied).contains(&self.record.floor)
     }
 
-    /// Whether this node should save its decided slots for the sake of `peer`. The peer's
-    /// replacement disk refuses this node until this node has stored every slot below
-    /// [`Pin::floor`].
+    /// Whether this node should write its decided slots to disk so that `peer` accepts it. A peer
+    /// on a replacement disk refuses this node until this node has stored every slot in which the
+    /// lost disk may have voted: those below [`Pin::floor`].
     pub fn owes_save(&self, peer: Id, view: &View) -> bool {
         let is_voter = view.settings.as_ref().is_none_or(|settings| settings.latest().is_voter(self.node));
         is_voter && self.record.pins.get(&peer).is_some_and(|pin| view.stored < pin.floor)
@@ -224,7 +226,7 @@ pub(super) fn replace_in_log<C: Value>(
     Step::Submit(match members.get(&node) {
         None => return Step::Done,
         Some(_) if !is_member_change_complete => return Step::Wait,
-        // First record in the log that the node is to be promoted again after its demotion.
+        // Before demoting the voter, record in the log that it is to be promoted again afterwards.
         Some(Role::Voter) if registered.promotion == Promotion::Never => {
             register(Registration { promotion: Promotion::Votes, ..registered })
         }

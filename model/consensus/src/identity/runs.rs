@@ -1,4 +1,4 @@
-//! Tells a copy of a disk from the original.
+//! Detects that a node was started on a copy of its disk, and not on the original.
 //!
 //! Each start of a node is a *run*, or incarnation, with a random number. The node saves that number
 //! before its first handshake, and peers remember it. A copy lacks every run of the original that
@@ -29,9 +29,11 @@ impl Runs {
         self.recent.last().copied()
     }
 
-    /// Whether this list of starts can be a later state of the list `earlier`, as it is for the
-    /// original disk but not for an old copy. That is so if it includes the latest start in
-    /// `earlier`, or if so many starts have followed that this start is no longer remembered.
+    /// Whether this history of node starts can be a continuation of the history `earlier`. That is
+    /// true for the original disk, but not for an old copy.
+    ///
+    /// A history is a continuation if it includes the latest start of `earlier`. It is also assumed
+    /// to be one if it has so many later starts that it no longer remembers that start.
     pub(super) fn is_continuation_of(&self, earlier: &Runs) -> bool {
         let is_forgotten = earlier.count.saturating_add(RECENT_RUNS_MAX as u64) <= self.count;
         is_forgotten || earlier.latest().is_none_or(|run| self.recent.contains(&run))

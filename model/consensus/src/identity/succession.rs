@@ -1,4 +1,5 @@
-//! Fences the nodes of a cluster that `node recover` has replaced.
+//! Fences the nodes of a cluster that `node recover` has replaced: they stop voting and serving
+//! clients.
 //!
 //! The lost hosts may come back and form a quorum of the old cluster. Clients would then reach two
 //! clusters under one list of addresses. So each node of the new cluster knows its *predecessors*,
@@ -13,16 +14,18 @@ use super::{Fence, Identity, Standing, StoreNumber, View};
 use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
 
-/// How many of the clusters from which it was successively recovered a cluster remembers. A
-/// handshake carries them all.
+/// The maximum number of predecessors that a cluster remembers. Each `node recover` adds one: the
+/// cluster whose data was recovered. A handshake carries the whole list.
 const PREDECESSORS_MAX: usize = 8;
 /// The first feature level at which a cluster assigns revisions.
 const LEVEL_OF_REVISIONS: u32 = 2;
 
-/// A cluster from which another one was recovered.
+/// An earlier cluster that `node recover` has replaced with a new one, using the data of one
+/// surviving node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Predecessor {
-    /// The cluster's ID; `None` at feature level 0.
+    /// The old cluster's ID. `None` if that cluster was at feature level 0, where clusters have no
+    /// ID.
     pub cluster: Option<u64>,
     /// The node from whose data the new cluster was recovered.
     pub survivor: Id,
@@ -30,14 +33,15 @@ pub struct Predecessor {
     pub store: StoreNumber,
 }
 
-/// The clusters that a cluster has replaced, the latest first.
+/// The earlier clusters from which this cluster descends through successive runs of `node recover`,
+/// the most recent first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Predecessors(Vec<Predecessor>);
 
 impl Predecessors {
-    /// Returns this list with `latest` added at the front, without the oldest entry if the list is
-    /// full. `self` lists the predecessors of the cluster `latest`, so the result is the list for a
-    /// cluster that is recovered from `latest`.
+    /// Returns the predecessors of a new cluster that is recovered from the cluster `latest`, whose
+    /// own predecessors are `self`. The result is `latest` followed by `self`. If the list is full,
+    /// its oldest entry is dropped.
     pub fn with_latest(&self, latest: Predecessor) -> Predecessors {
         Predecessors([latest].into_iter().chain(self.0.iter().copied()).take(PREDECESSORS_MAX).collect())
     }
@@ -48,13 +52,13 @@ impl Predecessors {
         self.0.iter().map(|old| old.store).collect()
     }
 
-    /// Whether the cluster has no predecessor.
+    /// Returns whether the list is empty, that is, no recovery from an earlier cluster is known.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Adopts the predecessors that an admitted peer has reported, if this node knows none. Returns
-    /// whether the list has changed, and so must be saved.
+    /// Copies the list of earlier clusters that a verified peer has `reported`, if this node's own
+    /// list is empty. Returns whether the list has changed, in which case the caller must save it.
     pub fn adopt(&mut self, reported: &Predecessors) -> bool {
         let is_new = self.is_empty() && !reported.is_empty();
         if is_new {
@@ -65,16 +69,18 @@ impl Predecessors {
 }
 
 impl Identity {
-    /// Handles a refusal by the node at `address`, which this node has dialed as member `dialed`.
-    /// Fences this node if its own cluster is among the `predecessors` in the refusal.
+    /// Handles a refused connection to member `dialed` at `address`. The refusal lists
+    /// `predecessors`, the clusters that the refusing node's cluster has replaced by recovery. If
+    /// this node's cluster is among them, this node is fenced: it stops voting and serving clients.
     pub fn heed_successor(&mut self, (dialed, address): (Id, &str), predecessors: &Predecessors, view: &View) {
         let record = &self.record;
         let is_own = |old: &Predecessor| match old.cluster.zip(record.cluster) {
             Some((old, own)) => old == own,
             None => record.pins.get(&old.survivor).is_some_and(|pin| pin.holder.store() == Some(old.store)),
         };
-        // The configuration file may still have an address that the member has left, and a disaster
-        // drill may be using that address.
+        // Believe the refusal only if it comes from the member's current address in the log. The
+        // configuration file may still list an earlier address, at which someone may be running a
+        // recovered cluster as a test.
         let in_log = view.settings.as_ref().and_then(|settings| settings.registration(dialed));
         let is_current_address =
             in_log.is_none_or(|registration| registration.rpc.is_empty() || *registration.rpc == *address);
@@ -85,17 +91,18 @@ impl Identity {
     }
 }
 
-/// Whether a recovered node that starts at `address` retires the old data directory from which it
-/// was recovered. It does if it takes over one of the addresses at which that directory last ran,
-/// which are listed in `before`.
+/// Returns whether the old data directory from which a node was recovered must be retired, so that
+/// it is not used again. That is the case if the recovered node's `address` is one of the addresses
+/// in `before`, at which the old directory last ran.
 pub fn retires_survivor(address: &str, before: &[String]) -> bool {
     before.iter().any(|old| old == address)
 }
 
-/// Whether the operator may admit replacement disks without a quorum, which can lose acknowledged
-/// writes, in a cluster at feature `level`. A cluster that assigns revisions does not allow that:
-/// it would continue from the surviving node's revision, and so assign the revisions of lost writes
-/// a second time.
+/// Returns whether a cluster at feature level `level` lets the operator admit replacement disks
+/// without a quorum, which can lose acknowledged writes.
+///
+/// This is forbidden at the levels that have revisions. The cluster would continue from the
+/// surviving node's revision, and so reuse the revisions of the lost writes.
 pub fn may_accept_lost_writes(level: u32) -> bool {
     level < LEVEL_OF_REVISIONS
 }

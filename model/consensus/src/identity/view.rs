@@ -1,4 +1,5 @@
-//! The part of the replica's state that the identity rules read.
+//! The part of the replica's state that decides which peers a node accepts, and whether it may
+//! vote.
 
 use super::StoreNumber;
 use crate::machine::StateMachine;
@@ -19,15 +20,16 @@ pub enum History {
     Blank,
     /// The disk has voted, but knows of no decision.
     Voted,
-    /// The disk has applied slots, and none of them has raised the feature level.
+    /// The disk has applied log entries, and its cluster is still at feature level 0, the protocol
+    /// version of the first release.
     AtLevel0,
-    /// The disk holds the replicated settings of a cluster.
+    /// The disk holds a cluster's replicated settings, so that cluster is above feature level 0.
     InCluster,
 }
 
 impl History {
-    /// Classifies a disk by its stored state alone, without applying its log. The result is
-    /// [`History::Blank`] or [`History::Voted`].
+    /// Returns whether a disk is still empty ([`History::Blank`]) or not ([`History::Voted`]).
+    /// Reads only the stored state, and does not apply the log.
     pub fn of_stored<S: StateMachine>(durable: &Durable<S>) -> History {
         let has_voted = durable.decided > 0 || has_vote(durable);
         if has_voted { History::Voted } else { History::Blank }
@@ -67,9 +69,10 @@ pub struct View {
     /// The cluster's replicated settings, as this replica has applied them; `None` at feature level
     /// 0.
     pub settings: Option<Arc<Settings>>,
-    /// Every slot below this one is applied. This number can fall after a crash.
+    /// Every log slot below this one has been applied to the state machine. After a crash, this
+    /// number may be lower than before.
     pub applied: Slot,
-    /// Every slot below this one is stored as decided.
+    /// The replica's disk records that every log slot below this one is decided.
     pub stored: Slot,
     /// Whether the disk holds a vote for an undecided slot, that is, for slot `stored` or a later
     /// one.
@@ -102,9 +105,11 @@ impl View {
         }
     }
 
-    /// Returns whether `node` is a member. `knows_cluster` says whether `node` has reported a
-    /// cluster ID. If it has, it may have joined after a raise of the feature level that the local
-    /// node has not applied yet, so it need not be in the configuration file.
+    /// Returns whether `node` is a member, as far as the local node knows.
+    ///
+    /// `knows_cluster` says whether `node` has reported a cluster ID. Such a node need not be in
+    /// the configuration file: it may have been added by log entries that the local node has not
+    /// applied yet.
     pub fn standing(&self, node: Id, knows_cluster: bool) -> Standing {
         match self.standing_in_log(node) {
             Some(standing) => standing,
@@ -133,7 +138,7 @@ impl View {
         self.settings.as_ref().is_none_or(|settings| settings.complete_at() <= self.applied)
     }
 
-    /// The disk ID that the applied settings register for each node.
+    /// Returns each node with the ID of its data directory, as recorded in the replicated settings.
     pub(super) fn registered_disk_ids(&self) -> impl Iterator<Item = (Id, StoreNumber)> + '_ {
         let all = self.settings.iter().flat_map(|settings| &settings.registered);
         all.filter_map(|(node, registration)| Some((*node, StoreNumber::from_str_radix(&registration.store, 16).ok()?)))

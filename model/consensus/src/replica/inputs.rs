@@ -37,9 +37,11 @@ pub struct Mode {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[doc(hidden)]
     pub controls_flow: bool,
-    /// Whether a node promptly saves decided entries that it learned from a peer without having
-    /// voted for them: see [`super::unsaved`]. Recorded traces omit this field, because they record
-    /// its effect in [`Measurements::saves_decisions`].
+    /// Whether a node promptly writes to disk the decided entries that it learned from a peer, and
+    /// did not vote for: see [`super::unsaved`].
+    ///
+    /// This field is not serialized in execution traces, which record its effect in
+    /// [`Measurements::saves_decisions`].
     #[serde(skip)]
     #[doc(hidden)]
     pub saves_learned_entries: bool,
@@ -115,17 +117,18 @@ pub struct Measurements {
 /// resend timer fires.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Flow {
-    /// The one node to which requests are forwarded: the leader, or a peer that relays them. If
-    /// this is `None`, the requests are held back. A leader ignores this field and
-    /// `requests_below`.
+    /// The node to which a follower forwards its clients' requests: the leader, or a peer that
+    /// relays them. With `None`, the follower holds the requests back. A leader ignores this field
+    /// and `requests_below`.
     pub route: Option<Id>,
     /// When the resend timer fires, an unanswered request is forwarded again only if its number is
     /// below this one. A node numbers its clients' requests in order of arrival.
     pub requests_below: u64,
     /// The proposals that a leader sends again when the resend timer fires.
     pub proposals: Option<Proposals>,
-    /// A batch is full at this many bytes. A node passes a message on only when all of it has
-    /// arrived, so smaller batches keep more slow links busy at once.
+    /// The size in bytes at which a batch of proposed commands is full. A relaying node forwards a
+    /// message only after receiving all of it, so smaller batches let several slow links transmit
+    /// at the same time.
     pub batch_bytes: Option<usize>,
     /// The delay after which a batch that is not full may be proposed while other proposals are in
     /// flight. With `None`, the batch waits as [`Options::pipeline`](super::Options::pipeline)
@@ -143,15 +146,16 @@ pub struct Flow {
     pub successor: Successor,
 }
 
-/// The voter to which a leader hands over. The runtime chooses it, because it knows which voter is
-/// nearest, and how long each may take to answer.
+/// The voter to which a leader hands over its leadership. The runtime chooses the voter, because
+/// only the runtime knows which one is nearest, and how long each may take to answer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Successor {
-    /// The runtime has made no choice. A leader that is being removed or demoted chooses a voter
-    /// itself.
+    /// The runtime has not chosen a successor. A leader that is being removed or demoted then picks
+    /// a voter itself.
     #[default]
     Unmeasured,
-    /// No handover is wanted, or the voter that was asked last still has time to answer.
+    /// The leader asks nobody to take over now: either no handover is wanted, or the voter that it
+    /// asked last still has time to answer.
     Nobody,
     Voter(Id),
 }
@@ -182,10 +186,10 @@ pub struct Window {
     /// The first slot whose entry has not been sent yet. The entries below it are already in
     /// flight.
     pub next: Slot,
-    /// The slot of the snapshot that is in flight.
+    /// The log slot that identifies the snapshot being sent to the member.
     pub snapshot: Slot,
-    /// How many items of that snapshot are in flight, beyond those that the member has
-    /// acknowledged.
+    /// How many of that snapshot's items (such as key-value pairs) have been sent to the member,
+    /// but not acknowledged yet.
     pub items: usize,
 }
 
@@ -212,9 +216,9 @@ impl<S: StateMachine> Replica<S> {
         self.measured
     }
 
-    /// Returns the flow control limits for the next message or timer. If the node has supplied
-    /// none, all peers are assumed to be reachable. Returns `None` if the node has supplied none
-    /// and the mode disables flow control.
+    /// Returns the flow control limits for handling the next message or timer. These are the limits
+    /// that the node has supplied, if any. Otherwise they are defaults that assume that all peers
+    /// are reachable, or `None` if the mode disables flow control.
     #[doc(hidden)]
     pub fn flow(&self, id: Id, state: &State<S>) -> Option<Flow> {
         self.measured.flow.or_else(|| self.mode.controls_flow.then(|| self.flow_among_reachable(id, state, &|_| true)))
@@ -240,8 +244,9 @@ impl<S: StateMachine> Replica<S> {
         flow
     }
 
-    /// Returns the send window for a member that is catching up. If the node has supplied none, the
-    /// window is one chunk, or `None` if the mode disables flow control.
+    /// Returns how many chunks may be sent to a member that is catching up. This is the window that
+    /// the node has supplied, if any. Otherwise it is a single chunk, or `None` if the mode
+    /// disables flow control.
     #[doc(hidden)]
     pub fn window(&self) -> Option<Window> {
         self.measured.window.or_else(|| self.mode.controls_flow.then(|| self.single_chunk_window()))

@@ -28,10 +28,10 @@ use std::sync::Arc;
 pub enum Request<C: Value, Q: Value> {
     /// Performs an action, at most once.
     Write {
-        /// For a client with its own session: the id of the operation, and the sequence number
-        /// below which the client has received all results of that session. With an id, the client
-        /// can safely retry the operation at any node. If `None`, the operation runs in the session
-        /// of the node that receives the request.
+        /// For a client with its own session: the ID of the operation, and the sequence number
+        /// below which the client has received all results of that session. The ID lets the client
+        /// retry the operation safely at any node. If `None`, the operation runs in the internal
+        /// session of the node that receives the request.
         session: Option<(OperationId, u64)>,
         /// The action to perform.
         act: Act<C>,
@@ -44,14 +44,16 @@ pub enum Request<C: Value, Q: Value> {
     LocalRead(Q),
 }
 
-/// Why this submission of a request was certainly not carried out, and never will be.
+/// The reason why a node refused a request. A refused attempt was not carried out, and never will
+/// be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Refusal {
     /// The node already has the maximum number of waiting requests.
     Busy,
     /// The deadline passed before the node forwarded the request to the leader.
     Deadline,
-    /// The node's own session had ended when the operation was reached in the log.
+    /// The operation was sent in the node's internal session, and that session had already ended
+    /// when the operation's log entry was applied.
     SessionExpired,
 }
 
@@ -68,7 +70,8 @@ pub enum Uncertainty {
     /// The operation's sequence number is too far above the lowest one that the client has not
     /// acknowledged; see [`super::configuration::Configuration::replies_max`].
     BeyondWindow,
-    /// The client sent the same operation to this node again. The node answers that later request.
+    /// The client sent the same operation to this node again while this request was waiting. The
+    /// node reports the result to that later request instead.
     Superseded,
 }
 
@@ -76,7 +79,7 @@ pub enum Uncertainty {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(bound = "R: Value, A: Value")]
 pub enum Outcome<R: Value, A: Value> {
-    /// The action was performed, once.
+    /// The write was carried out exactly once, with this result.
     Done(Done<R>),
     /// The answer to a read.
     Answer {
@@ -85,9 +88,11 @@ pub enum Outcome<R: Value, A: Value> {
         /// The answer of the state machine.
         answer: A,
     },
-    /// This submission was not carried out and never will be.
+    /// This attempt was not carried out and never will be. This says nothing about other attempts
+    /// to send the same operation.
     Refused(Refusal),
-    /// The request was carried out once or not at all.
+    /// The node cannot tell whether the request was or will be carried out. It is never carried out
+    /// twice.
     Unknown(Uncertainty),
 }
 
@@ -95,7 +100,7 @@ pub enum Outcome<R: Value, A: Value> {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(bound = "C: Value")]
 pub struct Vote<C: Value> {
-    /// The slot.
+    /// The log slot in which the acceptor voted.
     pub slot: Slot,
     /// The ballot of the vote.
     pub ballot: Ballot,
@@ -107,12 +112,12 @@ pub struct Vote<C: Value> {
 /// is the node that took the reads from clients. It puts all its waiting reads into one round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ReadId {
-    /// The origin, which will answer the clients.
+    /// The node that received the reads from clients, and that will answer them.
     pub origin: Id,
-    /// The origin's incarnation number, which differs after a restart. It keeps the origin from
-    /// taking an answer to reads from before a crash for an answer to later reads.
+    /// A number that changes whenever the node `origin` restarts. With it, the node recognizes a
+    /// late answer to reads from before the restart, and does not use that answer for newer reads.
     pub incarnation: u64,
-    /// The number of the round; it counts up within the incarnation.
+    /// The sequence number of this batch of reads, among the batches since the node's last start.
     pub number: u64,
 }
 
@@ -122,7 +127,7 @@ pub struct ReadId {
 pub struct Arrived<P: Value> {
     /// The slot at which the snapshot was taken.
     pub slot: Slot,
-    /// The key of the last item received; `None` before the first item.
+    /// The key of the last snapshot item received; `None` if none has arrived yet.
     pub after: Option<SnapshotKey<P>>,
 }
 
@@ -169,9 +174,9 @@ pub enum Message<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value> {
         /// Identifies the batch of reads that the read index is for.
         read: ReadId,
         /// Whether the sender is a follower of the receiver. If so, the receiver does not pass the
-        /// message on. A node that relays the request to its leader sets this flag. The node that
-        /// took the reads from clients may set it too, to confirm that it has promised no ballot
-        /// above the leader's; see `paxos/shortcuts.rs`.
+        /// message on. The flag is set in two cases. A node sets it when it relays another node's
+        /// request to its leader. A node may also set it on its own request, to confirm that it has
+        /// promised no ballot above the leader's; see `paxos/shortcuts.rs`.
         relayed: bool,
     },
     /// The leader's answer to a `ReadIndex`, sent to the node from which the leader received the
@@ -223,7 +228,7 @@ pub enum Message<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value> {
     Accept {
         /// The leader's ballot.
         ballot: Ballot,
-        /// The slot.
+        /// The log slot for which the entry is proposed.
         slot: Slot,
         /// The entry proposed for the slot.
         entry: Entry<C>,
@@ -237,7 +242,7 @@ pub enum Message<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value> {
     Accepted {
         /// The ballot of the vote.
         ballot: Ballot,
-        /// The slot.
+        /// The log slot in which the sender has voted.
         slot: Slot,
     },
     /// A leader tells the other members that it leads and how far the log is decided: when it
@@ -246,8 +251,8 @@ pub enum Message<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value> {
     Heartbeat {
         /// The leader's ballot.
         ballot: Ballot,
-        /// All slots below this one are decided. For each of them in which the receiver voted in
-        /// `ballot`, the entry voted for is the decided one.
+        /// All slots below this one are decided. If the receiver voted in such a slot in this
+        /// heartbeat's ballot, it can conclude that the entry it voted for is the decided one.
         decided: Slot,
         /// The number of the leader's latest batch of linearizable reads (a *round*). The receiver
         /// echoes it in its `HeartbeatAck`, and a quorum of such acknowledgements confirms these
@@ -258,7 +263,7 @@ pub enum Message<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value> {
     HeartbeatAck {
         /// The ballot of the heartbeat.
         ballot: Ballot,
-        /// The `round` of the heartbeat that is acknowledged.
+        /// The number of the leader's batch of reads, copied from the acknowledged heartbeat.
         round: u64,
     },
     /// A replica asks a peer for decided entries that it lacks. The peer answers with a `Decided`
@@ -276,8 +281,8 @@ pub enum Message<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value> {
     Decided {
         /// The slot of the first entry.
         from: Slot,
-        /// The entries of consecutive slots. There are none if the sender only tells how far it has
-        /// decided.
+        /// The decided entries of consecutive slots. The list is empty if the sender only reports
+        /// its first undecided slot.
         entries: Vec<Entry<C>>,
     },
     /// A snapshot chunk. A replica sends it instead of a `Decided` when it has truncated the
@@ -306,13 +311,13 @@ pub enum Message<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value> {
         ballot: Ballot,
         /// The highest feature level that the member supports.
         level: u32,
-        /// The first undecided slot of a non-voter. Voters send `None`.
+        /// The sender's first undecided slot, if the sender is not a voter. Voters send `None`.
         decided: Option<Slot>,
     },
     /// The operator of the leader's node asks the leader to let another node lead. There is no
     /// answer: a change of leader shows that the request succeeded.
     HandOver {
-        /// The node that is to lead; `None` for any other voter.
+        /// The node that should become the leader. If `None`, any other voter may.
         to: Option<Id>,
     },
     /// A leader asks one of its followers to lead in its place. The follower begins a ballot at
@@ -329,7 +334,8 @@ pub enum Message<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value> {
     Compare {
         /// The slot of the snapshot.
         slot: Slot,
-        /// The key after which the compared items begin; `None` for the beginning.
+        /// The compared range of snapshot items begins after this key; `None` means from the first
+        /// item.
         after: Option<SnapshotKey<P>>,
         /// The digest on which a quorum has agreed. `None` if this message only asks for the
         /// member's digest.
@@ -339,9 +345,10 @@ pub enum Message<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value> {
     Compared {
         /// The slot of the snapshot.
         slot: Slot,
-        /// The key after which the compared items begin; `None` for the beginning.
+        /// The compared range of snapshot items begins after this key; `None` means from the first
+        /// item.
         after: Option<SnapshotKey<P>>,
-        /// The digest of the items.
+        /// The hash of the compared range of the sender's snapshot.
         digest: u64,
     },
 }

@@ -92,10 +92,9 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The limit on ballot rounds and snapshot slots in incoming messages. A replica ignores a leader's
-/// or candidate's message whose ballot round is this high or higher, and likewise a snapshot chunk
-/// whose slot is. A correct node never counts this high, and adding to such a number could
-/// overflow.
+/// The exclusive upper limit on ballot rounds and snapshot slots in incoming messages. A correct
+/// node never counts this high, and adding to such a number could overflow. So a replica ignores a
+/// leader's or candidate's message, or a snapshot chunk, that reaches the limit.
 pub const NUMBER_MAX: u64 = 1 << 62;
 
 /// The delay of a timer that fires as soon as the inputs that have already arrived are handled.
@@ -111,7 +110,7 @@ pub struct Replica<S: StateMachine> {
     pub configurations: Configurations,
     /// Timeouts and limits.
     pub options: Options,
-    /// The highest feature level that this replica supports; see [`settings`].
+    /// The highest feature level (protocol version) that this replica supports; see [`settings`].
     pub level: u32,
     mode: Mode,
     measured: inputs::Measurements,
@@ -166,7 +165,7 @@ impl<S: StateMachine> Actor for Replica<S> {
         let durable = storage.clone().unwrap_or_default();
         let mut executor = durable.snapshot.clone();
         for slot in executor.applied..durable.decided {
-            let entry = durable.log.get(&slot).expect("the log holds every slot from the snapshot to the decided mark");
+            let entry = durable.log.get(&slot).expect("the log should hold every decided slot after the snapshot");
             executor.apply(slot, entry, self.configurations.at(slot));
         }
         let state = State {
@@ -212,9 +211,9 @@ pub enum Role<C: Value> {
     Following,
     /// The replica asks a quorum for pre-votes before it begins a ballot.
     Polling {
-        /// The ballot that it would begin.
+        /// The ballot that the replica will begin if a quorum grants its pre-vote.
         ballot: Ballot,
-        /// The voters that would promise the ballot, itself included.
+        /// The voters that have granted the pre-vote, including this replica.
         granted: BTreeSet<Id>,
     },
     /// The replica is a candidate, in phase 1: it collects promises.
@@ -234,9 +233,8 @@ pub struct State<S: StateMachine> {
     /// The ballot of the leader that the replica follows. The replica has heard from that leader
     /// since its own election timer last fired. A leader follows its own ballot.
     pub following: Option<Ballot>,
-    /// The highest ballot that another replica has reported having promised. A reported ballot is
-    /// recorded only if it is above this replica's own promise. The next ballot that this replica
-    /// begins is higher than this one.
+    /// The highest ballot that another replica has reported as its promise, counting only ballots
+    /// above this replica's own promise. This replica's next ballot will be higher still.
     pub outbid: Ballot,
     /// Whether the replica has sent a `Fetch` since the resend timer last fired. While this is
     /// true, a heartbeat that shows missing entries does not trigger another `Fetch`.
@@ -309,7 +307,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.save = true;
     }
 
-    /// The configurations of all slots, as far as this replica knows them.
+    /// Returns the membership configuration of every log slot, as far as this replica knows it.
     fn all_configurations(&self) -> &Configurations {
         self.state.executor.configurations(&self.replica.configurations)
     }
@@ -320,7 +318,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.state.durable.decided..Slot::MAX
     }
 
-    /// The members of all undecided slots.
+    /// Returns the nodes that are members in the configuration of at least one undecided slot.
     fn members(&self) -> BTreeSet<Id> {
         let slots = self.undecided_slots();
         self.all_configurations().over(slots).flat_map(|configuration| configuration.members.keys().copied()).collect()

@@ -63,7 +63,8 @@ pub struct Options {
     /// Truncation keeps up to this many of the last entries before the snapshot. A replica that is
     /// only a little behind can then fetch those entries instead of a whole snapshot.
     pub tail: u64,
-    /// The maximum size of the entries in the `tail`, in bytes.
+    /// The maximum total size, in bytes, of the log entries that truncation keeps before the
+    /// snapshot (see [`Options::tail`]).
     pub tail_bytes: usize,
     /// Limits the bytes of log that a replica keeps for a member to which it is sending a snapshot.
     /// The member will need the entries after the snapshot, so the sender does not truncate them.
@@ -129,10 +130,13 @@ impl Options {
             return Err(format!("{name} must be at least 1"));
         }
         if self.horizon < self.window {
-            return Err("horizon must be greater than or equal to window".into());
+            return Err("the option horizon must be greater than or equal to the option window".into());
         }
         if self.election.is_empty() || self.election.start < 2 * self.resend {
-            return Err("election must be a non-empty range whose minimum is at least twice the resend interval".into());
+            return Err(
+                "the election timeout must be a non-empty range whose minimum is at least twice the resend interval"
+                    .into(),
+            );
         }
         Ok(())
     }

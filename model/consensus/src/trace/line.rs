@@ -28,8 +28,8 @@ use std::sync::Arc;
 pub const FORMAT: u32 = 1;
 
 /// Returns the version of the trace format for state machine `S`: [`FORMAT`], or the machine's
-/// highest feature level if that is higher. A level that is still in development has a version for
-/// each of its drafts: draft 7 of level 4 has the version 4007.
+/// highest feature level if that is higher. While a feature level is in development, each of its
+/// drafts has its own version: draft 7 of level 4 has the version 4007.
 pub fn format_of<S: StateMachine>() -> u32 {
     let format = S::highest_level().max(FORMAT);
     match S::draft() {
@@ -104,7 +104,7 @@ pub enum Line<S: StateMachine> {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(bound = "S: StateMachine")]
 pub struct Begin<S: StateMachine> {
-    /// The version of the format: see [`format_of`].
+    /// The version of the trace format: see [`format_of`].
     pub format: u32,
     /// A digest of the protocol's source code, as it was when the node's binary was built.
     pub protocol: String,
@@ -130,17 +130,19 @@ pub struct Begin<S: StateMachine> {
     pub at: At<S>,
 }
 
-/// The state of a replica at the beginning of a file.
+/// The state of a replica at the beginning of a trace file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(bound = "S: StateMachine", rename_all = "snake_case")]
 pub enum At<S: StateMachine> {
-    /// The replica starts from this stored state. Its first step is in this file.
+    /// The file begins with a start of the replica. Holds the stored state from which the replica
+    /// starts, if there is one.
     Start(Option<Arc<Durable<S>>>),
-    /// The file continues an incarnation that began in an earlier file.
+    /// The replica was already running when this file began, so its earlier steps are in an earlier
+    /// file.
     Middle {
         /// The number of the next step.
         step: u64,
-        /// How many messages the replica has sent in this incarnation.
+        /// How many messages the replica has sent since it last started.
         sent: u64,
         /// The last state that the replica saved.
         saved: Option<Arc<Durable<S>>>,
@@ -153,7 +155,7 @@ pub enum At<S: StateMachine> {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(bound = "S: StateMachine")]
 pub struct Taken<S: StateMachine> {
-    /// The number of the step in this incarnation, from 0.
+    /// The number of the step, counted from 0 since the replica last started.
     pub n: u64,
     /// The time of the step, in microseconds since the node began its trace.
     pub us: u64,
@@ -164,16 +166,17 @@ pub struct Taken<S: StateMachine> {
     pub out: Outputs,
 }
 
-/// A trace line for a step, like [`Line::Step`], but with further fields that are ignored when the
-/// line is read as a [`Line`]. `T` is [`StepWithInputs`], or a type that reads only some of its fields.
+/// A trace line for a step, used to write or read fields that [`Line::Step`] lacks. Reading such a
+/// line as a [`Line`] ignores the extra fields. `T` is [`StepWithInputs`], or a type that has only
+/// some of its fields.
 #[doc(hidden)]
 #[derive(Serialize, Deserialize)]
 pub struct StepLine<T> {
     pub step: T,
 }
 
-/// A recorded step, together with its other inputs: the protocol features that were enabled
-/// ([`Mode`]), and the values that the node had measured ([`Measurements`]).
+/// A recorded step, together with two further inputs on which it depended: the protocol features
+/// that were enabled ([`Mode`]), and the values that the node had measured ([`Measurements`]).
 #[doc(hidden)]
 #[derive(Serialize, Deserialize)]
 pub struct StepWithInputs<T> {
@@ -219,7 +222,9 @@ impl Outputs {
                     timer.hash(&mut timers);
                     summary.timers = Some(Digest(timers.finish()));
                 }
-                Command::ChooseRandom(..) => unreachable!("a replica makes no random choice"),
+                Command::ChooseRandom(..) => {
+                    unreachable!("a replica should never output `ChooseRandom`, because its steps are deterministic")
+                }
             }
         }
         summary

@@ -17,7 +17,7 @@ pub enum Request {
     /// Starting a node on the store that `node recover` has built. The node takes over the network
     /// address of the surviving node whose data was recovered.
     StartRecovered,
-    /// A start of `paxos-etcd`.
+    /// Starting a `paxos-etcd` member.
     Start {
         /// Whether `--force-new-cluster` was given.
         force_new_cluster: bool,
@@ -46,11 +46,10 @@ pub struct HostState {
     pub set_aside: Vec<Source>,
     /// The state of etcd's `db` and WAL.
     pub etcd: EtcdFiles,
-    /// Whether `member/restore` contains the *seed*: a copy of etcd's `db` whose data is imported
-    /// through the log.
+    /// Whether `member/restore` contains a copy of etcd's database file, whose data is imported
+    /// through the replicated log.
     pub has_seed: bool,
-    /// Whether the store in the data directory was created to import the copy of etcd's database
-    /// (the seed).
+    /// Whether the store in the data directory was created to import a copy of etcd's database.
     pub uses_seed: bool,
     /// Whether the previous start had `--force-new-cluster`.
     pub had_force_flag: bool,
@@ -61,14 +60,14 @@ pub struct HostState {
 pub struct Survivor {
     /// The store's disk ID and log position.
     pub source: Source,
-    /// The IDs of the disks from which this store was itself recovered.
+    /// The IDs of the disks from which this store's data came in earlier recoveries.
     pub ancestors: Vec<StoreNumber>,
     /// Whether the store has any votes, decided entries or imported data.
     pub has_data: bool,
     /// Whether the store's cluster has another member, or needs another member to complete a
     /// membership change.
     pub has_peers: bool,
-    /// Whether the store has finished importing the copy of etcd's database (the seed).
+    /// Whether the store has finished importing the copy of etcd's database.
     pub is_seeded: bool,
 }
 
@@ -77,18 +76,19 @@ pub struct Survivor {
 /// when the old node merely starts without a quorum.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Source {
-    /// The disk ID.
+    /// The ID of the old store's disk.
     pub disk: StoreNumber,
-    /// The first slot that is not stored as decided.
+    /// The first slot that the old store does not record as decided.
     pub decided: Slot,
     /// The votes in the undecided slots.
     pub votes: Vec<(Slot, Ballot)>,
-    /// If a recovered node has replaced this store, a digest of the command that starts that node.
+    /// If a recovered node has replaced the old store, this is a digest of the command line that
+    /// starts the recovered node.
     pub retired_for: Option<u32>,
 }
 
 impl Source {
-    /// Builds the value for the store with the disk ID `disk` and the durable state `stored`.
+    /// Returns the value that identifies the state `stored` of the store on the disk `disk`.
     pub fn from_state<S: StateMachine>(disk: StoreNumber, stored: &Durable<S>, retired_for: Option<u32>) -> Source {
         let votes = stored.accepted.iter().map(|(slot, ballot)| (*slot, *ballot)).collect();
         Source { disk, decided: stored.decided, votes, retired_for }
@@ -110,13 +110,14 @@ pub enum NewStore {
         /// The digest of the command line that starts a node on the new store: see
         /// [`Source::retired_for`].
         command: u32,
-        /// Whether the options of the current command would build a store with the same revision
-        /// numbers as this existing one.
+        /// Whether repeating the recovery with the current command's options would give the same
+        /// revision numbers as this store has.
         has_same_options: bool,
         /// Whether a node has already run on the store, for example in a recovery drill.
         has_run: bool,
     },
-    /// A store that is not the fresh result of a recovery, or files that no recovery has created.
+    /// The directory holds something other than a newly recovered store: either another store, or
+    /// files that no recovery has created.
     Used {
         /// The ID of the disk from which the store was recovered, if any.
         from: Option<StoreNumber>,

@@ -27,11 +27,12 @@ use Step::{
 use paxos_consensus::coverage::LaterPoint;
 
 impl Request {
-    /// Whether the plan depends on the store's contents.
+    /// Whether the store has to be opened and read in order to plan this request. `had_force_flag`
+    /// says whether the previous start had `--force-new-cluster`.
     ///
-    /// If the previous start also had `--force-new-cluster`, the operator has forgotten to remove
-    /// the flag, and the cluster may have grown since. The flag is then ignored and the store is
-    /// not opened, so that a damaged store can still be repaired as usual.
+    /// If two starts in a row have the flag, the operator has forgotten to remove it, and the
+    /// cluster may have grown since. The flag is then ignored and the store is not opened, so that
+    /// a damaged store can still be repaired as usual.
     pub fn reads_store(self, had_force_flag: bool) -> bool {
         let Request::Start { force_new_cluster } = self else { return true };
         LaterPoint::ForceFlagForgotten.hit_if(force_new_cluster && had_force_flag);
@@ -42,13 +43,13 @@ impl Request {
 /// Returns the steps that carry out `request`, or the reason to refuse it.
 pub fn plan(request: Request, facts: &HostState) -> Result<Plan, Refusal> {
     match request {
-        Request::Recover { accepts_loss } => recover(accepts_loss, facts),
+        Request::Recover { accepts_loss } => plan_recovery(accepts_loss, facts),
         Request::StartRecovered => plan_recovered_start(facts),
         Request::Start { force_new_cluster } => plan_start(force_new_cluster, facts),
     }
 }
 
-fn recover(accepts_loss: bool, facts: &HostState) -> Result<Plan, Refusal> {
+fn plan_recovery(accepts_loss: bool, facts: &HostState) -> Result<Plan, Refusal> {
     if facts.is_in_use {
         return Err(Refusal::InUse);
     }
@@ -111,8 +112,9 @@ fn plan_start(force_new_cluster: bool, facts: &HostState) -> Result<Plan, Refusa
         return Err(Refusal::Retired);
     }
     if facts.is_in_use {
-        // The process that uses the store may be about to exit. So a start whose
-        // `--force-new-cluster` flag is unchanged goes ahead, and tries to lock the store.
+        // Another process has the store open, but may be about to exit. So the start goes ahead and
+        // tries to lock the store, unless `--force-new-cluster` was added or removed since the
+        // previous start.
         let unchanged = Plan { result: Outcome::Unchanged, steps: Vec::new() };
         return if force_new_cluster == facts.had_force_flag { Ok(unchanged) } else { Err(Refusal::InUse) };
     }
@@ -138,9 +140,10 @@ fn plan_start(force_new_cluster: bool, facts: &HostState) -> Result<Plan, Refusa
         (Precondition::Start, !changes.is_empty() || force_new_cluster != facts.had_force_flag),
         (Precondition::Permission, result != Outcome::Unchanged),
         (Precondition::Space, changes.contains(&FillNewStore) || changes.contains(&LinkSeed)),
-        // Restoring a snapshot erases the record of whether the previous start had
-        // `--force-new-cluster`. So the flag may be left over, and other members may be starting
-        // from the same snapshot.
+        // Before `--force-new-cluster` turns a restored snapshot into a one-member cluster, check
+        // that there is no other initial member. The flag may have been left set by mistake while
+        // other members start from the same snapshot. That mistake cannot be detected as usual,
+        // because a restore erases the record of the previous start's flag.
         (Precondition::NoOtherInitialMember, result == Outcome::Seeded { is_alone: true }),
     ];
     let checks = needs.into_iter().filter(|(_, is_needed)| *is_needed).map(|(need, _)| Check(need));

@@ -1,6 +1,7 @@
-//! The planner's output: a plan of steps, or a refusal.
+//! The result of planning an operation on a data directory, such as a start or a recovery: either
+//! the steps to carry out, or the reason to refuse.
 
-/// The steps of an operation, and their result.
+/// The steps of an operation on a data directory, such as a start or a recovery, and their result.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Plan {
     /// Where the node's store comes from once the steps are carried out.
@@ -10,13 +11,15 @@ pub struct Plan {
     pub steps: Vec<Step>,
 }
 
-/// Where the node's store comes from.
+/// How the node obtains its store when a plan is carried out: kept, recovered, or imported from
+/// etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Outcome {
     /// The node keeps its existing store. If it has none, the command-line flags determine which
     /// member the node is.
     Unchanged,
-    /// A new store is built from the data of the surviving node.
+    /// A new store is built from the data of a node that has survived the loss of its cluster's
+    /// majority.
     Recovered,
     /// An earlier attempt has already built the store.
     Resumed,
@@ -51,29 +54,34 @@ pub enum Step {
     Check(Precondition),
     /// Deletes a new store that has no data.
     DeleteNewStore,
-    /// Moves the new store that an earlier attempt has left out of the way, without deleting it.
+    /// Moves aside, without deleting it, a new store that an earlier attempt has left behind.
     MoveNewStoreAside,
     /// Creates the new store without data, and records the state of the old store from which it is
     /// built.
     CreateNewStore,
     /// Commits the recovered state to the new store.
     FillNewStore,
-    /// Moves the old store aside. This step commits `--force-new-cluster`.
+    /// Moves the old store aside. After this step, `--force-new-cluster` can no longer be
+    /// abandoned.
     MoveOldStoreAside,
     /// Moves the new store to where the old one was.
     ActivateNewStore,
-    /// Marks the surviving node's old data directory, so that no node starts on it again. Then does
-    /// the same as [`Step::ForgetSurvivor`]. This step commits `node recover`.
+    /// Marks the data directory from which the new store was recovered, so that no node starts on
+    /// it again. Then does the same as [`Step::ForgetSurvivor`]. After this step, `node recover`
+    /// can no longer be abandoned.
     Retire,
-    /// Deletes the new store's reference to the surviving node's old data directory.
+    /// Deletes the file in which the new store records the data directory that it was recovered
+    /// from.
     ForgetSurvivor,
-    /// Creates hard links to etcd's files, for two copies: the one whose data the new store imports
-    /// (the seed), and one that is kept.
+    /// Makes two copies of etcd's files by hard links. The new store imports its data from one copy
+    /// (the seed), and the other copy is kept.
     LinkSeed,
-    /// Replaces etcd's `db` with a placeholder, so that etcd can no longer start. This step commits
-    /// the takeover of etcd's data directory, or of a restored snapshot.
+    /// Replaces etcd's `db` with a placeholder, so that etcd can no longer start. After this step,
+    /// the conversion of etcd's data directory, or of a restored snapshot, can no longer be
+    /// abandoned.
     BlockEtcd,
-    /// Deletes etcd's other files from their original paths.
+    /// Deletes etcd's remaining files from their original paths, after [`Step::LinkSeed`] has
+    /// linked them elsewhere.
     ClearEtcd,
     /// Deletes the copy of etcd's database that was made for an import (the seed), because no store
     /// needs it.
@@ -85,8 +93,9 @@ pub enum Step {
 }
 
 impl Plan {
-    /// Whether the operation continues if `step` fails. A node must start even if it cannot clean
-    /// up, or if the disk with the surviving node's old data directory has become read-only.
+    /// Whether the operation continues if `step` fails. Such steps only clean up, or mark the data
+    /// directory that a recovery has read from. Their failure, for example on a disk that has
+    /// become read-only, must not keep the node from starting.
     pub fn may_fail(&self, step: Step) -> bool {
         match step {
             Step::DeleteNewStore | Step::MoveNewStoreAside => self.result == Outcome::Unchanged,
@@ -108,12 +117,13 @@ pub enum Refusal {
     Retired,
     /// The new store's directory holds a store that has been used, or unrelated files.
     NewStoreIsUsed,
-    /// The new store has no data yet.
+    /// An earlier attempt has created the new store, but has not written the recovered data to it.
     NewStoreIsUnfinished,
     /// The new store may lack writes that were made after it was built.
     NewStoreIsOutdated,
-    /// The copy of etcd's database (the seed) is left over from a takeover or a restore that never
-    /// reached its commit step. etcd may have accepted writes since the copy was made.
+    /// The copy of etcd's database that was made for an import (the seed) is left over from an
+    /// attempt that was interrupted before it blocked etcd. etcd may have accepted writes since the
+    /// copy was made.
     SeedIsOutdated,
     /// The directory has both a store and etcd's data.
     StoreAndEtcdData,

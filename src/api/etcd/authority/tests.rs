@@ -178,7 +178,7 @@ fn settings_and_incomplete_data_frames_are_not_held_back() {
 #[test]
 fn large_and_malformed_blocks_are_treated_as_without_the_transcoder() {
     let with = |fields: &[u8]| request(3, b"kv", fields).to_vec();
-    // The four pseudo-headers and this field's name count 201 bytes.
+    // The four pseudo-headers and this field's name add 201 bytes to the size of the header list.
     let sized = |bytes: usize| with(&literal("a", &vec![b'a'; bytes - 201]));
     let begun = |rest: &[u8]| [&frame(HEADERS, 0, 3, &[0x83, 0x86, 0x84]), rest].concat();
     let end = frame(CONTINUATION, END_HEADERS, 3, &[]);

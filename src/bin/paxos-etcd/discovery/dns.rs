@@ -78,7 +78,7 @@ async fn query_server(server: SocketAddr, query: &Packet<'_>) -> io::Result<Vec<
     }
     let answer = Packet::parse(&response).map_err(io::Error::other)?;
     if !matches!(answer.rcode(), RCODE::NoError | RCODE::NameError) {
-        return Err(io::Error::other(format!("it answers with the error {:?}", answer.rcode())));
+        return Err(io::Error::other(format!("the SRV query failed with the DNS response code {:?}", answer.rcode())));
     }
     let targets = answer.answers.iter().filter_map(|record| match &record.rdata {
         // Servers may change the case of a name from one answer to the next.

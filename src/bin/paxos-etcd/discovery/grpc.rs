@@ -60,7 +60,7 @@ impl DiscoverySettings {
     pub(super) fn read(flags: &Flags) -> Result<DiscoverySettings, String> {
         let time = |name| {
             let time = go_duration(flags.text(name)).ok_or_else(|| flags.invalid_value(name, "a time such as 5s"))?;
-            // etcd reads 0 as no limit.
+            // etcd treats a timeout of 0 as no time limit.
             Ok::<_, String>(if time.is_zero() { Duration::MAX } else { time })
         };
         let endpoints = flags.list("discovery-endpoints").into_iter().map(|text| Endpoint::parse(&text, flags));
@@ -70,14 +70,14 @@ impl DiscoverySettings {
         }
         Ok(DiscoverySettings {
             endpoints,
-            login: login(flags)?,
+            login: login_request_from_flags(flags)?,
             dial_timeout: time("discovery-dial-timeout")?,
             request_timeout: time("discovery-request-timeout")?,
         })
     }
 }
 
-fn login(flags: &Flags) -> Result<Option<AuthenticateRequest>, String> {
+fn login_request_from_flags(flags: &Flags) -> Result<Option<AuthenticateRequest>, String> {
     let Some(user) = flags.given("discovery-user") else { return Ok(None) };
     let separate = flags.given("discovery-password").map(|password| (user, password));
     let (name, password) = separate.or(user.split_once(':')).ok_or("--discovery-user needs --discovery-password")?;
@@ -127,7 +127,8 @@ impl<'a> Connection<'a> {
             h2::client::handshake(socket).await.map_err(transient)
         };
         let dialed = timeout(settings.dial_timeout, dial).await;
-        let (requests, io) = dialed.map_err(|_| transient("no connection within --discovery-dial-timeout"))??;
+        let (requests, io) = dialed
+            .map_err(|_| transient("cannot connect to the discovery endpoint within --discovery-dial-timeout"))??;
         let mut driver = JoinSet::new();
         // Ignore the result: if the connection fails, the pending call reports the error.
         driver.spawn(async { _ = io.await });
@@ -175,7 +176,7 @@ impl<'a> Connection<'a> {
     async fn unary<R: Message + Default>(&mut self, method: &str, request: &impl Message) -> Result<R, Failure> {
         let time_limit = self.request_timeout;
         let response = timeout(time_limit, async { self.begin(method, request, true).await?.receive().await }).await;
-        response.map_err(|_| transient("no answer within --discovery-request-timeout"))?
+        response.map_err(|_| transient("the discovery endpoint sent no answer within --discovery-request-timeout"))?
     }
 
     /// Sends the first `message` of a call, and waits for the headers of the response.
@@ -198,7 +199,7 @@ impl<'a> Connection<'a> {
         sender.send_data(body.freeze(), is_last).map_err(transient)?;
         let (head, receiver) = response.await.map_err(transient)?.into_parts();
         if !head.status.is_success() {
-            return Err(transient(format!("the endpoint answers with the HTTP status {}", head.status)));
+            return Err(transient(format!("the discovery endpoint answers with the HTTP status {}", head.status)));
         }
         check_status(&head.headers)?;
         Ok(Call { receiver, received: BytesMut::new(), _sender: sender })
@@ -210,7 +211,7 @@ struct Call {
     receiver: RecvStream,
     /// The received bytes that have not been decoded into a message yet.
     received: BytesMut,
-    /// Keeps the request of a streaming call open.
+    /// Held only so that the request stream of a streaming call stays open.
     _sender: SendStream<Bytes>,
 }
 
@@ -220,7 +221,9 @@ impl Call {
             if let Some(mut length) = self.received.get(1..MESSAGE_PREFIX_BYTES) {
                 let length = length.get_u32() as usize;
                 if length > MESSAGE_BYTES_MAX {
-                    return Err(Failure::Permanent(format!("an answer has more than {MESSAGE_BYTES_MAX} bytes")));
+                    return Err(Failure::Permanent(format!(
+                        "a response of the discovery endpoint exceeds the limit of {MESSAGE_BYTES_MAX} bytes"
+                    )));
                 }
                 if self.received.len() >= MESSAGE_PREFIX_BYTES + length {
                     self.received.advance(MESSAGE_PREFIX_BYTES);
@@ -229,7 +232,7 @@ impl Call {
             }
             let Some(chunk) = self.receiver.data().await.transpose().map_err(transient)? else {
                 check_status(&self.receiver.trailers().await.map_err(transient)?.unwrap_or_default())?;
-                return Err(transient("the call has ended without an answer"));
+                return Err(transient("the discovery endpoint ended the gRPC call without sending a response"));
             };
             self.receiver.flow_control().release_capacity(chunk.len()).map_err(transient)?;
             self.received.extend(chunk);

@@ -27,7 +27,8 @@ pub(super) struct RangeRequest {
 impl RangeRequest {
     /// Returns a request for all keys that begin with `prefix`, which must end with a slash.
     pub(super) fn for_prefix(prefix: &str) -> RangeRequest {
-        // `0` is the character after the slash.
+        // To end the range after all keys with the prefix, replace its final `/` by the next ASCII
+        // character, `0`.
         RangeRequest { key: prefix.into(), range_end: format!("{}0", &prefix[..prefix.len() - 1]) }
     }
 }

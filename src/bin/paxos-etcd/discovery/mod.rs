@@ -32,10 +32,14 @@ pub(crate) fn check_flags(flags: &Flags) -> Result<(), String> {
     // Sample configuration files contain etcd's default for `--initial-cluster` next to the
     // discovery keys, so treat that value as absent.
     let has_list = flags.given("initial-cluster").is_some_and(|list| list != urls::DEFAULT_INITIAL_CLUSTER);
-    let methods = [has_list, token(flags).is_some(), flags.given("discovery-srv").is_some()];
+    let methods = [has_list, discovery_token(flags).is_some(), flags.given("discovery-srv").is_some()];
     match methods.into_iter().filter(|is_used| *is_used).count() {
         0 if has_token || flags.given("discovery").is_some() => {
-            tracing::warn!("no discovery takes place, so a new member forms a cluster of its own, as in etcd 3.7");
+            tracing::warn!(
+                "--discovery is ignored, and so is --discovery-token without --discovery-endpoints: \
+                 no discovery takes place, so a new member forms a cluster of its own, as in etcd 3.7. \
+                 To use discovery, set both --discovery-token and --discovery-endpoints"
+            );
             Ok(())
         }
         0 | 1 => Ok(()),
@@ -44,7 +48,7 @@ pub(crate) fn check_flags(flags: &Flags) -> Result<(), String> {
 }
 
 /// Returns the discovery token, if `--discovery-endpoints` is given, too.
-fn token(flags: &Flags) -> Option<&str> {
+fn discovery_token(flags: &Flags) -> Option<&str> {
     flags.given("discovery-endpoints").and(flags.given("discovery-token"))
 }
 
@@ -53,7 +57,7 @@ fn token(flags: &Flags) -> Option<&str> {
 pub(crate) async fn initial_cluster(flags: &Flags) -> Result<InitialCluster, String> {
     let found = if let Some(domain) = flags.given("discovery-srv") {
         srv::discover(flags, domain).await.map_err(|why| format!("--discovery-srv: {why}"))?
-    } else if let Some(token) = token(flags) {
+    } else if let Some(token) = discovery_token(flags) {
         registry::discover(flags, token).await.map_err(|why| format!("--discovery-token: {why}"))?
     } else {
         return InitialCluster::from_flags(flags);

@@ -19,7 +19,8 @@ use tokio::time::sleep;
 const FIRST_RETRY_PAUSE: Duration = Duration::from_millis(250);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(8);
 
-/// The registry keys for one discovery token, and this member's own entry.
+/// The keys in the discovery cluster that belong to one discovery token, and the value with which
+/// this member registers there.
 struct Registration {
     size_key: String,
     members_prefix: String,
@@ -48,7 +49,11 @@ pub(super) async fn discover(flags: &Flags, token: &str) -> Result<InitialCluste
                 }
                 Err(Failure::Permanent(why)) => return Err(why),
                 Err(Failure::Transient(why)) => {
-                    tracing::warn!(endpoint = endpoint.address, why, "discovery has failed; trying again");
+                    tracing::warn!(
+                        endpoint = endpoint.address,
+                        why,
+                        "a request to the discovery cluster has failed; trying again"
+                    );
                 }
             }
         }
@@ -99,7 +104,8 @@ impl Registration {
                 // since other members may have read it already.
                 Some(own) => {
                     return Err(Failure::Permanent(format!(
-                        "these peer URLs are registered as {own:?}. Use that --name, or a new token"
+                        "this member's peer URLs are registered as {own:?} in the discovery cluster. Use the --name \
+                         given there, or a new --discovery-token"
                     )));
                 }
                 None if count == size => {
@@ -118,12 +124,16 @@ impl Registration {
         let found = connection.get(key).await?;
         let Some(entry) = found.kvs.first() else {
             return Err(Failure::Permanent(format!(
-                "the key {key} does not exist: set it to the number of initial members"
+                "the key {key} does not exist in the discovery cluster: set it to the number of initial members"
             )));
         };
         let text = String::from_utf8_lossy(&entry.value);
         let size = text.trim().parse().ok().filter(|size| *size > 0);
-        size.ok_or_else(|| Failure::Permanent(format!("{key} is {text:?}, and must be the number of members")))
+        size.ok_or_else(|| {
+            Failure::Permanent(format!(
+                "the discovery key {key} has the value {text:?}, but must be the number of members"
+            ))
+        })
     }
 }
 

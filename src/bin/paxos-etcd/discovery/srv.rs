@@ -45,7 +45,8 @@ pub(super) async fn discover(flags: &Flags, domain: &str) -> Result<InitialClust
     Ok(InitialCluster { members, own_name, token: flags.text("initial-cluster-token").into() })
 }
 
-/// Returns the `targets` that equal one of the `advertised` URLs, or resolve to the same address.
+/// Returns the SRV targets that point to this member: those that equal one of its `advertised` peer
+/// URLs, or resolve to the same address.
 async fn own_targets<'a>(advertised: &[Url], targets: Vec<&'a String>) -> Vec<&'a String> {
     let resolve = async |address: &str| -> BTreeSet<SocketAddr> {
         lookup_host(address).await.map(BTreeSet::from_iter).unwrap_or_default()

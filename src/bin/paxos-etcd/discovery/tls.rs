@@ -16,7 +16,7 @@ use tokio_rustls::rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signa
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 
-/// Encrypts the connections to one endpoint.
+/// Opens TLS connections to one endpoint of the discovery cluster.
 pub(super) struct Connector {
     connector: TlsConnector,
     server_name: ServerName<'static>,
@@ -52,8 +52,9 @@ impl Connector {
             (Some(certificate_file), Some(key_file)) => {
                 let chain = read(&certificate_file, pem::certificates)?;
                 let key = read(&key_file, pem::key)?;
-                check_pair(&chain, &certificate_file, key.clone_key())
-                    .map_err(|(part, why)| format!("the {part} for discovery: {why}"))?;
+                check_pair(&chain, &certificate_file, key.clone_key()).map_err(|(part, why)| {
+                    format!("cannot use the TLS {part} given for the discovery cluster: {why}")
+                })?;
                 builder.with_client_auth_cert(chain, key).map_err(|error| error.to_string())?
             }
             _ => return Err("--discovery-cert and --discovery-key must be given together".into()),

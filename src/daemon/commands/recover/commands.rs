@@ -26,9 +26,9 @@ impl StartCommands {
     fn join_command_for(&self, number: u64, addresses: &Addresses, data: &str, started: &StartedWith) -> String {
         let StartCommands { name, cluster_id, node, own, others, config, .. } = self;
         let mut command = join_command((name, *cluster_id), number, &addresses.rpc, &addresses.http, data);
-        // The old cluster's certificates are accepted by the host that they name. An added node
-        // does not know the members' hosts until it has received the log, so pass them on its
-        // command line.
+        // Certificates from the old cluster are validated by the host name that they contain. An
+        // added node does not know the members' hosts until it has received the log, so pass the
+        // hosts on its command line.
         let peers = others.iter().map(|(peer, at)| (*peer, at)).chain([(*node, own)]);
         for (peer, Addresses { rpc, .. }) in
             peers.filter(|(peer, _)| config.tls.is_some() && ![*peer, *node].contains(&number))

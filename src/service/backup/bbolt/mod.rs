@@ -24,7 +24,8 @@ pub(super) use writer::{Layout, Writer};
 /// The magic number of a bbolt file, at offset 16.
 pub const MAGIC: [u8; 4] = 0xED0C_DAED_u32.to_le_bytes();
 const FILE_FORMAT_VERSION: u64 = 2;
-/// The size of a page header, of an element, and of a bucket header, in bytes.
+/// The size in bytes of three structures that happen to be equally long: a page header, an element
+/// of a page, and a bucket header.
 const HEADER_BYTES: usize = 16;
 /// The size of a meta page up to its checksum, in bytes.
 const META_BYTES: usize = HEADER_BYTES + 56;

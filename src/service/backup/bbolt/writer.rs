@@ -119,8 +119,8 @@ impl<W: Write> Writer<W> {
         Ok(())
     }
 
-    /// Finishes the current bucket, and calls it `name`. The bucket contains all entries that were
-    /// added since the previous call.
+    /// Finishes the current bucket, and gives it the name `name`. The bucket contains all entries
+    /// that were added since the previous call.
     pub(crate) fn end_bucket(&mut self, name: &str) -> io::Result<()> {
         self.end_leaf()?;
         let mut level = std::mem::take(&mut self.leaves);

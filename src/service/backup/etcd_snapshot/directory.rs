@@ -58,7 +58,10 @@ fn read_db(db: &Path, cluster: &mut RestoredCluster, found: &mut EtcdDirectory) 
     let (length, file) = file.map_err(|error| format!("cannot be read: {error}"))?;
     let db = Reader::open(file, length)?;
     db.for_each_entry("members", &mut |_, value, _| {
-        cluster.members.push(serde_json::from_slice(value).map_err(|_| "is damaged: a member cannot be read")?);
+        cluster.members.push(
+            serde_json::from_slice(value)
+                .map_err(|_| "is damaged: an entry in its list of members cannot be parsed")?,
+        );
         Ok(())
     })?;
     found.members = cluster.members.iter().map(|member| member.id).collect();
@@ -90,13 +93,14 @@ fn read_wal(segments: &[PathBuf], cluster: &mut RestoredCluster, found: &mut Etc
                 ENTRY_RECORD => {
                     let WalEntry { first: kind, third: index, data, .. } = decode(data, "").ok()?;
                     let writes = kind != 0 || !is_read_only(&data);
-                    // An entry overwrites all earlier entries with the same or a higher index.
+                    // As in Raft, a WAL entry replaces all earlier entries with the same or a
+                    // higher index. So a read-only entry may replace what was the last write.
                     found.last_write = if writes { index } else { found.last_write.min(index.saturating_sub(1)) };
                     found.last = index;
                 }
                 SNAPSHOT_RECORD => {
-                    // A snapshot beyond the last entry was received from a leader, and may contain
-                    // writes.
+                    // If a snapshot's index is above that of the last WAL entry, the snapshot came
+                    // from a leader. It may contain writes, so count it as one.
                     let index = decode::<WalPair>(data, "").ok()?.first;
                     if index > found.last {
                         found.last_write = index;
@@ -121,19 +125,27 @@ impl RestoredCluster {
         let segments = wal_files(wal);
         read_db(db, &mut cluster, &mut found).map_err(|why| format!("{} {why}", db.display()))?;
         if segments.is_empty() {
-            return Err(format!("{} has no WAL. If etcd has it elsewhere, set --wal-dir", wal.display()));
+            return Err(format!(
+                "{} has no WAL. If etcd keeps its WAL in another directory, set --wal-dir",
+                wal.display()
+            ));
         }
-        read_wal(&segments, &mut cluster, &mut found)
-            .ok_or_else(|| format!("its WAL is unreadable, incomplete or damaged. {STOP_CLEANLY_ADVICE}"))?;
+        read_wal(&segments, &mut cluster, &mut found).ok_or_else(|| {
+            format!(
+                "the etcd data directory cannot be checked: its WAL is unreadable, incomplete or damaged. \
+             {STOP_CLEANLY_ADVICE}"
+            )
+        })?;
         if found.has_all_writes() {
             Ok(cluster)
         } else if found.is_sole_member() || found.members.is_empty() {
             let EtcdDirectory { applied, last, .. } = found;
             Err(format!(
-                "its db has applied entry {applied}, and its WAL ends with entry {last}. {STOP_CLEANLY_ADVICE}"
+                "the etcd member's db file may lack writes: its db has applied entry {applied}, and its WAL ends \
+                 with entry {last}. {STOP_CLEANLY_ADVICE}"
             ))
         } else {
-            Err("it is not the only member of its cluster, and may lag behind the others".into())
+            Err("this etcd member is not the only member of its cluster, and may lag behind the others".into())
         }
     }
 }

@@ -31,8 +31,8 @@ pub struct Snapshot {
     pub(crate) leases: BTreeMap<LeaseId, i64>,
     /// The index of the last entry of etcd's WAL that the snapshot includes.
     pub applied: u64,
-    /// Whether the snapshot has a valid [`ExtraState`]: this store exported the snapshot, and etcd
-    /// has not modified the data since.
+    /// Whether the snapshot carries valid data that only this store uses ([`ExtraState`]). That is
+    /// the case if this store exported the snapshot, and etcd has not modified it since.
     has_extra_state: bool,
     sort_memory_bytes_max: usize,
 }
@@ -51,7 +51,7 @@ pub struct SnapshotSize {
     pub footprint: Footprint,
 }
 
-/// What the snapshot contains for one key.
+/// The location of one key's latest record in the snapshot, and the key's version in the HTTP API.
 #[derive(Default, PartialEq, Eq)]
 struct KeyInfo {
     /// The file offset and the length of the key's latest record. `None` if the key is deleted.
@@ -72,8 +72,9 @@ struct SortPass {
 }
 
 impl SortPass {
-    /// Applies `change` to the entry of `key`, if the key belongs to this pass. Evicts the largest
-    /// keys while the budget is exceeded.
+    /// Applies `change` to the entry of `key`, if the key is in the range that this sorting pass
+    /// covers. If the memory budget is then exceeded, leaves the last keys in sort order to the
+    /// next pass.
     fn update_key(&mut self, key: Vec<u8>, change: impl FnOnce(&mut KeyInfo)) {
         if key < self.start || self.end.as_ref().is_some_and(|end| key >= *end) {
             return;
@@ -93,7 +94,7 @@ fn read_big_endian_u64(bytes: &[u8]) -> Result<u64, String> {
     bytes
         .first_chunk()
         .map(|bytes| u64::from_be_bytes(*bytes))
-        .ok_or_else(|| "is damaged: a number is too short".into())
+        .ok_or_else(|| "is damaged: a revision or counter in it is shorter than 8 bytes".into())
 }
 
 fn conversion_error(error: io::Error) -> String {
@@ -135,7 +136,8 @@ impl Snapshot {
         if revision > RevisionJump::known_revision_max() {
             let revision_max = RevisionJump::known_revision_max();
             return Err(format!(
-                "has the revision {revision}, and the limit is {revision_max}. Use a smaller `--bump-revision`"
+                "has the revision {revision}, which exceeds the limit of {revision_max}. Use a smaller \
+                 `--bump-revision` with `etcdutl snapshot restore`"
             ));
         }
         let mut leases = BTreeMap::new();
@@ -172,8 +174,8 @@ impl Snapshot {
         Ok(Snapshot { file, preamble, leases, applied, has_extra_state, sort_memory_bytes_max: SORT_MEMORY_BYTES_MAX })
     }
 
-    /// Calls `visit` for each existing key, in key order. A deleted key is visited only if the
-    /// snapshot has preserved its version in this store's HTTP API ([`Record::ver`]).
+    /// Calls `visit` for each existing key, in key order. Also visits each deleted key for which
+    /// the snapshot records a version of this store's HTTP API ([`Record::ver`]).
     pub(crate) fn for_each_record(&self, mut visit: impl FnMut(Record) -> Result<(), String>) -> Result<(), String> {
         let mut next = Some(Vec::new());
         while let Some(start) = next {

@@ -91,9 +91,12 @@ pub(super) struct WalRecord {
     pub(super) data: Vec<u8>,
 }
 
-/// Stands for any of three protobuf messages in etcd's WAL that have compatible field types.
-/// `first`, `second` and `third` are the kind, term and index of a log entry; or the ID, kind and
-/// member ID of a membership change; or the term, vote and commit index of Raft's hard state.
+/// Decodes any of three protobuf messages in etcd's WAL, whose field types are compatible. The
+/// meaning of the fields `first`, `second` and `third` depends on the message:
+///
+/// In a log entry, they are the kind, the term and the index. In a membership change, they are the
+/// change's ID, its kind and the member ID. In Raft's hard state, they are the term, the vote and
+/// the commit index.
 #[derive(Message)]
 pub(super) struct WalEntry {
     #[prost(uint64, tag = 1)]

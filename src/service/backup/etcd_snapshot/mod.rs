@@ -35,7 +35,8 @@ use std::collections::BTreeMap;
 const EXTRA_BUCKET: &str = "paxos";
 const COMPACTION_KEYS: [&str; 2] = ["finishedCompactRev", "scheduledCompactRev"];
 
-/// The state that etcd's format cannot represent, which is stored in the `paxos` bucket.
+/// The part of this store's state that etcd's snapshot format cannot represent. An export saves it
+/// in an additional bbolt bucket named `paxos`.
 #[derive(Serialize, Deserialize)]
 struct ExtraState {
     changes: ChangeCounters,

@@ -75,15 +75,15 @@ pub(super) fn for_each_wal_record(
     Some(())
 }
 
-/// A member of a restored cluster.
+/// A member of the etcd cluster that `etcdutl snapshot restore` has created, as listed in its WAL.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct RestoredMember {
     /// The member's etcd ID.
     pub id: u64,
-    /// The member's name.
+    /// The member's human-readable name, as given with etcd's `--name`.
     #[serde(default)]
     pub name: String,
-    /// The member's peer URLs.
+    /// The URLs at which the other members reach this member.
     #[serde(rename = "peerURLs")]
     pub peer_urls: Vec<String>,
 }
@@ -95,7 +95,7 @@ pub struct RestoredCluster {
     pub id: u64,
     /// The ID of the member that owns the directory.
     pub own: u64,
-    /// All members.
+    /// All members of the cluster, including the one that owns the directory.
     pub members: Vec<RestoredMember>,
 }
 

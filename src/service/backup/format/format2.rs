@@ -39,12 +39,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead, Write};
 use std::sync::Arc;
 
-/// The number of this format.
+/// The format number in the first line of a backup without roles or passwords.
 pub const FORMAT: u64 = 2;
 /// The format number of a backup that also has a [`RolesLine`].
 const FORMAT_WITH_ROLES: u64 = 3;
 
-/// The second line of a backup.
+/// The second line of a backup, with the cluster's revision, its settings, and whether users are
+/// included.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
@@ -294,11 +295,11 @@ impl TryFrom<KeyFields> for Key {
 #[serde(untagged, expecting = "the line is not a key, a lease or a user")]
 #[non_exhaustive]
 pub enum Line {
-    /// A key.
+    /// A line with one key, its value and its revisions.
     Key(Key),
-    /// A lease.
+    /// A line with one lease's ID and TTL.
     Lease(Lease),
-    /// A user.
+    /// A line with one user's name, rights and token hashes.
     User(User),
     /// A key in a backup of format 1, which has no revisions.
     #[serde(skip_deserializing)]
@@ -377,7 +378,7 @@ impl<W: Write> Writer<W> {
         self.write_line(&Lease { lease, ttl })
     }
 
-    /// Writes a key.
+    /// Writes the backup line for one key, with its value and its revisions.
     pub fn key(&mut self, record: Record) -> io::Result<()> {
         self.entries += 1;
         self.write_line(&Key(record))
@@ -417,7 +418,11 @@ impl<R: BufRead> Reader<R> {
     pub fn new(input: R) -> Result<Self, String> {
         let (head, mut lines) = Lines::new(input, FORMAT_WITH_ROLES)?;
         let state = match head.format {
-            FORMAT.. => Some(lines.next()?.ok_or("is damaged: it lacks its second line")?),
+            FORMAT.. => Some(
+                lines
+                    .next()?
+                    .ok_or("is damaged: it lacks its second line, which holds the revision and the settings")?,
+            ),
             _ => None,
         };
         Ok(Reader { head, state, lines, leases: BTreeSet::new() })

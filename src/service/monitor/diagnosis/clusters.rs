@@ -24,8 +24,9 @@ pub(super) fn refuse_each_other(one: &Status, other: &Status) -> bool {
     refuses(one, other) && refuses(other, one)
 }
 
-/// Returns whether two nodes belong to different clusters. Clusters without an ID, and copies of
-/// one cluster, can be distinguished only by their disk IDs.
+/// Returns whether two nodes belong to different clusters. The cluster ID does not always show
+/// this: it may be missing, and copies of a cluster share it. So this also checks whether the nodes
+/// have rejected each other's disk IDs.
 fn are_in_different_clusters(one: &Status, other: &Status) -> bool {
     let reports_as_foreign = |by: &Status, peer: &Status| {
         let is_peer = |it: &NodeSummary| it.cluster_id.is_none() && it.address == peer.setup().rpc;
@@ -88,7 +89,7 @@ impl Cluster<'_> {
         let name = self.answered.first().map_or(String::new(), |it| format!(" {:?}", it.cluster));
         let state = match self.serves() {
             true => "serves",
-            false if self.answered.is_empty() => "was only seen by peers",
+            false if self.answered.is_empty() => "did not respond, and was only seen by peers",
             false => "does not serve",
         };
         format!("the cluster{name} at {} {state} ({})", addresses([self]), self.nodes[0].describe_data())
@@ -141,7 +142,7 @@ impl Cluster<'_> {
         for (node, status) in others.iter().flat_map(|other| self.members_displaced_by(other)) {
             steps += &format!("; start node {node} on this cluster's disk, or if that is lost, ");
             let Some(mut setup) = status.map(Status::setup) else {
-                steps += "start it on a new directory, where it prints the commands that replace it";
+                steps += "start it on a new directory; the node then prints the commands that replace it";
                 continue;
             };
             setup.node = node;

@@ -3,9 +3,8 @@
 use super::findings::{Finding, Severity};
 use super::{ClusterOverview, Member};
 
-/// The minimum time, in milliseconds, that moving the leadership must save on the round trip to a
-/// quorum before the move is advised. A smaller difference may be due to a busy CPU. The move must
-/// also halve the round trip.
+/// Moving the leadership is advised only if it shortens the leader's round trip to a quorum by at
+/// least this many milliseconds, and also halves it. A smaller difference may be due to a busy CPU.
 const ROUND_TRIP_GAIN_MS_MIN: f64 = 20.0;
 
 /// Returns the round trip between two members. Load only inflates a measurement, so the smaller of

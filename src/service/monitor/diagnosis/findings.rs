@@ -47,8 +47,7 @@ pub struct Finding {
     pub remedy: String,
 }
 
-/// A kind of finding: its severity, its code and its remedy. [`FindingCollector::append_to_remedy`] appends specific
-/// commands to the remedy.
+/// A kind of finding: its severity, its code and its remedy.
 ///
 /// Tests find the codes by searching this source for a severity that is followed by a string, so
 /// this type must stay a tuple.
@@ -84,8 +83,11 @@ const NO_ELECTION_WINNER: Kind = (
     "Enough voters are running. Look for disks that hang, or whose syncs take several seconds. Otherwise check the \
      network between the `rpc` addresses, and the certificates. If members have new addresses, read their logs.",
 );
-const FENCED: Kind =
-    (Critical, "fenced", "Follow the node's instructions. Do not run `node init` on a disk that was lost.");
+const FENCED: Kind = (
+    Critical,
+    "fenced",
+    "Follow the instructions that the fenced node gives. Do not run `node init` on a disk that was lost.",
+);
 const FENCED_FOREIGN_NODE: Kind = (Warning, "stranger", FENCED.2);
 const QUORUM_FENCED: Kind = (
     Critical,
@@ -93,9 +95,9 @@ const QUORUM_FENCED: Kind = (
     "Most voters are fenced. Erase nothing, and replace no node. If their original disks exist, start the voters \
      on those disks.",
 );
-const STORE_DAMAGED: Kind = (Critical, "store_damaged", "Check the node's disk.");
+const STORE_DAMAGED: Kind = (Critical, "store_damaged", "Check the node's disk for hardware and file system errors.");
 const RESTORE_UNFINISHED: Kind = (Critical, "restore_unfinished", "Wait if the restore or import is still running.");
-const STORE_FULL: Kind = (Critical, "store_full", "Free space on its file system.");
+const STORE_FULL: Kind = (Critical, "store_full", "Free space on the node's file system.");
 const TOO_FULL_TO_VOTE: Kind =
     (Critical, "store_full", "Free space on its file system, including enough for the writes that it missed.");
 const NO_MEMORY: Kind =
@@ -103,21 +105,27 @@ const NO_MEMORY: Kind =
 const ADMITS_EVERYBODY: Kind = (
     Critical,
     "admits_everybody",
-    "Start the node with `--client-cert-auth`, and with TLS on every port. Or enforce users: see \
-     docs/operate/users.md.",
+    "Start the node with `--client-cert-auth`, and with TLS on every port. Or require every client to log in as a \
+     user: see docs/operate/users.md.",
 );
-const DATA_DIRECTORY_REFUSED: Kind = (Warning, "store_refused", "Mount the right disk, or run `kv member replace`.");
+const DATA_DIRECTORY_REFUSED: Kind = (
+    Warning,
+    "store_refused",
+    "Mount the right disk at the refused node. If that disk is lost, run `kv member replace`.",
+);
 const SILENT_MEMBER: Kind = (
     Warning,
     "silent",
-    "Read the end of its log, and start it (a new member with `node join`). If it is already running, then it is hung, \
-     its certificate is refused, or the network drops its packets. If the host is gone, run `kv member replace`.",
+    "Read the end of the node's log, and start it (a new member with `node join`). If it is already running, then it \
+     is hung, its certificate is refused, or the network drops its packets. If the host is gone, run \
+     `kv member replace`.",
 );
 const SILENT_ETCD_MEMBER: Kind = (
     Warning,
     "silent",
-    "Read the end of its log, and start it. If it is already running, then it is hung, its certificate is refused, or \
-     the network drops its packets. If the host is gone, run `etcdctl member remove`, then `etcdctl member add`.",
+    "Read the end of the member's log, and start the member. If it is already running, then it is hung, its \
+     certificate is refused, or the network drops its packets. If the host is gone, run `etcdctl member remove`, then \
+     `etcdctl member add`.",
 );
 const CUT_OFF_FROM_LEADER: Kind = (
     Warning,
@@ -128,7 +136,7 @@ const CUT_OFF_FROM_LEADER: Kind = (
 const UNREACHABLE: Kind = (
     Warning,
     "unreachable",
-    "Check that address, its firewall and its certificate. `kv member list` shows the addresses.",
+    "Check the node's client address, its firewall and its certificate. `kv member list` shows the addresses.",
 );
 const SLOW_DISK: Kind = (
     Warning,
@@ -142,7 +150,8 @@ const DISK_ERROR: Kind = (Warning, "disk_error", "Check the free space, the moun
 const LAGGING: Kind = (
     Warning,
     "lagging",
-    "Wait if the lag shrinks, and stop no other node meanwhile. Otherwise check its disk, its CPU and its network.",
+    "Wait if the lag shrinks, and stop no other node meanwhile. Otherwise check the lagging node's disk, CPU and \
+     network.",
 );
 const SLOW_LINK: Kind = (
     Warning,
@@ -156,7 +165,8 @@ const FREQUENT_ELECTIONS: Kind = (
     "elections",
     "Look for nodes that restart or lack CPU time, for disks that stall, and for links that fail.",
 );
-const CERTIFICATE_EXPIRING: Kind = (Warning, "certificate", "Replace the file. Nodes need no restart.");
+const CERTIFICATE_EXPIRING: Kind =
+    (Warning, "certificate", "Replace the certificate file. Nodes need no restart, because they reload the file.");
 const CERTIFICATE_EXPIRY_IMMINENT: Kind = (Critical, "certificate", CERTIFICATE_EXPIRING.2);
 const UNUSABLE_CERTIFICATE_FILES: Kind = (
     Warning,
@@ -169,7 +179,8 @@ const EVEN_VOTERS: Kind =
 const EVEN_VOTERS_WITH_LEARNER: Kind = (
     Warning,
     "even_voters",
-    "Wait while a learner catches up, as after a repair. Otherwise promote or remove it: see `kv member list`.",
+    "Wait while a learner catches up, as after a repair. If the learner is not catching up, promote or remove it: \
+     see `kv member list`.",
 );
 const UPGRADE_UNFINISHED: Kind = (
     Warning,
@@ -185,13 +196,14 @@ const NO_USERS: Kind = (
 const CLIENT_AT_PEER_PORT: Kind = (
     Warning,
     "client_at_peer_port",
-    "Give that client a client URL. If it was trying to set a password, check `etcdctl auth status`. A restart of the \
-     node clears this finding.",
+    "Give that client a client URL instead of the peer URL. If it was trying to set a password, see whether \
+     authentication is on with `etcdctl auth status`. A restart of the node clears this finding.",
 );
 const IMPLICIT_LOGIN: Kind = (
     Warning,
     "implicit_certificate_login",
-    "Start the member with `--client-cert-auth=false` to require passwords, or with `--client-cert-auth=true`.",
+    "Start the member with `--client-cert-auth=false` to require passwords, or with `--client-cert-auth=true` to \
+     confirm that certificates may log in.",
 );
 const GATEWAY_LOGIN: Kind = (
     Note,
@@ -208,7 +220,8 @@ const DAMAGED_FILES_KEPT: Kind = (
 const UNCHECKED_PROTOCOL: Kind = (
     Note,
     "unchecked",
-    "Run `node --version` on that host to see why. Install a checked build, and use `--require-checked`.",
+    "Run `node --version` on that host to see why its build was not model checked. Install a checked build, and use \
+     `--require-checked`.",
 );
 
 /// Formats the name and the ID of the node's cluster.
@@ -294,7 +307,7 @@ impl FindingCollector<'_> {
     fn advise_recovery(&mut self) {
         let best = self.overview.statuses().filter(|it| it.applied > 0).max_by_key(|it| (it.applied, it.is_active()));
         if self.clusters.len() > 1 {
-            self.append_to_remedy("But first decide which cluster has your data: see `two_clusters`.");
+            self.append_to_remedy("But first decide which cluster has your data: see the finding `two_clusters`.");
         } else if let Some(best) = best {
             self.append_to_remedy(&format!(
                 "If a majority is lost for good, stop all nodes, and run {} at node {}, the most up-to-date node that \
@@ -399,8 +412,8 @@ impl FindingCollector<'_> {
             let all = overview.voters().count();
             let needed = overview.quorum_size();
             let detail = format!(
-                "voters that answer and may vote: {up} of {all}. None has a leader; an election needs {needed} that \
-                 can reach each other"
+                "voters that answer and may vote: {up} of {all}. None has a leader; an election needs {needed} \
+                 that can reach each other"
             );
             self.add(if up < needed { NO_QUORUM } else { NO_ELECTION_WINNER }, &[], "no quorum", detail);
             if up < needed {
@@ -432,9 +445,9 @@ impl FindingCollector<'_> {
                 None => {
                     self.add(FENCED_FOREIGN_NODE, &[], format!("the node at {rpc} is not a member, and is fenced"), why)
                 }
-                // If a quorum is fenced, warn against erasing data. Nodes that have applied
-                // nothing, such as new nodes that wait for `node init`, have no data to lose, and
-                // get the `FENCED` advice below.
+                // If a quorum of voters has stopped voting (is fenced), warn against erasing data.
+                // Nodes that have applied nothing, such as new nodes that wait for `node init`,
+                // have no data to lose, and get the ordinary advice below.
                 Some(node) if status.applied > 0 && fenced >= overview.quorum_size() => {
                     self.add(QUORUM_FENCED, &[node], format!("node {node} is fenced"), why);
                     self.advise_recovery();
@@ -454,7 +467,7 @@ impl FindingCollector<'_> {
                 RESTORE_UNFINISHED,
                 &[],
                 "a restore or an import is unfinished",
-                "the cluster has only a part of its data",
+                "the cluster has only a part of its data until the restore or import completes",
             );
             let moves =
                 self.overview.statuses().map(|it| format!("{} at node {}", it.setup().move_aside_command(), it.node));
@@ -487,8 +500,8 @@ impl FindingCollector<'_> {
             |it: &&Status| it.memory.outgrown && Some(it.memory.quota_bytes / 2) == status.memory.data_limit_bytes;
         if let Some(small) = self.overview.statuses().find(is_small).filter(|_| status.memory.full) {
             let why = format!(
-                "node {node} rejects puts: its release limits the data to what the voter with the least memory \
-                 can hold. Upgrade node {node}"
+                "node {node} rejects puts: it runs an older release, which limits the data to what the voter with \
+                 the least memory can hold. Upgrade node {node}"
             );
             self.add(NO_MEMORY, &[small.node], format!("node {} is out of memory", small.node), why);
         } else if status.memory.full {
@@ -501,8 +514,9 @@ impl FindingCollector<'_> {
             }
             self.add(NO_MEMORY, &[node], format!("node {node} is out of memory"), why);
         }
-        // Ignore which peers this node rejects if the node is fenced, or if another cluster's node
-        // runs at its address. Its knowledge of the peers then comes from the wrong data directory.
+        // Ignore this node's list of rejected peers if the node has stopped serving (is fenced), or
+        // if another cluster's node runs at its address. That list then comes from the wrong data
+        // directory.
         let is_credible = status.is_active() && !self.is_displaced(node);
         for peer in status.refuses.iter().filter(|_| is_credible) {
             let has_other_finding = |it: &Status| !it.is_active() || refuse_each_other(status, it);
@@ -513,7 +527,7 @@ impl FindingCollector<'_> {
                 self.add(
                     DATA_DIRECTORY_REFUSED,
                     &[peer.node],
-                    format!("node {node} refuses the store of node {}", peer.node),
+                    format!("node {node} refuses the data directory of node {}", peer.node),
                     &peer.why,
                 );
             }
@@ -524,7 +538,8 @@ impl FindingCollector<'_> {
             self.add(STORE_DAMAGED, &[node], format!("node {node} has damaged files"), why);
             self.append_to_remedy(&format!(
                 "Run `{kv} backup node{node}-slot{}.backup` while the node has its data in memory. If most other \
-                 voters are healthy, stop it with SIGTERM, and start it: its peers repair it, or it says what to do.",
+                 voters are healthy, stop it with SIGTERM, and start it again. Its peers then repair it, or else the \
+                 node prints what to do.",
                 status.applied
             ));
         }
@@ -542,7 +557,7 @@ impl FindingCollector<'_> {
             });
         }
         if health_samples.reading.has_files_aside {
-            let why = "its damaged files are set aside, and while they exist it is not repaired again";
+            let why = "its damaged files are set aside, and the node is not repaired again while they exist";
             self.add(DAMAGED_FILES_KEPT, &[node], format!("node {node} was repaired"), why);
         }
         if let Some(ms) = health_samples.reading.sync_ms.filter(|ms| *ms >= limit) {
@@ -614,7 +629,7 @@ impl FindingCollector<'_> {
                 (Warning, "broken_link", CUT_OFF_FROM_LEADER.2),
                 &[node],
                 title,
-                "the next election may need this link",
+                "if the leader fails, the next election may need this link",
             );
         }
     }
@@ -643,8 +658,8 @@ impl FindingCollector<'_> {
     }
 
     /// Reports long round trips as a note, unless there already is a finding about a slow link.
-    /// Unlike [`FindingCollector::check_slow_links`], this check also covers links between followers, and works in
-    /// an idle cluster.
+    /// Unlike [`FindingCollector::check_slow_links`], this check also covers links between
+    /// followers, and works in an idle cluster.
     fn check_distant_links(&mut self) {
         let mut links = self.measured_links();
         links.retain(|link| link.reading.round_trip_ms >= SLOW_LINK_MS);
@@ -702,7 +717,7 @@ impl FindingCollector<'_> {
                 FREQUENT_ELECTIONS,
                 &[],
                 "the leader keeps changing",
-                format!("{count} leaders were lost in ten minutes"),
+                format!("{count} leaders were lost in the last ten minutes"),
             );
         }
     }
@@ -738,24 +753,29 @@ impl FindingCollector<'_> {
             let setup = self.overview.statuses().find(|it| it.node == nodes[0]).map(Status::setup).unwrap_or_default();
             if setup.is_etcd() {
                 let flag = if file == "certificate" { "cert-file" } else { "trusted-ca-file" };
-                self.add(kind, &nodes, title, format!("it is in the file that `--{flag}` or `--peer-{flag}` names"));
+                self.add(
+                    kind,
+                    &nodes,
+                    title,
+                    format!("the certificate is in the file that `--{flag}` or `--peer-{flag}` names"),
+                );
                 continue;
             }
-            self.add(kind, &nodes, title, format!("it is in the file that `tls.{file}` names"));
+            self.add(kind, &nodes, title, format!("the certificate is in the file that `tls.{file}` names"));
             self.append_to_remedy(&match file.as_str() {
                 "certificate" => format!(
                     "If you have tls/ca.key, run {} in the directory that contains tls, and copy the new files to \
                      the hosts.",
                     setup.renew_certificates()
                 ),
-                _ => {
-                    "A new CA takes several steps, which begin with `--new-authority`: see docs/operate/replace-ca.md."
-                        .into()
-                }
+                _ => "Replacing the CA takes several steps, which begin with `--new-authority`: see \
+                     docs/operate/replace-ca.md."
+                    .into(),
             });
         }
         let exposed_without = |has: fn(&ReportedHealth) -> bool| {
-            // Skip fenced nodes: they serve no keys, and with an empty disk they know no users.
+            // Skip nodes that have stopped serving (are fenced): they expose no keys, and one with
+            // an empty disk would wrongly report that there are no users.
             move |it: &Status| it.is_active() && it.health_samples.as_ref().is_some_and(|it| it.exposed && !has(it))
         };
         self.add_for_matching_nodes(
@@ -766,8 +786,8 @@ impl FindingCollector<'_> {
         );
         self.add_for_matching_nodes(
             NO_USERS,
-            "no users are enforced at",
-            "other hosts can read and change everything",
+            "clients need not log in at",
+            "other hosts can read and change everything in the store without logging in",
             exposed_without(|it| it.users || it.takes_certificates),
         );
         let is_open = |it: &ReportedHealth| it.takes_certificates && !it.demands_certificates && !it.users;
@@ -783,19 +803,20 @@ impl FindingCollector<'_> {
             "etcd 3.5 also serves clients on its peer port, but this node has refused the request",
             |it| it.health_samples.as_ref().is_some_and(|it| it.client_at_peer_port),
         );
-        // Report implicit certificate logins as a warning if users are enforced. Otherwise report
-        // them only as a note, since a login then grants nothing.
+        // A node may accept a client certificate as a login although `--client-cert-auth` was not
+        // given. That is a warning if clients must log in. Otherwise it is only a note, since a
+        // login then grants nothing.
         for (severity, users) in [(IMPLICIT_LOGIN.0, true), (Note, false)] {
             self.add_for_matching_nodes(
                 (severity, IMPLICIT_LOGIN.1, IMPLICIT_LOGIN.2),
-                "certificates log in without --client-cert-auth at",
+                "client certificates count as logins without --client-cert-auth at",
                 "a certificate authenticates the user in its common name, where etcd would require a password",
                 |it| it.health_samples.as_ref().is_some_and(|it| it.implicit_certificate_login && it.users == users),
             );
         }
         self.add_for_matching_nodes(
             GATEWAY_LOGIN,
-            "certificates log in over HTTP at",
+            "client certificates count as logins over HTTP at",
             "etcd accepts a certificate as a user's login only over gRPC, not over HTTP",
             |it| it.health_samples.as_ref().is_some_and(|it| it.gateway_certificate_login && it.users),
         );
@@ -806,7 +827,7 @@ impl FindingCollector<'_> {
         let voters = overview.voters().count();
         if voters > 0 && voters.is_multiple_of(2) {
             let detail =
-                format!("{voters} voters survive no more failures than {}, and need a larger quorum", voters - 1);
+                format!("{voters} voters survive no more failures than {} would, and need a larger quorum", voters - 1);
             let kind = if voters < overview.members.len() { EVEN_VOTERS_WITH_LEARNER } else { EVEN_VOTERS };
             self.add(kind, &[], "the number of voters is even", detail);
         }
@@ -815,7 +836,7 @@ impl FindingCollector<'_> {
                 REMOVED_NODE_RUNNING,
                 &[*node],
                 format!("node {node} was removed"),
-                format!("it still runs at {address}"),
+                format!("the removed node still runs at {address}"),
             );
         }
         for (address, why) in overview.unreachable_endpoints.iter().filter(|_| !overview.answered.is_empty()) {
@@ -835,14 +856,14 @@ impl FindingCollector<'_> {
                 let nodes = node_list(&same.map(|it| it.node).collect::<Vec<_>>());
                 let version =
                     if version.is_empty() { "the first release".into() } else { format!("version {version}") };
-                format!("{version} at {nodes} supports level {supported}")
+                format!("{version} at {nodes} supports feature level {supported}")
             });
             let detail = format!("the cluster has feature level {level}; {}", join_with_semicolons(each));
             self.add(UPGRADE_UNFINISHED, &[], "an upgrade is unfinished", detail);
         }
         self.add_for_matching_nodes(
             UNCHECKED_PROTOCOL,
-            "an unchecked protocol runs at",
+            "a build whose consensus protocol is unchecked runs at",
             "the protocol in that build has not been model checked",
             |it| !it.protocol.checked,
         );

@@ -15,7 +15,7 @@ pub(super) fn check_revision_length(overview: &ClusterOverview) -> Option<Findin
         nodes: Vec::new(),
         title: "revisions have more than 14 digits".into(),
         detail: format!(
-            "the revision is {revision}. Lua clients, such as APISIX, round it, so their watches miss writes and \
+            "the revision is {revision}. Lua clients, such as APISIX, round numbers this large, so their watches miss writes and \
              their compares fail"
         ),
         remedy: format!(

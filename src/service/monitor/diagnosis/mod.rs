@@ -29,9 +29,9 @@ const EVENTS_MAX: usize = 40;
 /// A grace period after an election or after a follower's start, in milliseconds. During it, the
 /// follower counts as in contact even if the leader has not heard from it.
 const CONTACT_GRACE_MS: u64 = 2000;
-/// A follower lags if it is this many slots behind. This limit is used only if the leader runs an
-/// older release. Newer leaders report which slots they had decided a few seconds ago, and
-/// followers are compared with that.
+/// A follower counts as lagging if it is this many log slots behind a leader of an older release. A
+/// newer leader reports how far it had decided a few seconds ago, and a follower is compared with
+/// that slot instead.
 const LAG_THRESHOLD_SLOTS: u64 = 10_000;
 
 /// One node's response to a status request, or the reason why there is none.
@@ -98,14 +98,16 @@ impl ClusterOverview {
         let mut errors = Vec::new();
         for Answer { node, address, status } in answers {
             let read = |body| {
-                serde_json::from_value::<Status>(body).map_err(|_| "its response is not a valid status".to_owned())
+                serde_json::from_value::<Status>(body)
+                    .map_err(|_| "the node's response is not a valid status report".to_owned())
             };
             match status.and_then(read) {
                 Ok(status) => {
-                    // This error is shown only if no response turns out to come from the expected
+                    // The wrong node may have answered at this address. Prepare an error for that
+                    // case. It is shown only if no response turns out to come from the expected
                     // member.
                     let why = format!(
-                        "node {} of the cluster {} answers there",
+                        "a different node answers at this address: node {} of the cluster {}",
                         status.node,
                         findings::describe_cluster(&status)
                     );
@@ -146,9 +148,9 @@ impl ClusterOverview {
         });
         let allowance_ms = leader_status.map_or(0, |it| it.allowance_ms);
         let grace_ms = CONTACT_GRACE_MS.saturating_add(allowance_ms);
-        // If the cluster's links or disks are so slow that requests get more than `LAG_TIME` of
-        // extra time, a full window of slots may still be in transit to a healthy follower. Do not
-        // count those slots as lag.
+        // On slow links or disks, the leader extends request timeouts by `allowance_ms`. If that
+        // exceeds `LAG_TIME`, even a healthy follower may still be waiting for as many slots as the
+        // leader may have in flight (`WINDOW_MAX`). Do not count those slots as lag.
         let expected_applied = if u128::from(allowance_ms) > LAG_TIME.as_millis() {
             expected_applied.saturating_sub(WINDOW_MAX)
         } else {
@@ -190,7 +192,7 @@ impl ClusterOverview {
                     .filter(|_| is_heard)
                     .and_then(|contact| contact.heartbeat_ms.or(contact.round_trip_ms)),
                 status: status.cloned(),
-                error: status.is_none().then(|| why.unwrap_or("its status was not requested".into())),
+                error: status.is_none().then(|| why.unwrap_or("no status request was sent to this node".into())),
             }
         };
         let members: Vec<Member> = best.iter().flat_map(|best| &best.members).map(member).collect();
@@ -207,7 +209,8 @@ impl ClusterOverview {
         self.members.iter().filter_map(|member| member.status.as_ref())
     }
 
-    /// Returns whether any responding node is neither fenced nor removed.
+    /// Returns whether any responding node still takes part in the cluster: it has been neither
+    /// removed nor fenced (barred from voting and serving).
     fn has_active_node(&self) -> bool {
         self.answered.iter().any(|(_, status)| status.is_active())
     }
@@ -280,7 +283,9 @@ impl Diagnosis {
             _ => format!("Not healthy: {} (and {} more)", findings[0].title, problems - 1),
         };
         let fault_tolerance = match survives {
-            _ if overview.lacks_leader_status() => "Only the leader knows how many failures it survives".into(),
+            _ if overview.lacks_leader_status() => {
+                "Fault tolerance is unknown, because the leader's status is missing".into()
+            }
             None if all_answer => "Serves no writes".into(),
             None => "No node that answers serves writes".into(),
             Some(0) => "Survives no further failure".into(),

@@ -1,11 +1,11 @@
-//! Adjusts the remedies of findings while a member is being replaced: the operator should finish
-//! that replacement, not start another one.
+//! Adjusts the advice in the cluster's health diagnosis while a member is being replaced: the
+//! operator should finish that replacement, not start another one.
 
 use super::ClusterOverview;
 use super::findings::Finding;
 use super::status::Replacement;
 
-/// The codes of the findings whose remedy may advise replacing a member.
+/// The codes of the diagnosed problems for which the advice may be to replace a member.
 const REPLACEMENT_FINDING_CODES: [&str; 4] = ["silent", "fenced", "store_refused", "slow_disk"];
 
 pub(super) fn revise_remedies(overview: &ClusterOverview, findings: &mut [Finding]) {
@@ -13,7 +13,7 @@ pub(super) fn revise_remedies(overview: &ClusterOverview, findings: &mut [Findin
     for &Replacement { old, new } in latest.iter().flat_map(|it| &it.health_samples).flat_map(|it| &it.replacements) {
         let has_started = overview.members.iter().any(|it| it.node == new && (it.in_contact || it.status.is_some()));
         let next = if has_started {
-            "Wait until it has caught up: `kv member list` shows that.".into()
+            "Wait until the new node has caught up: `kv member list` shows its progress.".into()
         } else {
             format!(
                 "Stop node {old} if it has the same address, and start node {new} with the `node join` command that was \
@@ -26,8 +26,8 @@ pub(super) fn revise_remedies(overview: &ClusterOverview, findings: &mut [Findin
         for finding in findings.iter_mut().filter(is_affected) {
             finding.remedy = format!("Node {new} is replacing node {old}. {next}");
             // Keep only the first sentence of the detail, which states the cause. The rest is the
-            // node's own advice, which is outdated because a fenced node does not know of the
-            // replacement.
+            // affected node's own advice. That advice is outdated, because a node that is fenced
+            // (barred from voting and serving) does not learn that it is being replaced.
             if finding.code != "silent"
                 && let Some(end) = finding.detail.find(". ")
             {

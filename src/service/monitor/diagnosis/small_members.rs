@@ -12,8 +12,11 @@ pub(super) fn check_member_memory(overview: &ClusterOverview, status: &Status) -
     let (severity, effect) = match overview.voters().any(|voter| voter.node == node) {
         _ if memory.stays_out => (Severity::Critical, "it neither votes nor serves, and its store is intact"),
         _ if !memory.outgrown => return None,
-        true => (Severity::Warning, "it votes and serves for as long as the system gives it memory"),
-        false => (Severity::Warning, "it cannot be promoted"),
+        true => (
+            Severity::Warning,
+            "the node keeps voting and serving until the operating system runs out of memory for it",
+        ),
+        false => (Severity::Warning, "this learner cannot be promoted to a voter"),
     };
     let mut detail = format!("{effect}. Its quota is {} MiB", memory.quota_bytes >> 20);
     if let Some(bytes) = overview.statuses().filter_map(|it| it.memory.quota_needed_bytes).max() {

@@ -83,8 +83,8 @@ impl NodeSummary {
     }
 }
 
-/// The health samples in the `vitals` field of a status. `docs/reference/diagnosis.md` describes
-/// the fields.
+/// The measurements and settings that a node reports in the `vitals` field of its `/status`
+/// response. `docs/reference/diagnosis.md` describes the fields.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct ReportedHealth {
@@ -110,7 +110,8 @@ pub(crate) struct ReportedHealth {
     pub(crate) traffic: Traffic,
 }
 
-/// The certificate that expires first: the days that are left, and which file it is in.
+/// The number of days until the first of the node's certificates expires, and the file that holds
+/// that certificate.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct CertificateExpiry {
     pub(crate) days: u64,
@@ -139,13 +140,14 @@ impl Status {
         self.role == "leader" && self.is_active()
     }
 
-    /// Returns whether the node is neither removed nor fenced.
+    /// Returns whether the node still takes part in its cluster: it has been neither removed nor
+    /// fenced (barred from voting and from serving clients).
     pub(super) fn is_active(&self) -> bool {
         !self.removed && self.fenced.is_none()
     }
 
-    /// Returns whether the node can serve clients: it knows a leader, and is neither removed nor
-    /// fenced.
+    /// Returns whether the node can serve clients: it knows a leader, and has been neither removed
+    /// from the cluster nor barred from taking part (fenced).
     pub(super) fn serves(&self) -> bool {
         self.is_active() && self.leader.is_some()
     }
@@ -154,9 +156,11 @@ impl Status {
         self.members.iter().find(|member| member.node == self.node)
     }
 
-    /// Returns whether the node is fenced in a way that `node init --force` can end. Releases up to
-    /// 0.4.0 do not report this, so for them it is inferred from whether the reason for the fence
-    /// mentions `--force`.
+    /// Returns whether the node is fenced (barred from voting and from serving clients) and `node
+    /// init --force` can lift that.
+    ///
+    /// Releases up to 0.4.0 do not report this fact. For them, the result is true if the reported
+    /// reason for the fence mentions `--force`.
     pub(super) fn can_unfence(&self) -> bool {
         let reported = self.health_samples.as_ref().and_then(|it| it.can_unfence);
         reported.unwrap_or_else(|| self.fenced.as_ref().is_some_and(|why| why.contains("--force`")))

@@ -171,7 +171,8 @@ fn a_few_slots_are_no_lag_in_a_slow_cluster() {
 
 #[test]
 fn a_leader_is_far_only_if_another_voter_is_much_nearer_to_a_majority() {
-    // The nodes below `split` are at one site, and the others at a second.
+    // Builds a cluster with two sites. The nodes with a number lower than `split` are at the first
+    // site, and the others are at the second.
     let with = |count: u64, split: u64, within_ms: u32, between_ms: u32| {
         diagnose(count, |all| {
             for (from, status) in (0..).zip(all) {

@@ -19,8 +19,8 @@ use stateright::actor::Id;
 #[derive(Debug, Default)]
 pub(crate) struct Outputs<M: Hosted> {
     pub(crate) messages: Vec<(Id, MessageOf<M>)>,
-    /// The number of messages, including those that flow control has suppressed. The trace counts
-    /// them all.
+    /// The number of messages that the replica has sent. This includes messages that flow control
+    /// has suppressed, because the execution trace counts those too.
     pub(crate) count: usize,
 }
 
@@ -31,21 +31,23 @@ pub struct Batch<M: Hosted = Kv> {
     /// Messages that the replica sent before the first save of this batch. They may leave the node
     /// once all earlier batches are synced.
     pub(crate) before_save: Outputs<M>,
-    /// Messages that follow a save of this batch. They may leave once `save` is synced, too.
+    /// Messages that the replica sent after the first save of this batch. They may leave the node
+    /// only once this batch's state is synced to disk as well.
     pub(crate) after_save: Outputs<M>,
     /// The durable state from the latest save in this batch. A replica saves its whole durable
     /// state each time, so the latest save replaces the earlier ones.
     pub(crate) save: Option<StoredOf<M>>,
     /// The durable state that the store holds before `save` is committed.
     pub(crate) replaces: Option<StoredOf<M>>,
-    /// The applied state, if the store has asked to get it with the next commit: see
-    /// `Store::wants_applied`.
+    /// A copy of the applied state for the storage layer. It is set only if the storage layer has
+    /// asked to receive that state with the next commit: see `Store::wants_applied`.
     pub(crate) applied: Option<Box<Executor<M>>>,
 }
 
 impl<M: Hosted> Batch<M> {
-    /// Records that a step saves `value`. Call this before [`Batch::send`] for the same step: none
-    /// of its messages may leave before its save.
+    /// Records that the replica has saved the durable state `value` while handling an input. Call
+    /// this before [`Batch::send`] for the messages caused by the same input, so that they wait
+    /// until the state is on disk.
     pub(crate) fn save(&mut self, value: StoredOf<M>) {
         self.save = Some(value);
     }

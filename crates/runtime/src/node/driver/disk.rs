@@ -1,5 +1,5 @@
-//! The disk work of the node loop. It commits the state that a batch of replica steps has saved,
-//! and then releases the messages that waited for this commit.
+//! The disk jobs of the node's event loop. A job commits the state that a batch of replica steps
+//! has saved, and then sends the messages that waited for this commit.
 //!
 //! The driver asks for the next [`Job`] only after it has the [`Completion`] of the previous one.
 
@@ -32,11 +32,13 @@ pub struct Completion<M: Hosted> {
     pub(crate) usage: Option<Usage>,
     /// When the job finished. The loop may receive the completion much later.
     pub(crate) at: Instant,
-    /// Whether the store wants the applied state with the next commit.
+    /// Whether the store wants to write an extra snapshot. If so, the node should pass the
+    /// replica's applied state to the store with the next commit.
     pub(crate) wants_applied: bool,
 }
 
-/// How a [`Job`] ended. Messages are released only if the outcome is `Committed`.
+/// How a [`Job`] ended. The outgoing messages that waited for the job are sent only if the outcome
+/// is `Committed`.
 #[derive(Debug)]
 #[doc(hidden)]
 pub enum Outcome<M: Hosted> {
@@ -88,7 +90,7 @@ fn commit<M: Hosted, S: Store<M> + ?Sized>(
     router: &OutputRouter<M>,
     clock: &dyn Fn() -> Instant,
 ) -> (Outcome<M>, Instant) {
-    let value = batch.save.expect("a batch that saves nothing does not go to the disk");
+    let value = batch.save.expect("a commit job should have a state to save, because other batches skip the disk");
     if let Some(applied) = batch.applied.filter(|_| store.wants_applied()) {
         store.offer_applied(*applied);
     }

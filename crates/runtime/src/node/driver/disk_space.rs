@@ -46,11 +46,10 @@ pub(crate) struct DiskSpace<M: Hosted> {
 
 /// What the node knows about a store after a commit has failed for lack of space.
 struct FullStore<M: Hosted> {
-    /// The state that the store holds.
+    /// The durable state that was last committed successfully.
     stored: StoredOf<M>,
-    /// Saves are classed by how much space they need. This is the least demanding class of which a
-    /// save did not fit. Saves of an even less demanding class may still fit, because the store
-    /// reserves a little space for them.
+    /// The smallest kind of save that has failed for lack of space. Smaller kinds may still fit,
+    /// because the store reserves a little space for them.
     failed_class: SpaceClass,
 }
 
@@ -59,7 +58,8 @@ impl<M: Hosted> DiskSpace<M> {
         DiskSpace { space_credit, full: None, probe_at: now + PROBE_PAUSE_MIN, pause: PROBE_PAUSE_MIN }
     }
 
-    /// Whether the store is full, so that an input must be dropped if its save does not fit.
+    /// Whether the store counts as full: a commit has failed for lack of space, and no later check
+    /// has found free space.
     pub(crate) fn is_full(&self) -> bool {
         self.full.is_some()
     }
@@ -80,10 +80,12 @@ impl<M: Hosted> DiskSpace<M> {
         covers_missed_slots || space_class(stored, value, self.space_credit.grant.owed_credit) >= *failed_class
     }
 
-    /// Returns the durable state `value` if it holds decisions or written values that the full
-    /// store could not save. The next probe for free space must check whether that state fits.
-    /// Simply trying the save is too costly: a failure would restart the replica, which would lose
-    /// that data.
+    /// If the store is full, and the durable state `value` holds snapshot data or client values
+    /// that the store lacks, returns `value`. The next probe for free space then checks whether
+    /// that state fits.
+    ///
+    /// Simply trying to save the state is too costly: a failure would restart the replica, which
+    /// would lose that data.
     pub(crate) fn unsaved_state(&self, value: &StoredOf<M>) -> Option<StoredOf<M>> {
         let stored = &self.full.as_ref()?.stored;
         let owed_credit = self.space_credit.grant.owed_credit;
@@ -100,7 +102,7 @@ impl<M: Hosted> DiskSpace<M> {
         self.schedule_next_probe(now);
     }
 
-    /// Records that `stored` was committed.
+    /// Records that a commit has succeeded, so that the disk now holds the state `stored`.
     pub(crate) fn record_commit(&mut self, stored: StoredOf<M>) {
         if let Some(full) = &mut self.full {
             full.stored = stored;
@@ -151,7 +153,10 @@ mod tests {
         let mut voted = Durable::<Kv>::default();
         voted.accepted.insert(15, voted.promised);
         space.record_commit(Arc::new(voted));
-        assert!(!space.lacks_space_to_save(&installed), "a store that has voted in the last slot has its values");
+        assert!(
+            !space.lacks_space_to_save(&installed),
+            "the snapshot should fit, because the store already holds a vote for the snapshot's last slot"
+        );
         space.record_commit(Arc::default());
         space.record_probe(true, now);
         assert!(!space.lacks_space_to_save(&installed));
@@ -181,17 +186,27 @@ mod tests {
                 && !space.lacks_space_to_save(&metadata)
         );
         space.record_full(Some(&stored), &metadata, now);
-        assert!(space.lacks_space_to_save(&metadata), "even metadata does not fit");
+        assert!(space.lacks_space_to_save(&metadata), "metadata should not fit after a save of metadata has failed");
         let first = space.next_probe().unwrap();
         space.record_probe(false, first);
-        assert!(space.next_probe().unwrap() - first > first - now, "it probes less and less often");
+        assert!(
+            space.next_probe().unwrap() - first > first - now,
+            "the interval between probes for free space should grow"
+        );
         space.space_credit.update_from_usage(Usage { used: 95, limit: 100 });
         space.record_probe(true, first);
         assert!(!space.is_full() && space.free_bytes() == 0, "nearly full");
-        assert!(space.next_probe().is_some(), "another program may free space");
+        assert!(
+            space.next_probe().is_some(),
+            "a nearly full store should still be probed, because another program may free space"
+        );
         let later = first + 3 * PROBE_PAUSE_MAX;
         space.record_full(Some(&stored), &metadata, later);
-        assert_eq!(space.next_probe().unwrap() - later, PROBE_PAUSE_MIN, "the backoff is reset");
+        assert_eq!(
+            space.next_probe().unwrap() - later,
+            PROBE_PAUSE_MIN,
+            "the probe interval should be back at its minimum after a long time without probes"
+        );
         space.space_credit.update_from_usage(Usage { used: 89, limit: 100 });
         space.record_probe(true, later);
         assert!(space.free_bytes() > 0 && space.next_probe().is_none());

@@ -14,8 +14,9 @@ use std::time::Duration;
 /// How much longer the last heartbeat or acknowledgement is repeated if the running commit writes a
 /// snapshot.
 const SNAPSHOT_REPEAT_TIME: Duration = Duration::from_secs(5);
-/// How long the last heartbeat or acknowledgement is repeated while the replica is busy with a
-/// single input. That never involves the disk, but may delete millions of keys.
+/// How long the last heartbeat or acknowledgement is repeated while the replica handles a single
+/// input. Handling an input never waits for the disk, but can take long, for example to delete
+/// millions of keys.
 const STEP_REPEAT_TIME: Duration = Duration::from_secs(30);
 
 /// Tracks whether the node is busy, for the keepalive thread.
@@ -32,7 +33,8 @@ pub(crate) struct Keepalive {
 }
 
 impl Keepalive {
-    /// Records the number of the loop iteration that begins. 0 means that the loop goes to sleep.
+    /// Records that the node loop begins the iteration with this number. Pass 0 when the loop goes
+    /// to sleep.
     pub(crate) fn begin_iteration(&self, iteration: u64) {
         self.iteration.store(iteration, Relaxed);
     }
@@ -48,8 +50,9 @@ impl Keepalive {
         self.commit_repeat_ms.store(time.as_millis() as u64, Relaxed);
     }
 
-    /// Returns the maximum age of a heartbeat or acknowledgement that is still repeated. The result
-    /// is zero if the node is not busy. Call this once per heartbeat interval.
+    /// Returns for how long after its first sending the last heartbeat or acknowledgement may still
+    /// be repeated. The result is zero if the node is not busy. Call this once per heartbeat
+    /// interval.
     pub(super) fn repeat_age_max(&self) -> Duration {
         let iteration = self.iteration.load(Relaxed);
         let is_in_long_iteration = self.checked_iteration.swap(iteration, Relaxed) == iteration && iteration != 0;

@@ -10,16 +10,17 @@ use paxos_model::replica::message::Act;
 use paxos_model::replica::{Role, State, Timer};
 use std::time::Instant;
 
-/// The log's *tail* is the entries that are kept for lagging peers although the snapshot covers
-/// them. Its size is limited to that of the state, but the limit is never lower than this.
+/// Log entries that the snapshot already covers are kept for lagging peers, up to the size of the
+/// state. If the state is smaller than this many bytes, this value is the limit instead.
 const TAIL_BYTES_MIN: usize = 4 << 20;
 
 impl<M: Hosted> ReplicaDriver<M> {
-    /// Returns the limits that the links, the memory and the disk space put on the replica while it
-    /// handles the input `step`.
+    /// Measures the conditions (network links, memory and disk space) that limit what the replica
+    /// may do while it handles the input `step`.
     pub(super) fn measure(&mut self, step: &ReplicaInput<M>, state: &State<M>, now: Instant) -> Measurements {
-        // The tail of old log entries saves a lagging peer from fetching a snapshot. A tail that is
-        // larger than the state would save nothing.
+        // Log entries that the snapshot already covers are kept, so that a lagging peer can fetch
+        // them instead of a snapshot. Keeping more bytes of them than the state has would save
+        // nothing.
         let tail_bytes = state.executor.machine.state_bytes().map(|bytes| TAIL_BYTES_MIN.max(bytes as usize));
         let mut measured = Measurements {
             is_full: self.space.is_full(),
@@ -34,15 +35,16 @@ impl<M: Hosted> ReplicaDriver<M> {
         match step {
             ReplicaInput::Timer(Timer::Flush) => {
                 measured.flow = self.flow.as_ref().map(|flow| flow.flush_decisions(state, now));
-                // Only proposals need reserved disk space at a quorum, and a flush that has only
-                // reads proposes nothing.
+                // Ask how much disk space a quorum has reserved only if something may be proposed.
+                // If only reads are queued, nothing is proposed, and no space is needed.
                 let has_entries = matches!(&state.role, Role::Leading(leader) if !leader.queue.is_empty());
                 if has_entries || !state.gateway.writes.is_empty() || !Common::from_state(&state.executor).is_complete {
                     measured.credit = self.reports.quorum_credit(&self.replica, state);
                 }
-                // A write that has already reached this replica can no longer be refused, and would
-                // wait until its deadline. So let it proceed despite a lack of memory: memory is
-                // reserved for it, and further writes of values are refused.
+                // A write that has already reached this replica can no longer be refused, so
+                // holding it back would only make it time out. Do not report a lack of memory while
+                // such a write is pending: its memory is already reserved, and new writes of values
+                // are refused.
                 let is_value = |act: &Act<M::Command>| matches!(act, Act::Apply(it) if M::brings_values(it));
                 measured.lacks_memory =
                     measured.lacks_memory && !state.gateway.writes.values().any(|write| is_value(&write.act));

@@ -54,8 +54,9 @@ const CLIENT_SENDER_ID: usize = u32::MAX as usize;
 const WAITING_MESSAGES_MAX: usize = 16 * 1024;
 /// How long a timer is postponed if firing it would save state that does not fit in the full store.
 const FULL_STORE_TIMER_DELAY: Duration = Duration::from_millis(500);
-/// How long a timer is postponed while the node is not allowed to act on it. The delay is random,
-/// so that nodes do not retry at the same time.
+/// How long a timer is postponed if the node's [`Participation`] forbids handling that timer, for
+/// example because the node was excluded from the cluster. The delay is random, so that nodes do
+/// not retry at the same time.
 const NOT_PARTICIPATING_TIMER_DELAY: Range<Duration> = Duration::from_millis(20)..Duration::from_millis(200);
 
 /// The parameters with which a node starts.
@@ -98,18 +99,19 @@ pub struct ReplicaDriver<M: Hosted = Kv> {
     /// The free disk space at a quorum, in bytes: a cache of [`SpaceReports::quorum_free_space`]. Every free-space
     /// report and every input other than a client request clears the cache.
     free_at_quorum: Option<u64>,
-    /// The applied state from before a restart that a full store caused. It answers local reads
-    /// until the replica has caught up.
+    /// When a full store forces the replica to restart, this keeps the applied state from before
+    /// the restart. Local reads are answered from that state until the replica has caught up.
     retained: RetainedState<M>,
     router: Arc<OutputRouter<M>>,
-    /// The state that the store holds.
+    /// The replica's durable state, as last committed to disk.
     stored: StoredOf<M>,
     unsaved: UnsavedDecisions,
     participation: Participation,
-    /// Whether the applied state or the [`view`](Self::view) may have changed since the last call
-    /// of [`ReplicaDriver::take_progress`].
+    /// Whether the applied state, or the summary of the replica that [`view`](Self::view) returns,
+    /// may have changed since the last call of [`ReplicaDriver::take_progress`].
     has_progressed: bool,
-    /// The limits that the applied state puts on client requests, as last published.
+    /// The restrictions that the applied state puts on client requests, such as the maximum size of
+    /// a command. This is the value that was last shared with the other threads.
     request_constraints: RequestConstraints,
     /// Whether the replica is to take a snapshot when its resend timer next fires.
     is_snapshot_requested: bool,
@@ -212,7 +214,9 @@ impl<M: Hosted> ReplicaDriver<M> {
         );
         self.batch = Batch::default();
         self.to_self = OwnMessages::default();
-        self.retained.keep(self.state.as_ref().expect("the state is absent only while the replica handles an input"));
+        self.retained.keep(
+            self.state.as_ref().expect("the replica's state should be present, because no input is being handled"),
+        );
         self.start_replica(stored, now);
         self.router.clients().interrupt_admitted();
         // A restarted replica must save a new incarnation number before it answers any request,
@@ -231,7 +235,8 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// Hands one input to the replica, and returns whether the step took effect. If the step's save
     /// does not fit in the store, undoes the step, drops the input and returns false.
     fn step(&mut self, step: ReplicaInput<M>, now: Instant) -> bool {
-        let state = self.state.take().expect("the state is absent only while the replica handles an input");
+        let state =
+            self.state.take().expect("the replica's state should be present, because no input is being handled");
         let measured = self.measure(&step, &state, now);
         let is_from_peer = matches!(step, ReplicaInput::Message(src, _) if src != Id::from(CLIENT_SENDER_ID));
         self.free_at_quorum.take_if(|_| !matches!(step, ReplicaInput::Message(_, Message::Request { .. })));
@@ -266,8 +271,8 @@ impl<M: Hosted> ReplicaDriver<M> {
         if measured.credit.is_some() {
             self.reports.cache_proposal_sizes(&state);
         }
-        // Until the first slot is applied, the view for the checks of disk identities also shows
-        // whether the replica has voted. So any input may change that view.
+        // The checks of disk IDs read `view()`. Until the first slot is applied, that view also
+        // shows whether the replica has voted, which any input may change.
         self.has_progressed |= applied_before == 0 || state.executor.applied != applied_before;
         let has_waiting_requests = !state.gateway.writes.is_empty() || !state.gateway.reads.is_empty();
         if state.following != previous_leader {
@@ -280,14 +285,15 @@ impl<M: Hosted> ReplicaDriver<M> {
         // The previous leader may have lost the requests that this node forwarded to it.
         let must_resend_requests =
             has_waiting_requests && state.following.is_some() && state.following != previous_leader;
-        // A leader that has just ceased to be a voter must hand over at once. With fast disks, its
-        // removal would complete before the next resend tick. The peers would then refuse its
-        // handover, and wait for an election timeout.
+        // A leader that has just ceased to be a voter must transfer its leadership at once. With
+        // fast disks, its removal would complete before the resend timer next fires. The peers
+        // would then refuse the transfer, and wait for an election timeout.
         let must_hand_over = !was_leaving && is_leaving_leader(self.id, &state);
         self.state = Some(state);
         self.apply_outputs(out, now);
         self.count_operations(applied_before);
-        // The replica resends requests and hands over on a resend tick, so fire that timer now.
+        // The replica resends requests and transfers its leadership only when its resend timer
+        // fires, so make that timer expire now.
         if (must_resend_requests || must_hand_over) && self.timers.cancel(&Timer::Resend) {
             self.timers.set(Timer::Resend, Duration::ZERO..Duration::ZERO, now);
         }
@@ -309,14 +315,14 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.replica = self.replica.clone().in_mode(mode);
     }
 
-    /// Makes the replica take a snapshot on its next resend tick.
+    /// Makes the replica take a snapshot when its periodic resend timer next fires.
     #[doc(hidden)]
     pub fn request_snapshot(&mut self) {
         self.is_snapshot_requested = true;
     }
 
-    /// Makes the leader use the fixed limit [`Options::pipeline`], even if it has the default
-    /// value, instead of pacing its batches automatically.
+    /// Turns off the automatic pacing of the leader's batches. The leader then uses
+    /// [`Options::pipeline`] as a fixed limit, even if that option has its default value.
     pub(super) fn use_fixed_pipeline(&mut self) {
         self.flow.iter_mut().for_each(|flow| flow.has_fixed_pipeline = true);
     }
@@ -327,8 +333,9 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.pressure = pressure;
     }
 
-    /// Switches to `options`, which may differ from the current options only in how many bytes the
-    /// replica keeps and proposes. This is safe, because a restart may change those limits too.
+    /// Replaces the replica's options while it runs. Only the limits on how many bytes the replica
+    /// keeps and proposes may differ from the current options. Changing those is safe, because a
+    /// restart may change them too.
     pub(super) fn set_options(&mut self, options: &Options) {
         self.replica.options = options.clone();
         self.flow.iter_mut().for_each(|flow| flow.set_options(options));
@@ -337,7 +344,8 @@ impl<M: Hosted> ReplicaDriver<M> {
         }
     }
 
-    /// Publishes the limits that the applied state puts on client requests, if they have changed.
+    /// Shares with the other threads the restrictions that the applied state puts on client
+    /// requests, such as the maximum size of a command. Does nothing if they are unchanged.
     fn publish_request_constraints(&mut self) {
         let request_constraints = M::request_constraints(self.applied());
         if std::mem::replace(&mut self.request_constraints, request_constraints) != request_constraints {
@@ -353,7 +361,8 @@ impl<M: Hosted> ReplicaDriver<M> {
         if let Some(Output::Save(value)) = out.iter().rfind(|output| matches!(output, Output::Save(_))) {
             self.batch.save(value.clone());
         }
-        let state = self.state.as_ref().expect("the state is absent only while the replica handles an input");
+        let state =
+            self.state.as_ref().expect("the replica's state should be present, because no input is being handled");
         for output in out {
             match output {
                 Output::SetTimer(timer, range) => {
@@ -371,7 +380,7 @@ impl<M: Hosted> ReplicaDriver<M> {
                     let is_sent = dst == self.id || self.router.outbound.lock().admits(dst, &message, state, measured);
                     self.batch.send(is_sent.then_some((dst, message)));
                 }
-                Output::ChooseRandom(..) => unreachable!("a replica makes no random choice"),
+                Output::ChooseRandom(..) => unreachable!("the replica should never output `ChooseRandom`"),
             }
         }
     }
@@ -384,7 +393,8 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.participation = participation;
     }
 
-    /// Whether the applied state or the [`view`](Self::view) may have changed since the last call.
+    /// Returns whether the applied state, or the summary of the replica that [`view`](Self::view)
+    /// returns, may have changed since the last call of this function.
     pub(super) fn take_progress(&mut self) -> bool {
         if self.has_progressed {
             self.publish_request_constraints();
@@ -392,8 +402,8 @@ impl<M: Hosted> ReplicaDriver<M> {
         std::mem::take(&mut self.has_progressed)
     }
 
-    /// Hands a message to the replica, unless the node may not act on such messages now, for
-    /// example because it is fenced.
+    /// Passes a message to the replica. Drops the message if the node's [`Participation`] forbids
+    /// handling it, for example because the node was excluded from the cluster.
     fn deliver(&mut self, src: Id, message: MessageOf<M>, now: Instant) {
         if self.participation.takes_message(&message) {
             self.step(ReplicaInput::Message(src, message), now);
@@ -417,12 +427,12 @@ impl<M: Hosted> ReplicaDriver<M> {
         true
     }
 
-    /// Whether a message of this node to itself waits to be handled.
+    /// Whether any message that this node sent to itself is waiting to be handled.
     pub fn has_own(&self) -> bool {
         !self.to_self.ready.is_empty()
     }
 
-    /// The messages of this node to itself that wait to be handled, in order.
+    /// Returns the messages that this node sent to itself and has not handled yet, in order.
     pub fn own(&self) -> impl Iterator<Item = &MessageOf<M>> {
         self.to_self.ready.iter()
     }
@@ -541,8 +551,8 @@ impl<M: Hosted> ReplicaDriver<M> {
             return None;
         }
         self.to_self.ready.extend(self.router.release(&mut self.batch.before_save, now));
-        // A probe goes before a commit. Otherwise a steady load of small saves would never let the
-        // disk check for free space.
+        // A check for free disk space takes priority over a commit. Otherwise a steady load of
+        // small saves would postpone the check for ever.
         let job = if self.space.next_probe().is_some_and(|at| at <= now) {
             Job::Probe(self.space.unsaved_state(&self.state().durable))
         } else if let Some(value) = &self.batch.save {
@@ -567,7 +577,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         Some(job)
     }
 
-    /// Whether the disk is carrying out a job.
+    /// Whether a disk job (a commit, or a check for free space) has started and not yet completed.
     pub fn awaits_disk(&self) -> bool {
         self.awaits_disk
     }
@@ -585,12 +595,13 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// Handles the result of the disk's job. An error says why the node must stop.
     #[doc(hidden)]
     pub fn complete(&mut self, completion: Completion<M>, now: Instant) -> Result<(), Failure> {
-        assert!(self.awaits_disk, "there is one completion for each job");
+        assert!(self.awaits_disk, "a disk job should be in progress when its completion arrives");
         self.awaits_disk = false;
         self.router.keepalive.set_writes_snapshot(false);
         self.router.keepalive.set_commit_repeat_time(Duration::ZERO);
-        // Given the applied state, the store may write an early snapshot. For an application's own
-        // state machine, `kept_log.rs` decides instead whether that is worth its cost.
+        // A store can ask for the applied state, in order to write a snapshot early. Ignore that
+        // request if the state machine is an embedding application's own: `kept_log.rs` then
+        // decides whether a snapshot is worth its cost.
         self.store_wants_applied = completion.wants_applied && (M::IS_BUILT_IN || !M::IS_EMBEDDED);
         self.flow.iter_mut().for_each(|flow| flow.end_commit(completion.at));
         let was_refusing = self.space.free_bytes() == 0;
@@ -629,7 +640,7 @@ impl<M: Hosted> ReplicaDriver<M> {
     }
 
     pub(super) fn state(&self) -> &State<M> {
-        self.state.as_ref().expect("the state is absent only while the replica handles an input")
+        self.state.as_ref().expect("the replica's state should be present, because no input is being handled")
     }
 }
 

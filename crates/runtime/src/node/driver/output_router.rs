@@ -34,7 +34,8 @@ pub trait Peers<M: Hosted = Kv>: Send + Sync + 'static {
     /// Sends `message` to node `dst`. It may arrive late, or not at all.
     fn send(&self, dst: Id, message: MessageOf<M>);
 
-    /// Sends each message to each node of its list, in this order.
+    /// Sends each message to all the nodes that are listed with it. Messages are sent in the given
+    /// order.
     fn send_all(&self, messages: Vec<(Vec<Id>, MessageOf<M>)>) {
         for (to, message) in messages {
             to.iter().for_each(|dst| self.send(*dst, message.clone()));
@@ -48,15 +49,16 @@ pub trait Peers<M: Hosted = Kv>: Send + Sync + 'static {
         self.send_all(messages);
     }
 
-    /// Like [`Peers::send_with_report`], for lists that avoid heap allocation.
+    /// Like [`Peers::send_with_report`], but takes the messages and their destinations in small
+    /// vectors, which avoid heap allocation.
     #[doc(hidden)]
     fn send_addressed(&self, messages: Addressed<M>, report: Report) {
         self.send_with_report(messages.into_iter().map(|(to, message)| (to.into_vec(), message)).collect(), report);
     }
 
-    /// Returns the transport's link measurements. `None` disables flow control: the transport then
-    /// gets every message of the replica, which repeats all unanswered messages on each resend
-    /// tick.
+    /// Returns the transport's measurements of the links to the peers, which flow control needs. If
+    /// this returns `None`, flow control is off, and all unanswered messages are sent again each
+    /// time the replica's resend timer fires.
     #[doc(hidden)]
     fn links(&self) -> Option<Arc<Links>> {
         None
@@ -67,9 +69,9 @@ pub trait Peers<M: Hosted = Kv>: Send + Sync + 'static {
     #[doc(hidden)]
     fn send_probe(&self, _dst: Id, _body: Vec<u8>) {}
 
-    /// Sends `body`, an encoded lease renewal that is delegated to the leader or its outcome, to
-    /// node `dst`, ahead of the queued messages. Returns false if it is not sent, for example
-    /// because the peer does not support delegations.
+    /// Sends `body` to node `dst`, ahead of the queued messages. `body` encodes either a lease
+    /// renewal that a node forwards to the leader, or the leader's answer. Returns false if nothing
+    /// is sent, for example because the peer does not support forwarded renewals.
     #[doc(hidden)]
     fn send_delegation(&self, _dst: Id, _body: Vec<u8>) -> bool {
         false
@@ -143,7 +145,7 @@ impl<M: Hosted> OutputRouter<M> {
         self.send(repeats);
     }
 
-    /// The trace, if the node writes one.
+    /// Returns the recorder of the replica's steps, or `None` if tracing is off.
     pub(crate) fn trace(&self) -> Option<&Trace<M>> {
         self.trace.as_ref()
     }
@@ -153,8 +155,8 @@ impl<M: Hosted> OutputRouter<M> {
         &self.clients
     }
 
-    /// Sends `messages` in order, and any held heartbeat whose wait is over at `now`. Returns the
-    /// messages that the node sent to itself.
+    /// Sends `messages` in order, together with any delayed heartbeat that is due at `now`. Returns
+    /// the messages that the node has addressed to itself.
     pub(crate) fn release(&self, Outputs { messages, count }: &mut Outputs<M>, now: Instant) -> Vec<MessageOf<M>> {
         let count = std::mem::take(count);
         if let Some(trace) = self.trace.as_ref().filter(|_| count > 0) {

@@ -1,5 +1,5 @@
-//! Queues the messages that a node has sent to itself, from the time when the state on which they
-//! depend is synced until the replica handles them.
+//! Queues the messages that a node sends to itself. A message enters the queue once the state on
+//! which it depends is synced, and leaves when the replica handles it.
 
 use crate::MessageOf;
 use crate::machine::Hosted;
@@ -32,8 +32,8 @@ impl<M: Hosted> OwnMessages<M> {
         }
     }
 
-    /// Moves the waiting votes for the slots up to `decided`, the first undecided slot, to the
-    /// front of the queue.
+    /// Moves the held-back votes that the replica can now handle to the front of the queue. These
+    /// are the votes for slots up to and including `decided`, the first undecided slot.
     pub(super) fn release_early_votes(&mut self, decided: Slot) {
         while let Some(vote) = self.early_votes.first_entry().filter(|vote| *vote.key() <= decided) {
             self.ready.push_front(vote.remove());

@@ -1,6 +1,9 @@
-//! Recognizes *quick* inputs, which the replica handles within microseconds, so that any thread may
-//! handle them instead of the actor thread. Even a small message can decide a large delete, so the
-//! undecided entries are checked too.
+//! Recognizes *quick* inputs: requests and messages that the replica handles within microseconds.
+//! The thread that receives such an input may handle it directly, instead of queueing it for the
+//! replica's own thread (the actor thread).
+//!
+//! A small message can still cause slow work, for example if it is the vote that decides a large
+//! delete. So this module also checks the undecided log entries.
 
 use super::ReplicaDriver;
 use crate::machine::Hosted;
@@ -8,8 +11,9 @@ use crate::{MessageOf, RequestOf};
 use paxos_model::replica::Role;
 use paxos_model::replica::message::{Act, Entry, Message, Operation, Payload, Request};
 
-/// With more operations, entries or requests than this, it is faster to queue inputs for the actor
-/// thread.
+/// The maximum number of operations in an input, and of pending log entries or requests, at which
+/// the receiving thread still handles the input itself. With more, it is faster to queue the input
+/// for the replica's own thread.
 const QUICK_ITEMS_MAX: usize = 2;
 
 fn are_quick_operations<M: Hosted>(operations: &[Operation<M::Command>]) -> bool {
@@ -32,8 +36,9 @@ pub(in crate::node) fn is_quick_message<M: Hosted>(message: &MessageOf<M>) -> bo
 }
 
 impl<M: Hosted> ReplicaDriver<M> {
-    /// Whether the replica would accept a small input now, and handle it within microseconds: no
-    /// snapshot, large entry or backlog is pending that the input could set off.
+    /// Returns whether the replica would accept a small input now, and handle it within
+    /// microseconds. That is not so if the input could trigger slow work, such as taking a
+    /// snapshot, applying a large entry, or working off a backlog.
     pub(in crate::node) fn has_only_quick_work(&self) -> bool {
         let state = self.state();
         let is_quick = |entry: &Entry<_>| are_quick_operations::<M>(entry.operations());

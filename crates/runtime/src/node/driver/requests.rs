@@ -12,7 +12,7 @@ use paxos_model::replica::message::{Act, Message, Outcome, Refusal, Request};
 use stateright::actor::Id;
 use std::time::{Duration, Instant};
 
-/// The timeout of the requests that the driver submits itself.
+/// The timeout of a settings change that this node proposes by itself, in milliseconds.
 const SETTINGS_CHANGE_TIMEOUT_MS: u32 = 30_000;
 
 impl<M: Hosted> ReplicaDriver<M> {
@@ -61,23 +61,25 @@ impl<M: Hosted> ReplicaDriver<M> {
         M::brings_values(command) && (lacks_memory || M::size(command) as u64 >= free)
     }
 
-    /// Extends the deadline of the write that the replica knows as `number`, if that is allowed.
-    /// Returns the time until the new deadline.
+    /// Extends the expired deadline of the pending write with the replica's request number
+    /// `number`. Returns the time until the new deadline, or `None` if the write is unknown or its
+    /// kind of deadline cannot be extended.
     pub(super) fn extend_deadline(&self, number: u64, now: Instant) -> Option<Duration> {
         let write = self.state().gateway.writes.get(&number)?;
         self.router.clients().extend(write.client.number, now, self.timeouts().extension().filter(|_| write.handed_on))
     }
 
-    /// Updates the deadlines and the overload detection of the pending requests. Call this on each
-    /// resend tick.
+    /// Updates the deadlines and the overload detection of the pending requests. Call this each
+    /// time the replica's resend timer fires.
     pub(super) fn tick_requests(&self, now: Instant) {
         let can_store_entries = !self.space.is_full() && self.pressure != Pressure::Exhausted;
         let is_receiving = can_store_entries && self.flow.as_ref().is_some_and(|flow| flow.is_receiving(self.state()));
         self.router.clients().tick(self.timeouts(), &self.router.health_samples.write_queues, is_receiving, now);
     }
 
-    /// Asks the cluster to raise the setting `replies_max` if it limits this node's write rate. The
-    /// request has number 0, for which no client waits.
+    /// Asks the cluster to raise the setting `replies_max` (the number of replies that a session
+    /// caches) if that setting limits this node's write rate. The request gets number 0, so its
+    /// answer goes to no client.
     pub(super) fn raise_replies_max_if_needed(&mut self, now: Instant) {
         let (Some(flow), Some(state)) = (&mut self.flow, &self.state) else { return };
         let Some(change) = flow.settings_change_needed(state, Duration::from_millis(SETTINGS_CHANGE_TIMEOUT_MS.into()))

@@ -14,7 +14,7 @@ use paxos_model::replica::room::{CreditGrant, Report, Room};
 /// to store. The disk thread updates both for the node loop and for the peers.
 #[derive(Clone, Copy)]
 pub(crate) struct SpaceCredit {
-    /// The store's free space. `None` for a store that reserves no space.
+    /// The store's free space. `None` if this kind of store does not reserve disk space in advance.
     pub(crate) room: Option<Room>,
     /// Whether the store compacts its log with each commit: see [`Store::compacts`].
     pub(crate) compacts: bool,
@@ -73,8 +73,9 @@ impl SpaceCredit {
         store.owe(self.grant.owed_credit);
     }
 
-    /// Derives the free space to report from `usage`, if the store reserves no space. Such a store
-    /// reports unlimited space until it is nearly full, and none from then on.
+    /// Updates the free space that is reported to the peers, for a store that does not reserve disk
+    /// space in advance. The report says "unlimited" until `usage` is near the store's limit, and
+    /// zero from then on. Does nothing for other stores.
     pub(crate) fn update_from_usage(&mut self, usage: Usage) {
         if self.room.is_none() {
             let report = if usage.is_nearly_full() { Report::default() } else { Report::UNLIMITED };
@@ -85,8 +86,9 @@ impl SpaceCredit {
     /// Returns the report of free space to send to the peers.
     pub(crate) fn report(&self, memory: Gauge) -> Report {
         let mut report = self.grant.report;
-        // Without memory, this node would drop a proposed value. If the value needed this node's
-        // vote, it would block the deletes behind it. So report that this node can store no bytes.
+        // A node that is out of memory drops proposed values. If such a value needed this node's
+        // vote, its slot would stay undecided and block later deletes, which could free memory. So
+        // tell the leader that this node can accept no more bytes.
         if memory.headroom() != Headroom::Enough && memory.pressure() == Pressure::Exhausted {
             report.credit.bytes = 0;
         }
@@ -95,7 +97,7 @@ impl SpaceCredit {
         Report { free: if self.is_full_learner { 0 } else { report.free }, ..report }
     }
 
-    /// Whether space is so low that the history and the log must be freed.
+    /// Whether free space is so low that the node must drop old revisions and truncate its log.
     pub(crate) fn is_tight(&self) -> bool {
         self.room.map_or(self.grant.report.free == 0, |room| room.is_tight)
     }

@@ -12,8 +12,8 @@ use paxos_model::replica::message::{Act, Done, Entry, Operation};
 use paxos_model::replica::{Role, State};
 
 impl<M: Hosted> ReplicaDriver<M> {
-    /// Returns the part of the replica's state that the checks of disk identities need: see
-    /// [`paxos_model::identity`].
+    /// Returns the part of the replica's state that is needed to detect a member whose disk was
+    /// lost, copied or replaced: see [`paxos_model::identity`].
     pub fn view(&self) -> identity::View {
         identity::View::of(self.replica.configurations.at(0).members.len(), self.state(), &self.stored)
     }

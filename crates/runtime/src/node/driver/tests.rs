@@ -7,9 +7,9 @@ use paxos_model::kv::{Command, Put};
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::{Act, Entry, Outcome};
 
-/// Small saves still fit into a full store. If commits had priority over the probe for free space,
-/// a steady stream of small commits would keep the node from noticing that there is space again. So
-/// a probe that is due must go first.
+/// A full store periodically tests whether there is free space again. That test must run before
+/// pending commits. Otherwise a steady stream of small commits, which still fit, would keep the
+/// node from noticing the free space.
 #[test]
 fn a_full_store_is_probed_in_time_even_if_there_is_something_to_commit() {
     let begin = Instant::now();

@@ -26,13 +26,14 @@ impl Timers {
         Timers { expiry_of: BTreeMap::new(), by_expiry: BTreeMap::new(), random: StdRng::seed_from_u64(seed) }
     }
 
-    /// Sets `timer` to expire after a random delay from `range`, and returns the delay. This
-    /// replaces the timer's earlier expiry time, unless that has passed and the new delay is zero.
+    /// Sets `timer` to expire after a random delay from `range`, and returns the delay. If the
+    /// timer is already set, its expiry time is replaced. The exception is a timer that has already
+    /// expired and gets a zero delay: it keeps its expiry time.
     pub(crate) fn set(&mut self, timer: Timer, range: Range<Duration>, now: Instant) -> Duration {
         let delay = if range.is_empty() { range.start } else { self.random.random_range(range) };
         let at = now + delay;
-        // Leave a timer unchanged if it is due already and is set again without a delay. This saves
-        // work, because every request sets the flush timer.
+        // If the timer has already expired and the new delay is zero, leave it unchanged. This case
+        // is frequent, because every client request sets the flush timer with a zero delay.
         if delay.is_zero() && self.expiry_of.get(&timer).is_some_and(|before| *before <= now) {
             return delay;
         }

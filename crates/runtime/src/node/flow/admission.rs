@@ -1,9 +1,9 @@
 //! Limits the undecided writes to what the links and the disks can handle in a short time.
 //!
 //! The leader divides the capacity of its links to a quorum among the *origins*: the nodes whose
-//! clients are writing. It advertises each origin's budget in its probes, and each origin admits
-//! writes only within that budget. Further writes wait at their origin, which can still refuse them
-//! as not executed.
+//! clients are writing. It announces each origin's budget in the probe messages that measure the
+//! links, and each origin admits writes only within that budget. Further writes wait at their
+//! origin, which can still refuse them as not executed.
 
 use super::conditions::{LinkAndDiskConditions, bytes_transferred};
 use crate::machine::Hosted;
@@ -15,28 +15,29 @@ use stateright::actor::Id;
 use std::cmp::Reverse;
 use std::time::Duration;
 
-/// A node divides the bytes that its links can have in flight into this many batches, which overlap
-/// in time.
+/// The number of batches that should be in flight on a link at once. The size limit of a batch is
+/// the link's budget of bytes in flight divided by this number.
 const OVERLAPPING_BATCHES: usize = 8;
-/// The number of unanswered writes that are allowed regardless of their size. A node receives a
-/// value completely before it passes the value on, so this many are needed to keep every link on
-/// the path busy. More would only delay the lease renewals behind them.
+/// The number of unanswered writes that are admitted even if they exceed the byte budget. A node
+/// forwards a value only after receiving all of it, so keeping every link on the path busy takes
+/// this many values. More would only delay the lease renewals queued behind them.
 const WRITES_OF_ANY_SIZE: usize = 3;
 /// When the leader's undecided bytes reach this multiple of the links' capacity, no node may submit
 /// more writes. Writes whose clients have given up no longer count against any node's byte budget,
 /// so this is the only bound on them.
 const OVERLOAD_FACTOR_MAX: f64 = 4.0;
-/// A lagging follower whose link is nearly as fast as the quorum's makes the leader throttle
-/// writes, as if the undecided bytes were up to this multiple of the links' capacity. So that
-/// follower keeps up under overload. The value is below `OVERLOAD_FACTOR_MAX`, so it cannot stop
-/// all writes.
+/// The upper limit on how strongly one lagging follower can throttle writes.
+///
+/// If a follower lags although its link is nearly as fast as the quorum's, the leader treats the
+/// lag as an overload of up to this factor, so that the follower can keep up. The value is below
+/// `OVERLOAD_FACTOR_MAX`, so a lagging follower cannot stop all writes.
 const LAG_OVERLOAD_FACTOR_MAX: f64 = 3.0;
 /// The bytes that TCP carries per round trip at a packet loss of 1 %.
 const LOSSY_WINDOW_BYTES: f64 = 12_000.0;
 /// The limit on the bytes of a node's unanswered writes while its links are not measured.
 pub(crate) const UNMEASURED_BUDGET_BYTES: usize = 8 << 20;
-/// All nodes together may have enough unanswered writes to fill the leader's window of undecided
-/// slots this many times.
+/// The cluster-wide limit on unanswered writes, as a multiple of the number of writes that fit in
+/// the leader's window of undecided slots.
 const WINDOWS_IN_FLIGHT: usize = 3;
 
 /// The limits on a node's unanswered writes, derived from the speed of the links and disks on the
@@ -50,12 +51,12 @@ pub(super) struct WriteCapacity {
     pub(super) writes_min: u8,
     /// The maximum number of writes admitted, however small they are.
     pub(super) writes_max: usize,
-    /// The size limit of a batch: see
+    /// The size in bytes at which a batch of writes is full. See
     /// [`Flow::batch_bytes`](paxos_model::replica::inputs::Flow::batch_bytes).
     pub(super) batch_bytes: Option<usize>,
-    /// One round trip to a quorum, plus one sync.
+    /// The duration of one consensus round: a network round trip to a quorum, plus one disk sync.
     pub(super) round: Duration,
-    /// The transfer time of the values that are in flight.
+    /// The estimated time that the network needs to transfer the values that are in flight.
     pub(super) backlog: Duration,
     /// A cautious estimate of the bandwidth to a quorum, in bytes per second.
     pub(super) bandwidth: u64,
@@ -68,8 +69,8 @@ fn lossy_bandwidth(measured: u64, peer: Id, conditions: &LinkAndDiskConditions) 
 }
 
 impl WriteCapacity {
-    /// Returns the default limits, for a node whose links are not measured because its peers send
-    /// no probes.
+    /// Returns the default limits. They apply when the speed of a node's links is unknown, because
+    /// its peers send no probe messages to measure it.
     pub(super) fn unmeasured(round: Duration) -> WriteCapacity {
         WriteCapacity {
             budget: UNMEASURED_BUDGET_BYTES,
@@ -131,8 +132,8 @@ impl WriteCapacity {
         let target = link_budget.min(disk_budget);
         let sizes = leader.proposals.values().map(|it| it.bytes).chain(leader.queue.iter().map(operation_bytes::<M>));
         let (undecided, largest) = sizes.fold((0, 0), |(sum, largest), size| (sum + size, size.max(largest)));
-        // A single value may be larger than `target`, and a second one must be ready to follow it.
-        // So allow for two of the largest values in addition.
+        // A single value may be larger than `target`, and the link idles unless the next value is
+        // already queued. So add twice the size of the largest value to the limit.
         let allowed = target + 2 * largest;
         let lag = |peer: Id| {
             let link = conditions.link(peer);
@@ -149,8 +150,8 @@ impl WriteCapacity {
             conditions.reaches(**peer) && conditions.link(**peer).probe().is_some_and(|it| it.load.is_origin)
         };
         let origins = (conditions.links.keys().filter(needs_share).count() + usize::from(is_origin)).max(1);
-        // The factor by which the undecided bytes exceed the allowed ones. The budget shrinks with
-        // its square.
+        // `excess` is the ratio of undecided bytes to allowed bytes, and at least 1. The write
+        // budget is divided by the square of this ratio.
         let excess = (undecided as f64 / allowed as f64).max(1.0);
         let writes_min = (WRITES_OF_ANY_SIZE as f64 / (excess * excess) / origins as f64).round() as u8;
         // A follower's lag lowers only the budget in bytes, not `writes_min`, because even a single
@@ -176,8 +177,8 @@ impl WriteCapacity {
         })
     }
 
-    /// Returns the capacity of a node that forwards its writes to `peer`, and has `admitted` bytes
-    /// of unanswered writes.
+    /// Returns the write limits for a follower that forwards its writes to `peer`. `admitted` is
+    /// the total size, in bytes, of the follower's unanswered writes.
     pub(super) fn for_follower(peer: Id, admitted: usize, conditions: &LinkAndDiskConditions) -> WriteCapacity {
         let link = conditions.link(peer);
         let round = conditions.round_time(peer);

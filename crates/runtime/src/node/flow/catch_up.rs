@@ -14,34 +14,40 @@ use stateright::actor::Id;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// How long chunks may delay the live traffic on their link.
+/// The longest time for which data that is sent to a lagging member may delay the other messages on
+/// the same link.
 const CHUNK_QUEUE_TIME_MAX: Duration = Duration::from_millis(100);
-/// The limit on the bytes in flight is computed for at most this bandwidth, in bytes per second.
-/// Further chunks would only wait in the lagging member's memory.
+/// The highest bandwidth, in bytes per second, that is assumed when the catch-up window (the limit
+/// on bytes in flight) is sized. With a larger window, the data would only wait in the lagging
+/// member's memory.
 const BANDWIDTH_MAX: u64 = 32 << 20;
 const WINDOW_BYTES_MIN: usize = 64 << 10;
 const WINDOW_BYTES_MAX: usize = 16 << 20;
-/// The bytes in flight are divided into at least this many chunks, so that the link stays busy
-/// while a chunk is acknowledged.
+/// The catch-up window (the limit on bytes in flight) is split into at least this many messages, so
+/// that the link stays busy while one of them is being acknowledged.
 const CHUNKS_PER_WINDOW_MIN: usize = 4;
-/// A member with little memory drops the chunks that it cannot queue. After such a loss, only one
-/// chunk may be in flight. That limit grows by one each time that this many chunks have arrived.
+/// A lagging member with little memory drops the catch-up messages (chunks) that it cannot queue.
+/// After such a loss, only one chunk may be in flight. That limit grows by one each time that this
+/// many chunks have arrived.
 const ARRIVALS_PER_WINDOW_INCREASE: usize = 16;
 
 /// A message with log entries or snapshot items that is in flight to a lagging member.
 struct Chunk<M: Hosted> {
-    /// A member that has decided all slots below this one no longer needs the chunk.
+    /// The slot after the chunk's last log entry, or the slot of its snapshot. A member that has
+    /// decided all earlier slots no longer needs the chunk.
     end: Slot,
-    /// For a chunk of a snapshot: the number of items, and the key of the last item.
+    /// For a chunk of a snapshot: how many key-value pairs of the snapshot it carries, and the last
+    /// of their keys. `None` for a chunk of log entries.
     items: Option<(usize, Option<SnapshotKeyOf<M>>)>,
     bytes: usize,
 }
 
-/// The chunks that are in flight to one member.
+/// Tracks the messages with log entries or snapshot data (chunks) that are in flight to one lagging
+/// member.
 #[derive(Default)]
 pub(super) struct CatchUpTransfer<M: Hosted> {
     in_flight: VecDeque<Chunk<M>>,
-    /// The retry state of the oldest chunk in flight.
+    /// The timer that decides when the oldest chunk in flight counts as lost.
     retry: Option<Retry>,
     /// Whether more data remains to be sent after the last chunk.
     has_more: bool,
@@ -51,8 +57,8 @@ pub(super) struct CatchUpTransfer<M: Hosted> {
 }
 
 impl<M: Hosted> CatchUpTransfer<M> {
-    /// Whether the member is still catching up. It will then fetch the newest entries too, so
-    /// proposals would bring it the same entries twice.
+    /// Whether the member is still catching up. Such a member will fetch the newest entries anyway,
+    /// so sending it new proposals as well would transfer those entries twice.
     pub(super) fn is_behind(&self) -> bool {
         self.has_more && !self.in_flight.is_empty()
     }
@@ -65,9 +71,11 @@ impl<M: Hosted> CatchUpTransfer<M> {
         self.in_flight.iter().map(|chunk| chunk.bytes).sum()
     }
 
-    /// Returns which chunks, and how many, may be sent to `member` now. The member has decided the
-    /// slots below `from`, and has received a snapshot up to `arrived`. While chunks are in flight,
-    /// more are allowed only if some of them have arrived.
+    /// Returns which catch-up messages (chunks), and how many, may be sent to `member` now. While
+    /// chunks are in flight, more are allowed only if some of those have arrived.
+    ///
+    /// The member has reported its progress: `from` is its first undecided slot, and `arrived` says
+    /// how much of a snapshot it has received.
     pub(super) fn next_window(
         &mut self,
         member: Id,
@@ -117,7 +125,8 @@ impl<M: Hosted> CatchUpTransfer<M> {
         window
     }
 
-    /// Records that `message` is sent to `member`. This node has decided the slots below `decided`.
+    /// Records `message` as in flight to `member`, if it carries decided entries or a part of a
+    /// snapshot. `decided` is this node's first undecided slot.
     pub(super) fn record_sent(
         &mut self,
         member: Id,
@@ -142,12 +151,12 @@ impl<M: Hosted> CatchUpTransfer<M> {
         self.in_flight.push_back(Chunk { end, items, bytes: sizes::message_memory::<M>(message) });
     }
 
-    /// Treats the chunks as lost if their answer is overdue. They are sent again on the member's
-    /// next fetch.
+    /// Treats all chunks in flight as lost if the member's acknowledgement is overdue. They are
+    /// sent again when the member next asks for missing entries.
     pub(super) fn tick(&mut self, conditions: &LinkAndDiskConditions) {
         assert!(
             self.in_flight.is_empty() || self.retry.is_some(),
-            "chunks in flight need a retry state, or a lost chunk would never be sent again"
+            "catch-up chunks in flight should have a retry timer, because a lost chunk must be sent again"
         );
         let bytes = self.bytes_in_flight();
         if self.retry.as_mut().is_some_and(|retry| retry.is_due(conditions, bytes, conditions.options.resend)) {

@@ -5,8 +5,9 @@ use super::probe::{DiskSpeed, Micros};
 use crate::node::health::timeouts::transfer_time;
 use std::time::{Duration, Instant};
 
-/// A disk counts as hung if a commit takes longer than this time plus `USUAL_COMMITS_UNTIL_HUNG`
-/// usual commits. A commit may wait for a checkpoint, and may take several syncs itself.
+/// The longest time that a commit may plausibly take on a healthy disk, including a wait for a
+/// checkpoint and several syncs. A disk counts as hung if a commit exceeds this time by more than
+/// [`USUAL_COMMITS_UNTIL_HUNG`] times the usual commit duration.
 pub(super) const COMMIT_TIME_MAX: Duration = Duration::from_millis(2500);
 const USUAL_COMMITS_UNTIL_HUNG: u32 = 15;
 /// The lowest plausible disk bandwidth, in bytes per second. Any further time that a commit takes
@@ -15,8 +16,8 @@ pub(super) const DISK_BANDWIDTH_MIN: u64 = 2 << 20;
 /// The time constant of the moving average of the disk's bandwidth. It is long enough to include
 /// one of the store's checkpoints.
 const BANDWIDTH_AVERAGING_SECONDS: f64 = 10.0;
-/// Assumed writes, at 80 MB/s, that are added to the measured writes, so that a few small commits
-/// barely change the bandwidth estimate.
+/// The prior of the bandwidth estimate: 8 MB of imaginary writes at 80 MB/s. They are added to the
+/// measured writes, so that a few small commits barely change the estimate.
 const PRIOR_WRITES: WriteTotals = WriteTotals { bytes: 8e6, seconds: 0.1 };
 
 /// An amount of written data, and the time that it took beyond the disk's latency.
@@ -26,7 +27,8 @@ struct WriteTotals {
     seconds: f64,
 }
 
-/// Statistics about this node's commits.
+/// Measures how long this node's disk commits take, and estimates the disk's latency and bandwidth
+/// from them.
 #[derive(Default)]
 pub(super) struct CommitStats {
     /// The number of completed commits.
@@ -44,9 +46,11 @@ pub(super) struct CommitStats {
     pub(super) peak: Option<(Duration, Instant)>,
     /// The estimated duration of an empty commit.
     latency: Duration,
-    /// The lower bounds on `latency` that the last two commits gave.
+    /// For each of the last two commits, a lower bound on the disk's latency: the commit's duration
+    /// minus the longest plausible time to write its bytes.
     latency_bounds: Option<[Duration; 2]>,
-    /// The recent writes. Older ones decay with [`BANDWIDTH_AVERAGING_SECONDS`].
+    /// The total bytes and seconds of recent commits. Older commits lose weight with the time
+    /// constant [`BANDWIDTH_AVERAGING_SECONDS`].
     written: WriteTotals,
     last_ended_at: Option<Instant>,
 }
@@ -81,9 +85,10 @@ impl CommitStats {
         }
     }
 
-    /// Splits the `time` of a commit into latency and bandwidth. A disk with a high latency needs
-    /// more bytes in flight, and one with a low bandwidth needs fewer. When in doubt, the time is
-    /// attributed to bandwidth: commits then get smaller until they reveal the latency.
+    /// Updates the estimates of the disk's latency and bandwidth from a commit that took `time` and
+    /// ended at `at`. The two are estimated separately because a high latency calls for larger
+    /// commits, and a low bandwidth for smaller ones. When in doubt, a slow commit is blamed on the
+    /// bandwidth: commits then get smaller until their duration reveals the latency.
     fn measure_speed(&mut self, time: Duration, at: Instant) {
         let writing_time_max = transfer_time(self.running_bytes, DISK_BANDWIDTH_MIN);
         let bound = time.saturating_sub(writing_time_max);

@@ -1,4 +1,5 @@
-//! The measured state of the links and the disk at one resend tick, and the times derived from it.
+//! The measured state of the network links and the disk at one moment, and the time estimates that
+//! flow control derives from it.
 
 use super::commits::{COMMIT_TIME_MAX, CommitStats, DISK_BANDWIDTH_MIN};
 use super::links::{Link, time_since};
@@ -9,13 +10,13 @@ use stateright::actor::Id;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// The number of resend ticks between two link probes of an idle node.
+/// An idle node sends a probe to measure each link once per this many firings of the resend timer.
 pub(super) const IDLE_PROBE_INTERVAL_TICKS: u32 = 4;
 /// TCP needs about this many round trips to recover a packet that is lost twice.
 pub(super) const STALL_ROUND_TRIPS: u32 = 4;
 /// TCP's minimum retransmission timeout, plus a margin.
 const RETRANSMISSION_TIME: Duration = Duration::from_millis(300);
-/// How long values may wait in the queues of a saturated link.
+/// The target for how long client data may wait in the send queues of a saturated link.
 const VALUE_QUEUE_TIME_MAX: Duration = Duration::from_millis(300);
 
 /// The measurements of this node's links and disk at one moment, on which flow control bases its
@@ -73,16 +74,17 @@ impl LinkAndDiskConditions {
         link.is_connected && quiet.is_none_or(|quiet| quiet < self.silence_max(peer))
     }
 
-    /// Returns how long a write may take over the link to `peer` while it is saturated. The bytes
-    /// that the link carries in this time are enough to keep it busy.
+    /// Returns the target latency of a write while the link to `peer` is saturated. Having this
+    /// much transfer time's worth of data in flight is enough to keep the link busy.
     pub(super) fn target_latency(&self, peer: Id) -> Duration {
         VALUE_QUEUE_TIME_MAX
             + 3 * self.link(peer).base_round_trip
             + 5 * self.sync_time(peer).max(self.sync_time(self.id))
     }
 
-    /// Returns how many bytes in flight keep the disks of this node and `peer` busy. This uses the
-    /// disks' latency instead of their commit time, which itself grows with the bytes in flight.
+    /// Returns how many bytes must be in flight to keep the disks of this node and `peer` busy. The
+    /// estimate uses the disks' base latency, because their measured commit time itself grows with
+    /// the bytes in flight.
     pub(super) fn disk_budget_bytes(&self, peer: Id) -> usize {
         let link = self.link(peer);
         let own = self.commits.speed();
@@ -101,9 +103,9 @@ impl LinkAndDiskConditions {
             && self.reaches(peer)
     }
 
-    /// Picks the reachable voters with the lowest `cost` that complete a quorum, and returns the
-    /// one among them with the highest cost. Returns `None` if this node is a quorum by itself, or
-    /// reaches no voter.
+    /// Returns the peer that limits the speed of the best quorum. That quorum consists of the
+    /// reachable voters with the lowest `cost`, and the result is the one among them with the
+    /// highest cost. Returns `None` if this node is a quorum by itself, or reaches no voter.
     pub(super) fn limiting_peer<T: Ord>(&self, members: &Configuration, cost: impl Fn(Id) -> T) -> Option<Id> {
         let needed = members.voters().count() / 2 + usize::from(!members.is_voter(self.id));
         let mut peers: Vec<Id> = members.voters().filter(|peer| self.reaches(*peer)).collect();

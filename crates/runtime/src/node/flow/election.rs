@@ -16,14 +16,15 @@ use paxos_model::replica::{Replica, Role, State};
 use stateright::actor::Id;
 use std::time::{Duration, Instant};
 
-/// The time allowed for an election, in rounds of one round trip plus one sync. An election needs a
-/// sync at the candidate and one at an acceptor, and each of them may wait for an earlier sync.
+/// The time allowed for an election, as a number of rounds. A round is one network round trip plus
+/// one disk sync. An election needs a sync at the candidate and one at an acceptor, and each of the
+/// two may have to wait for an earlier sync.
 const BALLOT_ROUNDS: u32 = 4;
-/// The backoff lengthens the election timeout by at most this many rounds of one round trip plus
-/// one sync, plus the time to transfer the votes.
+/// Caps the election backoff, as a number of rounds. A round is one network round trip plus one
+/// disk sync. The time to transfer this node's accepted entries is added to the cap.
 const BACKOFF_ROUNDS_MAX: u32 = 8;
-/// The assumed time of a round trip plus a sync, for a peer that sends no probes. It is used only
-/// to cap the election backoff.
+/// The assumed time of a network round trip plus a disk sync, for a peer that sends no latency
+/// measurements (probes). It is used only to cap the election backoff.
 const UNMEASURED_ROUND_TIME: Duration = Duration::from_millis(300);
 /// The election backoff shrinks each time that the same leader has lasted for this many election
 /// timeouts.
@@ -35,7 +36,7 @@ pub(super) struct ElectionTimer {
     started: Instant,
     /// The random timeout that the replica drew when the timer last started.
     random_timeout: Duration,
-    /// The leader that this node followed at the last tick.
+    /// The ballot of the leader that this node followed at the last tick.
     stable_leader: Option<Ballot>,
     /// When `stable_leader` was first seen, or when the backoff last shrank under that leader.
     stable_since: Instant,
@@ -69,8 +70,9 @@ impl ElectionTimer {
             return base_timeout;
         }
         let is_unmeasured = |peer: Id| conditions.reaches(peer) && conditions.link(peer).probe().is_none();
-        // Assume a slow link to the peers that send no probes only while there is no leader. They
-        // are no reason to wait longer for a leader that was working.
+        // If a peer sends no latency measurements, assume that its link is slow, but only while
+        // there is no leader. Such a peer is no reason to wait longer for a leader that was
+        // working.
         let is_guessed = state.following.is_none() && members.voters().any(is_unmeasured);
         let round =
             conditions.quorum_round_time(members) + if is_guessed { UNMEASURED_ROUND_TIME } else { Duration::ZERO };
@@ -110,8 +112,8 @@ impl ElectionTimer {
         let members = state.executor.configurations(&replica.configurations).at(state.durable.decided);
         let with_backoff = |expected| self.with_backoff(self.random_timeout + expected, state, members, conditions);
         let timeout = match (&state.role, state.following) {
-            // A leader keeps sending heartbeats during its syncs, so only the link's delay is
-            // added.
+            // A leader keeps sending heartbeats while it syncs its disk, so the timeout is extended
+            // only by the network delay, not by the sync time.
             (Role::Following, Some(leader)) => {
                 with_backoff(STALL_ROUND_TRIPS * conditions.link(leader.node).round_trip())
             }
@@ -131,7 +133,8 @@ impl ElectionTimer {
     }
 }
 
-/// Returns when the awaited nodes last showed activity, even if no complete message has arrived.
+/// Returns when the peers that this node is waiting for (its leader, a candidate, or the acceptors)
+/// last showed activity. Bytes of a message that is still arriving count as activity.
 fn last_activity<M: Hosted>(
     state: &State<M>,
     members: &Configuration,
@@ -156,8 +159,9 @@ fn last_activity<M: Hosted>(
             let acceptors = conditions.links.values().filter(|link| link.role() == Some(PeerRole::Leaderless));
             acceptors.filter_map(|link| link.last_large_byte_at).max()
         }
-        // A large message in either direction delays the acknowledgements of heartbeats. So a
-        // leader also counts the voters with which it is exchanging one as alive.
+        // A large message in either direction delays the acknowledgements of heartbeats. So the
+        // leader also counts a voter as alive while a large message to or from that voter is in
+        // transit.
         Role::Leading(leader) => {
             let is_busy = |peer: &Id| {
                 let link = conditions.link(*peer);

@@ -14,13 +14,15 @@ use paxos_model::replica::{Role, State};
 use stateright::actor::Id;
 use std::time::{Duration, Instant};
 
-/// The time allowed for a voter's answer, in addition to the delays of its link and its disk.
+/// The minimum time that a leader waits for a voter that it has asked to become the next leader.
+/// The delays of the network and of the disks are added to this time.
 const TAKEOVER_TIME_MIN: Duration = Duration::from_millis(75);
 
-/// A handover in progress.
+/// A transfer of the leadership from this node to another voter that is in progress.
 pub(super) struct Handover {
     ballot: Ballot,
-    /// The voters that were asked, each with the time of the request, oldest first.
+    /// The voters that were asked to become the leader, each with the time of the request, oldest
+    /// first.
     asked: Vec<(Id, Instant)>,
     /// Whether the caller has named the successor, so that no other is asked.
     has_named_successor: bool,
@@ -82,9 +84,9 @@ impl<M: Hosted> FlowControl<M> {
     fn successor_rank(&self, voter: Id, health_samples: &HealthSamples) -> SuccessorRank {
         let conditions = &self.conditions;
         let link = self.conditions.link(voter);
-        // Use the time of the last received byte instead of `LinkAndDiskConditions::reaches`. That
-        // relies on the voter's last probe, which may date from before the voter came back from a
-        // restart.
+        // Judge by the time of the last byte received from the voter.
+        // `LinkAndDiskConditions::reaches` would be misleading here: it relies on the voter's last
+        // status report (probe), which may date from before the voter restarted.
         let is_down = !link.is_connected
             || time_since(link.last_byte_at, conditions.now) >= conditions.silence_max(voter)
             || link.role() == Some(PeerRole::Hanging);
@@ -100,13 +102,15 @@ impl<M: Hosted> FlowControl<M> {
         let link = self.conditions.link(voter);
         match link.probe().filter(|_| link.confirmed_sent_at.is_some()) {
             Some(probe) => Some(link.base_round_trip + probe.load.disk.latency.get()),
-            // Releases up to 0.3.0 send no probes.
+            // Releases up to 0.3.0 do not report their disk latency, so use the last round trip
+            // that this node has measured.
             None => health_samples.last_round_trip(voter),
         }
     }
 
-    /// Returns how long to wait for `voter` to take over. The request may wait for a commit at each
-    /// end, and the voter then syncs its own promise.
+    /// Returns how long to wait for `voter` to become the leader after it was asked to. The timeout
+    /// allows for the network delay and for disk syncs at both nodes: the request may wait behind a
+    /// commit at each node, and the voter must then sync its own promise.
     fn takeover_timeout(&self, voter: Id, health_samples: &HealthSamples) -> Duration {
         let conditions = &self.conditions;
         let syncs = 2 * (conditions.sync_time(conditions.id) + conditions.sync_time(voter));

@@ -15,7 +15,8 @@ use std::time::{Duration, Instant};
 /// The minimum size of a *large* message, which counts toward the bandwidth estimate. Heartbeats,
 /// votes and probes are smaller.
 const LARGE_MESSAGE_BYTES_MIN: usize = 256;
-/// The bandwidth is averaged over the bytes of the last second, but over at least this many bytes.
+/// The minimum number of received bytes over which the bandwidth estimate is averaged. On a busy
+/// link, the average covers about one second of traffic instead.
 const AVERAGED_BYTES_MIN: f64 = (128 << 10) as f64;
 /// The bandwidth estimate covers at most this many seconds of time spent receiving.
 const BANDWIDTH_AVERAGING_SECONDS: f64 = 1.0;
@@ -28,9 +29,9 @@ const UTILIZATION_SECONDS: f64 = 2.0;
 /// The time constant of a second, faster moving average of a link's utilization, which detects a
 /// queue before it grows long.
 const BURST_SECONDS: f64 = 0.2;
-/// A connection with little traffic has a small congestion window, however fast the link is. So the
-/// bandwidth estimate is capped at this multiple of the current rate, plus `IDLE_WINDOW_BYTES` per
-/// round trip.
+/// Caps the bandwidth estimate at this multiple of the recently observed data rate, plus
+/// `IDLE_WINDOW_BYTES` per round trip. The cap is needed because a connection with little traffic
+/// has a small congestion window, however fast the link is.
 const RATE_GROWTH_MAX: f64 = 4.0;
 const IDLE_WINDOW_BYTES: f64 = (32 << 10) as f64;
 /// At this utilization or above, a link counts as saturated: its round trips include queueing
@@ -38,9 +39,10 @@ const IDLE_WINDOW_BYTES: f64 = (32 << 10) as f64;
 const SATURATED_UTILIZATION: f64 = 0.6;
 /// The cap on a round-trip sample. A longer one is caused by a queue or an outage, not by distance.
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
-/// Messages are sent as datagrams only if a round trip to a quorum plus a sync takes less than
-/// this. Recovering from a lost datagram takes about ten times that long, whereas a lost TCP packet
-/// costs only one round trip. On slower links and disks, requests would miss their deadlines.
+/// The latency limit for sending messages as UDP datagrams. If a round trip to a quorum plus a disk
+/// sync takes this long or longer, messages go over TCP. Recovering from a lost datagram takes
+/// about ten times that latency, so requests would miss their deadlines. A lost TCP packet costs
+/// only one round trip.
 const DATAGRAM_ROUND_MAX: Duration = Duration::from_millis(150);
 
 /// The measurements of a node's links, by peer.
@@ -59,11 +61,13 @@ pub(super) struct Link {
     reads_probes: bool,
     /// The timestamp in the last probe that was sent, and when it was sent.
     sent: Option<(u64, Instant)>,
-    /// The peer's last probe, and when it arrived. Releases up to 0.3.0 send none.
+    /// The last probe (a periodic measurement frame) from the peer, and when it arrived. Releases
+    /// up to 0.3.0 send no probes.
     received: Option<(Probe, Instant)>,
-    /// The send time of the latest probe that the peer has echoed.
+    /// When this node sent the latest probe (a periodic measurement frame) whose receipt the peer
+    /// has confirmed.
     pub(super) confirmed_sent_at: Option<Instant>,
-    /// When the last byte arrived.
+    /// When this node last received any data from the peer.
     pub(super) last_byte_at: Option<Instant>,
     /// When the last byte of a large message arrived.
     pub(super) last_large_byte_at: Option<Instant>,
@@ -77,9 +81,10 @@ pub(super) struct Link {
     /// measured without saturation, in microseconds.
     clock_offset: u64,
     meter: BandwidthMeter,
-    /// Tracks the last message that was too large for a datagram, and so went over TCP. The value
-    /// is just after the send time of the probe before that message. Once `confirmed_sent_at`
-    /// reaches this time, the peer has echoed a later probe, so the message has arrived.
+    /// Keeps datagrams from overtaking the last message that went over TCP because of its size. The
+    /// value is a time just after the last probe before that message was sent. When
+    /// `confirmed_sent_at` reaches this time, the peer has answered a later probe, so the large
+    /// message has arrived.
     large_message_sent_after: Option<Instant>,
 }
 
@@ -89,11 +94,14 @@ pub(super) struct Link {
 struct BandwidthMeter {
     bytes: f64,
     seconds: f64,
-    /// The seconds spent receiving. The value decays with [`UTILIZATION_SECONDS`].
+    /// The time recently spent receiving large messages, in seconds. It decays exponentially, with
+    /// the time constant [`UTILIZATION_SECONDS`].
     busy_seconds: f64,
-    /// The bytes received. The value decays with [`UTILIZATION_SECONDS`].
+    /// The bytes of large messages that were recently received. The count decays exponentially,
+    /// with the time constant [`UTILIZATION_SECONDS`].
     recent_bytes: f64,
-    /// Like `busy_seconds`, but decays with [`BURST_SECONDS`].
+    /// The time spent receiving large messages in the very recent past, in seconds. It decays
+    /// faster than `busy_seconds`, with the time constant [`BURST_SECONDS`].
     burst_seconds: f64,
 }
 
@@ -184,7 +192,8 @@ impl Link {
         Duration::from_micros(micros.max(0) as u64).min(time_since(self.confirmed_sent_at, now))
     }
 
-    /// Whether messages to the peer wait in queues.
+    /// Whether the peer reports that the link from this node is so busy that messages wait in
+    /// queues.
     pub(super) fn is_saturated(&self) -> bool {
         self.probe().is_some_and(|probe| probe.is_saturated)
     }
@@ -277,7 +286,8 @@ impl Links {
         });
     }
 
-    /// Records the frame `body` from `peer` if it is a probe. Returns whether it is one.
+    /// If the frame `body` from `peer` is a probe (a periodic measurement frame), updates the
+    /// link's measurements with it and returns true. Returns false for any other frame.
     pub fn take_probe(&self, peer: Id, body: &[u8], now: Instant) -> bool {
         let Some(SideFrame::Probe(probe)) = SideFrame::<Kv>::decode(body) else { return false };
         self.record_probe(peer, probe, now);
@@ -289,10 +299,11 @@ impl Links {
         self.with_link(peer, |link| link.take_probe(probe, now));
     }
 
-    /// Whether to send the next message to `peer` as a datagram, given whether the message `fits`
-    /// in one. A datagram must not overtake a larger message on the TCP stream: a heartbeat that
-    /// arrived before the proposal that it announces would make the peer fetch that entry
-    /// needlessly.
+    /// Returns whether to send the next message to `peer` as a UDP datagram instead of over TCP.
+    /// `fits` says whether the message is small enough for a datagram.
+    ///
+    /// A datagram must not overtake a larger message on the TCP stream: a heartbeat that arrived
+    /// before the proposal that it announces would make the peer fetch that entry needlessly.
     pub fn should_send_as_datagram(&self, peer: Id, fits: bool) -> bool {
         self.with_link(peer, |link| {
             if !fits {

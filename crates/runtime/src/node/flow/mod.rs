@@ -47,14 +47,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// After a node sends anything other than heartbeats, it sends link probes on this many consecutive
-/// resend ticks.
+/// For how many ticks of the resend timer a node counts as busy after it has sent a message other
+/// than a heartbeat. A busy node probes the speed of its peer links on every tick.
 const BUSY_PROBING_TICKS: u32 = 20;
-/// Limits how fast the estimate of the backlog (the transfer time of the values in flight) falls.
-/// On each resend tick, the new estimate is at least the old one times this factor, minus the
-/// tick's duration.
+/// The decay factor of the estimated backlog, which is the time needed to transfer the values in
+/// flight. On each tick of the resend timer, the estimate can fall at most to the old estimate
+/// times this factor, minus the tick's duration.
 const BACKLOG_DECAY: f64 = 0.995;
-/// The value to which a node raises the default `replies_max` if its writes need more.
+/// The new value of the setting `replies_max` (the number of replies that a session keeps) that a
+/// node proposes when the default limits its write throughput.
 const RAISED_REPLIES_MAX: u64 = 16 * 1024;
 
 /// Adapts a replica's retries, write limits and timeouts to the measured speed of its links and
@@ -70,33 +71,37 @@ pub(super) struct FlowControl<M: Hosted> {
     batches: RoundPacer,
     batches_max: usize,
     read_rounds: RoundPacer,
-    /// The number of old log entries to keep for lagging peers, in place of [`Options::tail`]. It
-    /// is set on long links, where batches overlap and so take more slots.
+    /// If set, overrides [`Options::tail`], the number of old log entries to keep for lagging
+    /// peers. It is set on high-latency links, where several batches are in flight and the log
+    /// grows by more slots.
     pub(super) tail: Option<u64>,
-    /// Whether the operator has configured `pipeline`, which replaces the automatic pacing of
-    /// batches.
+    /// Whether the operator has set the option `pipeline`, the number of batches in flight. If so,
+    /// the leader does not space out its batches automatically.
     pub(super) has_fixed_pipeline: bool,
-    /// Whether this node's unanswered writes came near their limits at the last resend tick. The
-    /// node then asks the leader for a share of the leader's capacity.
+    /// Whether this node is a major source of writes: at the last tick of the resend timer, its
+    /// unanswered writes came near their limits. Such a node asks the leader for a share of the
+    /// cluster's write capacity.
     is_origin: bool,
-    /// This node's unanswered writes at the last tick.
+    /// The number and the size of the writes that this node had accepted but not yet answered, at
+    /// the last tick of the resend timer.
     admitted: AdmittedWrites,
     /// How many unanswered writes this node needs to keep the cluster busy.
     writes_wanted: usize,
     /// When this node last asked for a [change of settings](Self::settings_change_needed).
     change_requested_at: Option<Instant>,
-    /// The probe timestamp that corresponds to `started_at`. It is random, so that an echo of a
-    /// probe from before a restart matches nothing.
+    /// The origin of the timestamps in link probes: a probe carries this value plus the
+    /// microseconds since `started_at`. It is random, so that a reply to a probe from before a
+    /// restart matches no current probe.
     first_stamp: u64,
     started_at: Instant,
-    /// The role that the last probes advertised.
+    /// The role (such as leader or follower) that this node last announced in its link probes.
     role: PeerRole,
     are_probes_due: bool,
     idle_ticks: u32,
 }
 
-/// Returns how many replies a client session keeps. Returns 0 at feature level 0, where this
-/// setting cannot be changed.
+/// Returns the cluster setting `replies_max`: how many replies a client session keeps. Returns 0 if
+/// the cluster is at feature level 0, which has no replicated settings.
 fn replies_max<M: Hosted>(state: &State<M>) -> usize {
     state.executor.settings.as_ref().map_or(0, |settings| settings.latest().replies_max as usize)
 }
@@ -146,7 +151,8 @@ impl<M: Hosted> FlowControl<M> {
         }
     }
 
-    /// Copies the latest link measurements into the conditions.
+    /// Updates `self.conditions` with the current time and the latest measurements of the peer
+    /// links.
     fn refresh_conditions(&mut self, now: Instant) {
         self.conditions.now = now;
         self.conditions.links.clone_from(&self.links.all());
@@ -166,9 +172,10 @@ impl<M: Hosted> FlowControl<M> {
         fits && !self.conditions.disk_hangs() && writes < writes_max
     }
 
-    /// Returns a request to raise `replies_max` if its default value is about to limit this node's
-    /// writes, at most once per `timeout`. A release cannot simply raise the default, because the
-    /// default determines how a log of feature level 0 is applied.
+    /// Returns a change that raises the cluster setting `replies_max`, if the default is about to
+    /// limit this node's concurrent writes. Returns it at most once per `timeout`. The default
+    /// itself cannot be raised, because that would change how old logs (feature level 0) are
+    /// applied.
     pub(super) fn settings_change_needed(&mut self, state: &State<M>, timeout: Duration) -> Option<Change> {
         let is_needed = replies_max(state) == WRITES_IN_FLIGHT_MIN
             && self.admitted.writes >= WRITES_IN_FLIGHT_MIN / 2
@@ -179,7 +186,8 @@ impl<M: Hosted> FlowControl<M> {
         })
     }
 
-    /// Whether entries or a snapshot are arriving, and this node has a route to the leader.
+    /// Whether this node is currently receiving log entries or a snapshot, and can reach the leader
+    /// directly or through another peer.
     pub(super) fn is_receiving(&self, state: &State<M>) -> bool {
         let conditions = &self.conditions;
         let is_sending = |peer| {
@@ -189,7 +197,7 @@ impl<M: Hosted> FlowControl<M> {
         next_hop.is_some_and(|peer| is_sending(peer) || state.source.is_some_and(is_sending))
     }
 
-    /// Returns the time after which a commit counts as hung.
+    /// Returns how long a commit to disk may take before the disk is considered hung.
     pub(super) fn hang_timeout(&self) -> Duration {
         self.conditions.commits.hang_timeout()
     }
@@ -208,8 +216,9 @@ impl<M: Hosted> FlowControl<M> {
         self.route.choose_next_hop(state, &self.conditions);
     }
 
-    /// Returns the route, the batch size and the pacing that the replica uses when its flush timer
-    /// fires, that is, when it proposes or forwards the waiting requests.
+    /// Returns what the replica needs in order to propose or forward its waiting requests: the next
+    /// hop to the leader, the maximum size of a batch, and the time until the next batch and the
+    /// next read confirmation may start.
     pub(super) fn flush_decisions(&self, state: &State<M>, now: Instant) -> Flow {
         let has_free_slot = matches!(&state.role, Role::Leading(leader) if leader.proposals.len() < self.batches_max);
         let next_batch = self.batches.time_until_next_round(now).filter(|_| has_free_slot);
@@ -223,9 +232,10 @@ impl<M: Hosted> FlowControl<M> {
         }
     }
 
-    /// Returns how many old log entries to keep for lagging peers, if batches overlap and
-    /// [`Options::tail`] has its default value. Overlapping batches take more slots, so with the
-    /// default, a peer would need a whole snapshot after a short absence.
+    /// Returns a larger number of old log entries to keep for lagging peers, or `None` to use
+    /// [`Options::tail`] as it is. On high-latency links several batches are in flight at once, so
+    /// the log grows by more slots per second. With the default, a peer would then need a whole
+    /// snapshot after a short absence. A value that the operator has set is never overridden.
     fn longer_log_tail(&self) -> Option<u64> {
         let LinkAndDiskConditions { options: Options { tail, .. }, links, .. } = &self.conditions;
         let longest = links.values().filter(|link| link.is_connected).map(|link| link.base_round_trip).max();
@@ -242,7 +252,8 @@ impl<M: Hosted> FlowControl<M> {
         }
     }
 
-    /// Updates all estimates, and returns the flow control decisions for a resend tick.
+    /// Handles a tick of the resend timer: updates the estimates of link and disk speed, and
+    /// returns what the replica should resend, and by which route.
     pub(super) fn tick(
         &mut self,
         replica: &Replica<M>,
@@ -281,8 +292,8 @@ impl<M: Hosted> FlowControl<M> {
         }
     }
 
-    /// Recomputes the limits on unanswered writes and the spacing of batches and read rounds, and
-    /// returns the current timeouts.
+    /// Recomputes the limits on unanswered writes, the interval between batches, and the interval
+    /// between the heartbeat rounds that confirm reads. Returns the current timeouts.
     fn update_estimates(&mut self, replica: &Replica<M>, state: &State<M>, admitted: AdmittedWrites) -> Timeouts {
         let conditions = &self.conditions;
         let members = state.executor.configurations(&replica.configurations).at(state.durable.decided);
@@ -335,8 +346,8 @@ impl<M: Hosted> FlowControl<M> {
         self.outbound.lock().receive(src, message, state, &self.conditions, now)
     }
 
-    /// Records that the replica in `state` has sent `message` to node `dst`, which may be itself.
-    /// Returns the current conditions, and the next hop to the leader.
+    /// Records that the replica has sent `message` to node `dst`, which may be this node itself.
+    /// Returns the measured link and disk conditions, and the next hop to the leader.
     pub(super) fn note_sent(
         &mut self,
         dst: Id,
@@ -358,13 +369,14 @@ impl<M: Hosted> FlowControl<M> {
         self.conditions.options = options.clone();
     }
 
-    /// Resets the route. Call this when the replica restarts from its store, which restarts the
-    /// numbering of its requests.
+    /// Forgets the route to the leader. Call this when the replica restarts from its saved state,
+    /// because the replica then numbers its requests from the start again.
     pub(super) fn restart(&mut self) {
         self.route = Route::default();
     }
 
-    /// Records that a peer's message has completed a request, which shows that the route works.
+    /// Records that a peer has answered one of this node's requests, which shows that the current
+    /// route to the leader works.
     pub(super) fn record_answer(&mut self) {
         self.route.record_answer();
     }
@@ -374,7 +386,8 @@ impl<M: Hosted> FlowControl<M> {
         self.election.start(random_timeout, now);
     }
 
-    /// Returns how long to postpone the expired election timer, or `None` if it must fire.
+    /// Decides whether the election timer, which has just expired, should start an election.
+    /// Returns `None` if so, and otherwise the time by which to postpone the timer.
     pub(super) fn postpone_election(
         &mut self,
         replica: &Replica<M>,

@@ -34,15 +34,16 @@ use std::time::{Duration, Instant};
 
 /// The longest time for which a heartbeat is held back, to be sent with the next proposal.
 const HEARTBEAT_HOLD_TIME: Duration = Duration::from_millis(2);
-/// For this long after a peer has forwarded a request, the leader informs it of decisions as early
-/// as possible, because one of the peer's clients may be waiting.
+/// For this long after a peer has forwarded a request, the leader informs that peer of decisions as
+/// early as possible, because one of the peer's clients may be waiting.
 const RECENT_FORWARD_TIME: Duration = Duration::from_secs(1);
 
 type Receivers = SmallVec<[Id; 4]>;
 /// Messages, each with its receivers. The messages for one request fit without a heap allocation.
 pub type Addressed<M> = SmallVec<[(Receivers, MessageOf<M>); 2]>;
 
-/// What is in flight to one peer.
+/// The flow control state for one peer: which proposals, log or snapshot chunks, and promise are in
+/// flight to it.
 #[derive(Default)]
 struct PeerProgress<M: Hosted> {
     replication: ProposalTracker,
@@ -55,17 +56,18 @@ struct PeerProgress<M: Hosted> {
     /// When the peer last forwarded a write or a read.
     forwarded_at: Option<Instant>,
     lag: Option<LeaderLag>,
-    /// The last heartbeat or acknowledgement that the replica addressed to the peer: its ballot,
-    /// the message, and the time.
+    /// The last heartbeat, or acknowledgement of a heartbeat, that the replica addressed to the
+    /// peer. The tuple holds the message's ballot, the message, and when it was passed on for
+    /// sending.
     last_heartbeat_or_ack: Option<(Ballot, MessageOf<M>, Instant)>,
-    /// The ballot and round of the last acknowledgement that was actually sent to the peer, and the
-    /// time.
+    /// The ballot and round number of the last heartbeat whose acknowledgement was actually sent to
+    /// the peer, and when that acknowledgement was sent.
     last_ack: Option<((Ballot, u64), Instant)>,
 }
 
-/// Tracks a leader that has decided fewer slots than this node. Usually the leader has the missing
-/// entries, and the votes for them are on their way to it. So this node sends it the decided
-/// entries only if the leader makes no progress.
+/// Tracks a leader that knows of fewer decided slots than this node. Usually such a leader already
+/// has the missing entries, and will soon receive the votes that decide them. So this node sends
+/// the decided entries only if the leader makes no progress.
 struct LeaderLag {
     decided: Slot,
     retry: Retry,
@@ -87,7 +89,8 @@ impl<M: Hosted> PeerProgress<M> {
     }
 }
 
-/// The contents of the latest heartbeat, and when it was released.
+/// The contents of the leader's latest heartbeat, and when that heartbeat was passed on for
+/// sending.
 #[derive(Clone, Copy)]
 struct LastHeartbeat {
     ballot: Ballot,
@@ -96,22 +99,24 @@ struct LastHeartbeat {
     released_at: Instant,
 }
 
-/// The state of the messages to all peers.
+/// Flow control for outgoing messages: tracks what is in flight to each peer, and decides what to
+/// send, hold back or repeat.
 #[derive(Default)]
 pub(crate) struct Outbound<M: Hosted> {
     peers: BTreeMap<Id, PeerProgress<M>>,
-    /// The minimum time between two identical acknowledgements. `None` without flow control, in
-    /// which case nothing is paced.
+    /// The minimum time between two identical acknowledgements of a heartbeat. `None` if flow
+    /// control is off: no heartbeat is then held back, and no acknowledgement is dropped.
     pub(super) ack_pause: Option<Duration>,
     /// The last heartbeat. Heartbeats are the same for all peers.
     last_heartbeat: Option<LastHeartbeat>,
     /// The heartbeat that is held back, and when it must be sent.
     held_heartbeat: Option<((Receivers, MessageOf<M>), Instant)>,
-    /// Whether the last proposal came within [`HEARTBEAT_HOLD_TIME`] of a heartbeat.
+    /// Whether proposals follow each other closely: the last proposal came within
+    /// [`HEARTBEAT_HOLD_TIME`] of the heartbeat before it. Only then are heartbeats held back.
     is_busy: bool,
-    /// Whether all further messages to peers are suppressed. This is set when the node stops: its
-    /// replica then runs once more only to save its state, even if the node is fenced and must send
-    /// nothing.
+    /// Whether all further messages to peers are suppressed. This is set when the node stops. The
+    /// replica then runs once more to save its state, and that run must send nothing, because the
+    /// node may be barred from taking part in the cluster.
     pub(crate) is_closed: bool,
 }
 
@@ -125,8 +130,9 @@ impl<M: Hosted> Outbound<M> {
         self.peers.clear();
     }
 
-    /// Forgets the proposals in flight, and the last heartbeats and acknowledgements of ballots
-    /// other than `following`. Call this when the replica follows a new leader, or none.
+    /// Forgets the proposals in flight. Also forgets each peer's last heartbeat or acknowledgement,
+    /// unless it belongs to `following`, the new leader's ballot. Call this when the replica
+    /// follows a new leader, or loses its leader.
     pub(crate) fn on_leader_change(&mut self, following: Option<Ballot>) {
         for peer in self.peers.values_mut() {
             peer.replication = ProposalTracker::default();
@@ -141,7 +147,7 @@ impl<M: Hosted> Outbound<M> {
     }
 
     /// Determines which unanswered messages are due to be sent again, and records the due proposals
-    /// in `flow`. Call this on each resend tick.
+    /// in `flow`. Call this each time the resend timer fires.
     pub(super) fn tick(
         &mut self,
         flow: &mut Flow,
@@ -168,7 +174,7 @@ impl<M: Hosted> Outbound<M> {
         }
         assert!(
             flow.proposals.is_none_or(|due| self.peers[&due.voter].accepts_proposals()),
-            "proposals must be repeated only to a voter that accepts proposals"
+            "proposals should be resent only to a voter that can currently accept them"
         );
     }
 
@@ -205,8 +211,9 @@ impl<M: Hosted> Outbound<M> {
         Some(self.peers.entry(src).or_default().transfer.next_window(src, from, arrived, conditions))
     }
 
-    /// Whether to send `message`, which the replica in `state` has just addressed to `dst`. With
-    /// flow control, `measured` holds the conditions and the next hop to the leader.
+    /// Returns whether to send `message`, which the replica in `state` has just addressed to `dst`.
+    /// `measured` holds the conditions of the links and the disk, and the next node on the route to
+    /// the leader. It is `None` if flow control is off.
     pub(crate) fn admits(
         &mut self,
         dst: Id,
@@ -217,7 +224,7 @@ impl<M: Hosted> Outbound<M> {
         let Some((conditions, next_hop)) = measured.filter(|_| !self.is_closed) else { return !self.is_closed };
         assert!(
             dst != conditions.id && !matches!(message, Message::Reply { .. }),
-            "replies and messages to self must bypass flow control"
+            "flow control should never see a reply to a client, or a message from this node to itself"
         );
         let peer = self.peers.entry(dst).or_default();
         match message {
@@ -225,8 +232,9 @@ impl<M: Hosted> Outbound<M> {
                 peer.replication.withhold(*slot);
                 return false;
             }
-            // The leader is sending its own vote to a follower, which lets the follower learn the
-            // decision sooner. Old releases, which send no probes, cannot use it.
+            // The leader is sending its own vote to a follower, so that the follower learns the
+            // decision sooner. Followers of old releases cannot use this vote. They are recognized
+            // by not sending link probes.
             Message::Accepted { ballot, .. } if dst != ballot.node => {
                 let link = conditions.link(dst);
                 let idle = time_since(peer.forwarded_write_at, conditions.now);
@@ -265,8 +273,9 @@ impl<M: Hosted> Outbound<M> {
         self.pace(messages, now)
     }
 
-    /// Returns the last heartbeat or acknowledgement for each peer, if its age is within `ages`.
-    /// See `keepalive.rs`.
+    /// Returns the heartbeats and acknowledgements to repeat while the node is busy with long work
+    /// (see `keepalive.rs`). For each peer that is the last such message, if its age is within
+    /// `ages`.
     pub(crate) fn keepalive_repeats(&mut self, ages: Range<Duration>, now: Instant) -> Addressed<M> {
         let last = self.peers.iter().filter_map(|(peer, it)| Some((*peer, it.last_heartbeat_or_ack.as_ref()?)));
         let due = last.filter(|(_, (.., at))| ages.contains(&(now - *at)));
@@ -333,8 +342,8 @@ mod tests {
     use paxos_model::kv::Kv;
     use paxos_model::replica::message::Entry;
 
-    /// Releases each message to its peer at its time in milliseconds. Returns how many messages are
-    /// sent each time.
+    /// Passes each `(time in milliseconds, peer, message)` of `sent` through `outbound`. Returns,
+    /// for each of them, how many messages `outbound` lets out at that time.
     fn sent_counts<const N: usize>(outbound: &mut Outbound<Kv>, sent: [(u64, usize, MessageOf<Kv>); N]) -> [usize; N] {
         let begin = now();
         sent.map(|(ms, peer, message)| {

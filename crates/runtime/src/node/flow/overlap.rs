@@ -15,43 +15,52 @@ use std::time::{Duration, Instant};
 pub(super) const LONG_ROUND_TRIP: Duration = Duration::from_millis(1);
 const SPACING_MIN: Duration = Duration::from_micros(250);
 
-/// Returns the duration of a `sync` plus an eighth, during which the disk is idle. The disk needs
-/// such pauses, because no message can be sent while a commit is running.
+/// Returns the duration of a disk sync (`sync`) plus a pause of one eighth of that duration. The
+/// node needs such pauses between syncs, because it can send no message while a commit is running.
 fn sync_time_with_pause(sync: Duration) -> Duration {
     sync * 9 / 8
 }
 
-/// Returns the time between two overlapping rounds, or `None` if they should not overlap. Each
-/// round takes a `round_trip` and a `sync`, and at most `window` rounds may be in flight.
+/// Returns the interval at which the leader starts rounds (batches of proposals, or heartbeats for
+/// reads) without waiting for the previous round. Returns `None` if each round should wait for the
+/// previous one.
+///
+/// A round lasts one network round trip (`round_trip`) plus one disk sync (`sync`). `window` is the
+/// maximum number of rounds in flight.
 pub(super) fn spacing(round_trip: Duration, sync: Duration, window: u64) -> Option<Duration> {
-    // Plan for only three quarters of the `window`. The rest is a reserve for late answers, and for
-    // batches that are sent early because they are full.
+    // Use only three quarters of the rounds that may be in flight. The rest is a reserve for late
+    // answers, and for batches that are sent early because they are full.
     let even_spacing = (round_trip + sync).div_f64(window as f64 * 0.75);
     let spacing = even_spacing.max(sync_time_with_pause(sync)).max(SPACING_MIN);
     (round_trip >= spacing.max(LONG_ROUND_TRIP)).then_some(spacing)
 }
 
-/// Returns how many batches may be in flight. There is a limit only if the `sync` time determines
-/// their `spacing`. Each new batch then waits for the decision of an earlier one, so that decisions
-/// arrive while the disk is idle.
+/// Returns how many batches of proposals may be in flight. `spacing` is the interval between two
+/// batches, and `sync` is the duration of a disk sync.
+///
+/// The number is limited only if the disk is what bounds the interval. With the limit, each new
+/// batch waits for the decision of an earlier one, so that decisions arrive while the disk is idle.
 pub(super) fn batches_max(round_trip: Duration, sync: Duration, spacing: Option<Duration>) -> usize {
     let sync_bound_spacing = spacing.filter(|spacing| *spacing <= sync_time_with_pause(sync));
     sync_bound_spacing.map_or(usize::MAX, |spacing| ((round_trip + sync).div_duration_f64(spacing) as usize).max(2))
 }
 
-/// Estimates the factor by which overlapping batches increase the number of slots, on a link with
-/// the given `round_trip`.
+/// Estimates how many times more log slots the leader uses if it proposes batches without waiting
+/// for the previous one to be decided. The batches are then smaller, and each takes a slot.
+/// `round_trip` is the round-trip time of the link.
 pub(super) fn slots_multiplier(round_trip: Duration) -> u64 {
     (round_trip.div_duration_f64(2 * LONG_ROUND_TRIP) as u64).clamp(1, WINDOW_MAX * 3 / 4)
 }
 
-/// Spaces out the rounds of one kind: batches, or read rounds.
+/// Keeps a minimum interval between the leader's rounds. One pacer does this for batches of
+/// proposals, and another for the rounds of heartbeats that confirm reads.
 #[derive(Default)]
 pub(super) struct RoundPacer {
     pub(super) spacing: Option<Duration>,
-    /// The number of the latest round.
+    /// The sequence number of the latest batch of proposals, or of the latest round of heartbeats
+    /// for reads.
     latest_round: u64,
-    /// When that round began.
+    /// When the round `latest_round` began.
     began_at: Option<Instant>,
 }
 
@@ -64,7 +73,8 @@ impl RoundPacer {
         }
     }
 
-    /// Returns how long the next round must wait, or `None` if rounds do not overlap.
+    /// Returns the time until the leader may start its next round. Returns `None` if no interval is
+    /// set, in which case each round waits for the previous one to finish.
     pub(super) fn time_until_next_round(&self, now: Instant) -> Option<Duration> {
         self.spacing.map(|spacing| spacing.saturating_sub(time_since(self.began_at, now)))
     }

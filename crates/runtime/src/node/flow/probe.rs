@@ -1,15 +1,16 @@
 //! The probe: a small frame by which two nodes measure their links.
 //!
-//! A probe travels in the same TCP stream as the messages. So its echo proves that all earlier
-//! messages have left every queue on the path, including those of a proxy. A probe is not an output
-//! of the replica, and does not wait for a sync. Only timing depends on it.
+//! A probe travels in the same TCP stream as the replica's messages. So when the peer echoes a
+//! probe's timestamp, all earlier messages have left every queue on the path, including those of a
+//! proxy. A probe is not an output of the replica, and does not wait for a disk sync. Probes affect
+//! only timing, never correctness.
 
 use paxos_model::replica::ballot::Ballot;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// A duration in microseconds, as sent in a probe. Its small range keeps a peer's values from
-/// overflowing any sum.
+/// A duration in microseconds, as sent between nodes. It has only 32 bits, so that adding up the
+/// durations that a peer has sent cannot overflow a `Duration`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Micros(u32);
 
@@ -49,19 +50,21 @@ pub(crate) struct DiskSpeed {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct NodeLoad {
     pub(crate) role: PeerRole,
-    /// How long the sender's commits take.
+    /// How long one commit to the sender's disk takes.
     pub(crate) sync: Micros,
-    /// The bytes of unanswered client writes that each node may have.
+    /// The limit on the total size of each node's unanswered client writes, in bytes.
     pub(crate) budget: u32,
-    /// The number of unanswered client writes that each node may have regardless of their size.
+    /// A node may always have this many unanswered client writes, even if together they exceed the
+    /// byte limit in `budget`.
     pub(crate) writes_min: u8,
-    /// Whether the sender's own clients write enough to need a share of the leader's capacity.
+    /// Whether the sender's own clients write so much that the leader must count the sender when it
+    /// divides the cluster's write capacity among the nodes.
     pub(crate) is_origin: bool,
     /// The size of the sender's unanswered writes, in bytes.
     pub(crate) admitted: u32,
-    /// The time of one round trip to a quorum, plus one sync.
+    /// The duration of one consensus round: a network round trip to a quorum, plus one disk sync.
     pub(crate) round: Micros,
-    /// The transfer time of the values that are in flight.
+    /// The estimated time that the network needs to transfer the values that are in flight.
     pub(crate) backlog: Micros,
     pub(crate) disk: DiskSpeed,
     /// The maximum number of unanswered client writes that each node may have.
@@ -73,9 +76,10 @@ pub(crate) struct NodeLoad {
 pub(crate) struct Probe {
     /// The sender's clock, in microseconds since an arbitrary moment.
     pub(crate) stamp: u64,
-    /// The latest timestamp that the sender has received from the receiver.
+    /// The latest probe timestamp (`stamp`) that the sender has received from the receiver, sent
+    /// back so that the receiver can measure the round trip.
     pub(crate) echo: u64,
-    /// How long ago the sender received `echo`.
+    /// How long ago the sender received the timestamp that it sends back in the field `echo`.
     pub(crate) echo_age: Micros,
     /// The time since the sender last received any byte from the receiver.
     pub(crate) quiet: Micros,

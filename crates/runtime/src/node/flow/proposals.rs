@@ -9,15 +9,17 @@ use paxos_model::replica::leader::Leader;
 use stateright::actor::Id;
 use std::time::Duration;
 
-/// Tracks the proposals of one ballot to one voter.
+/// Tracks which of the leader's proposals in one ballot must still be sent, or sent again, to one
+/// voter.
 #[derive(Default)]
 pub(super) struct ProposalTracker {
     /// The slot below which the leader is waiting for this voter's votes, and the state that
     /// decides when to repeat those proposals.
     awaited: Option<(Slot, Retry)>,
-    /// The first slot whose vote was missing at the last repeat.
+    /// The first slot for which this voter had not voted when the proposals were last resent.
     repeated_from: Option<Slot>,
-    /// The first and the last slot whose proposal was withheld.
+    /// The first and the last slot whose proposal the leader has held back from this voter. The
+    /// next tick sends them.
     withheld: Option<(Slot, Slot)>,
 }
 
@@ -42,15 +44,15 @@ impl ProposalTracker {
             && let Some(bytes) = unvoted(*below).map(|(_, it)| it.bytes).reduce(usize::saturating_add)
         {
             return retry.is_due(conditions, bytes, Duration::ZERO).then(|| {
-                // Reset the backoff if the voter has made progress since the last repeat. Otherwise
-                // a voter that loses part of each repeat would get the repeats more and more
-                // rarely.
+                // Reset the backoff if the voter has made progress since the last resend.
+                // Otherwise, a voter that loses some proposals of each resend would wait longer and
+                // longer for the next one.
                 let first = unvoted(*below).next().map(|(slot, _)| *slot);
                 if std::mem::replace(&mut self.repeated_from, first).is_some_and(|before| Some(before) < first) {
                     *retry = Retry::new(voter, conditions);
                 }
-                // From now on, also wait for the votes on the proposals made since. They can then
-                // be repeated without waiting for the votes on the earlier ones.
+                // Extend the awaited range to all proposals made so far. The newer proposals can
+                // then be resent even if the votes on the older ones are still missing.
                 Proposals { voter, from: 0, below: std::mem::replace(below, leader.next) }
             });
         }

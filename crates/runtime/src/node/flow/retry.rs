@@ -1,21 +1,25 @@
-//! Decides when to send a message again. Requests, proposals, promises and chunks all use this
-//! rule.
+//! Decides when to send a message again. The same rule applies to requests, proposals, promises and
+//! the chunks of data that a lagging peer receives.
 //!
 //! A message is repeated on a new connection, or when the peer has had it for a backoff time
-//! without answering. The backoff starts when the peer echoes a later probe, and is measured by the
-//! timestamps in the peer's probes. So network delay in either direction never causes a repeat. The
-//! backoff doubles, but repeats never stop, because a peer may drop any message.
+//! without answering. Peers regularly exchange probes, which are small frames with timestamps. The
+//! backoff starts when the peer echoes a probe that was sent after the message, and is measured by
+//! the timestamps in the peer's probes. So network delay in either direction never causes a repeat.
+//! The backoff doubles, but repeats never stop, because a peer may drop any message.
 
 use super::conditions::LinkAndDiskConditions;
 use crate::node::health::timeouts::{ASSUMED_BANDWIDTH, transfer_time};
 use stateright::actor::Id;
 use std::time::{Duration, Instant};
 
-/// The most that doubling adds to the backoff, so that a peer that recovers is served soon.
+/// The backoff doubles with each resend, but exceeds the base timeout by at most this much. A peer
+/// that recovers therefore gets the messages again soon.
 const BACKOFF_GROWTH_MAX: Duration = Duration::from_secs(2);
-/// After more unanswered repeats than this, an answer is no longer expected.
+/// A peer counts as unresponsive once messages have been resent to it more than this many times
+/// without an answer.
 const REPEATS_UNTIL_UNRESPONSIVE: u32 = 2;
-/// A busy peer decodes and stores at least this many bytes per second.
+/// The lowest rate at which a busy peer is assumed to decode and store messages. The timeout for an
+/// answer grows with the messages' size at this rate.
 const PROCESSED_BYTES_PER_SECOND: u64 = 10 << 20;
 
 /// The retry state of unanswered messages to one peer.
@@ -23,7 +27,8 @@ pub(super) struct Retry {
     peer: Id,
     connection: u64,
     stage: DeliveryStage,
-    /// How long the answer may take. Once the messages have arrived at the peer, this only grows.
+    /// How long to wait for the peer's answer before the first resend. This timeout is recomputed
+    /// on each tick, but never shrinks once the messages have arrived at the peer.
     timeout: Duration,
     repeats: u32,
 }
@@ -31,9 +36,11 @@ pub(super) struct Retry {
 /// How far the unanswered messages have got on their way to the peer.
 #[derive(Clone, Copy)]
 enum DeliveryStage {
-    /// The messages may be held back until the disk has completed this many commits in total.
+    /// The messages may be waiting for this node's disk. They count as sent once the total number
+    /// of completed commits reaches this value.
     AwaitingCommit(u64),
-    /// The messages were in the send queue at this time, ahead of the probes of the next tick.
+    /// The messages had entered the send queue by this time. The peer's echo of a later probe (a
+    /// small frame with a timestamp) proves that they have arrived.
     Sent(Instant),
     /// The peer had received the messages by this timestamp of its own clock.
     Arrived(u64),
@@ -42,7 +49,8 @@ enum DeliveryStage {
 impl Retry {
     /// Starts to track the messages that the replica has sent to `peer` so far.
     pub(super) fn new(peer: Id, conditions: &LinkAndDiskConditions) -> Retry {
-        // The messages may wait for the running commit, and for the next one.
+        // The messages are sent only after the state on which they depend is synced. That may take
+        // the running commit and the next one.
         let stage = DeliveryStage::AwaitingCommit(conditions.commits.completed + 2);
         Retry { peer, connection: conditions.link(peer).connections, stage, timeout: Duration::ZERO, repeats: 0 }
     }
@@ -52,7 +60,8 @@ impl Retry {
         *self = Retry { repeats: self.repeats, ..Retry::new(self.peer, conditions) };
     }
 
-    /// Whether an answer can still be expected: the peer is reachable, and has ignored few repeats.
+    /// Whether an answer can still be expected: the peer is reachable, and has left at most
+    /// [`REPEATS_UNTIL_UNRESPONSIVE`] resends unanswered.
     pub(super) fn expects_answer(&self, conditions: &LinkAndDiskConditions) -> bool {
         self.repeats <= REPEATS_UNTIL_UNRESPONSIVE && conditions.reaches(self.peer)
     }
@@ -71,8 +80,9 @@ impl Retry {
             *self = Retry::new(self.peer, conditions);
             return true;
         }
-        // Without probes, this node cannot tell when the messages have arrived. So the timeout must
-        // also cover their transfer over a slow link.
+        // If the peer sends no probes (frames that confirm what it has received), this node cannot
+        // tell when the messages have arrived. So the timeout must also cover their transfer over a
+        // slow link.
         let rate = if link.probe().is_some() { PROCESSED_BYTES_PER_SECOND } else { ASSUMED_BANDWIDTH };
         let expected = options.resend + 3 * conditions.sync_time(self.peer) + transfer_time(bytes, rate) + answer_time;
         self.timeout =

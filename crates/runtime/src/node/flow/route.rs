@@ -16,15 +16,18 @@ use std::cmp::Reverse;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-/// After this many unanswered repeats, the next route is tried. Probes do not reveal every fault:
-/// older peers send none, and a firewall may drop only datagrams.
+/// After requests were resent this many times without an answer, the next path to the leader is
+/// tried. Link probes alone do not reveal every fault: older peers send none, and a firewall may
+/// drop only datagrams.
 const REPEATS_PER_PATH: usize = 2;
-/// After this time on an alternative route, the best route is tried again.
+/// How long a node uses an alternative path to the leader before it tries the preferred path again.
 const DETOUR_TIME: Duration = Duration::from_secs(10);
-/// How many rounds a leader may take from a request's arrival to announcing its decision.
+/// How long a leader may take from a request's arrival to announcing its decision, as a multiple of
+/// the time for one consensus round (`Timeouts::round`).
 const ANSWER_ROUNDS: u32 = 5;
-/// A request is repeated later if values are queued ahead of it. That delay is capped at the
-/// transfer time of this many bytes, because a request rarely waits behind more.
+/// A node waits longer before it resends a request if large values are queued ahead of that
+/// request. The extra wait is at most the time to transfer this many bytes, because a request
+/// rarely waits behind more.
 const BACKLOG_BYTES_MAX: usize = 32 << 20;
 
 /// One way to reach the leader: directly, or through a peer that relays.
@@ -32,7 +35,8 @@ const BACKLOG_BYTES_MAX: usize = 32 << 20;
 struct LeaderPath {
     /// The peer to which requests are sent.
     peer: Id,
-    /// The number of the connection to that peer.
+    /// Which connection to that peer is used. The number changes with each reconnect, so a new
+    /// connection counts as a new path.
     connection: u64,
     /// The ballot of the leader that the peer reaches.
     leader: Option<Ballot>,
@@ -47,14 +51,15 @@ pub(super) struct Route {
     path: Option<LeaderPath>,
     /// The requests below this number were sent by an earlier path, and must be sent again.
     resend_below: u64,
-    /// The request number below which the node is waiting for answers, and the state that decides
-    /// when to repeat those requests.
+    /// The requests whose answers are awaited, given as an exclusive upper bound on their numbers,
+    /// and the timer that decides when to resend them.
     awaited: Option<(u64, Retry)>,
     unanswered_repeats: usize,
-    /// The last time at which the best path led directly to the leader, or no path existed.
+    /// When this node last had no reason to use a relay: its best path to the leader was direct, or
+    /// it had no path at all.
     direct_at: Option<Instant>,
-    /// After unanswered repeats: how many of the best-ranked paths to the leader are skipped, and
-    /// until when.
+    /// Set when resent requests remain unanswered, to force another path to the leader. Holds how
+    /// many of the preferred paths to skip, and the time until which they are skipped.
     detour: Option<(usize, Instant)>,
 }
 
@@ -69,7 +74,8 @@ fn unanswered_numbers<M: Hosted>(state: &State<M>) -> Option<Range<u64>> {
 }
 
 impl Route {
-    /// Records that the cluster has answered a request or a fetch.
+    /// Records that a request, or a fetch of log entries, was answered, which shows that the
+    /// current path to the leader works.
     pub(super) fn record_answer(&mut self) {
         self.unanswered_repeats = 0;
     }
@@ -126,8 +132,8 @@ impl Route {
         }
     }
 
-    /// Returns the number below which requests must be resent on this tick. `bytes` is the size of
-    /// the unanswered writes.
+    /// Decides which unanswered requests to resend now: those whose numbers are below the result.
+    /// `bytes` is the total size of the unanswered writes.
     pub(super) fn due_resends<M: Hosted>(
         &mut self,
         state: &State<M>,

@@ -32,10 +32,11 @@ pub fn differences(settings: &Settings, file: &Settings) -> Map<String, Value> {
     differ.map(|change| (name(change).into(), change.value().into())).collect()
 }
 
-/// Logs the settings in which this node's file differs from the cluster, whenever they change.
+/// Logs a warning if settings in this node's configuration file differ from the cluster's settings.
+/// It warns again only when the differences change.
 pub(crate) struct DifferenceLog {
     file: Settings,
-    /// What was logged last.
+    /// The differing settings, with the file's values, as of the last comparison.
     logged: Map<String, Value>,
 }
 
@@ -77,7 +78,7 @@ pub fn parse(
 ) -> Result<Vec<Change>, String> {
     let known = current.values().map(name).as_slice().join(", ");
     if wanted.is_empty() {
-        return Err(format!("no setting was given; the settings are {known}"));
+        return Err(format!("no setting to change was given; the available settings are {known}"));
     }
     let change = |(wanted, value): (&String, &u64)| {
         let change = current.values().into_iter().find(|change| name(*change) == wanted);
@@ -85,7 +86,8 @@ pub fn parse(
             return Err(format!("there is no setting {wanted:?}; the settings are {known}"));
         };
         let range = match change {
-            // A cluster that never takes a snapshot keeps its whole log.
+            // Limit the interval, because a cluster that never took a snapshot would keep its whole
+            // log.
             Change::SnapshotEvery(_) => 1..=snapshot_every_max.min(*change.range().end()),
             Change::SessionsMax(_) => SESSIONS_MIN..=*change.range().end(),
             Change::Window(_) | Change::RepliesMax(_) => change.range(),

@@ -34,11 +34,13 @@ pub(crate) fn write_marker(directory: &Path, slot: Slot) {
         file.finish(true)
     });
     if let Err(error) = written {
-        tracing::error!(%error, "cannot write {MARKER_FILE}: do not start this node again before it is replaced");
+        tracing::error!(%error, "cannot write the file {MARKER_FILE}, which marks this node's data as differing from \
+            the majority's. Do not start this node again before it is replaced");
     }
 }
 
-/// Fails if `directory` contains the marker file, because the node must then be replaced.
+/// Fails if the data directory is marked as holding a state that differs from the majority's. Such
+/// a node has to be replaced.
 pub(crate) fn check(directory: &Path) -> Result<(), Failure> {
     match std::fs::read_to_string(directory.join(MARKER_FILE)) {
         Ok(why) => Err(Failure::NeedsReplacement(format!(
@@ -55,15 +57,15 @@ pub(crate) fn check(directory: &Path) -> Result<(), Failure> {
     }
 }
 
-/// Tracks, at the leader, a comparison of the nodes' states in which no quorum agreed. Holds the
-/// slot of the comparison, and the key after which the compared range begins. The record is kept
-/// until a quorum agrees on that range, or this node stops leading.
+/// Remembers at the leader that the nodes compared a key range of their states, and no quorum had
+/// the same content. Holds the slot of that comparison, and the key just before the range. It is
+/// cleared when a quorum agrees on the range, or when this node stops leading.
 #[derive(Default)]
 pub(crate) struct Disagreement<M: Hosted>(Option<(Slot, Option<SnapshotKeyOf<M>>)>);
 
 impl<M: Hosted> Disagreement<M> {
-    /// Updates the record from the leader's latest comparison. Returns the slot of the
-    /// disagreement, if any.
+    /// Records or clears the disagreement, based on the leader's latest comparison of the nodes'
+    /// states. Returns the slot at which the states differed, if a disagreement remains.
     pub(crate) fn update(&mut self, state: &State<M>) -> Option<Slot> {
         if !matches!(state.role, Role::Leading(_)) {
             self.0 = None;
@@ -76,7 +78,7 @@ impl<M: Hosted> Disagreement<M> {
                 self.0 = Some((comparison.slot, comparison.after.clone()));
                 let why = "no majority has the same state, so no node can be identified as wrong and stopped. \
                     The state machine may not be deterministic";
-                log_throttle::warn("the states of the nodes differ", "states", why);
+                log_throttle::warn("the nodes have different data after applying the same log entries", "states", why);
             }
             _ => {}
         }

@@ -23,23 +23,26 @@ use tokio::sync::watch;
 
 /// A disk is slow if its median sync takes this long.
 pub const SLOW_SYNC: Duration = Duration::from_millis(50);
-/// A node lags if it has not applied what the leader had decided this long ago.
+/// How far a node may fall behind before it counts as lagging. A lagging node has not yet applied
+/// the slots that the leader had already decided this long ago.
 pub const LAG_TIME: Duration = Duration::from_secs(3);
 /// The minimum number of samples for a median. Samples older than [`SAMPLE_AGE_MAX`] do not count.
 const SAMPLES_MIN: usize = 3;
-/// The number of latest samples that are kept.
+/// How many recent measurements are kept of each duration, such as the disk's sync time or the
+/// round trip to one peer.
 const SAMPLES_MAX: usize = 9;
 const SAMPLE_AGE_MAX: Duration = Duration::from_secs(30);
-/// A disk probe that has run for this long is reported as a slow sync before it ends.
+/// If a disk probe (test writes that measure the sync time) is still running after this long, the
+/// node reports a slow sync without waiting for the probe to end.
 const PROBE_HANG_TIME: Duration = Duration::from_millis(800);
 /// A commit that has run for this long is reported as a slow sync before it ends. The limit is
 /// higher than for a probe, because a commit may write a whole snapshot.
 const COMMIT_HANG_TIME: Duration = Duration::from_secs(5);
-/// If a disk has had too few syncs for a median within this time, test writes measure its sync
-/// time.
+/// A disk counts as idle if it has had fewer than [`SAMPLES_MIN`] syncs within this time. The node
+/// then measures the disk's sync time with test writes.
 const DISK_PROBE_IDLE_TIME: Duration = Duration::from_secs(2);
-/// A link's round trip is reported as the distance to the peer only up to this utilization. On a
-/// busier link, the round trip mostly shows queueing delay.
+/// The highest utilization (from 0 to 1) at which a link's round-trip time is still reported as the
+/// network distance to the peer. On a busier link, the round trip mostly shows queueing delay.
 const UNCONGESTED_UTILIZATION_MAX: f64 = 0.5;
 const EVENTS_MAX: usize = 32;
 
@@ -47,24 +50,26 @@ const EVENTS_MAX: usize = 32;
 #[derive(Default)]
 pub struct HealthSamples {
     measured: Mutex<LockedMeasurements>,
-    /// The limits that the applied state puts on client requests. Every request reads this field
-    /// and `timeouts` several times, so reading them must not take a lock.
+    /// The limits on client requests, according to the state that this node has applied. This field
+    /// and `timeouts` are atomic cells instead of being behind the lock, because every request
+    /// reads them several times.
     request_constraints: AtomicCell<RequestConstraints>,
     timeouts: AtomicCell<Timeouts>,
     /// When the node last knew a leader.
     pub leader_known_at: AtomicCell<Option<Instant>>,
-    /// Wakes a single task when the leader or the ballot changes. Watching the status instead would
-    /// wake that task on every request.
+    /// Notifies one waiting task when the leader or the ballot changes. The task could watch the
+    /// node's status channel instead, but that channel changes with every request.
     pub leader_changed: tokio::sync::Notify,
     /// Why the node cannot take a snapshot, if it cannot.
     pub snapshot_failure: watch::Sender<Option<SnapshotFailure>>,
-    /// The slot at which this node, as the leader, has found that no quorum has the same state.
+    /// Set if the replicas' states have diverged: the slot at which this node, as the leader, found
+    /// that no quorum of nodes has identical state.
     pub disagreement: AtomicCell<Option<Slot>>,
     /// The peers that are silent although this node expects messages from them.
     pub silent_peers: watch::Sender<Vec<Id>>,
     pub operations: OperationCounts,
     pub write_queues: WriteQueues,
-    /// Whether the node has just started, and is about to register its store in the log.
+    /// Whether the node has just started, and is about to record its disk ID in the replicated log.
     pub(crate) is_registering: watch::Sender<bool>,
 }
 
@@ -73,12 +78,14 @@ pub struct HealthSamples {
 struct LockedMeasurements {
     syncs: DurationSamples,
     committing_since: Option<Instant>,
-    /// When the running disk probe began, and how many syncs it has started.
+    /// While a disk probe (test writes that measure the sync time) is running: when the probe
+    /// began, and how many syncs it has started.
     probing: Option<(Instant, u32)>,
     failed_probe: Option<(Instant, String)>,
-    /// The damage that the last scrub found, if any.
+    /// The corruption, if any, that the last scrub (a background read of the node's files) found.
     damage: Option<String>,
-    /// Whether the data directory has the subdirectory `damaged`.
+    /// Whether the data directory has the subdirectory `damaged`, into which a repair moves corrupt
+    /// files.
     has_files_aside: bool,
     retention: RetentionMonitor,
     links: BTreeMap<Id, LinkReading>,
@@ -92,14 +99,16 @@ struct LockedMeasurements {
     events: VecDeque<(Instant, EventKind, String)>,
 }
 
-/// The kind of answer that ends a round trip. Only a vote waits for the peer's disk.
+/// What a measured round trip to a peer consists of: a proposal and its vote, or a heartbeat and
+/// its reply. Only the vote includes a sync of the peer's disk.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum RoundTripKind {
     Vote,
     Heartbeat,
 }
 
-/// The measurements that only the node loop can provide.
+/// Health data from the node's event loop, such as when each peer was last heard and how far the
+/// log is decided.
 #[derive(Default)]
 pub(crate) struct LoopSample {
     pub(crate) heard: Vec<(Id, Instant)>,
@@ -109,7 +118,8 @@ pub(crate) struct LoopSample {
     pub(crate) votes: Vec<(Slot, Ballot)>,
 }
 
-/// The latest durations, each with its end time, newest first.
+/// The most recent measurements of one duration, such as a disk sync or a round trip, newest first.
+/// Each entry holds the time at which the operation ended, and how long it took.
 #[derive(Default)]
 struct DurationSamples(VecDeque<(Instant, Duration)>);
 
@@ -137,8 +147,9 @@ pub struct HealthReading {
     pub retention_loss: Option<RetentionLoss>,
     pub resend_ms: f64,
     pub peers: Vec<Contact>,
-    /// The round trip to each peer. Unlike `peers`, this includes followers with which this node
-    /// has exchanged only probes.
+    /// Each peer's node number, and the round-trip time to that peer in milliseconds. Unlike
+    /// `peers`, this list includes followers with which this node has exchanged only link probes
+    /// (frames that measure the link).
     pub distances_ms: Vec<(u64, f64)>,
     pub decided_earlier: Slot,
     pub votes: Vec<(Slot, String)>,
@@ -160,13 +171,13 @@ pub struct Contact {
     pub link: Option<LinkReading>,
 }
 
-/// The link from this node to a peer.
+/// The measured latency, bandwidth and utilization of the network link from this node to a peer.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LinkReading {
-    /// The round-trip time. It includes queueing delay, but no sync.
+    /// The network round-trip time, in milliseconds. It includes queueing delay, but no disk sync.
     pub round_trip_ms: f64,
-    /// The estimated bandwidth. It is the link's capacity while the link is busy.
+    /// The estimated bandwidth. While the link is busy, the estimate equals the link's capacity.
     pub bytes_per_second: u64,
     /// The fraction of the last few seconds during which a large message was arriving, from 0 to 1.
     pub utilization: f64,
@@ -247,8 +258,8 @@ impl HealthSamples {
         self.request_constraints.store(request_constraints);
     }
 
-    /// Returns the limits that the applied state puts on client requests. They come from a state
-    /// that is at least as recent as every answer that this node has sent.
+    /// Returns the limits on client requests, according to the state that this node has applied.
+    /// That state is at least as recent as every response that this node has sent.
     pub fn request_constraints(&self) -> RequestConstraints {
         self.request_constraints.load()
     }
@@ -258,7 +269,7 @@ impl HealthSamples {
         self.measured.lock().links = links;
     }
 
-    /// Returns the timeouts as of the last resend tick.
+    /// Returns the node's current timeouts. The node updates them on each tick of its resend timer.
     pub fn timeouts(&self) -> Timeouts {
         self.timeouts.load()
     }
@@ -293,7 +304,8 @@ impl HealthSamples {
         self.measured.lock().space = Some((usage, room));
     }
 
-    /// Returns how full the store is, and its free and reserved space if it reserves any.
+    /// Returns the store's used bytes and size limit. The second value describes the store's free
+    /// and reserved disk space, and is `None` if the store reserves no space.
     pub fn space(&self) -> (Usage, Option<Room>) {
         self.measured.lock().space.unwrap_or((Usage { used: 0, limit: u64::MAX }, None))
     }
@@ -348,7 +360,8 @@ impl HealthSamples {
         events.push_front((now(), kind, text));
     }
 
-    /// Records the node loop's latest measurements.
+    /// Stores the event loop's latest health data. Also forgets the round trips of the peers that
+    /// `loop_sample` no longer lists.
     pub(crate) fn record_loop_sample(&self, loop_sample: LoopSample, now: Instant) {
         let mut measured = self.measured.lock();
         measured.decided.push_back((now, loop_sample.decided));
@@ -359,7 +372,8 @@ impl HealthSamples {
         measured.loop_sample = loop_sample;
     }
 
-    /// Returns the current measurements.
+    /// Returns a report of the node's health: its disk's sync time, its contact with each peer, and
+    /// recent events.
     pub fn read(&self) -> HealthReading {
         let measured = self.measured.lock();
         let now = now();
@@ -401,7 +415,8 @@ impl HealthSamples {
 }
 
 impl LockedMeasurements {
-    /// If a sync is overdue, returns a lower bound on its duration.
+    /// If the running commit or disk probe has taken so long that it counts as hung, returns a
+    /// lower bound on the duration of its sync.
     fn hung_sync_time(&self, now: Instant) -> Option<Duration> {
         let overdue = |since, limit| Some(now.saturating_duration_since(since)).filter(|time| *time >= limit);
         let probe = self.probing.and_then(|(since, syncs)| Some(overdue(since, PROBE_HANG_TIME)? / syncs));

@@ -36,7 +36,7 @@ enum LossReason {
     NoQuorum,
     /// Another node, or the leader itself, began this higher ballot.
     Preempted(Ballot),
-    /// This node's store was full, and the replica restarted from it.
+    /// This node's store ran out of space, so the replica restarted from its last saved state.
     Restarted,
 }
 
@@ -45,7 +45,7 @@ enum LossReason {
 enum LeaderDiscovery {
     /// The leader won an election.
     Elected,
-    /// This node has started, and found a leader.
+    /// This node has just started, and has learned that another node is the leader.
     Found,
     /// The leader was silent for a while, but still leads in the same ballot.
     Returned,
@@ -54,7 +54,8 @@ enum LeaderDiscovery {
 /// A change of leadership to log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LeadershipEvent {
-    /// There is a leader after there was none.
+    /// This node knows a leader, after a period without one. Holds the leader's ballot, and how the
+    /// node came to know it.
     LeaderFound(Ballot, LeaderDiscovery),
     /// The leadership moved from the first ballot to the second, which belongs to another node.
     Moved(Ballot, Ballot),
@@ -107,8 +108,8 @@ impl LeadershipLog {
         self.restarted = true;
     }
 
-    /// Records that this node is fenced at `now`. Time spent fenced does not count as time without
-    /// a leader.
+    /// Records that this node is fenced (barred from voting and serving clients) at `now`. Time
+    /// spent fenced does not count as time without a leader.
     pub(crate) fn record_fenced(&mut self, now: Instant) {
         self.since = now;
     }
@@ -119,7 +120,8 @@ impl LeadershipLog {
         self.following.is_none_or(|ballot| ballot.node == self.id)
     }
 
-    /// Logs what has changed since the last call.
+    /// Compares `view` with the view of the previous call, and logs any change of leader or loss of
+    /// quorum.
     pub(crate) fn observe(&mut self, view: LeaderView, health_samples: &HealthSamples, now: Instant) {
         if view.following.is_none() {
             self.timeouts = health_samples.timeouts();
@@ -202,7 +204,7 @@ impl LeadershipLog {
         if ballot.node == self.id { format!("node {node} (this one)") } else { format!("node {node}") }
     }
 
-    /// Records the event for the console's list of recent events.
+    /// Records the event for the web console's list of recent events.
     fn record_for_console(&self, event: LeadershipEvent, health_samples: &HealthSamples) {
         let elected = |ballot: Ballot| {
             let text = format!("node {} was elected with ballot {ballot}", usize::from(ballot.node));
@@ -216,7 +218,8 @@ impl LeadershipLog {
             LeadershipEvent::LeaderFound(ballot, LeaderDiscovery::Elected) | LeadershipEvent::Moved(_, ballot) => {
                 elected(ballot)
             }
-            // A follower that was cut off may have found a leader that was elected long ago.
+            // Report an election only if this node itself has won it. A follower that was cut off
+            // may merely have reconnected to a leader that was elected long ago.
             LeadershipEvent::QuorumRegained(ballot, _) if ballot.node == self.id => elected(ballot),
             LeadershipEvent::Lost(ballot, LossReason::NoQuorum) => lost(ballot, "lost the quorum"),
             LeadershipEvent::Lost(ballot, LossReason::Silent) => lost(ballot, "stopped hearing the leader"),
@@ -261,7 +264,7 @@ impl LeadershipLog {
                         format!("{name} was not heard for an election timeout")
                     }
                     LossReason::Preempted(higher) => {
-                        format!("{} began the higher ballot {higher}", self.owner_name(higher))
+                        format!("{} began an election with the higher ballot {higher}", self.owner_name(higher))
                     }
                     LossReason::Restarted => {
                         "this node's store is full, and its replica restarted from its saved state".to_owned()

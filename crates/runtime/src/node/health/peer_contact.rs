@@ -8,8 +8,8 @@ use stateright::actor::Id;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// The minimum time without a message after which a peer counts as silent. Long election timeouts
-/// raise it.
+/// The minimum time without a message after which a peer counts as silent. With a long election
+/// timeout, the actual threshold is higher.
 const SILENT_TIME_MIN: Duration = Duration::from_secs(3);
 /// How often to check for silent peers.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -19,7 +19,8 @@ pub(crate) struct PeerContact {
     node: Id,
     peers: BTreeMap<Id, PeerActivity>,
     pub(crate) silent_time: Duration,
-    /// Since when this node has expected messages from every live peer.
+    /// The time at which this node began to expect messages from every live peer, as a leader or a
+    /// node without a leader does. `None` while it is a follower.
     expects_all_peers_since: Option<Instant>,
     /// When the next check is due.
     next_check: Instant,
@@ -85,7 +86,8 @@ impl PeerContact {
     /// messages from every live peer; a follower does not, and so cannot detect silence.
     pub(crate) fn log_silent_peers(&mut self, expects_all_peers: bool, now: Instant) {
         if !expects_all_peers {
-            // A node that does not hear all peers cannot tell which of them are silent.
+            // A node that does not expect messages from all peers, such as a follower, cannot tell
+            // which peers are silent.
             if self.expects_all_peers_since.take().is_some() {
                 self.peers.values_mut().for_each(|peer| peer.silent = None);
             }
@@ -133,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_peer_is_silent_once_it_should_have_been_heard_and_back_with_its_next_message() {
+    fn a_peer_is_marked_silent_after_the_timeout_until_its_next_message() {
         let start = Instant::now();
         let second = Duration::from_secs(1);
         let mut contact = PeerContact::new(Id::from(0), (0..3).map(Id::from), second, start);
@@ -141,7 +143,7 @@ mod tests {
             contact.peers.iter().filter(|(_, peer)| peer.silent.is_some()).map(|(id, _)| usize::from(*id)).collect()
         };
         contact.log_silent_peers(false, start + 60 * second);
-        assert!(silent(&contact).is_empty(), "a follower cannot detect silent peers");
+        assert!(silent(&contact).is_empty(), "a follower should not mark any peer as silent");
         let elected_at = start + 100 * second;
         contact.log_silent_peers(true, elected_at);
         contact.record_message(Id::from(1), elected_at + second);
@@ -154,7 +156,7 @@ mod tests {
         assert_eq!(silent(&contact), [1_usize]);
         contact.set_peers([0, 1, 3].map(Id::from).into_iter(), elected_at + 5 * second);
         contact.log_silent_peers(true, elected_at + 7 * second);
-        assert_eq!(silent(&contact), [1_usize], "node 3 is new");
+        assert_eq!(silent(&contact), [1_usize], "node 3 should not count as silent yet, because it was just added");
         contact.log_silent_peers(true, elected_at + 8 * second);
         assert_eq!(silent(&contact), [1_usize, 3]);
         contact.log_silent_peers(false, elected_at + 9 * second);

@@ -5,8 +5,9 @@ use crate::telemetry::log_throttle;
 use serde::{Deserialize, Serialize};
 use std::time::{Duration, Instant};
 
-/// A compaction that violated the retention is reported until the dropped revisions would have
-/// expired anyway, but at most for this time.
+/// The longest time for which a node reports that it compacted revisions earlier than the
+/// configured retention allows. The report ends sooner if the revisions would have expired by then
+/// anyway.
 const LOSS_REPORT_TIME_MAX: Duration = Duration::from_secs(86_400);
 
 /// A compaction that dropped revisions which the retention should have kept.
@@ -20,9 +21,13 @@ pub struct RetentionLoss {
 }
 
 impl RetentionLoss {
-    /// Describes the loss for the log and for `kv doctor`.
+    /// Describes which revisions were compacted early and why, for the log and for `kv doctor`.
     pub fn describe(self) -> String {
-        let limit = if self.lacked_memory { "its share of the memory quota" } else { "the store or its disk" };
+        let limit = if self.lacked_memory {
+            "the part of the memory quota that history may use"
+        } else {
+            "the store's size limit or the free disk space"
+        };
         format!("the revisions up to {} were compacted early: the history did not fit into {limit}", self.revision)
     }
 }
@@ -40,8 +45,8 @@ impl RetentionMonitor {
         self.oldest.is_some_and(|oldest| oldest <= revision)
     }
 
-    /// Records a compaction forced by lack of memory or space. It is a loss if it dropped a
-    /// revision that the retention covers.
+    /// Records a compaction that was forced by a lack of memory or disk space. Logs a warning if it
+    /// dropped a revision that the configured retention should have kept.
     pub(crate) fn record_forced_compaction(&mut self, trim: RetentionLoss, now: Instant) {
         if self.should_keep(trim.revision) {
             self.loss = Some((now, trim));
@@ -49,7 +54,8 @@ impl RetentionMonitor {
         }
     }
 
-    /// Returns the latest compaction that violated the retention, if it is still to be reported.
+    /// Returns the latest compaction that dropped revisions too early. Returns `None` once those
+    /// revisions would have expired anyway, or after [`LOSS_REPORT_TIME_MAX`].
     pub(crate) fn loss(&self, now: Instant) -> Option<RetentionLoss> {
         self.loss
             .filter(|(at, loss)| now < *at + LOSS_REPORT_TIME_MAX && self.should_keep(loss.revision))

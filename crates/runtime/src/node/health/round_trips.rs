@@ -29,8 +29,9 @@ pub(crate) struct RoundTrips {
 struct PeerMeasurement {
     /// The proposal whose vote is awaited, and when it was sent.
     awaited: Option<(Ballot, Slot, Instant)>,
-    /// The ballot and number of the latest heartbeat round. Repeats of a round cannot be timed,
-    /// because their acknowledgements are identical.
+    /// The ballot and number of the latest heartbeat round sent to the peer. Only the first
+    /// heartbeat of a round is timed, because the acknowledgement of a repeated heartbeat looks the
+    /// same as that of the first.
     last_round: (Ballot, u64),
     awaited_round: Option<((Ballot, u64), Instant)>,
     seconds: Option<Histogram>,
@@ -63,7 +64,8 @@ impl RoundTrips {
         }
     }
 
-    /// Ends the measurement if `message`, which came from `peer`, is the awaited answer.
+    /// Records a round-trip time if `message`, received from `peer`, answers the proposal or
+    /// heartbeat that is being timed.
     pub(crate) fn record_received<M: Hosted>(&self, peer: Id, message: &MessageOf<M>, now: Instant) {
         let (Message::Accepted { ballot, .. } | Message::HeartbeatAck { ballot, .. }) = *message else { return };
         let mut peers = self.peers.lock();

@@ -7,12 +7,14 @@ use std::time::Duration;
 
 /// The bandwidth that is assumed until one is measured, in bytes per second: 10 Mbit/s.
 pub(crate) const ASSUMED_BANDWIDTH: u64 = 1_250_000;
-/// The time allowed for a request, in rounds of one round trip plus one sync. A write at a follower
-/// takes five steps, each of which may wait for two syncs.
+/// The time allowed for a request, as a number of rounds. A round is one network round trip plus
+/// one disk sync. A write sent to a follower takes five steps, and each step may wait for two
+/// syncs.
 const ROUNDS_PER_REQUEST: u32 = 10;
-/// A node's limit on writes in flight is this number times [`Timeouts::round`] in seconds, but
-/// between `WRITES_IN_FLIGHT_MIN` and `WRITES_IN_FLIGHT_MAX`. A write takes up to five rounds, so
-/// this allows 10,000 writes per second.
+/// The number of concurrent writes that a node allows for each second that a consensus round
+/// ([`Timeouts::round`]) takes. A write takes up to five rounds, so this allows 10,000 writes per
+/// second. The resulting limit is clamped between `WRITES_IN_FLIGHT_MIN` and
+/// `WRITES_IN_FLIGHT_MAX`.
 const WRITES_PER_ROUND_SECOND: f64 = 50_000.0;
 pub(crate) const WRITES_IN_FLIGHT_MIN: usize = 1024;
 const WRITES_IN_FLIGHT_MAX: usize = 14 * 1024;
@@ -20,19 +22,22 @@ const WRITES_IN_FLIGHT_MAX: usize = 14 * 1024;
 /// transfer. A shorter backlog cannot be why the request is late.
 const BACKLOG_FOR_EXTENSION_MIN: Duration = Duration::from_secs(1);
 
-/// How long a node currently expects its cluster to take.
+/// The node's current estimates of how long elections, consensus rounds and transfers take.
+/// Timeouts are derived from these estimates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timeouts {
-    /// The longest time for which the node waits for a candidate. It is at least the end of the
-    /// configured range of election timeouts.
+    /// The longest time for which the node waits for a candidate to win an election. It is never
+    /// less than the largest configured election timeout.
     pub election: Duration,
-    /// One round trip to a quorum, plus one sync.
+    /// The duration of one consensus round: a network round trip to a quorum, plus one disk sync.
     pub round: Duration,
-    /// The transfer time of the values that are in flight.
+    /// The estimated time to transfer the written values that are still in flight.
     pub backlog: Duration,
     /// A cautious estimate of the bandwidth to a quorum, in bytes per second.
     pub bandwidth: u64,
-    /// The time between two read barriers that overlap. With `None`, each waits for the one before.
+    /// The interval at which a new leadership check for linearizable reads (read barrier) may start
+    /// while an earlier check is still running. `None` means that each check waits for the previous
+    /// one.
     pub read_spacing: Option<Duration>,
 }
 
@@ -53,20 +58,21 @@ impl Timeouts {
     /// links and disks this is close to zero for a small request, so callers add it to a fixed
     /// minimum timeout.
     pub fn request(&self, bytes: usize) -> Duration {
-        // A value travels to the leader, and from there to the followers.
+        // The transfer time counts twice, because a value travels to the leader, and from there to
+        // the followers.
         ROUNDS_PER_REQUEST * self.round + self.backlog + 2 * transfer_time(bytes, self.bandwidth)
     }
 
-    /// Returns by how much to extend a request's default deadline that expires now, if at all. The
-    /// request may have been ordered behind large values that its node did not know about when it
-    /// set the deadline.
+    /// Returns the extra time to grant a request whose default deadline has just expired, or `None`
+    /// to grant none. Extra time is needed if the request was queued behind large values that this
+    /// node did not know about when it set the deadline.
     pub fn extension(&self) -> Option<Duration> {
         (self.backlog >= BACKLOG_FOR_EXTENSION_MIN)
             .then(|| self.request(0).min(Duration::from_millis(TIMEOUT_MS_MAX.into())))
     }
 
-    /// Returns how many writes one node needs in flight to keep the cluster busy. More would only
-    /// delay urgent requests.
+    /// Returns the limit on this node's concurrent writes. The limit is just high enough to keep
+    /// the cluster busy, since further writes would only delay urgent requests.
     pub fn writes_in_flight_max(&self) -> usize {
         ((self.round.as_secs_f64() * WRITES_PER_ROUND_SECOND) as usize)
             .clamp(WRITES_IN_FLIGHT_MIN, WRITES_IN_FLIGHT_MAX)

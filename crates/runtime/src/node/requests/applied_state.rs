@@ -31,7 +31,7 @@ enum PublishedState<M: Hosted> {
     Closed,
 }
 
-/// The channel between the loop and the subscribers.
+/// The channel through which the node's event loop publishes the applied state to subscribers.
 #[derive(Clone)]
 pub(crate) struct StateChannel<M: Hosted> {
     published: watch::Sender<PublishedState<M>>,
@@ -70,11 +70,12 @@ impl<M: Hosted> AppliedStates<M> {
     }
 }
 
-/// The loop's end of the channel. Dropping it closes the channel.
+/// The sending end of the channel through which the event loop publishes the applied state.
+/// Dropping it closes the channel.
 pub(crate) struct StatePublisher<M: Hosted> {
     pub(crate) channel: StateChannel<M>,
-    /// The first unapplied slot of the published state, if there is one. Two states with the same
-    /// slot are equal, so this shows whether the published state is current.
+    /// The first slot that the published state has not applied; `None` if no state is published.
+    /// Comparing this slot with the replica's shows whether the published state is current.
     slot: Option<Slot>,
 }
 
@@ -84,7 +85,8 @@ impl<M: Hosted> StatePublisher<M> {
         StatePublisher { channel, slot: None }
     }
 
-    /// Publishes `state` if there are subscribers. Otherwise withdraws an outdated state.
+    /// Publishes `state` if there are subscribers. If there are none, only drops the previously
+    /// published state once it is out of date.
     pub(crate) fn update(&mut self, state: &Executor<M>) {
         if self.slot == Some(state.applied) {
             return;

@@ -4,9 +4,9 @@
 //! first slot that was unapplied at that moment. Any applied state that has reached this slot may
 //! answer the read.
 //!
-//! The replica's `Request` type is released and cannot grow, and each of its reads needs a query.
-//! So a barrier is sent as a read of [`Hosted::probe`], the machine's cheapest query, and the
-//! query's answer is discarded.
+//! The replica's `Request` type is public API, so it cannot get a variant for barriers, and each of
+//! its reads needs a query. So a barrier is sent as a read of [`Hosted::probe`], the state
+//! machine's cheapest query, and the query's answer is discarded.
 
 use super::pending_requests::{ClientAnswer, Overloaded};
 use crate::machine::Hosted;
@@ -14,14 +14,14 @@ use crate::node::handle::NodeHandle;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::message::{Outcome, Refusal, Request};
 
-/// What a read must see.
+/// How recent the state that answers a read must be.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Consistency {
-    /// Every write that was answered before the read began. This needs a quorum.
+    /// The read sees every write that was acknowledged before the read began. This needs a quorum.
     Linearizable,
-    /// Whatever this node has applied. That may be stale, but is never older than what an earlier
-    /// read at this node saw.
+    /// The read sees the state that this node has applied. That state may be stale, but is never
+    /// older than what an earlier read at this node saw.
     Local,
 }
 
@@ -30,7 +30,8 @@ pub enum Consistency {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BarrierError {
     Refused(Refusal),
-    /// The store has no space for the state that the replica must save before its first read.
+    /// The disk is full. Before its first read, the replica must save a new incarnation number, and
+    /// there is no space to do so.
     Full,
     /// The replica restarted, the node stopped, or the disk hangs.
     Interrupted,

@@ -20,7 +20,8 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// The timeout of a lease renewal that is delegated to the leader, on fast links and disks.
+/// How long a node waits for the outcome of a lease renewal that it has delegated to the leader.
+/// The timeout is extended if links or disks are slow.
 const DELEGATION_TIMEOUT_MS: u32 = 3000;
 
 /// An operation's ID in its client's session, and the sequence number below which the client has
@@ -32,10 +33,12 @@ type PendingDelegations<R> = Delegations<oneshot::Sender<Option<R>>>;
 /// Sends the lease renewals that this node delegates to the leader, and tracks those that await an
 /// outcome.
 pub(crate) struct Delegator<M: Hosted> {
-    /// A weak reference, because a handle may outlive its node, whose connections must then close.
+    /// The connections to the peers. The reference is weak, because a [`NodeHandle`] may outlive
+    /// its node, and must not keep the connections open.
     peers: Weak<dyn Peers<M>>,
     waiting: Mutex<PendingDelegations<M::Reply>>,
-    /// How far the leader had applied the log, according to the latest outcome.
+    /// The number of slots that the leader had applied when it last answered a delegated lease
+    /// renewal.
     leader_applied: AtomicU64,
 }
 
@@ -104,10 +107,11 @@ impl<M: Hosted> NodeHandle<M> {
         }
     }
 
-    /// Submits a delegated `request` at this node, and sends the outcome to `origin`.
+    /// Submits `request`, a lease renewal that node `origin` has delegated to this node, and sends
+    /// the outcome back. `ticket` lets that node match the outcome to its request.
     fn submit_for_origin(&self, origin: Id, ticket: Ticket, request: crate::RequestOf<M>) {
-        // Each accepted request spawns a task below. Their number is bounded, because the loop
-        // refuses requests when its queues are full.
+        // Each accepted request spawns a task below. The number of these tasks is bounded, because
+        // the node's event loop refuses requests when its queues are full.
         let Ok(answer) = self.request(request, self.timeouts().extend_ms(DELEGATION_TIMEOUT_MS)) else {
             return count_dropped("inputs_full");
         };

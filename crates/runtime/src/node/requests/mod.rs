@@ -1,5 +1,6 @@
-//! The handling of client requests outside the node loop: the table of waiting clients, read
-//! barriers, delegation, and the published state.
+//! The parts of request handling that run outside the node's event loop: the table of clients that
+//! wait for an answer, read barriers, the forwarding of lease renewals to the leader, and access to
+//! the applied state.
 
 pub(crate) mod applied_state;
 pub(crate) mod barrier;

@@ -29,35 +29,38 @@ use tokio::sync::oneshot;
 /// How long past a request's deadline this table waits for the replica before it answers the client
 /// itself.
 const REPLICA_GRACE_TIME: Duration = Duration::from_millis(100);
-/// Queued requests take at most this many bytes, unless a single one takes more.
+/// The limit on the total size of queued requests, in bytes. An empty queue accepts a larger
+/// request.
 const QUEUED_BYTES_MAX: usize = 64 << 20;
-/// Admission pauses while admitted, unanswered writes take at least this many bytes, however fast
-/// the links are. Further writes stay queued.
+/// The limit on the total size of the writes that the replica is working on, in bytes. At this
+/// limit further writes stay queued, however fast the links are.
 const ADMITTED_BYTES_MAX: usize = 32 << 20;
 /// The node counts as overloaded while the writes that it has recently refused outnumber those that
 /// it has passed to the replica by at least this many.
 const OVERLOAD_REFUSALS_MIN: usize = 16;
 /// While the node is overloaded, a write is refused if it has waited this long in the queue.
 const OVERLOAD_WAIT_MAX: Duration = Duration::from_secs(2);
-/// The node also counts as overloaded if writes wait this long in a growing queue. Counting
-/// refusals alone would be too slow for large writes: they have long deadlines, so before the first
-/// is refused, the queue would grow so long that it outlasts the overload by far.
+/// The node counts as overloaded if writes wait this long in a growing queue.
+///
+/// This complements the count of refused writes, which reacts too slowly to large writes. Large
+/// writes have long deadlines, so the queue would be very long before the first one is refused.
 const LONG_WAIT_TIME: Duration = Duration::from_secs(8);
-/// A write whose client has given up is admitted only if it has been queued for less than this
-/// time.
+/// A write whose client no longer waits for the answer is dropped if it has been queued for this
+/// long. Before that, it is still passed to the replica.
 const ABANDONED_WAIT_MAX: Duration = Duration::from_millis(500);
 /// The maximum size of an urgent request: a read, lease renewal or administrative operation, which
 /// bypasses the queue of ordinary writes.
 const URGENT_BYTES_MAX: usize = 64 << 10;
 
-/// Returns how many refusals or admissions a write of `bytes` bytes counts as. Large writes are
-/// few, so counting each only once would detect the start and the end of an overload too late.
+/// Returns by how much a write of `bytes` bytes changes the overload counter (`refusals`) when it
+/// is refused or accepted. A large write counts several times, because large writes are few, and
+/// the start and the end of an overload would otherwise be detected too late.
 fn overload_weight(bytes: usize) -> usize {
     (bytes / URGENT_BYTES_MAX).clamp(1, OVERLOAD_REFUSALS_MIN / 2)
 }
 
-/// Whether `request` is admitted even under overload: a read, a lease renewal, or an administrative
-/// operation.
+/// Returns whether `request` bypasses the queue of ordinary writes, so that it is served even under
+/// overload. This applies to small reads, lease renewals and administrative operations.
 pub fn is_urgent<M: Hosted>(request: &RequestOf<M>) -> bool {
     let is_ordinary = matches!(request, Request::Write { act: Act::Apply(command), .. } if !M::is_urgent(command));
     !is_ordinary && sizes::request_memory::<M>(request) <= URGENT_BYTES_MAX
@@ -75,7 +78,8 @@ pub enum ClientAnswer<M: Hosted = Kv> {
     Interrupted,
 }
 
-/// The loop's queue is full, or the node has stopped. The request was not executed.
+/// The error for a request that was not accepted, because the event loop's queue is full or the
+/// node has stopped. The request was not executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Overloaded;
 
@@ -85,8 +89,8 @@ pub struct Overloaded;
 pub(crate) struct AdmittedWrites {
     pub(crate) writes: usize,
     pub(crate) bytes: usize,
-    /// The size of one large write among them, in bytes: the largest that was passed to the replica
-    /// since the previously recorded one was answered.
+    /// The size of the largest of these writes, in bytes. It can be too low: once the largest write
+    /// is answered, only writes that are passed to the replica later are considered.
     pub(crate) largest: usize,
 }
 
@@ -100,7 +104,8 @@ struct PendingRequest<M: Hosted> {
     queued_at: Option<Instant>,
     bytes: usize,
     waiter: Waiter,
-    /// Whether the request waited at least [`ABANDONED_WAIT_MAX`] for its admission.
+    /// Whether the request was queued for at least [`ABANDONED_WAIT_MAX`] before it was passed to
+    /// the replica.
     has_waited_long: bool,
     /// When the request was passed to the replica. If `None`, it was certainly not executed.
     admitted_at: Option<Instant>,
@@ -132,22 +137,25 @@ struct RequestTable<M: Hosted> {
     /// The number of the latest request.
     latest_number: u64,
     waiting: BTreeMap<u64, PendingRequest<M>>,
-    /// When this table must answer each request itself, if the replica has not.
+    /// The time at which each request times out if the replica has not answered it, with the
+    /// request's number. The earliest comes first.
     due: BTreeSet<(Instant, u64)>,
-    /// The sizes of requests that were answered while they waited in the loop's queue. They take
-    /// memory until the loop takes them out.
+    /// The size in bytes of each request that is already answered but still in the event loop's
+    /// queue, by request number. Such a request takes memory until the loop dequeues it.
     answered_in_queue: BTreeMap<u64, usize>,
     queued_bytes: usize,
     /// The size of the ordinary writes that were passed to the replica and are not answered yet.
     /// Urgent requests count neither here nor in `admitted_writes`.
     admitted_bytes: usize,
     admitted_writes: usize,
-    /// The largest write that was passed to the replica since the previously recorded one was
-    /// answered.
+    /// The largest unanswered write that was passed to the replica. Once that write is answered,
+    /// this field is reset, and only later writes are considered.
     largest: LargestWrite,
-    /// Recent writes that timed out in the queue, minus those admitted.
+    /// The overload counter. It rises when a write is refused for waiting too long in the queue,
+    /// and falls when a write is passed to the replica. See [`OVERLOAD_REFUSALS_MIN`].
     refusals: usize,
-    /// The size of the queue when writes began to wait for longer than [`OVERLOAD_WAIT_MAX`].
+    /// The bytes that were queued when a write first waited for longer than [`OVERLOAD_WAIT_MAX`].
+    /// Later queue sizes are compared with this one to detect an overload.
     bytes_at_first_long_wait: Option<usize>,
     /// The peak size of the queue, in bytes, since writes began to wait for longer than
     /// [`OVERLOAD_WAIT_MAX`], and when that peak was reached.
@@ -156,8 +164,9 @@ struct RequestTable<M: Hosted> {
     request_time: Duration,
     /// Whether a non-urgent write has completed since the last tick.
     has_written: bool,
-    /// When this node last completed a write or received entries. Each
-    /// [`SlidingDeadline`](super::waiter::SlidingDeadline) counts from this time.
+    /// When this node last made progress, by completing a write or receiving log entries. A
+    /// [`SlidingDeadline`](super::waiter::SlidingDeadline) is a deadline that counts from this
+    /// time.
     advanced_at: Option<Instant>,
     /// The bytes in the [`WriteQueues`] at the last tick.
     api_queue_bytes: usize,
@@ -165,7 +174,7 @@ struct RequestTable<M: Hosted> {
 }
 
 impl<M: Hosted> PendingRequest<M> {
-    /// Returns when the table must answer the request itself.
+    /// Returns the time at which the request times out if the replica has not answered it.
     fn due(&self) -> Instant {
         if self.admitted_at.is_some() { self.deadline + REPLICA_GRACE_TIME } else { self.deadline }
     }
@@ -183,14 +192,18 @@ impl<M: Hosted> PendingRequest<M> {
 
 impl<M: Hosted> RequestTable<M> {
     fn count_refusals(&mut self, count: usize) {
-        // Each admitted write lowers this count, and writes are admitted in bursts. So the cap is
-        // high enough that one burst does not end the overload.
+        // Cap the overload counter. Each write that is passed to the replica lowers the counter,
+        // and writes are passed on in bursts. The cap is high enough that a single burst does not
+        // bring the counter below the overload threshold.
         self.refusals = (self.refusals + count).min(2 * (OVERLOAD_REFUSALS_MIN + self.admitted_writes));
     }
 
-    /// Checks for an overload, given how long a newly admitted write has `waited`. A long wait
-    /// alone is no proof: after a burst the queue shrinks, and with clients that wait for each
-    /// answer it keeps its size. Only under overload does the queue double and keep growing.
+    /// Marks the node as overloaded if writes wait long in a queue that has doubled in size and is
+    /// still growing. `waited` is the queueing time of the write that was just passed to the
+    /// replica.
+    ///
+    /// A long wait alone does not show an overload. After a burst, the queue shrinks again. With
+    /// clients that wait for each answer, the queue keeps its size.
     fn detect_overload(&mut self, waited: Duration, queued_bytes: usize, now: Instant) {
         self.queue_peak.take_if(|(bytes, _)| queued_bytes >= *bytes || waited <= OVERLOAD_WAIT_MAX);
         let (_, peak_at) = *self.queue_peak.get_or_insert((queued_bytes, now));
@@ -230,7 +243,8 @@ impl<M: Hosted> RequestTable<M> {
     fn is_too_late(&self, write: &PendingRequest<M>, since: Instant, now: Instant) -> bool {
         let is_half_over = |end: Instant| since + (end - since) / 2 <= now;
         let Waiter::Sliding(sliding) = write.waiter else { return is_half_over(write.deadline) };
-        // The age of the oldest admitted write shows how long this one would take.
+        // Estimate how long this write would take from how long the replica has already been
+        // working on its oldest unanswered write.
         let oldest = || self.waiting.values().find(|it| it.queued_at.is_some()).and_then(|it| it.admitted_at);
         is_half_over(sliding.limit) && oldest().is_some_and(|at| now + (now - at) * 3 / 2 >= sliding.limit)
     }
@@ -245,7 +259,8 @@ impl<M: Hosted> RequestTable<M> {
             }
             self.admitted_writes -= usize::from(waiting.queued_at.is_some());
             if waiting.has_waited_long && waiting.is_abandoned() {
-                // Its client has given up, so it should have been refused instead of admitted.
+                // The write waited long in the queue and its client has gone, so executing it was
+                // wasted work. Count that as a sign of overload.
                 self.count_refusals(2);
             }
         } else {
@@ -254,7 +269,8 @@ impl<M: Hosted> RequestTable<M> {
         Some(waiting)
     }
 
-    /// Records that the loop took the answered request `number` out of its queue.
+    /// Subtracts the size of request `number` from `queued_bytes`. Call this when the event loop
+    /// dequeues a request that has already been answered.
     fn record_dequeued(&mut self, number: u64) {
         self.queued_bytes -= self.answered_in_queue.remove(&number).unwrap_or(0);
     }
@@ -333,15 +349,17 @@ impl<M: Hosted> PendingRequests<M> {
         Ok((number, answer))
     }
 
-    /// Removes a request that did not fit in the loop's queue.
+    /// Removes request `number` without answering it. Call this if the event loop's queue was too
+    /// full to take the request.
     pub(crate) fn forget(&self, number: u64) {
         let mut table = self.table.lock();
         table.remove(number);
         table.record_dequeued(number);
     }
 
-    /// Updates the state for overload detection and sliding deadlines. Call this on each resend
-    /// tick. `is_receiving` says whether entries are arriving.
+    /// Updates the overload counter, and records whether the node has made progress, which extends
+    /// the deadlines of waiting writes. Call this each time the resend timer fires. `is_receiving`
+    /// says whether log entries are arriving from a peer.
     pub(crate) fn tick(&self, timeouts: Timeouts, queues: &WriteQueues, is_receiving: bool, now: Instant) {
         let mut table = self.table.lock();
         // Exclude the transfer time of the values in flight. An overload lengthens that time, and
@@ -367,24 +385,26 @@ impl<M: Hosted> PendingRequests<M> {
         AdmittedWrites { writes: table.admitted_writes, bytes: table.admitted_bytes, largest: table.largest.bytes }
     }
 
-    /// Whether another write may be passed to the replica. The unanswered writes must fit in their
-    /// share of the memory, and `flow_admits` must confirm that the links and disks can handle
-    /// more.
+    /// Returns whether another write may be passed to the replica now. Two conditions must hold:
+    /// the unanswered writes are below their memory limit, and the flow control callback
+    /// `flow_admits` reports that the links and disks can handle more.
     pub(crate) fn admits(&self, flow_admits: impl FnOnce(AdmittedWrites) -> bool) -> bool {
         let admitted = self.admitted();
         admitted.bytes < self.memory.share(shares::ADMITTED_WRITES, ADMITTED_BYTES_MAX) && flow_admits(admitted)
     }
 
-    /// Extends the expired deadline of request `number`, if its [`Waiter`] allows that. `extension`
-    /// is the time by which a default deadline may be moved once: see [`Timeouts::extension`].
-    /// Returns the time until the new deadline.
+    /// Gives request `number` more time after its deadline has passed, if the request's [`Waiter`]
+    /// allows a later deadline. `extension` is the extra time that a request can get once: see
+    /// [`Timeouts::extension`]. Returns the time until the new deadline, or `None` if the deadline
+    /// stays.
     pub(crate) fn extend(&self, number: u64, now: Instant, extension: Option<Duration>) -> Option<Duration> {
         self.table.lock().extend(number, now, extension)
     }
 
-    /// Admits request `number`, which the loop took out of its queue. Returns the time until its
-    /// deadline. Returns `None` if the request is already answered, or if it is refused here
-    /// because it has waited too long.
+    /// Passes request `number` from the queued state to the state in which the replica handles it.
+    /// Call this when the event loop dequeues the request. Returns the time until its deadline.
+    /// Returns `None` if the request is already answered, or if it is refused here because it has
+    /// waited too long.
     pub(crate) fn admit(&self, number: u64, now: Instant) -> Option<Duration> {
         let mut table = self.table.lock();
         if table.waiting.get(&number).is_some_and(|it| it.deadline <= now) {
@@ -484,7 +504,7 @@ impl<M: Hosted> PendingRequests<M> {
         }
     }
 
-    /// Tells every client whose request was admitted that the outcome is unknown.
+    /// Answers "outcome unknown" to each request that was already passed to the replica.
     pub(crate) fn interrupt_admitted(&self) {
         self.table.lock().interrupt(|waiting| waiting.admitted_at.is_some());
     }

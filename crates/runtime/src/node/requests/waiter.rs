@@ -8,26 +8,28 @@ use std::time::{Duration, Instant};
 /// How the sender of a request waits for its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Waiter {
-    /// The sender may drop the receiver of the answer, and still want the request executed.
+    /// Fire and forget: the request is executed even if the caller drops the channel on which the
+    /// answer arrives.
     Detached,
-    /// The sender drops the receiver of the answer only if it gives up. The deadline never moves.
+    /// The caller waits for the answer until a deadline that never moves. If the caller drops the
+    /// answer's channel, it has given up on the request.
     FixedDeadline,
-    /// Like `FixedDeadline`, but the deadline is a default, and may get one
-    /// [extension](crate::node::Timeouts::extension).
+    /// Like `FixedDeadline`, but the deadline may be extended once, because it is only the default
+    /// timeout. See [`Timeouts::extension`](crate::node::Timeouts::extension).
     ExtendableDeadline,
     /// Like `ExtendableDeadline`, but the deadline also moves forward while the node completes
     /// writes or receives entries.
     Sliding(SlidingDeadline),
 }
 
-/// A deadline that counts from the last time at which the node's requests *advanced*: a write from
-/// one of its clients completed, or entries arrived that it must apply before it can answer.
+/// A request deadline that moves forward whenever the node makes progress. Progress means that a
+/// write from one of the node's clients completes, or that log entries arrive which the node must
+/// apply before it can answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SlidingDeadline {
-    /// The time from the node's last progress (a completed write, or arriving entries) to the
-    /// deadline.
+    /// How long the request may wait after the node last completed a write or received log entries.
     pub timeout: Duration,
-    /// The deadline never moves beyond this.
+    /// The latest time to which the deadline may be extended.
     pub limit: Instant,
     /// How long the request has waited in earlier queues.
     pub waited: Duration,

@@ -1,4 +1,4 @@
-//! The implementation for Linux.
+//! The Linux implementation of the operating system services that the `platform` module provides.
 
 pub(super) mod files;
 pub(super) mod memory;

@@ -46,7 +46,8 @@ pub fn adopt_orphans() {
 /// the process group `group`.
 pub fn children(group: i32) -> Vec<i32> {
     let Ok(own) = procfs::process::Process::myself().and_then(|it| it.stat()) else { return Vec::new() };
-    // If `/proc` belongs to another PID namespace, its IDs name other processes, so list none.
+    // If `/proc` belongs to another PID namespace, the PIDs in it mean different processes here.
+    // Return no children in that case.
     let all = procfs::process::all_processes().into_iter().filter(|_| own.pid as u32 == std::process::id());
     let all = all.flatten().filter_map(|process| process.ok()?.stat().ok());
     all.filter(|it| (it.ppid, it.session) == (own.pid, own.session) && it.pgrp != group).map(|it| it.pid).collect()

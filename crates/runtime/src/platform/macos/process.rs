@@ -37,10 +37,11 @@ pub fn boot_id() -> Option<String> {
     Some(CStr::from_bytes_until_nul(&uuid).ok()?.to_string_lossy().into_owned())
 }
 
-/// Does nothing: macOS sends no signal when a parent ends.
+/// Does nothing, because macOS cannot signal a child process when its parent exits.
 pub fn kill_with_parent(_command: &mut Command) {}
 
-/// Does nothing: on macOS, `launchd` adopts all orphans.
+/// Does nothing, because on macOS a process cannot become the parent of its orphaned descendants:
+/// `launchd` always does.
 pub fn adopt_orphans() {}
 
 /// Returns an empty list. Callers look only for orphans that this process has adopted, and on macOS

@@ -15,7 +15,7 @@ const TCP_NOTSENT_LOWAT: c_int = 0x201;
 fn set_tcp_option(socket: &impl AsFd, option: c_int, value: u32) -> io::Result<()> {
     let socket = socket.as_fd().as_raw_fd();
     let bytes = size_of_val(&value) as libc::socklen_t;
-    // SAFETY: the call reads `bytes` bytes of `value`.
+    // SAFETY: `setsockopt` only reads `value`, and the length passed to it is the size of `value`.
     match status_to_result(unsafe {
         libc::setsockopt(socket, libc::IPPROTO_TCP, option, (&raw const value).cast(), bytes)
     }) {

@@ -29,17 +29,19 @@ pub(crate) struct StoreFiles<M: Hosted> {
     pub(crate) path: PathBuf,
     pub(crate) lmdb: LmdbStore<M>,
     pub(crate) journal: File,
-    /// The size threshold for writing a snapshot in several transactions. It is
-    /// [`gradual::SNAPSHOT_IN_PARTS_BYTES_MIN`], except in tests.
+    /// The size, in bytes, from which a snapshot is written in several transactions instead of one.
+    /// It is [`gradual::SNAPSHOT_IN_PARTS_BYTES_MIN`], except in tests.
     pub(crate) snapshot_in_parts_bytes_min: u64,
     /// The bytes of log entries that the node has promised the leader to accept. See
     /// [`crate::storage::Store::owe`].
     pub(crate) granted_credit: Credit,
-    /// See [`crate::storage::Store::on_long_commit`].
+    /// Called before a commit that will be slow, so that the node can keep its peers from treating
+    /// it as failed. See [`crate::storage::Store::on_long_commit`].
     pub(crate) announce_long_commit: Box<dyn Fn() + Send + Sync>,
     /// The recorded storage events. `None` unless a simulation asks for them.
     pub(crate) events: Option<Vec<Event>>,
-    /// For tests: commits bypass the journal until one has succeeded in LMDB.
+    /// For tests: if true, commits go directly to LMDB instead of the journal, until one of them
+    /// succeeds.
     #[cfg(test)]
     pub(crate) skips_journal: bool,
 }

@@ -7,12 +7,12 @@ use paxos_model::replica::operation::entry_bytes;
 /// The size threshold for writing a snapshot in parts. If the log entries since the stored snapshot
 /// have fewer bytes than this, the new snapshot is written in one transaction.
 pub(crate) const SNAPSHOT_IN_PARTS_BYTES_MIN: u64 = 16 << 20;
-/// The number of LMDB transactions over which a large snapshot is spread. One part is written each
-/// time the journal is full. The journal fills up more often than this between two large snapshots,
-/// so each snapshot is fully written before the next is taken.
+/// The number of parts in which a large snapshot is written. Each part is one LMDB transaction, and
+/// one part is written each time the journal (the write-ahead log) is full. The number is small
+/// enough that a snapshot is complete before the next one is taken.
 const PARTS_PER_SNAPSHOT: u64 = 8;
-/// A snapshot is written in parts only if the operations in the log average at least
-/// 16 KiB each. That threshold is [`SNAPSHOT_IN_PARTS_BYTES_MIN`] divided by this constant.
+/// Dividing [`SNAPSHOT_IN_PARTS_BYTES_MIN`] by this constant gives 16 KiB. A snapshot is written in
+/// parts only if the average operation in the log has at least that size.
 ///
 /// Writing in parts applies every operation a second time, which would take too long for many small
 /// operations.

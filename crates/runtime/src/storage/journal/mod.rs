@@ -36,7 +36,7 @@ pub(super) const SECTORS: usize = BYTES / SECTOR_BYTES;
 /// encoded. With it, most records need no reallocation.
 const RECORD_OVERHEAD_BYTES: usize = 8 << 10;
 
-/// The journal format that goes with the disk format `format`.
+/// Returns the journal format that a data directory with the format version `format` uses.
 pub(super) fn journal_format_for(format: u32) -> Format {
     match format {
         ..7 => Format::Linear,

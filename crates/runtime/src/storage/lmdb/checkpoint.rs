@@ -38,7 +38,9 @@ impl<T: Send + 'static> Checkpoint<T> {
             Checkpoint::Thread(thread) => thread.take().map(JoinHandle::join),
             Checkpoint::Deferred(write) => write.take().map(|write| Ok(write())),
         };
-        result.expect("a checkpoint is awaited at most once").unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        result
+            .expect("the checkpoint should still be pending, because it is awaited only once")
+            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     }
 }
 

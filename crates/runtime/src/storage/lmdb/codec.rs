@@ -42,7 +42,7 @@ pub(crate) fn checked_value<'r>(key: &[u8], record: &'r [u8]) -> Result<&'r [u8]
     let Some((sum, value)) = record.split_at_checked(CHECKSUM_BYTES) else {
         return Err(format!("a record of {} bytes is too short for its checksum", record.len()));
     };
-    if checksum(key, value) != sum { Err("a checksum does not match".into()) } else { Ok(value) }
+    if checksum(key, value) != sum { Err("a record's checksum does not match its contents".into()) } else { Ok(value) }
 }
 
 /// A callback that gets the size of each record before it is decoded, and fails if memory runs out.

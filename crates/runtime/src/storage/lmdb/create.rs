@@ -32,7 +32,10 @@ pub(crate) fn create(path: &Path, identity: &Identity, bytes_max: usize) -> Resu
 pub(crate) fn create_unchecked(path: &Path, identity: &Identity, bytes_max: usize) -> Result<(), OpenError> {
     let unusable = |error| OpenError::from_io(path, &error);
     if bytes_max < SMALL_COMMIT_BYTES {
-        return Err(OpenError::NoRoom(path.into(), "its configured size is too small: raise store_max_mib".into()));
+        return Err(OpenError::NoRoom(
+            path.into(),
+            "the store's configured size is too small: raise store_max_mib".into(),
+        ));
     }
     // An earlier process may have died while it created the store.
     match fs::remove_dir_all(path.join(BUILD_DIRECTORY)) {
@@ -84,7 +87,7 @@ pub(crate) fn check_no_leftover_files(path: &Path) -> Result<(), OpenError> {
     Ok(())
 }
 
-/// Builds the data file in the directory `build_directory`.
+/// Writes the LMDB data file of a new, empty store into `build_directory`.
 fn build_data_file(build_directory: &Path, identity: &Identity, bytes_max: usize) -> heed::Result<()> {
     // LMDB gives a new file the kernel's page size, but keeps the page size of an existing file. So
     // write an empty file with `PAGE_BYTES`-byte pages first if the kernel's size differs.
@@ -98,8 +101,9 @@ fn build_data_file(build_directory: &Path, identity: &Identity, bytes_max: usize
     let tables = Tables::create(&env, &mut txn, identity.format)?;
     tables.write_identity(&mut txn, identity)?;
     commit_durably(&env, txn)?;
-    // LMDB alternates between two meta pages. Verification expects the commit of each meta page to
-    // have a `stamp` record with its transaction number, so commit a second time.
+    // LMDB alternates between two meta pages, one per commit. The integrity check expects each of
+    // these two commits to have written its transaction number to the record `stamp`, so commit a
+    // second time.
     let mut txn = env.write_txn()?;
     tables.write_stamp(&mut txn)?;
     commit_durably(&env, txn)?;

@@ -37,7 +37,7 @@ const PAGE_IS_META: u16 = 8;
 // Flags of LMDB's nodes, the key-value pairs in leaf pages.
 /// The node's value is stored on separate overflow pages, not in the leaf page.
 pub(crate) const NODE_ON_OVERFLOW: u16 = 1;
-/// The node's value is the header of a tree.
+/// The flag of a leaf entry (an LMDB node) whose value is the header of another B-tree.
 pub(crate) const NODE_IS_TREE: u16 = 2;
 
 /// The flag of a tree whose keys are integers. Only the tree of free pages has it.
@@ -178,7 +178,7 @@ impl MetaPage {
         read(file, &mut bytes, 0, 0)?;
         let size = u32_at(&bytes, PAGE_HEADER_BYTES + 24) as usize;
         if !size.is_power_of_two() || !(512..=1 << 15).contains(&size) {
-            return Err(format!("its first page gives a page size of {size} bytes"));
+            return Err(format!("its first page gives an invalid page size of {size} bytes"));
         }
         Ok(size)
     }
@@ -197,7 +197,9 @@ impl MetaPage {
         let magic = u32_at(meta, 0);
         let version = u32_at(meta, 4);
         if magic != MAGIC || version != VERSION {
-            return Err(format!("meta page {page} is not LMDB's: magic {magic:08x}, version {version}"));
+            return Err(format!(
+                "meta page {page} has an unknown LMDB magic number ({magic:08x}) or version ({version})"
+            ));
         }
         if u64_at(meta, 8) != 0 {
             return Err(format!(
@@ -208,7 +210,9 @@ impl MetaPage {
         let tables = TreeHeader::read(&meta[72..120])?;
         let free_pad = free.pad as usize;
         if free_pad != page_size || tables.pad != 0 || free.flags != INTEGER_KEYS || tables.flags != 0 {
-            return Err(format!("meta page {page} has a page size of {free_pad} bytes, or unknown flags"));
+            return Err(format!(
+                "meta page {page} has unexpected flags or page size fields (page size {free_pad}, expected {page_size})"
+            ));
         }
         let map_bytes = u64_at(meta, 16);
         let last_page = u64_at(meta, LAST_PAGE_FIELD_OFFSET);
@@ -231,7 +235,8 @@ pub(crate) struct PageNode<'p> {
 }
 
 impl PageNode<'_> {
-    /// The child page of a branch node. Its number is stored in the length and flags fields.
+    /// Returns the number of the child page that this entry of a branch page points to. LMDB stores
+    /// that number in the entry's length and flags fields.
     pub(crate) fn child(&self) -> u64 {
         self.length as u64 | u64::from(self.flags) << 32
     }

@@ -28,7 +28,8 @@ use std::path::Path;
 /// snapshot that lets it truncate its log.
 pub(crate) const MAP_SIZE_FACTOR: usize = 4;
 const MAP_BYTES_MIN: usize = 2 << 20;
-/// The limit on tables that is passed to LMDB. No disk format has this many.
+/// The maximum number of tables (named databases) that LMDB may open. It is more than any version
+/// of the disk format uses.
 const TABLES_MAX: u32 = 16;
 /// The maximum number of concurrent readers. This many fit into the file that
 /// [`allocate_reader_table`] allocates, on every platform. With LMDB's default of 126, the file
@@ -136,7 +137,8 @@ pub(crate) fn allocate_reader_table(path: &Path) -> io::Result<()> {
     for at in (0..BYTES as u64).step_by(PAGE_BYTES) {
         if file.read_at(&mut [0; PAGE_BYTES], at).is_err_and(|error| error.raw_os_error() == Some(libc::EIO)) {
             tracing::warn!(
-                "an unreadable page of {READER_TABLE_FILE} is written again. No stored data is lost, but check this disk"
+                "an unreadable page of LMDB's reader table {READER_TABLE_FILE} is written again, with zeros. \
+                 No stored data is lost, but check this disk"
             );
             file.write_all_at(&[0; PAGE_BYTES], at)?;
         }

@@ -72,10 +72,12 @@ struct OpenedEnvironment {
     used: TableSizes,
 }
 
-/// The outcome of [`LmdbStore::handle_failure`].
+/// The cause of a failed transaction, and whether [`LmdbStore::handle_failure`] has freed disk
+/// space for a retry.
 struct HandledFailure {
     fault: Fault,
-    /// Whether the reserve file was deleted to free space.
+    /// Whether the reserve file, which sets disk space aside for a full disk, was deleted to free
+    /// that space.
     has_deleted_reserve: bool,
 }
 
@@ -97,11 +99,12 @@ pub(super) struct LmdbStore<M: Hosted = Kv> {
     /// The durable state that the last transaction wrote. `None` before the first commit and before
     /// [`Self::load`].
     committed: Option<StoredOf<M>>,
-    /// The journal position of the first record that is newer than the last transaction.
+    /// The position in the journal (the write-ahead log) of the first record that LMDB does not
+    /// contain yet.
     journal_start: Start,
     pub(super) writer: WriterLock,
     /// LMDB has two pairs of tables that can each hold a snapshot. This is true if the replica's
-    /// own snapshot is in the second pair.
+    /// current snapshot is in the second pair, and false if it is in the first.
     snapshot_uses_second_pair: bool,
     pub(super) budget: SpaceBudget,
     /// Keeps other processes from opening the store for writing.
@@ -182,14 +185,15 @@ impl<M: Hosted> LmdbStore<M> {
         self.environment.as_ref().ok_or_else(closed)
     }
 
-    /// The journal position of the first record that is newer than the last transaction.
+    /// Returns the position in the journal (the write-ahead log) of the first record that LMDB does
+    /// not contain yet.
     pub(super) fn journal_start(&self) -> Start {
         self.journal_start
     }
 
     #[cfg(test)]
     pub(super) fn env(&self) -> Env<WithoutTls> {
-        self.environment().expect("the environment is open").env.clone()
+        self.environment().expect("the LMDB environment should be open when a test asks for it").env.clone()
     }
 
     /// Whether anything was ever committed to the store.
@@ -290,8 +294,9 @@ impl<M: Hosted> LmdbStore<M> {
                 self.record_commit(committed);
                 Ok(())
             }
-            // Handling the failure has deleted the reserve file, so retry in the freed space. The
-            // reserve can be deleted only once, so this recursion ends.
+            // The failure handler has deleted the reserve file (disk space set aside for a full
+            // disk), so retry in the freed space. That file can be deleted only once, so this
+            // recursion ends.
             Err(HandledFailure { has_deleted_reserve: true, .. })
                 if class < SpaceClass::Values && !self.is_unusable() =>
             {
@@ -323,14 +328,16 @@ impl<M: Hosted> LmdbStore<M> {
         self.checkpoint.is_some()
     }
 
-    /// Whether [`Self::end_checkpoint`] would have to wait.
+    /// Returns whether a checkpoint (a background write to LMDB) is still running, so that
+    /// [`Self::end_checkpoint`] would block.
     pub(super) fn is_writing(&self) -> bool {
         self.checkpoint.as_ref().is_some_and(|checkpoint| !checkpoint.is_finished())
     }
 
     /// Waits for the running checkpoint to finish, and records its result.
     pub(super) fn end_checkpoint(&mut self) -> Result<(), Fault> {
-        let checkpoint = self.checkpoint.take().expect("a checkpoint has begun");
+        let checkpoint =
+            self.checkpoint.take().expect("a checkpoint should exist, because `begin_checkpoint` is called first");
         checkpoint.wait().map(|committed| self.record_commit(committed)).map_err(|(failure, before)| {
             self.committed = Some(before);
             self.handle_failure(failure).fault
@@ -415,7 +422,7 @@ impl<M: Hosted> LmdbStore<M> {
             self.environment = None;
             let env = environment(&self.path, Some(self.budget.configured_limit() as usize));
             let opened = env.and_then(|env| Ok(Environment::open_tables(&self.path, env, &self.writer)?.environment));
-            self.environment = opened.inspect_err(|error| tracing::error!(%error, "cannot reopen the store")).ok();
+            self.environment = opened.inspect_err(|error| tracing::error!(%error, "cannot reopen the store after closing LMDB to renew its file descriptors and buffers")).ok();
         }
     }
 
@@ -424,9 +431,9 @@ impl<M: Hosted> LmdbStore<M> {
     pub(super) fn free_buffers(&mut self) {
         if self.checkpoint.is_none() && self.last_large_commit.take_if(|at| at.elapsed() >= BUFFER_RETENTION).is_some()
         {
-            // Reopening replaces the remembered number of the last transaction with the one in the
-            // file. Restore the remembered number, so that the next transaction still notices if
-            // something else has changed the file.
+            // The store remembers the number of its last transaction, to notice if another process
+            // changes the file. Reopening would replace that number with the one in the file and
+            // hide such a change, so save the number and put it back.
             let last = *self.writer.lock();
             self.reopen_descriptors();
             *self.writer.lock() = last;
@@ -553,10 +560,10 @@ fn check_transaction_number(path: &Path, env: &Env<WithoutTls>, newest: u64) -> 
     let last = txn.id() as u64 - 1;
     txn.abort();
     match last.cmp(&newest) {
-        // `verify_and_repair_last_commit` has just written the last commit's missing transaction number to the
-        // file. LMDB still has the old number in memory, and cannot update it while another process
-        // reads the store. The next commit would overwrite the repaired one, so report the store as
-        // in use.
+        // `verify_and_repair_last_commit` has just written the last commit's missing transaction
+        // number to the file. LMDB still has the old number in memory, and cannot update it while
+        // another process reads the store. The next commit would overwrite the repaired one, so
+        // report the store as in use.
         Ordering::Less => Err(OpenError::InUse(path.into())),
         Ordering::Equal => Ok(()),
         Ordering::Greater => Err(OpenError::Damaged(

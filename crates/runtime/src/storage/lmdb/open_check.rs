@@ -73,9 +73,9 @@ fn checked_identity(path: &Path, summary: &CommitSummary) -> Result<Identity, Op
     let record = summary
         .meta
         .get(STAMP_KEY)
-        .ok_or_else(|| damaged("a commit lacks the record with its transaction number".into()))?;
+        .ok_or_else(|| damaged("the record that holds a commit's transaction number is missing".into()))?;
     let stamp: u64 = decode(STAMP_KEY, record)
-        .map_err(|why| damaged(format!("the record with a commit's transaction number: {why}")))?;
+        .map_err(|why| damaged(format!("cannot decode the record with a commit's transaction number: {why}")))?;
     if stamp != summary.transaction {
         return Err(damaged(format!(
             "a meta page has transaction number {}, but the data of its commit has number {stamp}",
@@ -85,7 +85,10 @@ fn checked_identity(path: &Path, summary: &CommitSummary) -> Result<Identity, Op
     let identity = decode_identity(path, summary.meta.get(IDENTITY_KEY).map(Vec::as_slice))?;
     if is_known_format(identity.format) && summary.trees != schema::table_names(identity.format) {
         let names = schema::table_names(identity.format);
-        return Err(damaged(format!("it has the tables {:?}, and should have {names:?}", summary.trees)));
+        return Err(damaged(format!(
+            "the database has the tables {:?}, but its format requires {names:?}",
+            summary.trees
+        )));
     }
     Ok(identity)
 }
@@ -115,8 +118,8 @@ pub(crate) fn complete_unnumbered_commit(path: &Path, commit: &UnnumberedCommit)
     file.sync_all()
 }
 
-/// Syncs the data file before it is used: the last process may have died, or failed, before its own
-/// sync.
+/// Syncs the data file before it is used, because the previous process may have crashed before it
+/// synced its last commit, or that sync may have failed.
 ///
 /// LMDB syncs all other pages of a commit before it writes a meta page, so only the two meta pages
 /// can be missing from the disk. Syncing alone is not enough: after a failed sync the kernel may
@@ -172,7 +175,10 @@ impl Identity {
             return Err(OpenError::Foreign { path: path.into(), why });
         }
         if self.cluster != cluster {
-            let why = format!("it belongs to cluster {:?}, and this node to {cluster:?}", self.cluster);
+            let why = format!(
+                "it belongs to cluster {:?}, but this node is configured for cluster {cluster:?}",
+                self.cluster
+            );
             return Err(OpenError::Foreign { path: path.into(), why });
         }
         if self.node != node {

@@ -14,12 +14,12 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The result of [`peek`].
+/// The contents of a store as [`peek`] has read them, possibly while a node was using the store.
 pub(crate) struct PeekedStore<M: Hosted, T> {
     pub(crate) identity: Identity,
     /// The durable state as of the last LMDB transaction.
     pub(crate) stored: Option<StoredOf<M>>,
-    /// The result of `read_journal`.
+    /// What the caller's `read_journal` function has read from the journal (the write-ahead log).
     pub(crate) journal: T,
 }
 
@@ -37,12 +37,12 @@ pub(crate) fn peek<M: Hosted, T>(
 ) -> Result<PeekedStore<M, T>, OpenError> {
     const ATTEMPTS_MAX: u32 = 100;
     if !path.join(FILE).is_file() {
-        return Err(OpenError::Directory(path.into(), "there is no store in it".into()));
+        return Err(OpenError::Directory(path.into(), "the directory contains no database file".into()));
     }
     match verify_concurrently(path) {
         Ok(verified) => verified.map_or(Ok(()), |(identity, _)| identity.check_format::<M>(path))?,
-        // A last commit that lacks only its transaction number is not damage. LMDB ignores it, and
-        // shows the previous commit.
+        // Verification also fails if the last commit was written except for its transaction number.
+        // That is not damage: LMDB ignores such a commit, and reads the previous one.
         Err(error) => {
             let (_, identity) = find_unnumbered_commit(path).ok_or(error)?;
             identity.check_format::<M>(path)?;
@@ -61,9 +61,9 @@ pub(crate) fn peek<M: Hosted, T>(
     Err(OpenError::InUse(path.into()))
 }
 
-/// Makes one attempt to read the store in `path`. Returns none if reading the journal failed while
-/// another process had the store open for writing. That process may have overwritten the records,
-/// so the caller tries again.
+/// Makes one attempt to read the store in `path`. Returns `None` if reading the journal failed
+/// while another process had the store open for writing. That process may have overwritten the
+/// records, so the caller tries again.
 fn read_once<M: Hosted, T>(
     path: &Path,
     lock: Option<&Lock>,

@@ -59,28 +59,31 @@ const SNAPSHOT_TABLES: [[&str; 2]; 2] = [["items0", "sessions0"], ["items1", "se
 /// bytes of each split record, called its *rest*.
 const REST_TABLES: [(&str, &str); 3] =
     [(LOG_TABLE, "log-rests"), (SNAPSHOT_TABLES[0][0], "items0-rests"), (SNAPSHOT_TABLES[1][0], "items1-rests")];
-/// The first format that splits long records.
+/// The first version of the disk format that splits a long record across two tables.
 const FIRST_FORMAT_WITH_SPLIT_RECORDS: u32 = 4;
 
-/// Returns the name of the table that holds the cut-off ends of the long records of table `name`.
-/// `None` if that table does not split records in the disk format `format`.
+/// A long record is split across two tables. Returns the name of the second table, which holds the
+/// last bytes of the long records of table `name`. Returns `None` if table `name` does not split
+/// records in the disk format `format`.
 pub(crate) fn rest_table_of(name: &str, format: u32) -> Option<&'static str> {
     let (_, rests) = REST_TABLES.into_iter().find(|(table, _)| *table == name)?;
     (format >= FIRST_FORMAT_WITH_SPLIT_RECORDS).then_some(rests)
 }
 
-/// Whether the table `name` holds the cut-off ends of another table's long records.
+/// Whether `name` is an auxiliary table, which holds the last bytes of the records that are too
+/// long to be stored whole in their main table.
 pub(crate) fn is_rest_table(name: &str) -> bool {
     REST_TABLES.iter().any(|(_, rests)| *rests == name)
 }
 
-/// The stored form of a [`Start`]: the position of the first journal record that LMDB lacks.
+/// The serialized form of a [`Start`]: the position of the first journal record whose changes are
+/// not yet in the LMDB database.
 #[derive(Serialize, Deserialize)]
 struct JournalStartRecord {
     base: u64,
     record: u32,
     sector: usize,
-    /// The size of the journal in sectors. `None` means the size of a new journal.
+    /// The size of the journal in sectors. `None` stands for the initial size, `journal::SECTORS`.
     sectors: Option<usize>,
 }
 
@@ -89,12 +92,12 @@ struct JournalStartRecord {
 /// lack.
 pub(crate) fn journal_start(record: Option<&[u8]>, transaction: u64) -> Result<Start, String> {
     let Some(record) = record else { return Ok(Start::after(transaction, journal::SECTORS)) };
-    let JournalStartRecord { base, record, sector, sectors } =
-        decode(JOURNAL_KEY, record).map_err(|why| format!("the start of its journal: {why}"))?;
+    let JournalStartRecord { base, record, sector, sectors } = decode(JOURNAL_KEY, record)
+        .map_err(|why| format!("the record of the journal's start position cannot be decoded: {why}"))?;
     Ok(Start { base, record, sector, sectors: sectors.unwrap_or(journal::SECTORS) })
 }
 
-/// The names of all tables in `format`, sorted bytewise.
+/// Returns the names of all LMDB tables that exist in the disk format `format`, sorted bytewise.
 pub(crate) fn table_names(format: u32) -> Vec<&'static str> {
     let mut names = vec![LOG_TABLE, META_TABLE, VOTES_TABLE];
     if format > 1 {
@@ -106,7 +109,8 @@ pub(crate) fn table_names(format: u32) -> Vec<&'static str> {
     names
 }
 
-/// Reads the record with the identity of the store, in any format.
+/// Returns the undecoded bytes of the store's [`Identity`] record. Works for every version of the
+/// disk format.
 pub(crate) fn identity_record<'t>(
     env: &Env<WithoutTls>,
     txn: &'t RoTxn<'_, WithoutTls>,
@@ -115,8 +119,8 @@ pub(crate) fn identity_record<'t>(
     meta.map_or(Ok(None), |meta| meta.get(txn, IDENTITY_KEY).map_err(error_text))
 }
 
-/// The replica's metadata: all fields of the durable state that are not maps, and the headers of
-/// the snapshots.
+/// The replica's small durable fields, such as its promised ballot and its first undecided slot,
+/// and the headers of its snapshots. They are stored together in one record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(bound = "")]
 struct ReplicaMetadata<M: Hosted> {
@@ -137,7 +141,7 @@ struct SnapshotHeaders<M: Hosted> {
     uses_second_pair: bool,
     snapshot: SnapshotHeader,
     /// The snapshot that is being received from a peer into the other pair of tables: its header,
-    /// and the key of the last item received.
+    /// and the key of the last snapshot entry received so far.
     arriving: Option<(SnapshotHeader, Option<SnapshotKeyOf<M>>)>,
 }
 
@@ -157,7 +161,8 @@ impl<M: Hosted> From<Format1Metadata> for ReplicaMetadata<M> {
     }
 }
 
-/// The result of [`Tables::read`].
+/// The replica's durable state as [`Tables::read`] has loaded it, and which tables hold its
+/// snapshot.
 pub(crate) struct LoadedState<M: Hosted> {
     pub(crate) value: Durable<M>,
     /// Whether the snapshot is stored in the second pair of snapshot tables (`items1` and
@@ -165,7 +170,8 @@ pub(crate) struct LoadedState<M: Hosted> {
     pub(crate) uses_second_pair: bool,
 }
 
-/// The result of [`Tables::write`].
+/// What [`Tables::write`] has done: how many bytes it wrote, and which tables now hold the
+/// snapshot.
 pub(crate) struct WriteSummary {
     /// Whether the snapshot is now stored in the second pair of snapshot tables (`items1` and
     /// `sessions1`).
@@ -197,7 +203,7 @@ impl Tables {
     pub(crate) fn open(env: &Env<WithoutTls>, txn: &RoTxn<'_, WithoutTls>, format: u32) -> Result<Tables, String> {
         Tables::collect_handles(format, |name| match env.open_database(txn, Some(name)).map_err(error_text)? {
             Some(records) => Ok(records),
-            None => Err(format!("it lacks the table {name}")),
+            None => Err(format!("the database lacks the table {name}")),
         })
     }
 
@@ -231,8 +237,8 @@ impl Tables {
         if from == 1
             && let Some(record) = tables.meta.get(txn, MARKS_KEY).map_err(error_text)?
         {
-            let marks: Format1Metadata =
-                decode(MARKS_KEY, record).map_err(|why| format!("its metadata record (marks): {why}"))?;
+            let marks: Format1Metadata = decode(MARKS_KEY, record)
+                .map_err(|why| format!("the replica's metadata record (marks) cannot be decoded: {why}"))?;
             tables
                 .meta
                 .put(txn, MARKS_KEY, &encode(MARKS_KEY, &ReplicaMetadata::<M>::from(marks)))
@@ -241,7 +247,8 @@ impl Tables {
         tables.write_identity(txn, identity).map_err(error_text)
     }
 
-    /// Writes the identity of the store.
+    /// Writes the store's [`Identity`] record, and the number of the current transaction, to the
+    /// `meta` table.
     pub(crate) fn write_identity(&self, txn: &mut RwTxn<'_>, identity: &Identity) -> heed::Result<()> {
         self.meta.put(txn, IDENTITY_KEY, &encode(IDENTITY_KEY, identity))?;
         self.write_stamp(txn)
@@ -260,8 +267,8 @@ impl Tables {
         self.meta.put(txn, JOURNAL_KEY, &encode(JOURNAL_KEY, &start))
     }
 
-    /// The journal position of the first record that is newer than the transaction which `txn`
-    /// reads.
+    /// Returns the position of the first journal record whose changes are not yet in the database,
+    /// as `txn` sees the database.
     pub(crate) fn journal_start(&self, txn: &RoTxn<'_, WithoutTls>) -> Result<Start, String> {
         journal_start(self.meta.get(txn, JOURNAL_KEY).map_err(error_text)?, txn.id() as u64)
     }
@@ -295,7 +302,7 @@ impl Tables {
             Some(_) => decode(MARKS_KEY, record),
             None => decode(MARKS_KEY, record).map(|marks: Format1Metadata| marks.into()),
         };
-        marks.map(Some).map_err(|why| format!("its metadata record (marks): {why}"))
+        marks.map(Some).map_err(|why| format!("the replica's metadata record (marks) cannot be decoded: {why}"))
     }
 
     /// Returns the first slot that is not recorded as decided.
@@ -311,8 +318,8 @@ impl Tables {
         decode(SETTINGS_KEY, record).map_err(|why| format!("its settings: {why}"))
     }
 
-    /// Whether the stored snapshot lists the members of the cluster. It does if it has cluster
-    /// settings.
+    /// Whether the stored snapshot lists the members of the cluster. The members are part of the
+    /// cluster settings, so this checks whether the snapshot has settings.
     pub(crate) fn names_members(&self, txn: &RoTxn<'_, WithoutTls>) -> Result<bool, String> {
         self.read_settings(txn).map(|settings| settings.own.is_some())
     }
@@ -342,7 +349,11 @@ impl Tables {
     ) -> Result<Option<LoadedState<M>>, String> {
         let Some(marks) = self.read_metadata_record::<M>(txn)? else {
             let empty = self.is_empty(txn).unwrap_or(false);
-            return if empty { Ok(None) } else { Err("the tables have data, but there is no marks record".into()) };
+            return if empty {
+                Ok(None)
+            } else {
+                Err("the tables have data, but no marks record (the replica's metadata)".into())
+            };
         };
         let ReplicaMetadata {
             promised,
@@ -363,13 +374,15 @@ impl Tables {
                 let snapshot = Executor { settings, ..snapshot };
                 let arriving = match arriving {
                     Some((header, after)) => {
-                        let executor = read(other, header).map_err(|why| format!("its arriving snapshot: {why}"))?;
+                        let executor = read(other, header).map_err(|why| {
+                            format!("its arriving snapshot (partly received from a peer) cannot be read: {why}")
+                        })?;
                         Some(Arriving { executor: Executor { settings: arriving_settings, ..executor }, after })
                     }
                     None if other.is_empty(txn).map_err(error_text)? => None,
                     None => {
                         return Err(
-                            "it has records of an arriving snapshot, but its marks record lists no such snapshot"
+                            "the database has part of a snapshot from a peer, but its metadata lists no such snapshot"
                                 .into(),
                         );
                     }
@@ -413,7 +426,10 @@ impl Tables {
         let key = |slot: &Slot| slot.to_be_bytes();
         let mut bytes = write_changes(txn, self.log, &before.log, log, key, encode)?;
         bytes += write_changes(txn, self.votes, &before.accepted, accepted, key, encode)?;
-        let states = self.states.as_ref().expect("a store is upgraded before it is written");
+        let states = self
+            .states
+            .as_ref()
+            .expect("the snapshot tables should exist, because a store is upgraded before it is written");
         let SnapshotTablesByRole { active, other } = tables_by_role(states, marks.states.uses_second_pair);
         let arrived = before.arriving.as_ref().map(|arriving| &arriving.executor);
         let (in_active, in_other) = match arrived {
@@ -453,8 +469,8 @@ fn settings_of<M: Hosted>(value: &Durable<M>) -> SettingsRecord {
 
 /// Returns the highest feature level of the data that a commit from `before` to `value` stores: the
 /// new log entries, the replica's snapshot, and any snapshot arriving from a peer. A snapshot's
-/// level is normally in its settings. Its items are checked too, because a peer sends the items
-/// before the settings.
+/// cluster settings normally state its feature level. The snapshot's data is checked too, because a
+/// peer sends the data before the settings.
 pub(crate) fn highest_level_in_commit<M: Hosted>(before: &Durable<M>, value: &Durable<M>) -> u32 {
     let snapshots = [&value.snapshot].into_iter().chain(value.arriving.as_ref().map(|arriving| &arriving.executor));
     let levels = snapshots.map(|snapshot| snapshot.level().max(snapshot.machine.level()));
@@ -463,7 +479,8 @@ pub(crate) fn highest_level_in_commit<M: Hosted>(before: &Durable<M>, value: &Du
     levels.fold(log_level, u32::max).min(M::highest_level())
 }
 
-/// The highest feature level of `entries`.
+/// Returns the highest feature level that any of the log `entries` needs, but at most the highest
+/// level that the state machine supports.
 pub(crate) fn highest_level_of_entries<'a, M: Hosted>(entries: impl Iterator<Item = &'a Entry<M::Command>>) -> u32 {
     entries.map(entry_level::<M>).max().unwrap_or(0).min(M::highest_level())
 }
@@ -529,7 +546,7 @@ fn read_slots<T: DeserializeOwned + Clone>(
         check_memory(record.len())?;
         let slot: [u8; 8] = key.try_into().map_err(|_| format!("table {name} has a key that is not a slot number"))?;
         let slot = Slot::from_be_bytes(slot);
-        let value = decode(key, &record).map_err(|why| format!("slot {slot} in {name}: {why}"))?;
+        let value = decode(key, &record).map_err(|why| format!("cannot decode slot {slot} in table {name}: {why}"))?;
         values.insert(slot, value);
     }
     Ok(values)

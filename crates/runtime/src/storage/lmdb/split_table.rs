@@ -33,8 +33,8 @@ fn bytes_on_last_page(bytes: usize) -> Option<usize> {
     (bytes + PAGE_HEADER_BYTES >= PAGE_BYTES).then_some((bytes + PAGE_HEADER_BYTES) % PAGE_BYTES)
 }
 
-/// Whether `record` may be only the main part of a split record. A main part always fills its last
-/// page exactly.
+/// Whether `record` may be the first part of a split record, whose end is stored in the second
+/// table. Such a first part always fills its last page exactly.
 pub(crate) fn may_have_rest(record: &[u8]) -> bool {
     bytes_on_last_page(record.len()) == Some(0)
 }

@@ -89,7 +89,7 @@ impl SnapshotTables {
                 (SnapshotKey::Session(_), SnapshotItem::Session { .. }) => {}
                 (SnapshotKey::Done(id), SnapshotItem::Done(_)) if state.sessions.contains_key(&id.session) => {}
                 (SnapshotKey::Done(_), SnapshotItem::Done(_)) => {
-                    return Err(format!("{place:?}: it belongs to no session"));
+                    return Err(format!("{place:?}: this stored operation result belongs to no session"));
                 }
                 (SnapshotKey::Item(_) | SnapshotKey::Session(_) | SnapshotKey::Done(_) | SnapshotKey::Settings, _) => {
                     return Err(format!("{place:?}: its record is of another kind than its key indicates"));
@@ -158,13 +158,15 @@ impl SnapshotTables {
     }
 }
 
-/// The snapshot item for a session, without the results of its operations.
+/// Converts a client session to the record that a snapshot stores for it. The results of the
+/// session's operations are stored as separate records.
 fn session_item<M: Hosted>(session: &Session<M>) -> SnapshotItemOf<M> {
     let Session { owner, used, acknowledged_below, done: _ } = session;
     SnapshotItem::Session { owner: *owner, used: *used, acknowledged_below: *acknowledged_below }
 }
 
-/// The length of a session's key: its slot and its position in that slot's entry.
+/// The length of a session's database key, in bytes. The key consists of the log slot that opened
+/// the session, and the position of that operation within the slot's entry.
 const SESSION_KEY_BYTES: usize = 12;
 /// The length of the key of an operation's result: the session's key and a sequence number.
 const RESULT_KEY_BYTES: usize = 20;

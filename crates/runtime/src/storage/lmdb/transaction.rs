@@ -26,8 +26,9 @@ pub(crate) struct Transaction<M: Hosted> {
     pub(crate) env: Env<WithoutTls>,
     pub(crate) tables: Tables,
     pub(crate) before: StoredOf<M>,
-    /// Whether the snapshot of `before` is in the second pair of snapshot tables (`items1` and
-    /// `sessions1`).
+    /// Whether the snapshot that is stored before this transaction is in the LMDB tables `items1`
+    /// and `sessions1`. A store has two such pairs of tables, and keeps its snapshot in one of
+    /// them.
     pub(crate) uses_second_pair: bool,
     pub(crate) value: StoredOf<M>,
     /// The store's new identity, if this transaction upgrades the disk format.
@@ -46,7 +47,8 @@ pub(crate) struct Transaction<M: Hosted> {
 /// Which journal records are still needed after a transaction.
 #[derive(Clone, Copy)]
 pub(crate) enum JournalRetention {
-    /// All records are obsolete. The journal restarts with this many sectors.
+    /// No journal record is needed any more. The journal starts again empty, and the field is its
+    /// new size in sectors.
     Empty(usize),
     /// The records from this position on are still needed.
     From(Start),
@@ -71,8 +73,8 @@ pub(crate) struct DryRun {
 
 /// Why a transaction was not committed.
 pub(crate) enum TransactionFailure {
-    /// The store would have exceeded the size limit for this class of commit. The string is the
-    /// error message.
+    /// The commit would have made the store larger than the limit for its [`SpaceClass`]. The
+    /// string is the error message.
     Limit(SpaceClass, String),
     /// An I/O error, with the number of bytes that the transaction wrote.
     Disk(Fault, u64),
@@ -147,7 +149,8 @@ impl<M: Hosted> Transaction<M> {
         let used = tables.used(&txn).map_err(failed)?;
         if used.all > limit {
             let used = used.all;
-            let why = format!("the store would hold {used} bytes, but the limit for this kind of commit is {limit}");
+            let why =
+                format!("the store would hold {used} bytes, but this commit may fill it only up to {limit} bytes");
             return Err(TransactionFailure::Limit(class, why));
         }
         if should_commit {

@@ -16,8 +16,8 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Upgrades a store from format `from` to the format in `identity`. `newest` is the number of its
-/// last transaction.
+/// Upgrades the store at `path` from the on-disk format version `from` to the version in
+/// `identity`. `newest` is the ID of the store's last LMDB transaction.
 pub(crate) fn upgrade<M: Hosted>(
     path: &Path,
     env: &Env<WithoutTls>,
@@ -29,7 +29,10 @@ pub(crate) fn upgrade<M: Hosted>(
         create_journal(path)?;
     }
     let failed = |error| match classify_commit_error(path, error, 0) {
-        Fault::Full(why) => OpenError::NoRoom(path.into(), format!("{why}: free some space")),
+        Fault::Full(why) => OpenError::NoRoom(
+            path.into(),
+            format!("{why}: free some space, so that the store can be upgraded to the new format"),
+        ),
         fault => OpenError::from_fault(path, fault),
     };
     let damaged = |why| OpenError::Damaged(path.into(), why);
@@ -57,8 +60,10 @@ pub(crate) fn upgrade<M: Hosted>(
 fn create_journal(path: &Path) -> Result<(), OpenError> {
     // An interrupted upgrade may have left a journal, but only an empty one.
     if !journal::is_unused(path).map_err(|error| OpenError::from_io(path, &error))? {
-        let why =
-            format!("its format has no {}, so the one in its directory must belong to a later store", journal::FILE);
+        let why = format!(
+            "the database's format has no {} file, so the one in the data directory must belong to a later store",
+            journal::FILE
+        );
         return Err(OpenError::Damaged(path.into(), why));
     }
     journal::create(path).and_then(|()| sync(path)).map_err(|error| {

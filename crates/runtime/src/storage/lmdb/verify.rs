@@ -61,7 +61,8 @@ pub(crate) fn verify(file: &dyn FileReader) -> CheckResult<LastCommits> {
     Ok(LastCommits { newest: verified, previous: before })
 }
 
-/// Like [`verify`], but reads only the list of tables and the table `meta` of both commits.
+/// Returns the summaries of the last two commits. Unlike [`verify`], verifies only each commit's
+/// list of tables and its table named `meta`.
 pub(crate) fn commit_headers(file: &dyn FileReader) -> CheckResult<LastCommits> {
     let pages = meta_pages(file)?;
     let summarize = |meta: &MetaPage| TreeWalk::new(file, meta)?.verify_commit(meta, false);
@@ -70,7 +71,7 @@ pub(crate) fn commit_headers(file: &dyn FileReader) -> CheckResult<LastCommits> 
     Ok(LastCommits { newest: newest?, previous: older? })
 }
 
-/// Verifies the newest commit's lists of free pages. This reads little, because the lists take only
+/// Verifies the newest commit's lists of free pages. This is cheap, because the lists take only
 /// eight bytes per free page.
 pub(crate) fn verify_free_lists(file: &dyn FileReader) -> CheckResult<()> {
     let newest = meta_pages(file)?.newest;
@@ -91,7 +92,10 @@ pub(crate) fn visit_records_from(
     let newest = meta_pages(file)?.newest;
     let mut walk = TreeWalk::new(file, &newest)?;
     let mut is_stopped = false;
-    let tree = walk.read_table_headers(&newest)?.remove(table).ok_or_else(|| format!("it lacks the table {table}"))?;
+    let tree = walk
+        .read_table_headers(&newest)?
+        .remove(table)
+        .ok_or_else(|| format!("the data file lacks the table {table}"))?;
     walk.from = from;
     let walked = walk.walk_tree(table, &tree, Ord::cmp, &mut |key, value| {
         is_stopped = !reader(key, value.read_record(file, newest.page_size)?)?;
@@ -104,12 +108,13 @@ pub(crate) fn visit_records_from(
 /// number.
 #[derive(Debug)]
 pub(crate) struct UnnumberedCommit {
-    /// The summaries of this commit, with its repaired number, and of the previous one.
+    /// The summaries of two commits: the commit to repair, with its corrected transaction number,
+    /// and the commit before it.
     pub(crate) summaries: LastCommits,
     /// The file offset at which to write `bytes` to repair the meta page.
     pub(crate) at: u64,
-    /// The repaired values of two fields of the meta page: the number of the last used page, then
-    /// the transaction number.
+    /// The bytes to write into the meta page to repair it: the number of the last used page,
+    /// followed by the transaction number.
     pub(crate) bytes: [u8; 16],
 }
 
@@ -129,7 +134,7 @@ pub(crate) struct UnnumberedCommit {
 pub(crate) fn find_unnumbered_commit(file: &dyn FileReader) -> CheckResult<UnnumberedCommit> {
     let MetaPages { newest, older } = meta_pages(file)?;
     if older.last_page > newest.last_page {
-        return Err("the older of its two commits has more pages than the newer one".into());
+        return Err("the older of the data file's last two commits has more pages than the newer one".into());
     }
     // The number of the commit's last used page is unknown, so start with an upper bound: the last
     // page of the memory map.
@@ -193,7 +198,7 @@ struct TreeWalk<'f> {
 
 impl<'f> TreeWalk<'f> {
     fn new(file: &'f dyn FileReader, meta: &MetaPage) -> CheckResult<TreeWalk<'f>> {
-        let length = file.length().map_err(|error| format!("its length cannot be read: {error}"))?;
+        let length = file.length().map_err(|error| format!("the data file's length cannot be read: {error}"))?;
         let page_size = meta.page_size;
         let last_page = meta.last_page;
         Ok(TreeWalk {
@@ -290,11 +295,11 @@ impl<'f> TreeWalk<'f> {
         let mut counted = TreeHeader { branches: 0, leaves: 0, overflows: 0, entries: 0, ..*tree };
         let walked = match (tree.root, tree.depth) {
             (NO_PAGE, 0) => Ok(()),
-            (NO_PAGE, _) | (_, 0) => Err("its root and its depth do not agree".into()),
+            (NO_PAGE, _) | (_, 0) => Err("the tree has a root page but depth 0, or a depth but no root page".into()),
             (root, depth) if depth <= DEPTH_MAX => self
                 .walk_page(root, depth, KeyBounds { low: None, high: None }, order, &mut counted, visit)
-                .map_err(|why| format!("{why}, below page {root}")),
-            (_, depth) => Err(format!("a depth of {depth} is impossible")),
+                .map_err(|why| format!("{why} (in the tree whose root is page {root})")),
+            (_, depth) => Err(format!("the recorded depth {depth} exceeds the maximum of {DEPTH_MAX}")),
         };
         walked.map_err(|why| format!("tree {name}: {why}"))?;
         if counted == *tree || !self.from.is_empty() {
@@ -304,7 +309,8 @@ impl<'f> TreeWalk<'f> {
         }
     }
 
-    /// Marks `count` pages from `page` on as used. Fails if they are outside the file.
+    /// Marks `count` consecutive pages as used, starting at `page`. Fails if they are outside the
+    /// file.
     fn mark_used(&mut self, page: u64, count: u64) -> CheckResult<()> {
         let end = page.checked_add(count).ok_or("a page number is too large")?;
         if page < 2 || end > self.last_page + 1 {
@@ -338,7 +344,9 @@ impl<'f> TreeWalk<'f> {
         read(self.file, &mut header, first, first * self.page_size as u64)?;
         let count = u64::from(u32_at(&header, 12));
         if u64_at(&header, 0) != first || u16_at(&header, 10) != PAGE_IS_OVERFLOW || count < needed {
-            return Err(format!("page {first} does not hold the long record to which page {leaf} refers"));
+            return Err(format!(
+                "page {leaf} refers to a record on overflow page {first}, but that page has no matching header"
+            ));
         }
         if count > needed {
             self.mark_used(first + needed, count - needed)?;

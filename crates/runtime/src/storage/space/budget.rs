@@ -38,14 +38,16 @@ use paxos_model::replica::room::Room;
 use paxos_model::storage::Limits;
 use std::path::{Path, PathBuf};
 
-/// Commits that add no client data may exceed the store's size limit by this factor.
+/// Commits that add no client data, such as deletes and snapshots, may grow the store to this
+/// multiple of its configured size limit.
 const LIMIT_FACTOR_WITHOUT_CLIENT_DATA: u64 = 2;
-/// The number of commits after which the store tries to recreate a missing reserve file.
+/// If the reserve file (which sets disk space aside for when the disk is full) is missing, the
+/// store tries to recreate it once per this many commits.
 const RESERVE_RETRY_INTERVAL_COMMITS: u32 = 1024;
 /// The maximum size in bytes of the safety margin: the disk space that new writes may not use.
 pub(super) const MARGIN_BYTES_MAX: u64 = 64 << 20;
-/// The safety margin is disk space that new writes may not use. Writes that are already in flight
-/// may use all of it except this fraction (one eighth).
+/// Writes that are already in flight may use the disk's safety margin, which is closed to new
+/// writes. The margin divided by this number is the part that even they must leave free.
 const IN_FLIGHT_MARGIN_DIVISOR: u64 = 8;
 /// A disk counts as low on space when its free space is less than this multiple of the safety
 /// margin (see [`SpaceBudget::margin`]).
@@ -53,10 +55,11 @@ const LOW_SPACE_MARGIN_FACTOR: u64 = 4;
 /// A disk whose capacity is below this many bytes always counts as low on space, because one
 /// snapshot could fill it.
 const SMALL_DISK_BYTES: u64 = 512 << 20;
-/// The smallest compaction step, in bytes of log. When disk space is low, each LMDB transaction
-/// applies one step of log entries to the stored snapshot.
+/// The minimum number of bytes of log entries that one LMDB transaction applies to the stored
+/// snapshot, when the log is compacted in steps because disk space is low.
 const COMPACTION_STEP_BYTES_MIN: u64 = 1 << 20;
-/// The largest compaction step, in bytes of log. The node sends no messages during a step.
+/// The maximum number of bytes of log entries that one LMDB transaction applies to the stored
+/// snapshot. It is bounded because the node sends no messages during that transaction.
 const COMPACTION_STEP_BYTES_MAX: u64 = 32 << 20;
 
 /// Tracks the used and the free space of one store.
@@ -70,9 +73,11 @@ pub(crate) struct SpaceBudget {
     log: u64,
     /// The configured limit for `used`.
     limit: u64,
-    /// Whether the log counts as used space when deciding if a client write fits. This is set for
-    /// embedded nodes, which retry a refused write. If the log were ignored and compacting it then
-    /// freed nothing, an admitted write would wait until its deadline.
+    /// Whether the log counts as used space when deciding if a client write fits. True for nodes
+    /// that are embedded in an application, because they retry a refused write by themselves.
+    ///
+    /// If such a node ignored the log, it could accept a write that does not fit. Unless compacting
+    /// the log then freed space, the write would wait until its deadline.
     counts_log: bool,
     /// The size limit in bytes for commits that add no client data, such as deletes and snapshots.
     /// It is higher than `limit`, so that a full store can still free space.
@@ -90,10 +95,10 @@ pub(crate) struct SpaceBudget {
     /// Whether the reserve file exists. It holds disk space that the store frees when the disk is
     /// full.
     has_reserve: bool,
-    /// The largest journal size, in bytes, whose records are known to fit into the space that the
-    /// reserve file holds.
+    /// The size in bytes of the largest journal that can be moved into LMDB on a full disk, using
+    /// only the space that deleting the reserve file frees.
     reserved_journal_bytes: usize,
-    /// The size of the largest expected entry, in bytes.
+    /// The size in bytes of the largest log entry that the store expects to be asked to write.
     entry_bytes: usize,
     commits_without_reserve: u32,
 }
@@ -103,8 +108,9 @@ pub(crate) struct SpaceBudget {
 #[derive(Default)]
 struct UnusedPages {
     bytes: u64,
-    /// How many unused bytes the file had when LMDB last extended it. LMDB would not have extended
-    /// the file if it could use them, so they count as fragmented.
+    /// The number of unused bytes that are assumed to be too scattered to hold a large value. It is
+    /// estimated from the bytes that were unused when LMDB last extended the file, because LMDB
+    /// would have reused those if it could.
     fragmented: u64,
     /// The size of the file in bytes after LMDB last extended it.
     file: u64,
@@ -127,9 +133,11 @@ impl UnusedPages {
 pub(crate) enum SpaceShortage {
     /// The store would have exceeded its size limit for commits that add client data.
     Values,
-    /// LMDB's memory map is full, or the store would have exceeded even the higher size limit that
-    /// applies to commits without new values. The next commit is tried in any case, because it may
-    /// hold a snapshot that frees space.
+    /// Either LMDB's memory map is full, or a commit that adds no client data would have exceeded
+    /// the higher size limit for such commits.
+    ///
+    /// The node still attempts its next commit, because that commit may hold a snapshot that frees
+    /// space.
     Other,
     /// The disk was full.
     Disk {
@@ -140,7 +148,7 @@ pub(crate) enum SpaceShortage {
     },
 }
 
-/// The result of [`SpaceBudget::assess`].
+/// How much space the store has left, and whether that is too little for a large value.
 struct SpaceAssessment {
     space: Room,
     /// Whether a large value would be refused for lack of space.
@@ -176,34 +184,39 @@ impl SpaceBudget {
         self.limit
     }
 
-    /// Returns the used bytes and the limit. The node refuses new client values at 90% of this
-    /// limit. If the disk is too small for the configured limit, returns a lower one, chosen so
-    /// that the store reaches 90% of it when only the disk's safety margin is still free.
+    /// Returns the store's size and its effective size limit, in bytes. The node refuses client
+    /// writes that add data once the size reaches 90% of that limit.
+    ///
+    /// The effective limit is normally the configured one. On a disk that is too small, it is
+    /// lowered so that refusals begin when only the disk's safety margin is still free.
     pub(crate) fn usage(&self) -> Usage {
         let without_margin = self.capacity - self.margin();
         Usage { used: self.used, limit: self.limit.min((without_margin / 9).saturating_mul(10)) }
     }
 
-    /// Returns the store's free and reserved space. From these the node computes how many bytes of
-    /// log entries it promises the leader to accept. `usage` must include the journal.
+    /// Returns how much space the store has for new data. The node uses the result to tell the
+    /// leader how many bytes of log entries it can accept. `usage` must include the size of the
+    /// journal.
     pub(crate) fn room(&self, usage: Usage) -> Room {
         self.assess(usage).space
     }
 
-    /// Whether each commit must compact the log. This is so while space is low, or while large
-    /// writes are refused, because a delete frees its space only when the log is compacted.
+    /// Whether every commit must also compact the log. True while space is low or large writes are
+    /// refused, because the space of deleted keys is freed only when the log is compacted.
     pub(crate) fn compacts(&self, usage: Usage) -> bool {
         let SpaceAssessment { space, refuses_large_values } = self.assess(usage);
         space.is_tight || refuses_large_values
     }
 
-    /// Computes the results of [`Self::room`] and [`Self::compacts`].
+    /// Computes how much space is left for new log entries and client data, and whether a large
+    /// value would be refused.
     fn assess(&self, usage: Usage) -> SpaceAssessment {
         let guaranteed_bytes = self.guaranteed_bytes();
         let live = Usage { used: self.used.saturating_sub(self.history + self.log), ..usage };
         let below_hard_limit = (self.limit + self.limit / 5 * 2).saturating_sub(usage.used);
-        // Limit the size of a single value to what the node could ever promise the leader to store.
-        // A larger value is then refused at once, instead of waiting for ever.
+        // Cap the size of a single value at the most space that this node could ever offer the
+        // leader. A larger value is then refused at once, instead of waiting for space that never
+        // comes.
         let largest = if guaranteed_bytes < self.entry_bytes as u64 {
             guaranteed_bytes
         } else {
@@ -278,14 +291,15 @@ impl SpaceBudget {
             || self.compacts(self.usage())
     }
 
-    /// For tests: if `is_tight`, the disk always counts as low on space. Otherwise a small capacity
-    /// alone no longer makes it count as low.
+    /// For tests: `true` makes the disk always count as low on space. `false` turns off the rule
+    /// that a small disk always counts as low on space.
     #[cfg(test)]
     pub(crate) fn set_low_on_space(&mut self, is_tight: bool) {
         self.small_disk_bytes = if is_tight { u64::MAX } else { 0 };
     }
 
-    /// Applies the configured limit to all commits, as if the store had outgrown it while running.
+    /// For tests: applies the configured size limit even to commits that add no client data, which
+    /// normally have a higher limit.
     #[cfg(test)]
     pub(crate) fn enforce_limit(&mut self) {
         self.limit_without_values = self.limit;
@@ -307,8 +321,8 @@ impl SpaceBudget {
         match class {
             SpaceClass::Values => {
                 let configured = Usage { used: self.used, limit: self.limit }.limit_for_client_data();
-                // Allow a commit that shrinks the store: values may come with deletes that free
-                // more space.
+                // Even above the limit, allow a commit that shrinks the store: a commit may contain
+                // both puts and deletes, and the deletes may free more space than the puts use.
                 self.limit_for_values(configured, history).max(self.used.saturating_sub(1))
             }
             SpaceClass::Snapshot | SpaceClass::Entries => self.limit_without_values,
@@ -326,8 +340,9 @@ impl SpaceBudget {
     /// limit for current data. `history` is the size of the old revisions, which is allowed on top
     /// of that.
     fn limit_for_values(&self, bytes: u64, history: u64) -> u64 {
-        // Allow at most half of the configured limit for history. Commits without client data may
-        // use twice the limit, so they always have another half to themselves.
+        // Let old revisions add at most half of the configured limit. Commits that add no client
+        // data may use twice the limit, so at least half of the limit always remains for those
+        // commits.
         let on_disk =
             if self.guaranteed_bytes() == 0 { 0 } else { self.capacity - self.margin() / IN_FLIGHT_MARGIN_DIVISOR };
         (bytes + history.min(self.limit / 2)).min(on_disk)
@@ -344,12 +359,14 @@ impl SpaceBudget {
         self.log = used.log;
     }
 
-    /// Creates the reserve file if the disk has space for it.
+    /// Creates the reserve file, which sets disk space aside for when the disk is full. Does
+    /// nothing if the disk has no space for the file.
     pub(crate) fn create_reserve(&mut self) {
         self.has_reserve = reserve::create(&self.path).is_ok();
     }
 
-    /// Recreates a missing reserve file, unless the next commit would have to delete it again.
+    /// Recreates the reserve file, which sets disk space aside, if it is missing. Does nothing
+    /// while the disk is so full that the next commit would have to delete the file again.
     pub(crate) fn recreate_reserve(&mut self) {
         if !self.has_reserve && full_disk::free_bytes(&self.path) >= (reserve::BYTES + 2 * IN_FLIGHT_BYTES_MIN) as u64 {
             self.create_reserve();

@@ -13,9 +13,9 @@ use paxos_model::storage::delta::changes_incoming_snapshot;
 
 /// Classifies a commit of the durable state `value` by what it adds to `before`, the stored state.
 ///
-/// `owed` gives the bytes of log entries that the node has promised the leader to accept. Entries
-/// within that promise count as `Entries` even if they add client data. They must not be refused,
-/// because deletes may be waiting behind them in the log.
+/// `owed` is the space that this node has promised to keep for the leader's log entries. Entries
+/// that fit in that space are classed as `Entries` even if they add client data. The store must not
+/// refuse them, because deletes may be waiting behind them in the log.
 ///
 /// If the store has compacted its log, `value` may have log entries that the store has already
 /// dropped, and an older snapshot than the stored one. The store writes neither of these, so they

@@ -24,13 +24,14 @@ pub(crate) const SMALL_COMMIT_BYTES: usize = 256 << 10;
 /// even on a thin-provisioned volume. The rest is only allocated with `fallocate`, which reserves
 /// nothing on such a volume. (Where `fallocate` is unsupported, the whole file is filled.)
 ///
-/// The filled part must cover one small commit that also moves a full journal into LMDB. The
-/// journal's records may take twice as many bytes in LMDB, hence the factor 2.
+/// The freed space must suffice for one small commit that also moves all records of a full
+/// write-ahead journal into LMDB. Those records may take twice as many bytes in LMDB, hence the
+/// factor 2.
 const FILLED_BYTES: usize = 2 * journal::BYTES + SMALL_COMMIT_BYTES;
-/// Space to move two log entries of the largest size into the snapshot. Moving an entry frees its
-/// pages in the log, but LMDB reuses them only two commits later. So the second move needs space of
-/// its own. Each entry takes 1 MiB in the snapshot, and another 1 MiB for its result, which the
-/// client's session caches.
+/// The disk space that is reserved for log compaction: enough to move two log entries of the
+/// largest size into the snapshot. Each takes 1 MiB in the snapshot, plus 1 MiB for its result,
+/// which the client's session caches. Space for one entry would not do, because LMDB reuses the
+/// pages that the first move frees only two commits later.
 const COMPACTION_BYTES: usize = 4 << 20;
 /// The bytes of the reserve file that are kept for deletes. Writes that add client data may not use
 /// them.
@@ -41,9 +42,9 @@ pub(crate) const IN_FLIGHT_BYTES_MIN: usize = 2 << 20;
 /// The initial size of the reserve file.
 pub(crate) const BYTES: usize = BYTES_FOR_DELETES + 2 * IN_FLIGHT_BYTES_MIN;
 
-/// Returns for how many bytes of in-flight log entries the reserve file holds space, if the journal
-/// has `journal_bytes` bytes. The amount grows with the journal, because a large journal indicates
-/// heavy writes, with more entries in flight.
+/// Returns how many bytes of in-flight log entries (already proposed by the leader) the reserve
+/// file must have space for. The amount grows with the size of the write-ahead journal,
+/// `journal_bytes`, because a large journal indicates heavy writes, with more entries in flight.
 pub(crate) fn credit(journal_bytes: usize) -> usize {
     (journal_bytes / 2).max(IN_FLIGHT_BYTES_MIN)
 }
@@ -70,9 +71,9 @@ pub(crate) fn create(path: &Path) -> io::Result<()> {
     result
 }
 
-/// Extends the reserve file to hold space for the records of a journal that has grown to
-/// `journal_bytes`. Does nothing if free space is scarce. Returns whether the reserve is now large
-/// enough.
+/// Extends the reserve file after the write-ahead journal has grown to `journal_bytes`, so that the
+/// reserve has space for the journal's records. Does nothing if free disk space is scarce. Returns
+/// whether the reserve is now large enough.
 pub(crate) fn extend(path: &Path, journal_bytes: usize) -> io::Result<bool> {
     let wanted =
         (BYTES_FOR_DELETES + 2 * (journal_bytes.saturating_sub(journal::BYTES) + credit(journal_bytes))) as u64;
@@ -101,7 +102,8 @@ pub(crate) fn delete(path: &Path) -> bool {
     fs::remove_file(path.join(FILE)).is_ok()
 }
 
-/// Runs `work`. If it runs out of space, deletes the reserve and runs `work` once more.
+/// Runs `work`. If that fails because the disk is full, deletes the reserve file to free space, and
+/// runs `work` once more.
 pub(crate) fn retry_without_reserve<T>(
     path: &Path,
     mut work: impl FnMut() -> Result<T, OpenError>,

@@ -19,7 +19,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// A store size limit at which the journal stays at 1 MiB.
+/// A limit on the store's size, in bytes, that is so low that the journal does not grow beyond 1
+/// MiB.
 const SMALL_LIMIT: usize = 48 << 20;
 
 /// The contents of a store's files at one moment, as a crash would leave them.
@@ -52,8 +53,8 @@ impl CheckpointFixture {
         fixture
     }
 
-    /// Marks the previous slot as decided, and commits a vote for a put of `bytes` bytes in the
-    /// next slot.
+    /// Marks the previous slot as decided, and commits a vote for a put in the next slot. `bytes`
+    /// is the size of the value.
     fn vote(&mut self, bytes: usize) {
         let slot = self.sizes.len();
         self.sizes.push(bytes);
@@ -78,8 +79,8 @@ impl CheckpointFixture {
         FileCopies { lmdb: read(LMDB_FILE), journal: read(journal::FILE) }
     }
 
-    /// Checks that a store opened from `files` holds the entries of the first `votes` slots, in its
-    /// snapshot or its log. Returns the slot of its snapshot.
+    /// Checks that a store opened from `files` holds the entries of all slots below the number
+    /// `votes`, in its snapshot or its log. Returns the slot of its snapshot.
     fn assert_holds(&self, files: &FileCopies, votes: usize) -> u64 {
         let loaded = load_from_copies(files).expect("the files are intact");
         assert_eq!(loaded.accepted.keys().collect::<Vec<_>>(), [&(votes as u64 - 1)]);

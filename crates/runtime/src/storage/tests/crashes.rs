@@ -48,7 +48,7 @@ fn partly_written(before: &[u8], after: &[u8], mut picks: impl FnMut() -> bool) 
     partly_written
 }
 
-/// The number of sectors that differ.
+/// Returns the number of sectors in which the file contents `before` and `after` differ.
 pub(super) fn differing_sectors(before: &[u8], after: &[u8]) -> usize {
     before.chunks(SECTOR_BYTES).zip(after.chunks(SECTOR_BYTES)).filter(|(before, after)| before != after).count()
 }
@@ -59,7 +59,7 @@ pub(super) enum CrashStep {
     Commit(usize),
     /// Commits a new snapshot, which moves all data to LMDB.
     Snapshot,
-    /// Commits this many votes with large values, which may fill the journal.
+    /// Commits the given number of votes, each with a large value, so that the journal may fill up.
     Fill(usize),
     /// Closes the store and opens it again.
     Reopen,
@@ -83,7 +83,8 @@ fn step() -> impl Strategy<Value = CrashStep> {
     ]
 }
 
-/// Returns a function that cycles through the bits of `pattern`.
+/// Returns a function that yields the next bit of `pattern` on each call, and starts over after the
+/// last bit.
 fn bits(pattern: u64) -> impl FnMut() -> bool {
     let mut at = 0;
     move || {
@@ -259,7 +260,8 @@ fn store_with_unnumbered_commit(bytes: usize) -> FailedMetaWrite {
 
 struct FailedMetaWrite {
     fixture: CrashFixture,
-    /// The last state that was reported as durable: the previous commit plus the journal.
+    /// The last state that the store reported as durable: the previous LMDB commit, plus the
+    /// journal records written after it.
     acknowledged: Stored,
     /// LMDB's file before the last commit.
     before: Vec<u8>,
@@ -352,7 +354,7 @@ fn opening_a_store_writes_its_journal_again_and_loading_it_does_not() {
     assert!(!writes_the_journal(&path, || fixture.assert_committed()));
     assert_eq!(fixture.store.as_ref().unwrap().usage(), opened, "its records are counted from the beginning");
     assert!(writes_the_journal(&path, || fixture.assert_committed()), "a commit may have failed meanwhile");
-    // A commit to a store that was not loaded replaces its content.
+    // If a store is opened but its state is not loaded, the next commit replaces its whole content.
     fixture.reopen();
     fixture.commit(Durable::clone(&fixture.committed));
     fixture.assert_committed();

@@ -234,7 +234,7 @@ fn a_missing_table_is_not_recreated() {
     assert!(!durable.accepted.is_empty(), "there were votes to lose");
 }
 
-/// The verification must accept every file that LMDB wrote by itself.
+/// The check for damage must raise no false alarm on a file that only LMDB has written to.
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
 fn a_store_with_many_commits_is_never_reported_as_damaged() {

@@ -155,8 +155,9 @@ fn a_store_can_be_read_while_a_node_upgrades_it() {
     }
 }
 
-/// An upgrade writes the journal's records to LMDB. On a full disk it takes the space from the
-/// reserve file. Without a reserve, opening fails and the store stays unchanged.
+/// Upgrading the disk format copies the journal's records into LMDB. On a full disk, the space for
+/// this comes from the reserve file, which the store allocates in advance. Without that file,
+/// opening fails and the store stays unchanged.
 #[test]
 fn on_a_full_disk_an_upgrade_needs_the_reserve() {
     let mut long = value(40, 2);
@@ -187,7 +188,8 @@ fn on_a_full_disk_an_upgrade_needs_the_reserve() {
     }
 }
 
-/// The first snapshot is one commit that writes the whole state and removes the whole log.
+/// The first snapshot needs much free space, because a single commit writes the whole state and
+/// removes the whole log.
 #[test]
 fn a_nearly_full_store_of_format_1_has_space_for_its_first_snapshot() {
     const LIMIT: usize = 8 << 20;

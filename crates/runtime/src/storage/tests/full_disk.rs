@@ -211,7 +211,8 @@ fn a_full_copy_on_write_disk_does_not_kill_the_process() {
         match store.commit(&marks) {
             Ok(()) => saved = marks,
             Err(CommitError::Full(_)) => {
-                // If only the last page of the commit did not fit, the commit has taken effect.
+                // A commit that reported a full disk may still have taken effect, namely if only
+                // its last page did not fit.
                 let loaded = store.load().unwrap().unwrap();
                 assert!(loaded == saved || loaded == marks);
                 saved = loaded;
@@ -233,9 +234,11 @@ fn a_full_copy_on_write_disk_does_not_kill_the_process() {
     assert_eq!(store.load(), Ok(Some(large)));
 }
 
-/// When the journal is full, the next commit moves all its records to LMDB, even if that commit
-/// changes only metadata. The records take more space there, because each entry fills a page of its
-/// own. The commit must succeed even on a full disk, in the space of the reserve file.
+/// Checks that a full journal can be moved into LMDB on a full disk, using the space that deleting
+/// the reserve file frees.
+///
+/// Any commit triggers that move, even one that changes only metadata. The records need more space
+/// in LMDB than in the journal, because each entry fills a page of its own.
 #[test]
 fn a_full_journal_can_move_to_lmdb_on_a_full_disk() {
     let Some(disk) = MountedDisk::new(24 << 10) else { return };

@@ -15,8 +15,8 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Writes `bytes` over a file of the store. The store must then be refused, whether it is opened or
-/// only read. Returns the reason.
+/// Overwrites `file` of the store with `bytes`, and asserts that both opening the store and merely
+/// reading it then fail. Returns the error message.
 fn assert_refused_after_overwrite(fixture: &CrashFixture, file: &str, bytes: &[u8], what: &str) -> String {
     fs::write(fixture.path().join(file), bytes).unwrap();
     assert_refused(fixture, what)

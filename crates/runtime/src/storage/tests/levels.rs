@@ -15,7 +15,8 @@ use paxos_model::replica::snapshot::Arriving;
 use std::path::Path;
 use std::sync::Arc;
 
-/// An entry that raises the feature level, in the session that slot 0 opened.
+/// Returns a log entry that raises the feature level. It belongs to the client session that the
+/// entry in slot 0 opened.
 fn raise_level_entry() -> Entry<crate::Command> {
     let settings = Settings::of_file(&Configuration::of_voters(3), &Options::default());
     let id = OperationId { session: SessionId { slot: 0, position: 0 }, sequence: 1 };

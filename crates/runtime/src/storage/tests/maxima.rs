@@ -108,8 +108,8 @@ impl StateGenerator {
         }
     }
 
-    /// Sets the maximum number of members. Also adds a partly received snapshot from a peer, whose
-    /// last received item is its largest one.
+    /// Gives the cluster the maximum number of members. Also adds a snapshot that is only partly
+    /// received from a peer, and whose last received record is its largest one.
     fn set_max_members(&mut self) {
         let mut peer = StateGenerator::new(0);
         peer.apply_largest_request();

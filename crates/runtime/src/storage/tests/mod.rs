@@ -1,4 +1,5 @@
-//! Tests of the stores. They use private items, so they are unit tests.
+//! Tests of the on-disk storage of a node, and the helpers that they share. They are unit tests
+//! because they use private items.
 
 mod checkpoints;
 mod compaction;
@@ -43,7 +44,8 @@ pub(super) fn entry(number: u64, length: usize) -> Entry<Command> {
     Entry::Batch([Operation::InSession { id, by_node: true, acknowledged_below: 1, act }].into())
 }
 
-/// A durable state whose log has `decided` decided slots, and one vote for the slot after them.
+/// Returns a durable state in which the slots below `decided` are decided, and the next slot has a
+/// vote with a ballot of `round`.
 pub(super) fn value(decided: u64, round: u64) -> Durable<Kv> {
     let ballot = Ballot { round, node: 1.into() };
     let promised_at = decided / 2;
@@ -89,7 +91,8 @@ impl Store for LmdbStore {
     }
 }
 
-/// Edits the tables of a closed store in one transaction, and updates its `stamp` record.
+/// Lets `work` edit the LMDB tables of a closed store in one transaction. Also writes that
+/// transaction's ID to the store's `stamp` record.
 fn change_tables(path: &Path, work: impl FnOnce(&Env<WithoutTls>, &mut RwTxn<'_>)) {
     let env = map(path, Some(STORE_LIMIT)).unwrap();
     let mut txn = env.write_txn().unwrap();

@@ -1,5 +1,5 @@
-//! Tests that the scrubber finds exactly the damage that a restart would find, and that a commit
-//! reports damage as such.
+//! Tests that the scrubber finds exactly the damage that a restart would find. Also tests that a
+//! commit which fails on a damaged file names the damage as the cause.
 
 #![allow(clippy::disallowed_types, reason = "files are damaged here")]
 
@@ -28,8 +28,8 @@ fn open(path: &Path) -> Result<DiskStore<Mvcc>, OpenError> {
     store.load().map(|_| store)
 }
 
-/// Writes `keys` keys to LMDB, and a vote to the journal. Some of the records are long enough for
-/// overflow pages, and are split.
+/// Writes key-value records to LMDB, and a vote to the journal. `keys` is the number of records.
+/// Some records are long enough to need LMDB's overflow pages, and are stored in two parts.
 fn write_keys_and_vote(store: &mut DiskStore<Mvcc>, value: &mut Durable<Mvcc>, keys: u8) -> Result<(), CommitError> {
     for key in 0..keys {
         value.snapshot.machine.apply(&put(&[key], &vec![1; [300, 700, 900, 4200][usize::from(key) % 4]]));

@@ -18,25 +18,27 @@ use std::sync::Arc;
 /// A change of the durable state, or an operation on its store.
 #[derive(Clone, Debug)]
 pub(super) enum SnapshotStep {
-    /// This many slots are decided. Each of them writes a key, and every third deletes it.
+    /// The given number of slots are decided. Most of them write a key, and about every third
+    /// deletes one.
     Decide(u64),
     /// A `Collect` command is decided, which removes the tombstones of deleted keys.
     Collect,
     /// The replica votes in the first slot that is not decided.
     Vote,
-    /// The applied state becomes the snapshot. The log keeps this many slots before the snapshot.
+    /// The replica takes a snapshot of its applied state, and truncates its log, keeping the given
+    /// number of slots before the snapshot.
     Snapshot(u64),
-    /// Another replica takes a snapshot that is this many slots ahead. Later `Part` steps deliver
-    /// the items of that snapshot.
+    /// A peer takes a snapshot that is the given number of slots ahead of this replica. Later
+    /// `Part` steps deliver that snapshot piece by piece.
     PeerSnapshot(u64),
-    /// This many items of the peer's snapshot arrive. After the last item, that snapshot is
-    /// installed.
+    /// The replica receives the given number of items (such as keys and sessions) of the peer's
+    /// snapshot. After the last item, it installs that snapshot.
     Part(usize),
     /// The partly received snapshot is discarded.
     Drop,
-    /// The durable state is committed.
+    /// The replica's durable state is written to the store.
     Commit,
-    /// The durable state is committed and loaded.
+    /// The replica's durable state is written to the store, and then read back.
     Load,
     /// The durable state is committed. The store is closed, opened again and loaded.
     Reopen,
@@ -193,7 +195,8 @@ pub(super) fn scenarios(end: &SnapshotStep) -> Vec<Vec<SnapshotStep>> {
     use SnapshotStep::{Collect, Decide, Drop, Part, PeerSnapshot, Snapshot, Vote};
     let many = 10_000;
     let scenarios = [
-        // The replica takes several snapshots, each with a shorter log before it.
+        // The replica takes several snapshots, and keeps fewer log entries before the snapshot each
+        // time.
         vec![
             vec![Decide(90)],
             vec![Snapshot(50)],
@@ -233,7 +236,8 @@ pub(super) fn scenarios(end: &SnapshotStep) -> Vec<Vec<SnapshotStep>> {
             vec![Drop, Part(3)],
             vec![Drop, Snapshot(1)],
         ],
-        // The replica decides more slots than the arriving snapshot has.
+        // The replica catches up beyond the slot of a partly received snapshot, which makes that
+        // snapshot useless.
         vec![
             vec![Decide(50), Snapshot(0), PeerSnapshot(20), Part(60)],
             vec![Decide(30), Snapshot(4)],
@@ -330,7 +334,8 @@ pub(super) fn write_one_key(sequence: u64, number: usize, length: usize) -> Entr
     Entry::Batch([Operation::InSession { id, by_node: true, acknowledged_below: sequence, act }].into())
 }
 
-/// A record is a few bytes longer than its value. These extra bytes must not take a whole page.
+/// A stored record is a few bytes longer than its value. Checks that a value of exactly one page
+/// does not take a whole second page for those few bytes.
 #[test]
 fn a_value_of_a_page_takes_little_more_than_a_page() {
     const VALUES: u64 = 200;
@@ -352,7 +357,8 @@ fn a_value_of_a_page_takes_little_more_than_a_page() {
     }
 }
 
-/// Both parts of a split record must be written, replaced and deleted together.
+/// The store splits a long record in two parts. Checks that both parts are written, replaced and
+/// deleted together.
 #[test]
 fn values_of_any_length_replace_each_other() {
     let directory = tempfile::tempdir().unwrap();

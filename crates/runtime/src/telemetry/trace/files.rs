@@ -9,7 +9,8 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-/// The approximate number of files into which the trace's size limit is divided.
+/// The approximate number of files that a trace consists of once it has reached its total size
+/// limit.
 const TARGET_FILE_COUNT: u64 = 16;
 /// A file is not rotated for its size until it has at least this many bytes. A restart of the
 /// replica begins a new file at any size.
@@ -31,7 +32,7 @@ pub(super) struct FileNumber {
     pub(super) sequence: u64,
 }
 
-/// Converts to the form that a trace's header uses.
+/// Converts to the pair (incarnation, sequence) that is stored in the header of a trace file.
 impl From<FileNumber> for (u64, u64) {
     fn from(number: FileNumber) -> Self {
         (number.incarnation, number.sequence)
@@ -139,9 +140,9 @@ impl TraceFiles {
         }
     }
 
-    /// Sets the current file's size limit from the length of its first line. The lines after it may
-    /// take the largest of three sizes: `first_line_bytes`, one file's share of the whole trace
-    /// (`bytes_max / TARGET_FILE_COUNT`), and `FILE_BYTES_MIN`.
+    /// Sets the size at which the current file is rotated. After its first line, the file may grow
+    /// by its share of the trace's total size limit, but at least by `FILE_BYTES_MIN` and at least
+    /// by the length of that first line.
     pub(super) fn set_size_limit(&mut self, first_line_bytes: u64) {
         self.full_at = first_line_bytes + first_line_bytes.max(self.bytes_max / TARGET_FILE_COUNT).max(FILE_BYTES_MIN);
     }
@@ -166,7 +167,9 @@ impl TraceFiles {
     }
 
     pub(super) fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
-        let Some(file) = &mut self.file else { return Err(io::Error::other("no trace file is open")) };
+        let Some(file) = &mut self.file else {
+            return Err(io::Error::other("cannot append to the trace: no trace file is open"));
+        };
         file.write_all(bytes)?;
         self.length += bytes.len() as u64;
         Ok(())

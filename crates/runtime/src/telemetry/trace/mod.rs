@@ -53,7 +53,8 @@ struct TraceWriter<M: Hosted> {
     step: u64,
     /// How many messages the replica has produced since its last start.
     sent: u64,
-    /// How many of the `sent` messages have left the node. The others still wait for a commit.
+    /// How many of the messages that the replica has produced have left the node. The others still
+    /// wait for a commit to disk.
     released: u64,
     /// The durable state that the replica most recently asked to save.
     saved: Option<StoredOf<M>>,
@@ -166,7 +167,7 @@ impl<M: Hosted> Drop for Trace<M> {
     }
 }
 
-/// Returns the cluster's initial membership, which votes on the first log slot.
+/// Returns the cluster's initial membership: the configuration that applies to the first log slot.
 fn first_configuration<M: Hosted>(replica: &Replica<M>) -> Configuration {
     replica.configurations.at(0).clone()
 }
@@ -231,8 +232,9 @@ impl<M: Hosted> TraceWriter<M> {
         self.step += 1;
         let mut mode = replica.mode();
         let measured = replica.measured();
-        // A replica whose disk is full does not save permission changes at once. Trace format 4
-        // expresses this through `saves_permissions` alone, so clear that flag.
+        // A replica whose disk is full does not save permission changes at once. Version 4 of the
+        // trace format can record this only through `saves_permissions`, so clear that flag while
+        // the disk is full.
         mode.saves_permissions &= !measured.is_full;
         self.write(&StepLine { step: StepWithInputs { taken, mode, measured } });
         if self.buffer.len() >= BUFFER_BYTES || self.files.is_full() {
@@ -258,7 +260,7 @@ impl<M: Hosted> TraceWriter<M> {
     }
 
     fn write(&mut self, line: &impl Serialize) {
-        serde_json::to_writer(&mut self.buffer, line).expect("every trace line can be serialised as JSON");
+        serde_json::to_writer(&mut self.buffer, line).expect("serializing a trace line as JSON should not fail");
         self.buffer.push(b'\n');
     }
 

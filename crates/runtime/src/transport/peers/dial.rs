@@ -56,7 +56,7 @@ pub(crate) fn adjust_stall_timeout(
                 Err(error) => break error,
             }
         };
-        tracing::warn!(node = usize::from(peer), %error, "cannot set a time limit for acknowledgements: the end of an outage will be noticed late");
+        tracing::warn!(node = usize::from(peer), %error, "cannot set the TCP timeout for unacknowledged data on a peer connection, so reconnecting after a network outage may be slow");
         std::future::pending().await
     }
 }
@@ -127,9 +127,9 @@ pub(crate) async fn dial(
     let mut addresses = found.to_vec();
     addresses.sort_by_key(|address| Some(*address) != last_address);
     let connect_timeout = if addresses.len() > 1 { time_limit.min(CONNECT_TIMEOUT) } else { time_limit };
-    // A restored node waits for a moment at startup before it votes. In that time it must learn
-    // whether another initial member has restored the snapshot alone. That member may be far away,
-    // so use longer timeouts.
+    // A node that has restored a snapshot waits briefly at startup before it votes. During that
+    // wait it has to find out whether another initial member has restored the snapshot alone. That
+    // member may be far away, so use longer timeouts.
     let is_listening =
         pins.is_restored && !call.is_probe && pins.admission.borrow().participation == Participation::Listening;
     let (connect_timeout, time_limit) =
@@ -199,7 +199,7 @@ async fn perform_handshake(
     own.identity_part.iter_mut().for_each(|identity_part| identity_part.is_probe = is_probe);
     write(&mut stream, &own.write(Vec::new())).await?;
     let answer = read(&mut stream, Seal::NONE, HANDSHAKE_BYTES_MAX).await?;
-    let no_handshake = || "the answer is not a handshake".to_owned();
+    let no_handshake = || "the peer's answer is not a valid handshake".to_owned();
     let (verdict, peer) = Handshake::read_answer(&answer).ok_or_else(no_handshake)?;
     if node == book.me.from && verdict == Err(Rejection::Sender(node)) {
         // This node has dialed itself, so there is no peer to check.
@@ -208,10 +208,11 @@ async fn perform_handshake(
     if let Some(peer) = peer.as_ref().filter(|_| verdict.is_err() && !is_probe) {
         pins.record_if_other_cluster(peer);
         pins.apply(|identity, view| identity.heed_successor((id(node), address), &peer.predecessors, view));
-        // A recovered cluster never dials the members that the recovery dropped. If such a member
-        // returns with an empty disk, only this answer tells it that the cluster already exists. A
-        // node with data is not fenced by the answer, because a trial recovery beside the real
-        // cluster gives the same answer.
+        // The peer belongs to a cluster that was recovered from this node's cluster, and that never
+        // dials the members it dropped. If this node is such a member and has an empty disk, only
+        // this answer shows that it must not bootstrap the old cluster again. A node that has data
+        // keeps voting and serving, because a recovery drill beside the real cluster would give the
+        // same answer.
         if !peer.predecessors.is_empty() && descends_from(&peer.hello.cluster, true, &book.me.cluster) {
             pins.apply_with_node_count(book.me.nodes, |identity, view| identity.overhear(&peer.greeting(), view));
         }
@@ -225,8 +226,9 @@ async fn perform_handshake(
     }
     let is_of_other_cluster = matches!(verdict, Err(Rejection::Cluster(_)))
         || peer.as_ref().is_some_and(|peer| peer.hello.cluster != book.me.cluster);
-    // If another cluster answers at the peers' addresses, the node logs that, and a container image
-    // then erases the data directory. So record it only if this node has no data to lose.
+    // Record that another cluster answers at this peer's address only if this node has no data to
+    // lose. The record leads to a log message on which a container image acts by discarding the
+    // node's data.
     if is_of_other_cluster && !is_probe && pins.apply(|_, view| Identity::has_nothing_to_lose(view)) {
         pins.refused.record_other_cluster_at(node);
     }
@@ -288,8 +290,9 @@ fn note_verdict(
     pins: &Pins,
 ) {
     let refuses_store = matches!(verdict, Err(Rejection::Store(_)));
-    // Ignore a refusal by a peer that itself has a wrong disk. Such a peer may refuse every healthy
-    // node. They would all report that in `/readyz`, and a load balancer would drop them all.
+    // Ignore a rejection by a peer that itself runs on the wrong disk, because such a peer may
+    // reject every healthy node. All those nodes would then fail `/readyz`, and a load balancer
+    // would stop using them.
     pins.refused.record_answer(node, refuses_store && !own_verdict.as_ref().is_err_and(Refused::is_for_wrong_disk));
     if refuses_store && !has_handshake {
         let greeting = Greeting::new(id(node), 0, None, None);

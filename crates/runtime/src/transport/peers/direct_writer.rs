@@ -53,9 +53,9 @@ impl StreamOwner {
         }
     }
 
-    /// Writes `messages` directly to the connection, if it is currently lent to the sending
-    /// threads. If the messages cannot all be written at once, gives the connection back to the
-    /// queue task.
+    /// Writes `messages` to the connection from the calling thread, unless the task that drains the
+    /// peer's queue owns the connection. If they cannot all be written without blocking, hands the
+    /// connection back to that task.
     pub(crate) fn write<'a>(
         &mut self,
         messages: impl Iterator<Item = &'a Encoded> + Clone,

@@ -1,5 +1,5 @@
-//! Background tasks that keep the peers' send queues and the identity checks up to date with the
-//! log.
+//! Background tasks that react to the cluster settings in the replicated log. They update the send
+//! queues to the peers, and the record against which this node verifies each peer's identity.
 
 use super::peer_queue::PeerQueues;
 use crate::identity::address_book::AddressBook;
@@ -14,13 +14,13 @@ use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
-/// How long a node with an empty store waits for peers to dial it, before it bootstraps a cluster
-/// without `node init`. If the node belongs to a cluster and has lost its disk, the members dial it
-/// once a second, so it finds that out in time.
+/// How long a node with an empty store waits for peers to connect, before it bootstraps a cluster
+/// without `node init`. The node may be a member of an existing cluster that has lost its disk. The
+/// other members then connect once a second, so the node learns of that cluster within this time.
 const STARTUP_WAIT: Duration = Duration::from_secs(2);
-/// A node that seems to have bootstrapped a second cluster pauses while the other cluster keeps
-/// dialing it. The pause ends after a period of this length without such a connection. The period
-/// is long enough for a handshake over a slow link.
+/// How long a paused node must get no connection from another cluster before it resumes. A node
+/// pauses if such connections suggest that it has bootstrapped a second cluster by mistake. The
+/// time is long enough for a handshake over a slow link.
 const QUIET_TIME_TO_RESUME: Duration = Duration::from_secs(4);
 /// How often the node updates its identity record from the replica's state, and saves it, while the
 /// cluster settings stay the same.
@@ -48,8 +48,8 @@ pub(crate) async fn follow_log<M: Hosted>(
             // feature level may still be connected.
             pins.admission.send_modify(|_| ());
         }
-        // The closure does nothing, but `apply` first updates the identity from the replica's new
-        // state.
+        // Update this node's identity record from the replica's new state. `apply` does that before
+        // it calls the closure, so the closure can be empty.
         pins.apply(|_, _| ());
         if present.settings.is_some() && !std::mem::replace(&mut has_cluster_id, true) {
             pins.refused.forget_removed();
@@ -79,7 +79,9 @@ async fn addresses_by_number<M: Hosted>(node: NodeHandle<M>, named: &[(String, S
     Some(members.filter_map(|node| address(usize::from(*node) as u64)).collect())
 }
 
-/// Decides at startup which of the addresses in the log this node dials, and saves the decision.
+/// Decides at startup whether this node may connect to the peer addresses that are recorded in the
+/// replicated log, and saves the decision. If the addresses have changed, the node may be running
+/// on a copy of another node's data, and must not contact the original cluster.
 fn init_dialing(book: &AddressBook, named: Addresses, pins: &Pins, stored: &Common) {
     let own = pins.roster.own_address();
     if pins.lock().saved.addresses.get(&book.me.from).is_some_and(|last| *last != own) {
@@ -94,10 +96,15 @@ fn init_dialing(book: &AddressBook, named: Addresses, pins: &Pins, stored: &Comm
         pins.roster.wait_for_dial_if_moved(&mut dialing, stored);
         if have_all_moved {
             let is_embedded = pins.refused.setup_of(book.me.from).is_embedded;
-            let joined = if is_embedded { "" } else { ". Start a node that has joined with --peer" };
+            let joined = if is_embedded {
+                ""
+            } else {
+                ". If the node joined the cluster after its creation, start it with --peer"
+            };
             tracing::warn!(
-                "all nodes have new addresses, so this node may be a copy and does not connect to the old ones. To \
-                 move one node at a time, keep the present addresses of the others in its configuration{joined}"
+                "all nodes have new addresses, so this node may be running on a copy of another cluster's data, and \
+                 does not connect to the old addresses. To move a cluster, move one node at a time, and keep the \
+                 current addresses of the other nodes in its configuration{joined}"
             );
         }
         pins.roster.known.send_modify(|known| {
@@ -115,16 +122,17 @@ fn end_wait_for_dial(pins: &Pins) {
     known.send_if_modified(|known| known.dialing.listened());
     if known.borrow().dialing.awaits_dial() {
         tracing::warn!(
-            "this member has a new address, and may be a copy, so it waits for a peer to connect. To move it, run \
-             `etcdctl member update`. If that command has no quorum, first restart it with the old names and the \
-             present addresses of all members in --initial-cluster"
+            "this member has a new address, and may be a copy of a member that still runs, so it waits for a \
+             peer to connect. If you moved the member on purpose, run `etcdctl member update`. If that command fails \
+             for lack of a quorum, first restart this member with an --initial-cluster that lists all members by \
+             their old names and current addresses"
         );
     }
 }
 
-/// Keeps this node's identity record up to date. Periodically updates it from the replica's state,
-/// tells it when the waiting times [`STARTUP_WAIT`] and [`QUIET_TIME_TO_RESUME`] have passed, and saves
-/// any unsaved changes. Runs until the task is aborted.
+/// Keeps this node's identity record up to date: periodically updates the record from the replica's
+/// state, and saves any changes. Also drives the identity's two timers, [`STARTUP_WAIT`] and
+/// [`QUIET_TIME_TO_RESUME`]. Runs until the task is aborted.
 pub(crate) async fn maintain_identity(pins: Arc<Pins>) {
     pins.roster.until_started().await;
     // Count intervals instead of reading the clock, so that time in which the process is suspended

@@ -34,9 +34,10 @@ struct QueuedBytes {
 }
 
 impl QueuedBytes {
-    /// Adds the size of `message` to the total if it fits, and returns whether the message may be
-    /// queued. `bytes_max` is compared with the total before the message is added, so that a node
-    /// with little memory can still queue one large message.
+    /// Returns whether `message` fits into the queue, and if so adds its size to the total.
+    ///
+    /// The limit `bytes_max` applies to the total without the new message. So even a node with
+    /// little memory, and thus a low limit, can queue one large message.
     fn add(&self, message: &Encoded, bytes_max: usize) -> bool {
         let before = self.bytes.load(Relaxed);
         let fits = before + message.len() <= QUEUED_BYTES_MAX && before <= bytes_max;
@@ -71,8 +72,9 @@ struct PeerQueue {
     urgent: UrgentQueue,
 }
 
-/// The queue for frames that overtake ordinary messages: those of `node/requests/delegation.rs`. It
-/// is `Some` only while this node is connected to a peer that supports them.
+/// The queue for urgent frames, which are sent ahead of ordinary messages. They carry lease
+/// renewals that are forwarded to the leader, and their outcomes (`node/requests/delegation.rs`).
+/// The queue is `Some` only while this node is connected to a peer that supports such frames.
 type UrgentQueue = Arc<Mutex<Option<mpsc::Sender<Encoded>>>>;
 
 /// The address at which the peer is connected over TCP. UDP datagrams go to the same address,
@@ -185,9 +187,12 @@ pub(crate) struct PeerQueueEnd {
 
 /// At most this many messages wait for one peer.
 const QUEUED_MESSAGES_MAX: usize = 16 * 1024;
-/// At most this many urgent frames wait for one peer.
+/// The maximum number of urgent frames, which are sent ahead of ordinary messages, in the queue to
+/// one peer.
 const URGENT_FRAMES_MAX: usize = 8 * 1024;
-/// An urgent frame is dropped if its size times the number of waiting frames exceeds this.
+/// Bounds the memory of one peer's queue of urgent frames, which are sent ahead of ordinary
+/// messages. A new frame is dropped if its size in bytes, multiplied by the number of frames
+/// already queued, exceeds this value.
 const URGENT_BYTES_BUDGET: usize = 1 << 20;
 
 impl PeerQueue {
@@ -215,7 +220,8 @@ impl PeerQueue {
         let mut owner = self.writer.lock();
         match owner.write(encoded.clone(), &self.sent_bytes) {
             Written::All => {}
-            // An empty message only wakes the queue task, which then writes the rest.
+            // The connection took only part of the bytes. Queue an empty message to wake the
+            // sending task, which then writes the remainder.
             Written::Part => self.queue(dst, Encoded::new()),
             Written::Nothing => encoded.for_each(|message| self.queue(dst, message.clone())),
         }
@@ -233,7 +239,7 @@ impl PeerQueue {
 }
 
 fn log_queue_full(dst: Id, bytes: usize) {
-    let limit = format!("it holds {QUEUED_MESSAGES_MAX} messages or about {bytes} bytes at most");
+    let limit = format!("the queue's limit is {QUEUED_MESSAGES_MAX} messages or about {bytes} bytes");
     dropped("queue_full", format_args!("the queue to node {dst:?} is full: {limit}"));
 }
 
@@ -265,13 +271,14 @@ impl PeerQueueEnd {
         self.writer.lock().take_back()
     }
 
-    /// Records that `message` has left the queue.
+    /// Subtracts the size of `message`, which was taken from the queue, from the total of queued
+    /// bytes.
     pub(crate) fn mark_dequeued(&self, message: &Encoded) {
         self.queued.subtract(message);
     }
 
-    /// Drops all queued messages, since the peer could not be reached. They are old by now, and the
-    /// replica sends again what still matters.
+    /// Drops all queued messages, since the peer could not be reached. Dropping them is safe,
+    /// because the replica resends any message that is still needed.
     pub(crate) fn discard(&mut self) {
         while let Ok(message) = self.receiver.try_recv() {
             self.mark_dequeued(&message);

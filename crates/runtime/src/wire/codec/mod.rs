@@ -27,14 +27,17 @@ pub(crate) type Encoded = bytes::Bytes;
 /// nodes of the first release refuse any other. [`super::versions`] explains how nodes agree on a
 /// later version.
 pub const PROTOCOL: u16 = 3;
-/// The maximum size of a message, in bytes. This is enough for the largest possible promise, which
-/// reports a vote for a full batch in every slot in which an acceptor may vote, plus some larger
-/// entries.
+/// The maximum size of a message between nodes, in bytes. The largest message is a promise, which
+/// reports the acceptor's votes. This size allows for a full batch in every slot in which an
+/// acceptor may vote, plus a few entries that are larger than a batch.
 pub const MESSAGE_MAX: usize = 104 << 20;
 const _: () = assert!(2 * WINDOW_MAX as usize * ((1 << 20) + 4096) + VOTES_BYTES_MAX + COMMAND_BYTES_MAX < MESSAGE_MAX);
-/// The maximum total size, in bytes, of those log entries in one promise that consist of many small
-/// parts, such as operations or writes. [`ELEMENTS_MAX`] is derived from this limit. If a single
-/// request makes an entry larger than 1 MiB, each part of the request counts as 80 bytes.
+/// The maximum total size, in bytes, of the batched log entries in one promise message. A batched
+/// entry consists of many small elements, such as operations or writes, so this size determines
+/// [`ELEMENTS_MAX`].
+///
+/// If a single request makes an entry larger than 1 MiB, each element of that request counts as 80
+/// bytes towards this size.
 const BATCHED_ENTRIES_BYTES_MAX: usize = 72 << 20;
 /// The maximum number of elements in all sequences of one message together. The decoder enforces
 /// this limit to bound its memory use. An element that is large in memory counts as several, so a
@@ -71,7 +74,8 @@ pub fn encode(message: &Msg) -> Option<Vec<u8>> {
     encode_for::<Kv>(message)
 }
 
-/// Like [`encode`], for any state machine.
+/// Encodes a message of the state machine `M`. Returns `None` if it takes more than [`MESSAGE_MAX`]
+/// bytes.
 #[doc(hidden)]
 pub fn encode_for<M: Hosted>(message: &MessageOf<M>) -> Option<Vec<u8>> {
     let buffer = Vec::with_capacity(sizes::message_memory::<M>(message) + 2 * size_of::<Report>());
@@ -86,7 +90,8 @@ pub fn decode(bytes: &[u8]) -> Option<Msg> {
     decode_for::<Kv>(bytes)
 }
 
-/// Like [`decode`], for any state machine.
+/// Decodes `bytes`, which must be exactly one message of the state machine `M`. Returns `None` in
+/// the same cases as [`decode`].
 #[doc(hidden)]
 pub fn decode_for<M: Hosted>(bytes: &[u8]) -> Option<MessageOf<M>> {
     decode_envelope::<M>(bytes).filter(|(_, report)| report.is_none()).map(|(message, _)| message)
@@ -95,10 +100,12 @@ pub fn decode_for<M: Hosted>(bytes: &[u8]) -> Option<MessageOf<M>> {
 /// Returns the `encoded` message followed by `report`, the sender's report of its free disk space.
 #[doc(hidden)]
 pub fn with_report(encoded: &[u8], report: &Report) -> Vec<u8> {
-    postcard::to_extend(report, encoded.to_vec()).expect("a report can be encoded")
+    postcard::to_extend(report, encoded.to_vec())
+        .expect("a free-space report should serialize, because it holds only plain data")
 }
 
-/// Like [`decode_for`], for a message that may be followed by its sender's free-space report.
+/// Decodes a message, and the sender's report of its free disk space if one follows the message.
+/// Returns `None` if `bytes` are invalid.
 #[doc(hidden)]
 pub fn decode_envelope<M: Hosted>(bytes: &[u8]) -> Option<Envelope<M>> {
     let bounds = match M::IS_BUILT_IN {
@@ -127,7 +134,10 @@ impl Seal {
 
     /// Returns the checksum seed for the frames that follow `hello` on a connection.
     pub fn of(hello: &Hello) -> Seal {
-        Seal(crc32fast::hash(&postcard::to_stdvec(hello).expect("a hello can be encoded")))
+        Seal(crc32fast::hash(
+            &postcard::to_stdvec(hello)
+                .expect("a handshake message should serialize, because it holds only plain data"),
+        ))
     }
 
     /// Returns the checksum of `body`, or of any other part of a frame.
@@ -147,7 +157,8 @@ pub fn frame(to: &mut Vec<u8>, seal: Seal, body: &[u8]) {
 
 /// Appends the header of a frame with `body` to `to`, without the body.
 pub(crate) fn append_header(to: &mut Vec<u8>, seal: Seal, body: &[u8]) {
-    let length = u32::try_from(body.len()).expect("a message is shorter than 4 GiB");
+    let length = u32::try_from(body.len())
+        .expect("a frame's body should be shorter than 4 GiB, because messages are limited in size");
     to.extend_from_slice(&length.to_le_bytes());
     to.extend_from_slice(&seal.checksum(&length.to_le_bytes()).to_le_bytes());
     to.extend_from_slice(&seal.checksum(body).to_le_bytes());

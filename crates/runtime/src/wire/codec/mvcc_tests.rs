@@ -1,4 +1,5 @@
-//! Tests the largest and the most deeply nested messages of feature level 2.
+//! Tests the encoding of the largest and the most deeply nested messages of the MVCC store, which a
+//! cluster runs from feature level 2 on.
 
 use super::{decode_for, encode_for};
 use crate::MessageOf;

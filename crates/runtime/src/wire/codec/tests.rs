@@ -194,7 +194,8 @@ fn message() -> impl Strategy<Value = Msg> {
         }),
         (any::<u64>(), option::of(snapshot_key()), vec((snapshot_key(), snapshot_item()), 0..4), any::<bool>())
             .prop_map(|(slot, after, mut pieces, last)| {
-                // An item of the state machine is valid only under a key of the state machine.
+                // Drop invalid pairs: a snapshot record of the state machine (`SnapshotItem::Item`)
+                // is valid only under a `SnapshotKey::Item`.
                 pieces.retain(|(place, piece)| {
                     matches!(place, SnapshotKey::Item(_)) || !matches!(piece, SnapshotItem::Item(_))
                 });

@@ -46,9 +46,9 @@ pub enum NodeSession {
 /// A client that waits for an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Client {
-    /// The client's address as an actor.
+    /// The actor ID to which the answer is sent.
     pub id: Id,
-    /// The client's number for the request.
+    /// The request number that the client chose. The reply carries the same number.
     pub number: u64,
 }
 
@@ -73,7 +73,7 @@ pub struct PendingWrite<S: StateMachine> {
 /// The progress of a read towards its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ReadStage {
-    /// The leader has not been asked yet.
+    /// This node has not yet asked the leader for a read index.
     Waiting,
     /// The leader was asked for a read index, in the batch of reads (the *round*) with this number.
     Asked(u64),
@@ -91,7 +91,7 @@ pub struct PendingRead<S: StateMachine> {
     pub client: Client,
     /// The query.
     pub query: S::Query,
-    /// How far the read has come.
+    /// Whether the read index has been requested from the leader, and whether it has arrived.
     pub stage: ReadStage,
 }
 
@@ -105,11 +105,11 @@ pub struct ClientRequests<S: StateMachine> {
     /// [`crate::replica::durable::Durable::incarnation`]. It is `None` after a start and after the
     /// node has lost its session. The node then takes a new number when a request next needs one.
     pub incarnation: Option<u64>,
-    /// The node's session.
+    /// This node's own session, which it uses for the writes of clients that have no session.
     pub session: NodeSession,
-    /// How many requests have had to wait at this node since it started. Each of them takes its
-    /// local request number from this counter. That number also identifies the request's deadline
-    /// timer.
+    /// A counter of the requests that this node could not answer at once, since it started. Each
+    /// such request takes its local request number from this counter. That number also identifies
+    /// the request's deadline timer.
     pub requests: u64,
     /// The writes that are not answered yet, by their number at this node.
     pub writes: BTreeMap<u64, PendingWrite<S>>,
@@ -156,7 +156,7 @@ impl<S: StateMachine> ClientRequests<S> {
             || self.reads.values().rev().any(|read| read.stage == ReadStage::Waiting)
     }
 
-    /// Whether no request waits.
+    /// Whether this node has no unanswered client requests.
     pub(crate) fn is_idle(&self) -> bool {
         self.writes.is_empty() && self.reads.is_empty()
     }
@@ -274,8 +274,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         number
     }
 
-    /// Schedules a flush if a request waits to be forwarded, or if this leader must complete a
-    /// membership change.
+    /// Sets the flush timer if a request waits to be forwarded to the leader, or if this node leads
+    /// and has a membership change to complete.
     pub(crate) fn arm_flush_if_waiting(&mut self) {
         self.is_all_forwarded = self.is_all_forwarded || !self.state.gateway.has_unforwarded_requests();
         if !self.is_all_forwarded || self.is_leading_membership_change() {
@@ -398,7 +398,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.finish_write(number, outcome);
     }
 
-    /// Answers a waiting write and forgets it.
+    /// Sends `outcome` to the client of the pending write with the local request number `number`.
+    /// Removes that write, and cancels its deadline timer.
     pub(crate) fn finish_write(&mut self, number: u64, outcome: OutcomeOf<S>) {
         let gateway = &mut self.state.to_mut().gateway;
         if let Some(write) = gateway.writes.remove(&number) {

@@ -43,22 +43,25 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.flow().filter(|_| !matches!(self.state.role, Role::Leading(_)))
     }
 
-    /// Whether flow control allows the request with this local number to be forwarded again when
-    /// the resend timer fires.
+    /// Whether flow control allows a request to be forwarded again when the resend timer fires.
+    /// `number` is the number that this node gave the request.
     fn is_due_for_resend(&self, number: u64) -> bool {
         LaterPoint::RequestNotDue.hit_if(self.forwarding_flow().is_some_and(|flow| number >= flow.requests_below));
         self.forwarding_flow().is_none_or(|flow| number < flow.requests_below)
     }
 
-    /// Resends the unanswered requests of this node's clients. A leader puts them into its own
-    /// queue. On any other replica, flow control ([`Flow`]) selects the requests to resend and the
-    /// peer that gets them. Without flow control, the oldest requests go to all other members, up
-    /// to [`crate::replica::Options::bytes_max`] bytes.
+    /// Resends the unanswered requests of this node's clients:
     ///
-    /// A peer that relays is also sent a `Fetch` for decided entries, because this replica must
-    /// apply the log before it can answer its clients. Asking only the leader would not be enough:
-    /// the link may fail in one direction, so that heartbeats arrive here but no `Fetch` reaches
-    /// the leader.
+    /// - A leader puts them into its own queue.
+    /// - Any other replica lets flow control ([`Flow`]) select the requests and the peer that gets
+    ///   them.
+    /// - Without flow control, the oldest requests go to all other members, up to
+    ///   [`crate::replica::Options::bytes_max`] bytes.
+    ///
+    /// A peer that is asked to relay requests to the leader also gets a `Fetch` for decided
+    /// entries, because this replica must apply the log before it can answer its clients. Asking
+    /// only the leader would not be enough: the link may fail in one direction, so that heartbeats
+    /// arrive here but no `Fetch` reaches the leader.
     pub(crate) fn resend_requests(&mut self) {
         if self.state.gateway.is_idle() {
             return;
@@ -97,7 +100,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// Sends operations and rounds of reads to `peer`, in as many messages as they need.
+    /// Sends `operations`, and a request for a read index for each of `reads`, to `peer`. Splits
+    /// them into several messages if necessary.
     fn forward_to(&mut self, peer: Id, mut operations: Vec<Operation<S::Command>>, reads: Vec<ReadId>) {
         while !operations.is_empty() {
             let count = count_fitting(operations.iter().map(operation_bytes::<S>), self.batch_bytes());
@@ -113,7 +117,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// Queues this node's own operations and reads, as the leader.
+    /// Adds the writes and reads of this node's own clients to its queues. Used when this node is
+    /// the leader, and so need not forward them.
     fn enqueue_own(&mut self, operations: Vec<Operation<S::Command>>, reads: Vec<ReadId>) {
         for operation in operations {
             self.enqueue(operation);
@@ -141,10 +146,11 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         {
             operations.push((None, Operation::Open { node: self.id, incarnation }));
         }
-        // The leader drops an operation that raises the feature level or changes the membership
-        // until the members have answered its `AskLevel`, and it forgets those answers at each
-        // election timeout. So these operations are repeated whenever the resend timer fires,
-        // regardless of flow control. They are small, so this is cheap.
+        // Before the leader raises the feature level or changes the membership, it asks the members
+        // which level they support (`AskLevel`). It drops such an operation until they have
+        // answered, and forgets their answers at each election timeout. So these operations are
+        // resent whenever the resend timer fires, regardless of flow control. They are small, so
+        // this is cheap.
         let needs_poll = |write: &PendingWrite<S>| matches!(write.act, Act::RaiseLevel(_) | Act::ChangeMembers { .. });
         let repeats =
             |number: u64, write: &PendingWrite<S>| again && (self.is_due_for_resend(number) || needs_poll(write));
@@ -171,10 +177,12 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         operations.into_iter().map(|(_, operation)| operation).collect()
     }
 
-    /// Assigns operation ids in this node's session to the pending writes that have none. Stops
-    /// when `replies_max` sequence numbers are unacknowledged, because the session keeps no more
-    /// results than that. If the session is not open, assigns no ids and only marks the session as
-    /// opening; the caller then sends the operation that opens it.
+    /// Gives each pending write that has no operation id the next sequence number of this node's
+    /// session. Stops once the number of unacknowledged operations reaches the option
+    /// `replies_max`, because a session caches no more results than that.
+    ///
+    /// If the session is not open, only marks it as opening. The caller then sends the operation
+    /// that opens it.
     fn assign_operation_ids(&mut self) {
         let gateway = &self.state.gateway;
         let without_id: Vec<u64> =
@@ -258,8 +266,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         numbers.into_iter().map(|number| ReadId { origin: self.id, incarnation, number }).collect()
     }
 
-    /// Handles operations that another node has forwarded. A leader queues them. A follower relays
-    /// them to its leader, unless they were already `relayed` or came from that leader.
+    /// Handles operations that another node has forwarded. A leader queues them. A follower passes
+    /// them on to its leader, unless they came from that leader or another follower has already
+    /// passed them on (`relayed` is true).
     pub(crate) fn on_forward(&mut self, src: Id, operations: Arc<[Operation<S::Command>]>, relayed: bool) {
         match (&self.state.role, self.state.following) {
             (Role::Leading(_), _) => {
@@ -276,8 +285,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     }
 
     /// Handles another node's request for a read index. A leader queues the request, and answers
-    /// once a quorum has confirmed its leadership. A follower relays the request to its leader,
-    /// unless it was already `relayed` or came from that leader.
+    /// once a quorum has confirmed its leadership. A follower passes the request on to its leader,
+    /// unless it came from that leader or another follower has already passed it on (`relayed` is
+    /// true).
     pub(crate) fn on_read_index(&mut self, src: Id, read: ReadId, relayed: bool) {
         if relayed && self.try_answer_read_at_once(src, read) {
             return;

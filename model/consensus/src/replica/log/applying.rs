@@ -42,8 +42,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.state.executor.machine.permissions_version()
     }
 
-    /// Saves the decided slots, if they cannot wait to be saved with this node's next vote. Runs
-    /// when the resend timer fires.
+    /// Writes newly decided slots to disk when the resend timer fires. Normally they are written
+    /// later, together with this node's next vote, and this method does nothing.
     ///
     /// A non-voter never votes, so without this save a crash would lose everything that it has
     /// learned since it started. A voter saves here only if [`Measurements::saves_decisions`] is

@@ -13,9 +13,12 @@ use super::durable::Durable;
 use super::snapshot::Arriving;
 use crate::machine::StateMachine;
 
-/// Whether the in-memory state `value` contains snapshot data that cannot be rebuilt from `stored`,
-/// the state on disk. That is the case if the log of `value` begins after the last slot that
-/// `stored` has decided, or if the two differ in their partly received snapshot.
+/// Whether the in-memory state `value` contains snapshot data that is missing from `stored`, the
+/// state on disk. There are two such cases:
+///
+/// - The log of `value` begins after the last decided slot of `stored`, so a snapshot fills the
+///   gap.
+/// - The two states differ in their partly received snapshot.
 pub fn has_unstored_snapshot_data<S: StateMachine>(stored: &Durable<S>, value: &Durable<S>) -> bool {
     let progress = |arriving: &Arriving<S>| (arriving.executor.applied, arriving.after.clone());
     value.first() > stored.decided || value.arriving.as_ref().map(progress) != stored.arriving.as_ref().map(progress)

@@ -36,11 +36,12 @@ const BYTES_PER_DIGEST: usize = 64 << 10;
 pub struct Comparison<S: StateMachine> {
     /// The slot of the snapshots that are compared.
     pub slot: Slot,
-    /// The key after which the compared items begin; `None` for the beginning.
+    /// The compared range of the snapshot begins after this key. `None` if it begins at the first
+    /// key.
     pub after: Option<SnapshotKeyOf<S>>,
     /// The key of the last compared item; `None` if the range reaches the end of the snapshot.
     pub up_to: Option<SnapshotKeyOf<S>>,
-    /// The digest that each member gave.
+    /// The digest of the compared range that each member has reported.
     pub digests: BTreeMap<Id, u64>,
 }
 
@@ -157,8 +158,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// Records a member's digest. Once a quorum agrees on a digest, the leader notifies the members
-    /// that sent a different one. It stops if its own digest differs.
+    /// Records the digest that member `src` has reported. Once a quorum agrees on a digest, the
+    /// leader notifies the members that reported a different one. If the leader's own digest
+    /// differs from the quorum's, the leader stops.
     pub(crate) fn on_compared(&mut self, src: Id, slot: Slot, after: Option<SnapshotKeyOf<S>>, digest: u64) {
         let is_asked = |comparison: &Comparison<S>| comparison.slot == slot && comparison.after == after;
         if !matches!(self.state.role, Role::Leading(_)) || !self.state.comparison.as_ref().is_some_and(is_asked) {

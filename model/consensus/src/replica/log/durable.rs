@@ -39,16 +39,16 @@ pub struct Durable<S: StateMachine> {
     /// The highest promised ballot. This acceptor promises and votes in no lower ballot. It is
     /// saved before the `Promise` message is sent.
     pub promised: Ballot,
-    /// The value of `decided` when the ballot in `promised` was promised. The votes that the
-    /// promise reported begin at this slot.
+    /// The first undecided slot at the time when this acceptor promised the ballot `promised`. Its
+    /// `Promise` message reported the votes from this slot on.
     pub promised_at: Slot,
     /// For each undecided slot, the ballot of the latest vote. It is saved before the `Accepted`
     /// message is sent.
     pub accepted: OrdMap<Slot, Ballot>,
     /// For each slot, the entry decided, or the entry voted for if the slot is not decided here.
     pub log: OrdMap<Slot, Entry<S::Command>>,
-    /// The first slot that is not known to be decided; all slots below it are decided. Saved
-    /// lazily.
+    /// The first slot that is not known to be decided; all slots below it are decided. A change of
+    /// this field is not saved at once, but together with the next save.
     pub decided: Slot,
     /// The node's incarnation number. A node opens a session of its own for clients that have none.
     /// That session and the node's read requests carry this number, so that they are not confused
@@ -60,7 +60,8 @@ pub struct Durable<S: StateMachine> {
     /// [`Durable::of_new_store`].
     pub incarnation: u64,
     /// The latest snapshot: the applied state at a slot no later than `decided`. This replica no
-    /// longer needs the entries below that slot to rebuild its state. Saved lazily.
+    /// longer needs the entries below that slot to rebuild its state. A new snapshot is not saved
+    /// at once, but together with the next save.
     pub snapshot: Executor<S>,
     /// The part of another replica's snapshot that has arrived so far. That snapshot was taken at a
     /// slot above `decided`.
@@ -91,8 +92,8 @@ impl<S: StateMachine> Durable<S> {
     /// incarnation number, its new requests could be mistaken for duplicates of the old ones, and a
     /// late answer to an old read could confirm a new read.
     pub fn of_new_store(number: u64) -> Self {
-        // Start in the lowest quarter of the range. If this disk is replaced, the node must
-        // continue with a higher incarnation number, and that must not overflow.
+        // Start in the lowest quarter of the `u64` range. If this disk is replaced, the node must
+        // continue with a higher incarnation number, and that number must not overflow.
         Durable { incarnation: number >> 2, ..Durable::default() }
     }
 

@@ -43,14 +43,16 @@ pub enum Verdict<S: StateMachine> {
     /// The operation was not applied, because its session is unknown, has ended, or is of the wrong
     /// kind. The kind is wrong if a client used a node's session, or a node used a client's.
     Expired,
-    /// The operation was not applied, because the client has already acknowledged it.
+    /// The operation was not applied, because it is an old duplicate: the client has already
+    /// confirmed that it received the result.
     Stale,
-    /// The operation was not applied, because its number is too far above the acknowledged ones.
+    /// The operation was not applied, because the client has too many unacknowledged operations:
+    /// the sequence number is too far ahead of the last one that the client has acknowledged.
     BeyondWindow,
 }
 
-/// The applied state. The effect of the next entry depends on this state and the configuration, and
-/// on nothing else.
+/// The state that results from applying the log: the state machine, the client sessions and the
+/// settings. The effect of the next entry depends only on this state and the configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Executor<S: StateMachine> {
     /// All slots below this one are applied.
@@ -59,8 +61,9 @@ pub struct Executor<S: StateMachine> {
     pub machine: S,
     /// The open sessions.
     pub sessions: OrdMap<SessionId, Session<S>>,
-    /// The feature level and the replicated settings. `None` at level 0, where each node uses its
-    /// configuration file.
+    /// The cluster-wide settings that are stored in the log, including the feature level (cluster
+    /// version). `None` at feature level 0, where each node uses its own configuration file
+    /// instead.
     pub settings: Option<Arc<Settings>>,
 }
 
@@ -83,17 +86,19 @@ impl<S: StateMachine> Hash for Executor<S> {
 }
 
 impl<S: StateMachine> Executor<S> {
-    /// Applies the entry of the next slot. Returns what became of each operation, in order.
+    /// Applies the log entry of the next slot. Returns the outcome of each operation in it, in
+    /// order.
     ///
-    /// `configuration` supplies the limits on sessions at feature level 0. At higher levels it is
-    /// ignored, and the limits come from the replicated settings as they were before this entry.
+    /// The limits on sessions come from the settings stored in the log, as they were before this
+    /// entry. If the log has no settings yet (feature level 0), the limits come from
+    /// `configuration`.
     pub fn apply(
         &mut self,
         slot: Slot,
         entry: &Entry<S::Command>,
         configuration: &Configuration,
     ) -> Vec<(OperationKey, Verdict<S>)> {
-        assert_eq!(slot, self.applied, "entries are applied in order, each once");
+        assert_eq!(slot, self.applied, "log entries should be applied in slot order, each exactly once");
         self.applied = slot + 1;
         let settings = self.settings.clone();
         let configuration = settings.as_ref().map_or(configuration, |settings| settings.configurations.at(slot));
@@ -137,7 +142,8 @@ impl<S: StateMachine> Executor<S> {
         }
     }
 
-    /// The session that `node` has opened for itself, and the incarnation that opened it.
+    /// Returns the session that `node` has opened for its own writes, and the number of the node's
+    /// run (incarnation) that opened it.
     pub(crate) fn session_of(&self, node: stateright::actor::Id) -> Option<(SessionId, u64)> {
         self.sessions.iter().find_map(|(id, session)| match session.owner {
             Some((owner, opened_by)) if owner == node => Some((*id, opened_by)),
@@ -145,9 +151,9 @@ impl<S: StateMachine> Executor<S> {
         })
     }
 
-    /// Opens a session for `owner`, a node and its incarnation number. If an earlier incarnation of
-    /// that node has a session, that session ends. Opens nothing if the same incarnation or a later
-    /// one already has a session.
+    /// Opens a session for a node's own writes. `owner` is the node's ID and the number of its
+    /// current run (incarnation). A session from an earlier run of that node ends. Nothing is
+    /// opened if this run or a later one already has a session.
     fn open_for_node(
         &mut self,
         position_in_log: SessionId,
@@ -193,10 +199,12 @@ impl<S: StateMachine> Executor<S> {
         Done::Opened(position_in_log)
     }
 
-    /// Applies the operation `id`, whose content is `act`, at most once. It is skipped as a
-    /// duplicate if its session already holds a result for its sequence number, or if the client
-    /// has already acknowledged that number. It is also skipped if its session is not open, or if
-    /// its number is beyond the window that `replies_max` allows.
+    /// Applies the operation `act`, identified by `id`, unless one of the following holds:
+    ///
+    /// - It is a duplicate: its session holds its result, or the client has acknowledged that
+    ///   result.
+    /// - Its session is not open.
+    /// - Its sequence number is further ahead of the acknowledged ones than `replies_max` allows.
     fn perform(
         &mut self,
         position_in_log: SessionId,
@@ -232,7 +240,8 @@ impl<S: StateMachine> Executor<S> {
             Act::Apply(command) => Done::Applied(self.machine.apply(command)),
             Act::OpenSession => self.open(position_in_log, None, configuration),
             Act::ExpireSession(target) => {
-                // A client cannot end a node's session.
+                // A client is not allowed to end a session that a node has opened for its own
+                // writes.
                 if self.sessions.get(target).is_some_and(|session| session.owner.is_some()) {
                     CoveragePoint::SessionNotClients.hit();
                 } else {

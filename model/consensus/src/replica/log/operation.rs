@@ -88,7 +88,7 @@ impl fmt::Debug for OperationId {
 pub enum OperationKey {
     /// A node opens its own session.
     Open {
-        /// The node.
+        /// The node that opens the session.
         node: Id,
         /// The incarnation number of the node that opens the session; see
         /// [`super::durable::Durable::incarnation`].
@@ -105,14 +105,16 @@ pub enum OperationKey {
 pub enum Operation<C: Value> {
     /// Opens the session of a node. A session that the node opened in an earlier incarnation ends.
     Open {
-        /// The node.
+        /// The node that opens the session.
         node: Id,
-        /// The incarnation of the node; see [`super::durable::Durable::incarnation`].
+        /// The node's incarnation number, which rises when the node restarts; see
+        /// [`super::durable::Durable::incarnation`].
         incarnation: u64,
     },
     /// Performs an action in a session, at most once.
     InSession {
-        /// The ID of the operation.
+        /// The session and the sequence number, by which a duplicate of this operation is
+        /// recognised.
         id: OperationId,
         /// True if a node sends the operation in the node's own session; false if it belongs to a
         /// client's session. The operation is not applied if the session is of the other kind, so a
@@ -121,13 +123,13 @@ pub enum Operation<C: Value> {
         /// The sender has received the results of this session's operations with lower sequence
         /// numbers than this, and will not ask for them again.
         acknowledged_below: u64,
-        /// The action to perform.
+        /// What the operation does, such as applying a command or changing the members.
         act: Act<C>,
     },
 }
 
 impl<C: Value> Operation<C> {
-    /// The key that identifies this operation.
+    /// Returns the key by which duplicates of this operation are recognised.
     pub fn key(&self) -> OperationKey {
         match self {
             Operation::Open { node, incarnation } => OperationKey::Open { node: *node, incarnation: *incarnation },
@@ -135,7 +137,8 @@ impl<C: Value> Operation<C> {
         }
     }
 
-    /// The feature level that introduced this operation; see [`Act::level`].
+    /// Returns the feature level (protocol version) that introduced this operation; see
+    /// [`Act::level`].
     pub fn level(&self) -> u32 {
         match self {
             Operation::Open { .. } => 0,
@@ -144,7 +147,7 @@ impl<C: Value> Operation<C> {
     }
 }
 
-/// The feature level that a node must support to apply `entry`.
+/// Returns the feature level (protocol version) that a node must support to apply `entry`.
 pub fn entry_level<S: StateMachine>(entry: &Entry<S::Command>) -> u32 {
     let level = |operation: &Operation<S::Command>| match operation {
         Operation::InSession { act: Act::RaiseLevel(settings), .. } => settings.level.max(operation.level()),
@@ -204,12 +207,12 @@ pub enum Act<C: Value> {
     /// is left open. The result is always `Done::Expired`, even if the session is a node's or does
     /// not exist.
     ExpireSession(SessionId),
-    /// Ends every client's session that was last used before this slot.
+    /// Ends each client session whose last use was in a slot before the given one.
     ExpireUnused(Slot),
     /// Applies a command to the state machine.
     Apply(C),
-    /// Raises the feature level by one, and installs the replicated settings; see
-    /// [`crate::replica::settings`].
+    /// Raises the cluster's feature level (protocol version) by one, and installs the given
+    /// replicated settings; see [`crate::replica::settings`].
     RaiseLevel(Arc<Settings>),
     /// Changes the listed settings atomically, with effect from the next slot. If one change is
     /// invalid, none is made.
@@ -219,7 +222,7 @@ pub enum Act<C: Value> {
         /// Identifies the settings that this change is based on, by the slot at which those
         /// settings took effect. If the settings have changed since, this change is refused.
         based_on: Slot,
-        /// Every member with its role.
+        /// The complete new membership: each member with its role.
         members: Vec<(Id, Role)>,
     },
     /// Records a member's addresses, its disk ID, and whether it is to be promoted; see
@@ -228,9 +231,10 @@ pub enum Act<C: Value> {
         /// Identifies the settings that this registration is based on, by the slot at which those
         /// settings took effect. If the settings have changed since, the registration is refused.
         based_on: Slot,
-        /// The member.
+        /// The member whose addresses and disk ID are recorded.
         node: Id,
-        /// The registration, behind a pointer to keep operations small: a batch holds many.
+        /// The member's addresses, disk ID and promotion flag. They are behind a pointer to keep
+        /// operations small, because a batch holds many operations.
         registration: Arc<Registration>,
     },
 }
@@ -252,7 +256,7 @@ impl<C: Value> Act<C> {
 pub enum Done<R: Value> {
     /// The session was opened, and has this ID.
     Opened(SessionId),
-    /// The session, or every unused session, has ended.
+    /// The result of [`Act::ExpireSession`] and [`Act::ExpireUnused`]: the sessions have ended.
     Expired,
     /// The command was applied, and this is its reply.
     Applied(R),

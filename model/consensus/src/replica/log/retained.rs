@@ -29,7 +29,8 @@ impl<S: StateMachine> RetainedState<S> {
         self.state_before_restart = self.has_served_local_reads.then(|| self.latest_state(state).clone());
     }
 
-    /// Frees the retained state if the replica has caught up with it.
+    /// Frees the state that was kept from before the restart, once the replica has applied at least
+    /// as many slots again.
     pub fn release(&mut self, state: &State<S>) {
         self.state_before_restart
             .take_if(|state_before_restart| state_before_restart.applied <= state.executor.applied);

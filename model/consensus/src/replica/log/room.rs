@@ -35,8 +35,8 @@ pub struct Room {
     /// The reserved space: this many bytes of entries can be stored even if another process fills
     /// the disk.
     pub held: u64,
-    /// The most space that the node can have reserved (`held`) before its last restart. A restarted
-    /// node assumes that it had promised this much to the leader.
+    /// An upper bound on the space that the node had reserved before its last restart. A restarted
+    /// node does not know how much space it had promised to the leader, so it assumes this amount.
     pub held_max: u64,
     /// The space that would be available for new values after dropping the old revisions and
     /// truncating the log. 0 if the disk is full.
@@ -49,17 +49,17 @@ pub struct Room {
 /// counted from slot `from` on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Credit {
-    /// The slot from which entries count against this credit: the first undecided slot on the
-    /// node's disk when the node granted the credit.
+    /// The first slot whose entry uses up the reserved space. It was the first undecided slot on
+    /// the node's disk when the node made the reservation.
     pub from: Slot,
     /// The reserved space, in bytes. Entries are measured with [`entry_bytes`].
     pub bytes: u64,
 }
 
 impl Credit {
-    /// Returns how many of the reserved bytes remain after subtracting the entries in the log of
-    /// `value`, from slot `self.from` up to but excluding `end`. Returns `None` if those entries
-    /// need more than was reserved.
+    /// Returns how many of the reserved bytes remain after subtracting the log entries from slot
+    /// `self.from` up to but excluding `end`. `value` is the durable state that holds the log.
+    /// Returns `None` if those entries need more than was reserved.
     fn remaining_bytes<S: StateMachine>(self, value: &Durable<S>, end: Slot) -> Option<u64> {
         // Look up each slot on its own. There are only a few, and `OrdMap::range` would allocate
         // twice.
@@ -68,9 +68,9 @@ impl Credit {
         entries.try_fold(self.bytes, |left, (_, entry)| left.checked_sub(entry_bytes::<S>(entry) as u64))
     }
 
-    /// Whether the reserved space covers the entry in `slot` of the log of `value`, together with
-    /// all earlier entries from slot `self.from` on. If so, a leader may have proposed the entry in
-    /// reliance on this credit.
+    /// Returns whether the reserved disk space is enough for all log entries from slot `self.from`
+    /// through `slot`. If so, a leader may have proposed the entry in `slot` because it relied on
+    /// this reservation. `value` is the durable state that holds the log.
     pub fn covers<S: StateMachine>(self, value: &Durable<S>, slot: Slot) -> bool {
         slot >= self.from && self.remaining_bytes(value, slot + 1).is_some()
     }
@@ -84,8 +84,8 @@ pub struct Report {
     pub credit: Credit,
     /// The node's space for new values, in bytes; see [`Room::free`].
     pub free: u64,
-    /// The free space, in bytes, that every voter of some quorum has ([`SpaceReports::quorum_free_space`]). Only a
-    /// leader sets this field.
+    /// The largest amount of free space, in bytes, that a quorum of voters has: see
+    /// [`SpaceReports::quorum_free_space`]. Only a leader sets this field.
     pub free_at_quorum: u64,
 }
 
@@ -106,7 +106,7 @@ impl Report {
 /// ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct CreditGrant {
-    /// The report to attach to outgoing messages.
+    /// The free-space report that this node attaches to its outgoing messages.
     pub report: Report,
     /// The space that the node has promised, including what remains of earlier promises. The node
     /// must store the entries that fit within it, even if its disk has filled up since.
@@ -114,9 +114,9 @@ pub struct CreditGrant {
 }
 
 impl CreditGrant {
-    /// Returns the initial grant of a node that starts with the state `stored` on its disk. The
-    /// node does not remember how much space it promised before the restart, so it assumes the
-    /// largest amount possible.
+    /// Returns the disk space that a node owes the leader when it starts with the state `stored` on
+    /// its disk. The node does not remember how much space it promised before the restart, so it
+    /// assumes the largest amount possible.
     pub fn at_start<S: StateMachine>(stored: &Durable<S>, space: Room) -> CreditGrant {
         let mut grant = CreditGrant {
             owed_credit: Credit { from: stored.decided, bytes: space.held_max },
@@ -143,8 +143,9 @@ impl CreditGrant {
         self.update_free_space(space);
     }
 
-    /// Updates the report, and raises the promised space if more is now reserved. Call this when
-    /// the free space has changed without a commit.
+    /// Updates this node's free-space report from `space`. If more disk space is now reserved than
+    /// was promised to the leader, raises the promise. Call this when the free space has changed
+    /// without a commit.
     pub fn update_free_space(&mut self, space: Room) {
         self.owed_credit.bytes = self.owed_credit.bytes.max(space.held);
         self.report =
@@ -191,8 +192,9 @@ impl SpaceReports {
         self.latest.retain(|node, _| recent_reporters.contains(node));
     }
 
-    /// Caches the sizes of the leader's proposals. Call this each time the flush timer has fired,
-    /// because a snapshot may replace a proposal as soon as it is decided.
+    /// Caches the sizes of the leader's proposals, because a snapshot may remove an entry from the
+    /// log as soon as it is decided. Call this each time the flush timer, on which the leader
+    /// proposes queued operations, has fired.
     pub fn cache_proposal_sizes<S: StateMachine>(&mut self, state: &State<S>) {
         let Role::Leading(leader) = &state.role else { return };
         self.entry_sizes.extend(leader.proposals.iter().map(|(slot, proposal)| (*slot, proposal.bytes as u64)));
@@ -206,8 +208,8 @@ impl SpaceReports {
         if std::mem::replace(&mut self.ballot, leader.ballot) != leader.ballot {
             self.entry_sizes.clear();
         }
-        // A node whose report counts from a slot below `oldest` is too far behind to vote, so its
-        // reserved space counts as 0.
+        // A node whose reservation starts at a slot below `oldest` lags too far behind to vote, so
+        // its reserved space counts as 0.
         let oldest = decided.saturating_sub(state.executor.horizon(&replica.options));
         self.entry_sizes = self.entry_sizes.split_off(&oldest);
         let undecided: u64 = leader.proposals.values().map(|proposal| proposal.bytes as u64).sum();
@@ -287,8 +289,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// that took those writes from clients resend them until their deadlines pass.
     pub(crate) fn ask_for_credit(&mut self) {
         let Durable { log, decided, .. } = &*self.state.durable;
-        // The voters have just been asked if the last decided entry is a no-op. If a snapshot has
-        // already replaced that entry, assume that it was a no-op.
+        // The leader requests new space reports by proposing a no-op. So if the last decided entry
+        // is a no-op, the voters have just reported. If a snapshot has already replaced that entry,
+        // assume that it was a no-op.
         let has_asked = log.get(&decided.saturating_sub(1)).is_none_or(|last| *last == Entry::Noop);
         let leader = self.leader_mut();
         if !leader.proposals.is_empty() {

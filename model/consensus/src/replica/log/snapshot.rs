@@ -35,13 +35,15 @@ use serde::{Deserialize, Serialize};
 use stateright::actor::{Command, Id};
 use std::ops::Range;
 
-/// The part of a snapshot that has arrived.
+/// A snapshot that this replica is receiving from a peer, as far as it has arrived.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(bound = "S: StateMachine")]
 pub struct Arriving<S: StateMachine> {
-    /// The items that have arrived. Its `applied` is the slot of the complete snapshot.
+    /// The state that the chunks received so far have built. Its field `applied` already holds the
+    /// slot of the complete snapshot.
     pub executor: Executor<S>,
-    /// The key of the last item that has arrived.
+    /// The key of the last snapshot record that has arrived. The next chunk continues after this
+    /// key.
     pub after: Option<SnapshotKeyOf<S>>,
 }
 
@@ -50,27 +52,28 @@ pub struct Arriving<S: StateMachine> {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(bound = "S: StateMachine")]
 pub struct OutgoingTransfer<S: StateMachine> {
-    /// The data that the member is being sent.
+    /// Whether the transfer is sending the snapshot or the log after it, and how far the member has
+    /// got.
     pub sent: Sent<S>,
     /// The number of resend ticks since the member last showed progress by asking for new data. A
     /// *resend tick* is one firing of the resend timer.
     pub silent: u32,
-    /// The backoff for resending: the most recently sent chunk is sent again only once the tick
-    /// count in `silent` has reached this number.
+    /// When to resend the last chunk: once the count of timer ticks without progress (the field
+    /// `silent`) has reached this number. It grows with each resend, as a backoff.
     pub again: u32,
     /// The bytes of log that the member will need after it has installed the snapshot. The sender
     /// does not truncate these entries.
     pub behind: usize,
-    /// The bytes of snapshot items that the member has received so far.
+    /// The bytes of snapshot data that the member has received so far.
     ///
-    /// Each received byte lets the member fall one more byte behind in the log. So a snapshot of
-    /// any size can be transferred, if it is sent at least as fast as the log grows. The member is
-    /// too far behind, and its transfer is abandoned, if `behind` exceeds the option `kept_bytes`
-    /// plus `given`.
+    /// The transfer is abandoned if the log that is kept for the member (`behind`) exceeds the
+    /// option `kept_bytes` plus this number. The limit thus grows with the member's progress, so a
+    /// snapshot of any size can be transferred if it is sent at least as fast as the log grows.
     pub given: usize,
 }
 
-/// The data that a member is being sent.
+/// What a transfer is currently sending to a lagging member: first a snapshot, then the log entries
+/// after that snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(bound = "S: StateMachine")]
 pub enum Sent<S: StateMachine> {
@@ -149,9 +152,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         let every = self.state.executor.snapshot_every(&self.replica.options);
         let applied = self.state.executor.applied;
         if every != 0 && applied.is_multiple_of(every) {
-            // `slots` is the largest of `every`, 2 * `every`, 4 * `every`, ... that divides
-            // `applied`. The state machine decides whether a snapshot every `slots` slots is
-            // affordable, so a large state is snapshotted less often.
+            // Let a large state skip snapshots. Find the longest interval that ends at this slot,
+            // among the configured interval times 1, 2, 4 and so on. Take the snapshot only if the
+            // state machine can afford one per such interval.
             let slots = every << (applied / every).trailing_zeros();
             if !self.state.executor.machine.affords_snapshot(slots) {
                 return;
@@ -208,8 +211,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// Accounts for a newly decided slot in the outgoing transfers. Adds the entry's size in bytes
-    /// to `behind` in each transfer whose receiver will need the entry.
+    /// Adds the size of `entry`, newly decided in `slot`, to the log backlog (the field `behind`)
+    /// of each outgoing snapshot transfer whose receiver will need that entry.
     pub(crate) fn count_lag(&mut self, slot: Slot, entry: &Entry<S::Command>) {
         if !self.state.serving.is_empty() {
             let bytes = entry_bytes::<S>(entry);
@@ -225,8 +228,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         entries.map(|(_, entry)| entry_bytes::<S>(entry)).fold(0, usize::saturating_add)
     }
 
-    /// Returns the first slot of the tail: the last entries before the snapshot, which truncation
-    /// keeps. The tail has at most `slots_max` slots and `bytes_max` bytes.
+    /// Returns the first slot that stays in the log when the log is truncated. Of the entries that
+    /// the snapshot covers, the log keeps the newest: at most `slots_max` entries and `bytes_max`
+    /// bytes.
     fn tail_start(&self, slots_max: u64, bytes_max: usize) -> Slot {
         let durable = &self.state.durable;
         let slot = durable.snapshot.applied;
@@ -247,9 +251,10 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     }
 
     /// Asks `src` for further entries, after `src` has sent new entries or the end of a snapshot.
-    /// Unlike `fetch`, this clears `fetching`, so the next heartbeat that shows missing entries
-    /// triggers another `Fetch` at once. This replica must not wait for an answer here, because
-    /// `src` sends none if it has no more entries.
+    ///
+    /// `src` sends no answer if it has no more entries. So, unlike `fetch`, this does not mark a
+    /// request as outstanding (the flag `fetching`), and the next heartbeat that shows missing
+    /// entries triggers another `Fetch` at once.
     pub(crate) fn fetch_next(&mut self, src: Id) {
         self.state.to_mut().fetching = false;
         self.send_fetch(src);
@@ -288,9 +293,11 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.fetch(source.unwrap_or(leader));
     }
 
-    /// Runs on each resend tick, and counts the tick for the incoming and all outgoing snapshot
-    /// transfers. Ends an outgoing transfer whose receiver has made no progress for longer than its
-    /// timeout, [`Options::patience`] ticks. Also clears `fetching`, so that a lost `Fetch` can be
+    /// Advances the timeout counters of the incoming and all outgoing snapshot transfers. Call this
+    /// each time the resend timer fires.
+    ///
+    /// An outgoing transfer ends if its receiver has made no progress for more than
+    /// [`Options::patience`] ticks. The flag `fetching` is cleared, so that a lost `Fetch` can be
     /// repeated.
     pub(crate) fn tick_transfer_timeouts(&mut self) {
         LaterPoint::ChunkAwaited
@@ -325,9 +332,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     pub(crate) fn on_fetch(&mut self, src: Id, from: Slot, arriving: Option<Arrived<S::Place>>) {
         if let Some(transfer) = self.state.serving.get(&src) {
             let durable = &self.state.durable;
-            // The member now needs the log from slot `from` on, so `behind`, the size of the log
-            // that is kept for it, must be adjusted. `from` may be above or below the slot that it
-            // needed before.
+            // Update the size of the log that is kept for the member, which now needs the entries
+            // from slot `from` on. That slot may be above or below the one that it needed before.
             if from >= durable.decided {
                 self.state.to_mut().serving.remove(&src);
             } else if from >= self.first_sendable_slot(src) {
@@ -336,9 +342,10 @@ impl<S: StateMachine> Handler<'_, '_, S> {
                 let received_bytes = self.log_bytes(needed..from.max(needed));
                 let behind = (transfer.behind + self.log_bytes(from..needed.max(from))).saturating_sub(received_bytes);
                 let transfer = match transfer.sent {
-                    // The member has made no progress, so `silent` is not reset. `from` can even
-                    // decrease: a member that restarts may have saved fewer entries than it had
-                    // learned, and then needs some of them a second time.
+                    // The member has made no progress, so its timeout counter (`silent`) is not
+                    // reset. The requested slot `from` can even decrease: a member that restarts
+                    // may have saved fewer entries than it had learned, and then needs some of them
+                    // a second time.
                     Sent::Entries(before) if from <= before => OutgoingTransfer { sent, behind, ..transfer.clone() },
                     Sent::Entries(_) => OutgoingTransfer { sent, silent: 0, again: 1, behind, ..*transfer },
                     Sent::Parts(..) => {
@@ -395,7 +402,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
                     Some((_, received, transfer)) => {
                         (transfer.behind, transfer.given + snapshot_bytes_between(snapshot, received.as_ref(), to))
                     }
-                    // The member may have received these items from another node.
+                    // This transfer is new, but the member may already have received the start of
+                    // the same snapshot from another node. Count that part as received.
                     None => {
                         let decided = self.state.durable.decided;
                         (self.log_bytes(snapshot.applied..decided), snapshot_bytes_between(snapshot, None, to))
@@ -435,10 +443,11 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         let arriving = durable.arriving.as_ref();
         let same = arriving.is_some_and(|arriving| arriving.executor.applied == slot);
         let next = same && arriving.is_some_and(|arriving| arriving.after == after);
-        // The first chunk of a different snapshot replaces a partly received one in two cases:
-        // - `replaced`: the new snapshot is later, and the partial one came from the same sender or
-        //   its sender is unknown.
-        // - `silent`: the partial one has not grown for `source_patience` resend ticks.
+        // The first chunk of a different snapshot replaces a partly received snapshot only in two
+        // cases. Either the new snapshot is later, and the partial one came from the same sender or
+        // an unknown sender. Or the partial one has stopped growing, for as many timer ticks as the
+        // option `source_patience` allows.
+        //
         // Without this restriction, two senders could replace each other's snapshots for ever, and
         // neither transfer would finish.
         let later = arriving.is_some_and(|arriving| arriving.executor.applied < slot);

@@ -15,30 +15,32 @@ use stateright::actor::Id;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::Arc;
 
-/// The key of an item. Its order is the order of the items in a snapshot.
+/// The key of a [`SnapshotItem`]. A snapshot is stored and sent in the order of these keys.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(bound = "P: Value")]
 pub enum SnapshotKey<P: Value> {
-    /// An item of the state machine.
+    /// The key of one piece of the state machine's data, such as a key-value pair.
     Item(P),
-    /// A session.
+    /// The key of a client session.
     Session(SessionId),
-    /// The result of an operation, in its session.
+    /// The key of an operation's result, which the operation's session caches.
     Done(OperationId),
-    /// The settings, from feature level 1 on.
+    /// The key of the cluster-wide settings, which a snapshot contains from feature level 1 on.
     Settings,
 }
 
-/// An item of the applied state.
+/// One piece of a snapshot: a part of the state machine's data, a session, a cached result of an
+/// operation, or the cluster-wide settings.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(bound = "I: Value, R: Value")]
 pub enum SnapshotItem<I: Value, R: Value> {
-    /// An item of the state machine.
+    /// One piece of the state machine's data, such as a key-value pair.
     Item(I),
-    /// A session without its results.
+    /// A client session. The results that it caches are separate snapshot items.
     Session {
-        /// If a node opened the session for itself: the node's id and its incarnation number, which
-        /// tells this session from the node's earlier ones. `None` for a client's session.
+        /// For a session that a node opened for itself, the node's ID and incarnation number. The
+        /// incarnation number distinguishes this session from the node's earlier ones. `None` for a
+        /// client's session.
         owner: Option<(Id, u64)>,
         /// The slot of the latest operation in the session.
         used: Slot,
@@ -48,7 +50,7 @@ pub enum SnapshotItem<I: Value, R: Value> {
     },
     /// The result of an operation.
     Done(Done<R>),
-    /// The settings.
+    /// The cluster-wide settings.
     Settings(Arc<Settings>),
 }
 
@@ -57,7 +59,7 @@ pub type SnapshotKeyOf<S> = SnapshotKey<<S as StateMachine>::Place>;
 /// The type of snapshot items for the state machine `S`.
 pub type SnapshotItemOf<S> = SnapshotItem<<S as StateMachine>::Item, <S as StateMachine>::Reply>;
 
-/// The applied state is written as its slot and its items.
+/// Serializes the applied state as the number of applied slots, and the snapshot items.
 impl<S: StateMachine> Serialize for Executor<S> {
     fn serialize<T: Serializer>(&self, serializer: T) -> Result<T::Ok, T::Error> {
         let pieces: Vec<_> = self.pieces(None).collect();

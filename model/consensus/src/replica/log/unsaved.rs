@@ -18,7 +18,7 @@ use crate::replica::ballot::Slot;
 /// timer to the next. It is reset whenever the replica starts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct UnsavedDecisions {
-    /// The decided entries below this slot match the stored log, so they are not compared again.
+    /// All decided entries below this slot are known to be on disk, so later checks skip them.
     stored_below: Slot,
     /// The first undecided slot when the resend timer last fired. The entries below it should be on
     /// disk by now.

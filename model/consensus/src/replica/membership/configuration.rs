@@ -14,7 +14,7 @@ use std::ops::Range;
 /// The role of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Role {
-    /// Promises, votes, and may lead.
+    /// A full member: it acts as an acceptor in both Paxos phases, and may become the leader.
     Voter,
     /// Learns what is decided and serves clients, but counts in no quorum.
     Learner,
@@ -33,9 +33,9 @@ pub struct Configuration {
     /// The most sessions that may be open; at least 1. When another one is opened, the least
     /// recently used session ends.
     pub sessions_max: usize,
-    /// The most results that a session keeps; at least 1. An operation is applied only if its
-    /// sequence number is below `n + replies_max`, where `n` is the lowest sequence number whose
-    /// result the client has not acknowledged.
+    /// The maximum number of results that a client session stores; at least 1. An operation is
+    /// applied only if its sequence number is below `n + replies_max`, where `n` is the lowest
+    /// sequence number whose result the client has not acknowledged.
     pub replies_max: u64,
 }
 
@@ -107,13 +107,15 @@ impl Configurations {
 
     /// The configuration of `slot`.
     pub fn at(&self, slot: Slot) -> &Configuration {
-        let (_, configuration) = self.from.get_prev(&slot).expect("slot 0 has a configuration");
+        let (_, configuration) =
+            self.from.get_prev(&slot).expect("a configuration should exist, because every schedule has one for slot 0");
         configuration
     }
 
     /// Returns the slot at which the latest configuration takes effect, and that configuration.
     pub fn latest(&self) -> (Slot, &Configuration) {
-        let (from, configuration) = self.from.get_max().expect("slot 0 has a configuration");
+        let (from, configuration) =
+            self.from.get_max().expect("a configuration should exist, because every schedule has one for slot 0");
         (*from, configuration)
     }
 

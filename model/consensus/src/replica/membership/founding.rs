@@ -93,7 +93,8 @@ impl<C: Value> Proposer<C> {
             && let Some(marker) = votes.iter().find(|vote| is_bootstrap_marker(vote))
             && let Some((_, entry)) = self.votes.get_mut(&0)
         {
-            // The entry opens a session, and then raises the level by one at a time.
+            // The entry's first operation opens a session, and each further one raises the feature
+            // level by one. Keep only as many raises as the marker asks for.
             *entry =
                 Entry::Batch(entry.operations().iter().take(1 + level_of_marker(&marker.entry)).cloned().collect());
         }
@@ -101,9 +102,10 @@ impl<C: Value> Proposer<C> {
 }
 
 impl<S: StateMachine> Handler<'_, '_, S> {
-    /// Returns this replica's own votes, for the start of its candidacy. On an initial member's
-    /// unused disk, slot 0 holds only a placeholder (the bootstrap marker). The result then has the
-    /// entry that bootstraps the cluster in its place.
+    /// Returns the votes that this replica reports to itself when it becomes a candidate. If its
+    /// disk is that of a new cluster's initial member, its vote in slot 0 is only a placeholder
+    /// (the bootstrap marker). The result then has the entry that bootstraps the cluster instead of
+    /// that placeholder.
     pub(crate) fn votes_of_candidate(&self) -> Vec<Vote<S::Command>> {
         let mut votes = self.votes();
         if let Some(marker) = votes.iter_mut().find(|vote| is_bootstrap_marker(vote)) {

@@ -23,9 +23,9 @@ use crate::replica::message::{Message, MessageOf};
 use crate::replica::snapshot_items::SnapshotKey;
 use stateright::actor::Id;
 
-/// Whether `message` may contain the replicated settings, which raise a replica from feature level
-/// 0 to level 1. The settings are the last item of a snapshot, so every chunk before the last one
-/// is assumed to lead to them.
+/// Whether `message` may deliver the cluster-wide settings, which a replica needs to move from
+/// feature level 0 to level 1. A snapshot carries the settings at its very end, so every earlier
+/// chunk of a snapshot counts too.
 pub(crate) fn may_bring_settings<S: StateMachine>(message: &MessageOf<S>) -> bool {
     match message {
         Message::Decided { entries, .. } => entries.iter().any(|entry| raises_level_above(0, entry)),
@@ -35,8 +35,8 @@ pub(crate) fn may_bring_settings<S: StateMachine>(message: &MessageOf<S>) -> boo
 }
 
 impl<S: StateMachine> Handler<'_, '_, S> {
-    /// Whether `node` joined later, and so may lack the configuration file with which the cluster
-    /// began.
+    /// Whether `node` was added after the cluster was created. Such a node may lack the
+    /// configuration file that lists the initial members.
     fn joined_after_bootstrap(&self, node: Id) -> bool {
         self.state.executor.level() > 0 && !self.replica.configurations.at(0).members.contains_key(&node)
     }
@@ -59,9 +59,11 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         if !has_settings && self.joined_after_bootstrap(dst) { &self.state.executor } else { snapshot }
     }
 
-    /// Asks a leader or candidate for the log, if the configuration file does not list that node as
-    /// a voter and this replica has no leader to learn from. This does not set `fetching`, so that
-    /// a node which never answers cannot hold back the fetches from others.
+    /// Asks `src`, a leader or candidate, for the log. Does so only if this replica has no leader,
+    /// and its configuration file does not list `src` as a voter.
+    ///
+    /// The fetch is not recorded in `fetching`, so that a node which never answers cannot block
+    /// fetches from other nodes.
     pub(crate) fn fetch_from_unlisted_voter(&mut self, src: Id, message: &MessageOf<S>) {
         let is_from_leader_or_candidate =
             matches!(message, Message::PreVote { .. } | Message::Prepare { .. } | Message::Heartbeat { .. });

@@ -19,7 +19,7 @@ use crate::replica::snapshot_items::SnapshotItem;
 use crate::replica::{Handler, Role};
 use stateright::actor::Id;
 
-/// Whether an entry raises the level above `supported`.
+/// Whether `entry` has an operation that raises the feature level above `supported`.
 pub(crate) fn raises_level_above<C: Value>(supported: u32, entry: &Entry<C>) -> bool {
     let raises = |operation: &Operation<C>| match operation {
         Operation::InSession { act: Act::RaiseLevel(settings), .. } => settings.level > supported,
@@ -100,8 +100,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             Role::Leading(leader) if leader.ballot == ballot => {
                 let horizon = self.state.executor.horizon(&self.replica.options);
                 let is_within_horizon = decided.is_some_and(|decided| decided.saturating_add(horizon) >= leader.next);
-                // A learner of an older release cannot apply the log, however few slots it is
-                // behind.
+                // A learner whose release does not support the cluster's feature level cannot apply
+                // the log. So it never counts as caught up, however few slots it is behind.
                 let is_within_horizon = is_within_horizon && level >= self.state.executor.level();
                 let is_news = is_within_horizon && !leader.caught_up.contains(&src);
                 if leader.levels.get(&src) != Some(&level) || is_news {

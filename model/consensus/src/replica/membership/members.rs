@@ -46,7 +46,8 @@ use stateright::actor::Id;
 const NODE_NUMBER_LIMIT: usize = 1 << 16;
 
 impl Settings {
-    /// The latest membership change is complete once all slots below this one are decided.
+    /// Returns the slot at which the latest membership change is complete. Once all slots below
+    /// that slot are decided, removed nodes may be switched off, and the next change may begin.
     pub fn complete_at(&self) -> Slot {
         let (effective_from, _) = self.configurations.latest();
         if effective_from == 0 { 0 } else { effective_from + self.horizon }
@@ -95,8 +96,8 @@ impl Settings {
 }
 
 impl<S: StateMachine> State<S> {
-    /// Whether this replica, node `id`, was removed, and the change is complete. Its node may be
-    /// switched off.
+    /// Whether this replica, whose node number is `id`, was removed from the cluster by a
+    /// membership change that is now complete. If so, the node can safely be switched off.
     pub fn has_left(&self, id: Id) -> bool {
         let settings = self.executor.settings.as_ref();
         settings.is_some_and(|settings| {
@@ -107,8 +108,8 @@ impl<S: StateMachine> State<S> {
 }
 
 impl<S: StateMachine> Handler<'_, '_, S> {
-    /// Whether this replica is a voter, and so may lead. That includes a configuration that is
-    /// decided but has not taken effect yet.
+    /// Whether this replica is a voter, and so may lead. The replica also counts as a voter if a
+    /// decided membership change makes it one, but has not taken effect yet.
     pub(crate) fn is_voter(&self) -> bool {
         self.knows_as_voter(self.id)
     }
@@ -139,7 +140,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.state.executor.level() > 0 || file.is_empty() || file.contains_key(&node)
     }
 
-    /// Whether `node` may vote or lead, as far as this replica can know.
+    /// Whether to accept that `node` votes or leads. At feature level 0, the configuration file has
+    /// to list `node` as a voter, unless the file lists no members. From level 1 on the result is
+    /// always true, because this replica may lack the entry that promoted `node`.
     pub(crate) fn may_be_voter(&self, node: Id) -> bool {
         let file = self.replica.configurations.at(0);
         self.state.executor.level() > 0 || file.members.is_empty() || file.is_voter(node)
@@ -156,11 +159,11 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// leader. Sends an `AskLevel` to each one that has not yet reported so, to ask for its
     /// progress.
     ///
-    /// Only the nodes that this leader knows as learners are checked. A node may also become a
-    /// learner through an earlier membership change that the leader has not applied yet. Skipping
-    /// that node is safe. The leader drops its queue when it applies the earlier change, so it can
-    /// propose the promotion at most `window` slots after that change. The earlier change is not
-    /// complete by then, so the executor refuses the promotion.
+    /// Only the nodes that this leader knows as learners are checked. This skips a node that
+    /// becomes a learner through an earlier membership change that the leader has not applied yet.
+    /// Skipping is safe, because the executor will refuse that promotion: the leader drops its
+    /// queue when it applies the earlier change, so the promotion is proposed at most `window`
+    /// slots after that change, which is not complete by then.
     pub(crate) fn have_caught_up(&mut self, members: &[(Id, MemberRole)]) -> bool {
         let Role::Leading(leader) = &self.state.role else { return false };
         let present = self.all_configurations().latest().1.clone();
@@ -178,9 +181,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         all_caught_up
     }
 
-    /// Runs after a slot was applied. If the entry changed the membership, this leader begins a new
-    /// ballot to get promises from the new members. `before` is the slot at which the previous
-    /// configuration took effect.
+    /// Makes a leader begin a new ballot if the entry that was just applied changed the membership,
+    /// because the leader needs promises from the new members. `before` is the slot at which the
+    /// previous configuration took effect.
     pub(crate) fn restart_ballot_if_members_changed(&mut self, before: Slot) {
         let (effective_from, _) = self.all_configurations().latest();
         if !matches!(self.state.role, Role::Leading(_)) {

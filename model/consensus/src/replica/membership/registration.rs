@@ -14,7 +14,7 @@ use std::sync::Arc;
 /// host name of at most 253 bytes, and a port.
 pub const TEXT_MAX: usize = 260;
 
-/// The data that one member has registered in the log.
+/// A member's addresses, disk ID and promotion rule, as recorded in the replicated log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Registration {
     /// The address at which other nodes reach the member: `host:port`.
@@ -33,7 +33,7 @@ pub enum Promotion {
     /// The member stays a learner.
     #[default]
     Never,
-    /// The learner becomes a voter.
+    /// Once it has caught up, the learner is added to the voters, without replacing a member.
     Votes,
     /// The learner becomes a voter in place of this member, which is removed.
     Replaces(Id),

@@ -26,7 +26,8 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-/// The highest feature level of the replica itself. A state machine may have higher ones: see
+/// The highest feature level (the replicated version number that enables newer features) that the
+/// consensus layer itself defines. A state machine may define higher levels: see
 /// [`StateMachine::highest_level`].
 pub const LEVEL: u32 = 1;
 /// The upper limit on `window`, the number of slots that a leader may have undecided at a time. The
@@ -34,24 +35,28 @@ pub const LEVEL: u32 = 1;
 /// and a node sets `horizon` to at most twice this limit.
 pub const WINDOW_MAX: u64 = 32;
 
-/// The upper limit on `horizon`, in slots.
+/// The upper limit on [`Settings::horizon`]: the number of slots, counted from the first undecided
+/// one, in which an acceptor may vote.
 const HORIZON_SLOTS_MAX: u64 = 1 << 16;
 
 /// The replicated settings, which determine how entries are applied from level 1 on.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Settings {
-    /// The feature level.
+    /// The cluster's feature level: a replicated version number that enables newer features once
+    /// all members support them.
     pub level: u32,
     /// A random number, which tells this cluster from others of the same name.
     pub cluster_id: u64,
     /// The first slot for which these settings hold.
     pub since: Slot,
-    /// The members, and the limits on sessions, of each slot.
+    /// The cluster's membership and its limits on client sessions, by the log slot from which they
+    /// apply.
     #[serde(with = "configuration_list")]
     pub configurations: Configurations,
     /// The next unused node number. No member has ever had this number or a higher one.
     pub next_number: usize,
-    /// The members' registrations, sorted by node number.
+    /// The addresses and the disk ID that each member has recorded in the log, sorted by node
+    /// number.
     pub registered: Vec<(Id, Registration)>,
     /// How many slots a leader may have proposed and undecided at a time.
     pub window: u64,
@@ -98,7 +103,7 @@ impl Change {
         }
     }
 
-    /// The new value.
+    /// Returns the value that this change assigns to its setting.
     pub fn value(self) -> u64 {
         let (Change::Window(value)
         | Change::SnapshotEvery(value)
@@ -132,7 +137,7 @@ impl Settings {
         self.configurations.latest().1
     }
 
-    /// The members of `slot` and of all later slots.
+    /// Returns every node that is a member in `slot` or in any later slot.
     pub fn members_from(&self, slot: Slot) -> BTreeSet<Id> {
         let configurations = self.configurations.over(slot..Slot::MAX);
         configurations.flat_map(|configuration| configuration.members.keys().copied()).collect()
@@ -211,14 +216,15 @@ mod configuration_list {
 }
 
 impl<S: StateMachine> Executor<S> {
-    /// The feature level.
+    /// Returns the cluster's feature level: the replicated version number that enables newer
+    /// features.
     pub fn level(&self) -> u32 {
         self.settings.as_ref().map_or(0, |settings| settings.level)
     }
 
-    /// Returns the configurations from the replicated settings. At feature level 0 there are no
-    /// such settings, so this returns `file`, the configurations from the node's configuration
-    /// file.
+    /// Returns the membership and the session limits for each log slot, from the replicated
+    /// settings. If the cluster has no replicated settings yet (feature level 0), returns `file`,
+    /// which comes from the node's configuration file.
     pub fn configurations<'a>(&'a self, file: &'a Configurations) -> &'a Configurations {
         self.settings.as_ref().map_or(file, |settings| &settings.configurations)
     }
@@ -228,7 +234,8 @@ impl<S: StateMachine> Executor<S> {
         self.settings.as_ref().map_or(file.window, |settings| settings.window)
     }
 
-    /// How far beyond the first undecided slot a replica votes.
+    /// Returns the number of slots, counted from the first undecided one, in which a replica may
+    /// vote.
     pub fn horizon(&self, file: &Options) -> u64 {
         self.settings.as_ref().map_or(file.horizon, |settings| settings.horizon)
     }
@@ -280,8 +287,8 @@ impl<S: StateMachine> Executor<S> {
         is_allowed
     }
 
-    /// Applies the membership change of the entry in `slot`, if it is allowed. Returns whether it
-    /// was.
+    /// Applies the membership change that was decided in `slot`. Returns false, and changes
+    /// nothing, if the change is not allowed.
     pub(crate) fn change_members(&mut self, slot: Slot, based_on: Slot, members: &[(Id, Role)]) -> bool {
         let changed = self.settings.as_ref().and_then(|settings| settings.with_members(slot, based_on, members));
         let is_allowed = changed.is_some();
@@ -292,7 +299,8 @@ impl<S: StateMachine> Executor<S> {
         is_allowed
     }
 
-    /// Applies the registration of the entry in `slot`, if it is allowed. Returns whether it was.
+    /// Records the addresses and the disk ID of `node`, as decided in `slot`. Returns false, and
+    /// changes nothing, if that registration is not allowed.
     pub(crate) fn register(&mut self, slot: Slot, based_on: Slot, node: Id, registration: &Registration) -> bool {
         let settings = self.settings.as_ref();
         let changed = settings.and_then(|settings| settings.with_registration(slot, based_on, node, registration));

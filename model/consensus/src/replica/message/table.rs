@@ -43,7 +43,8 @@ pub enum Payload<'a, C: Value, R: Value, Q: Value, P: Value, I: Value> {
     Votes(&'a [Vote<C>]),
     /// A position in a snapshot; `None` for its beginning.
     Key(Option<&'a SnapshotKey<P>>),
-    /// A snapshot chunk: the key after which it begins, and its items.
+    /// A chunk of a snapshot: the key after which the chunk begins, and the chunk's keys with their
+    /// values.
     Chunk(Option<&'a SnapshotKey<P>>, &'a [(SnapshotKey<P>, SnapshotItem<I, R>)]),
 }
 
@@ -85,13 +86,14 @@ impl<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value> Message<C, R, Q
         Properties { name, level, between_nodes, payload }
     }
 
-    /// The lowest feature level that a node must support to read this message, with all it holds.
+    /// Returns the lowest feature level (protocol version) that a node must support to decode this
+    /// message, including its payload.
     pub fn level(&self) -> u32 {
         let Properties { level, payload, .. } = self.properties();
         match payload {
             Payload::Operations(operations) => operations.iter().map(Operation::level).fold(level, u32::max),
-            // Entries need no higher level, because a leader proposes a new kind of operation only
-            // once every member supports it.
+            // Log entries in the payload do not raise the required feature level, because a leader
+            // proposes a new kind of operation only once every member supports it.
             _ => level,
         }
     }

@@ -16,8 +16,10 @@ use crate::replica::operation::{Entry, entry_bytes};
 use stateright::actor::Id;
 
 /// The limit on the total size of an acceptor's undecided votes, in bytes. It ensures that a
-/// promise, which reports all these votes, fits in one message. The limit is checked only for an
-/// entry that exceeds the batch size limit `bytes_max`, and never in the first undecided slot.
+/// promise, which reports all these votes, fits in one message.
+///
+/// The acceptor checks this limit only before it votes for an entry that is larger than a normal
+/// batch (the option `bytes_max`). A vote in the first undecided slot is exempt.
 #[doc(hidden)]
 pub const VOTES_BYTES_MAX: usize = 24 << 20;
 

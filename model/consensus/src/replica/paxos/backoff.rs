@@ -15,7 +15,7 @@ use crate::replica::{Replica, Role, State};
 use stateright::actor::Id;
 use std::time::Duration;
 
-/// How far the election timeout of one replica has grown.
+/// The exponential backoff of one replica's election timeout.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Backoff {
     doublings: u32,

@@ -21,10 +21,14 @@ use stateright::actor::Id;
 use std::collections::BTreeSet;
 
 impl<S: StateMachine> Handler<'_, '_, S> {
-    /// The election timer fired. A leader steps down if it has not heard a quorum since the timer
-    /// fired before. Any other voter tries to lead, or tries again. A learner stops following its
-    /// leader. If it may have been demoted, it also reports its promised ballot to the voters,
-    /// because that promise may be what keeps it from following.
+    /// Handles the expiry of the election timer.
+    ///
+    /// A leader steps down if it has not heard from a quorum since the previous expiry. Any other
+    /// voter starts an election.
+    ///
+    /// A learner stops following its leader. A learner that may once have been a voter also reports
+    /// its promised ballot to the voters, because that promise may prevent it from following the
+    /// current leader.
     pub(crate) fn on_election_timeout(&mut self) {
         self.arm_election();
         if !self.is_voter() {
@@ -114,10 +118,10 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Tells `candidate` which ballot this replica has promised, so that it can choose a higher
     /// one. Called when this replica refuses it a pre-vote because its ballot is too low.
     ///
-    /// Sends nothing if this replica knows both itself and the candidate as voters: its election
-    /// timer then makes it ask the candidate for a pre-vote. That request carries the promise. In
-    /// other cases no such request may ever be sent, although entries that this replica lacks may
-    /// have made both nodes voters.
+    /// Sends nothing if this replica regards both itself and the candidate as voters. Its own next
+    /// pre-vote request will then carry the promised ballot to the candidate. Otherwise this
+    /// replica may never send such a request, although log entries that it lacks may have made both
+    /// nodes voters.
     fn report_promise(&mut self, candidate: Id) {
         if !(self.is_voter() && self.knows_as_voter(candidate)) {
             CoveragePoint::PromiseTold.hit();
@@ -125,8 +129,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// A message that reports this replica's promise. It is a `PreVote` request, since those carry
-    /// the sender's promised ballot.
+    /// Returns a message that tells a peer which ballot this replica has promised. A `PreVote`
+    /// request serves this purpose, because it carries the sender's promised ballot.
     fn promise_as_pre_vote(&self) -> MessageOf<S> {
         Message::PreVote { ballot: self.next_ballot(), promised: self.state.durable.promised }
     }
@@ -146,7 +150,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.prepare_if_pre_vote_won();
     }
 
-    /// Begins the ballot if a quorum has given its pre-votes.
+    /// Starts phase 1 of Paxos if a quorum has granted its pre-votes.
     fn prepare_if_pre_vote_won(&mut self) {
         if let Role::Polling { granted, .. } = &self.state.role
             && self.all_configurations().is_quorum_over(self.undecided_slots(), granted)
@@ -156,7 +160,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// Stops leading, trying to lead, and following a leader.
+    /// Makes this replica a follower without a leader. It gives up any leadership or candidacy.
     pub(crate) fn follow_nobody(&mut self) {
         if self.state.following.is_some() || !matches!(self.state.role, Role::Following) {
             let state = self.state.to_mut();

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(bound = "C: Value")]
 pub struct Proposal<C: Value> {
-    /// The entry.
+    /// The log entry that the leader has proposed for the slot.
     pub entry: Entry<C>,
     /// The approximate size of the entry, in bytes.
     pub bytes: usize,
@@ -37,9 +37,11 @@ pub struct Leader<C: Value> {
     pub proposals: BTreeMap<Slot, Proposal<C>>,
     /// Operations that wait to be proposed.
     pub queue: VecDeque<Operation<C>>,
-    /// The keys of the operations that are queued or proposed, so that a duplicate is not queued.
+    /// The identifiers of the operations that are queued or proposed. They keep a resent operation
+    /// from being queued twice.
     pub known: BTreeSet<OperationKey>,
-    /// The members that this leader has heard since its election timer last fired.
+    /// The members that this leader has received a message from since its election timer last
+    /// fired.
     pub contacts: BTreeSet<Id>,
     /// The number of the latest read round: a round of heartbeats that confirms the leadership for
     /// a batch of linearizable reads.
@@ -57,8 +59,9 @@ pub struct Leader<C: Value> {
     /// the election timer last fired.
     #[serde(default)]
     pub levels: BTreeMap<Id, u32>,
-    /// The learners that are close enough to be promoted to voters. Since the election timer last
-    /// fired, each has reported a first undecided slot at most `horizon` slots below `next`.
+    /// The learners that have caught up enough to be promoted to voters. A learner qualifies if,
+    /// since the election timer last fired, it has reported a first undecided slot that lags `next`
+    /// by no more than the number of slots that a replica may vote ahead (the `horizon`).
     #[serde(default)]
     pub caught_up: BTreeSet<Id>,
 }
@@ -78,7 +81,10 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Begins to lead in `ballot`. All slots below `decided` are decided. Every voter counts as
     /// heard at first, so the leader has a whole election timeout to hear a quorum.
     pub(crate) fn lead(&mut self, ballot: Ballot, decided: Slot) {
-        assert_eq!(self.state.durable.promised, ballot, "a leader has promised its own ballot");
+        assert_eq!(
+            self.state.durable.promised, ballot,
+            "the promised ballot should be the one in which the replica begins to lead"
+        );
         let leader = Leader {
             ballot,
             next: decided,

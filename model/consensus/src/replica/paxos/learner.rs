@@ -40,9 +40,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// The decision: decides the entries that a quorum has voted for, in slot order, up to the
-    /// first one without a quorum. Returns true if it decided any entry; the caller must then send
-    /// heartbeats to announce the decisions.
+    /// Decides the entries that a quorum has voted for, in slot order, up to the first one without
+    /// a quorum. Returns true if it decided any entry; the caller must then send heartbeats to
+    /// announce the decisions.
     ///
     /// One exception: a decided entry may change the membership, which makes this replica begin a
     /// new ballot. The result is then false, because the replica sends heartbeats when it starts to
@@ -71,11 +71,12 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         has_decided && self.state.durable.promised == ballot
     }
 
-    /// Records `entry` as decided in `slot`, which must be the first undecided slot. That need not
-    /// be saved, because it can be recovered from the votes that a quorum has saved.
+    /// Records `entry` as decided in `slot`, which must be the first undecided slot. The decision
+    /// need not be saved to disk, because it can be recovered from the votes that a quorum has
+    /// saved.
     pub(crate) fn learn(&mut self, slot: Slot, entry: Entry<S::Command>) {
-        assert_eq!(slot, self.state.durable.decided, "slots are decided in order");
-        assert_eq!(slot, self.state.executor.applied, "every decided slot has been applied");
+        assert_eq!(slot, self.state.durable.decided, "slots should be decided in order");
+        assert_eq!(slot, self.state.executor.applied, "every earlier decided slot should have been applied");
         let durable = self.durable_mut();
         durable.accepted.remove(&slot);
         durable.log.insert(slot, entry.clone());

@@ -38,9 +38,10 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.out.set_timer(Timer::Flush, crate::replica::IMMEDIATELY);
     }
 
-    /// Sends a round of heartbeats to confirm this replica's leadership for the waiting reads. If
-    /// an earlier round is still in flight, the new round begins only if `wait` is zero. Otherwise
-    /// this returns `wait`, the delay after which the caller should try again.
+    /// Sends a round of heartbeats to confirm this replica's leadership for the waiting reads.
+    /// `wait` is the time until another round may overlap one that is still in flight. `None`
+    /// forbids overlapping. If the new round is postponed for that reason, returns `wait`, after
+    /// which the caller should try again.
     pub(crate) fn begin_read_round(&mut self, wait: Option<Duration>) -> Option<Duration> {
         let Role::Leading(leader) = &self.state.role else { return None };
         LaterPoint::RoundsFull.hit_if(leader.rounds.len() as u64 >= self.state.executor.window(&self.replica.options));
@@ -82,8 +83,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// Ends the rounds of reads that a quorum has acknowledged. The nodes that asked are
-    /// sent their round's read index.
+    /// Ends the batches of reads whose heartbeats a quorum has acknowledged, and sends each batch's
+    /// read index to the nodes that asked for it.
     fn answer_confirmed_reads(&mut self) {
         while let Role::Leading(leader) = &self.state.role
             && let Some((round, (slot, reads))) = leader.rounds.first_key_value()

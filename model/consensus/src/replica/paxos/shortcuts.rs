@@ -45,8 +45,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// Handles the vote of the leader of `ballot`. The vote arrives twice: first from the leader,
-    /// and then from this node itself, once its own vote is synced.
+    /// Handles the leader's own vote in `slot`, which the leader shares so that this follower can
+    /// decide early. The message arrives twice. It comes first from the leader, and this node then
+    /// forwards it to itself. The forwarded copy arrives only after this node's own vote is synced.
     pub(crate) fn on_shared_vote(&mut self, src: Id, ballot: Ballot, slot: Slot) {
         let follows = self.replica.mode.takes_shortcuts && self.state.following == Some(ballot);
         let has_voted = self.state.durable.accepted.get(&slot) == Some(&ballot);
@@ -73,8 +74,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    /// Whether this node's `ReadIndex` requests to `peer` also confirm the leadership of `peer`.
-    /// That is the case if this node follows `peer` and the mode enables this optimisation.
+    /// Returns whether this node's `ReadIndex` requests to `peer` also confirm that `peer` is the
+    /// leader. They do if this node follows `peer`, and the one-round-trip optimisations are
+    /// enabled.
     pub(crate) fn confirms_leadership_of(&self, peer: Id) -> bool {
         self.replica.mode.takes_shortcuts && self.state.following.is_some_and(|leader| leader.node == peer)
     }

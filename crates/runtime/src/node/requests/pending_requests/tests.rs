@@ -1,4 +1,5 @@
-//! Admission, deadlines and overload, with an injected clock.
+//! Tests how pending client requests are admitted, time out, and are refused under overload. The
+//! tests supply the time themselves.
 
 use super::*;
 
@@ -59,7 +60,8 @@ fn a_write_waits_for_half_its_time_and_less_under_overload() {
 
 #[test]
 fn a_growing_queue_is_refused_long_before_its_deadlines_and_a_burst_is_not() {
-    // One write is admitted in each second.
+    // Simulates a node that admits one write per second, and returns the second in which it first
+    // refuses a write.
     let first_refusal = |(burst, per_second, round): (u32, u32, u32)| {
         let clients = PendingRequests::<Kv>::default();
         let start = Instant::now();
