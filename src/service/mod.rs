@@ -61,7 +61,7 @@ pub use backup::etcd_snapshot;
 pub use backup::format as backup_format;
 #[doc(hidden)]
 pub use backup::from_data_directory as backup_of_directory;
-pub(crate) use backup::{BackupFormat, BackupSource, RestoredBatch, required_to_restore, revision_jump};
+pub(crate) use backup::{BackupFormat, BackupSource, RestoredBatch, permissions_to_restore, revision_jump};
 pub(crate) use lifecycle::LifecyclePhase;
 pub(crate) use monitor::{EtcdMetrics, NodeStatus};
 pub use monitor::{checked_build, diagnosis};

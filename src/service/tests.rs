@@ -111,7 +111,7 @@ async fn errors_of_all_operations(service: &Service, context: &Context<'_>) -> V
             service.backups.end_restore(context, Vec::new(), Default::default(), false).map(Result::err).boxed(),
         ),
         ("restore_entries", service.backups.restore_entries(context, &entries).map(Result::err).boxed()),
-        ("restore_floor", service.backups.restore_floor(context, 1).map(Result::err).boxed()),
+        ("restore_floor", service.backups.restore_version_floor(context, 1).map(Result::err).boxed()),
         ("status", service.monitor.status(context, true).map(Result::err).boxed()),
         ("diagnosis", service.monitor.diagnose(context, |_| Default::default()).map(Result::err).boxed()),
         ("metrics", service.monitor.metrics(context).map(Result::err).boxed()),

@@ -18,10 +18,10 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::{sleep, timeout};
 
 /// How often health and metrics are refreshed. A change of leader is published immediately.
-const REFRESH_INTERVAL: Duration = Duration::from_millis(100);
+const HEALTH_REFRESH_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The pause between two attempts to discard the replies that sessions have stored: see
-/// [`Monitor::discard_stored_replies`]. One attempt may not suffice, because writes may still be in
+/// [`HealthMonitor::discard_stored_replies`]. One attempt may not suffice, because writes may still be in
 /// flight.
 const DISCARD_REPLIES_PAUSE: Duration = Duration::from_secs(20);
 
@@ -117,21 +117,21 @@ pub(crate) fn describe_failure(mut failure: Failure) -> String {
 }
 
 /// Supervises a running node: publishes its health, and shuts it down once it can no longer serve.
-pub(crate) struct Monitor<M: Hosted> {
+pub(crate) struct HealthMonitor<M: Hosted> {
     running: Mutex<Option<Running<SharedMachine<M>>>>,
     handle: Handle<M>,
     health: watch::Sender<Health>,
     group: Arc<str>,
 }
 
-impl<M: Hosted> Monitor<M> {
+impl<M: Hosted> HealthMonitor<M> {
     pub(crate) fn new(
         running: Running<SharedMachine<M>>,
         handle: Handle<M>,
         health: watch::Sender<Health>,
         group: Arc<str>,
     ) -> Self {
-        Monitor { running: Mutex::new(Some(running)), handle, health, group }
+        HealthMonitor { running: Mutex::new(Some(running)), handle, health, group }
     }
 
     pub(crate) async fn run(self: Arc<Self>) {
@@ -172,7 +172,7 @@ impl<M: Hosted> Monitor<M> {
                 (None, leader) => leader.map_or(NodeState::NoLeader, |id| NodeState::Following(usize::from(id) as u64)),
             };
             self.publish(Health { state, warnings: self.warnings(status.full) });
-            let _ = timeout(REFRESH_INTERVAL, node.health_samples().leader_changed.notified()).await;
+            let _ = timeout(HEALTH_REFRESH_INTERVAL, node.health_samples().leader_changed.notified()).await;
         }
     }
 
@@ -244,7 +244,7 @@ impl<M: Hosted> Monitor<M> {
     }
 }
 
-impl<M: Hosted> Drop for Monitor<M> {
+impl<M: Hosted> Drop for HealthMonitor<M> {
     fn drop(&mut self) {
         self.running.get_mut().iter().for_each(Running::end);
     }

@@ -5,7 +5,7 @@ use crate::{Error, Handle, Ticket};
 use paxos_model::replica::message::Request;
 use paxos_model::replica::registration::Promotion;
 use paxos_model::replica::settings::Settings;
-use paxos_runtime::cluster::desired::{Desired, Step, for_other_machine, new_voters};
+use paxos_runtime::cluster::desired::{Desired, Step, convert_command_type, new_voters};
 use paxos_runtime::machine::Hosted;
 use paxos_runtime::node::Common;
 use paxos_runtime::options::{check_advertised, split};
@@ -139,7 +139,7 @@ impl<M: Hosted> Handle<M> {
                     // meantime, so it is safe to repeat.
                     let request = Request::Write {
                         session: None,
-                        act: for_other_machine(act)
+                        act: convert_command_type(act)
                             .expect("a membership step should convert, because it contains no state machine command"),
                     };
                     self.submit_with_retries(request, |_| true)

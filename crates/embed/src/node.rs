@@ -1,6 +1,6 @@
 //! Starts and stops a node.
 
-use crate::health::{Monitor, describe_failure};
+use crate::health::{HealthMonitor, describe_failure};
 use crate::shared::SharedMachine;
 use crate::{Config, Error, Handle, Session, Ticket};
 use paxos_runtime::addresses::NodeSockets;
@@ -53,7 +53,7 @@ impl std::error::Error for StartError {}
 /// All constructors need a tokio runtime, and block their thread while the state is loaded.
 pub struct Node<M: Hosted> {
     handle: Handle<M>,
-    monitor: Arc<Monitor<M>>,
+    monitor: Arc<HealthMonitor<M>>,
     task: JoinHandle<()>,
 }
 
@@ -148,7 +148,7 @@ impl<M: Hosted> Node<M> {
         })?;
         let health = watch::Sender::default();
         let handle = Handle::new(&running, &options, health.subscribe());
-        let monitor = Arc::new(Monitor::new(running, handle.clone(), health, name));
+        let monitor = Arc::new(HealthMonitor::new(running, handle.clone(), health, name));
         let task = tokio::spawn(monitor.clone().run().in_current_span());
         Ok(Node { handle, monitor, task })
     }

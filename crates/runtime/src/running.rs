@@ -208,7 +208,7 @@ impl<M: Hosted> Running<M> {
         });
         pins.versions.update_capabilities(number, |it| it.snapshot_every_max = Some(config.snapshot_every_max()));
         pins.versions.update_capabilities(number, |it| it.digests = digest_kind::<M>());
-        pins.versions.set_supported(M::highest_level(), M::draft());
+        pins.versions.set_supported_feature_level(M::highest_level(), M::draft());
         // Load the store before `begin_run` records this start of the node. A start on a damaged
         // store must not be recorded, because peers verify a store by comparing its recorded starts
         // with the starts that they have seen.

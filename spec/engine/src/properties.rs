@@ -19,7 +19,7 @@ pub const DEAD_STAYS_DEAD: &str = "dead-stays-dead";
 /// The name of the built-in rule that no handler panics.
 pub const NO_PANIC: &str = "no-panic";
 /// The name of the single property that combines all rules during an exhaustive search.
-pub(crate) const EVERY_RULE: &str = "every-rule";
+pub(crate) const COMBINED_PROPERTY_NAME: &str = "every-rule";
 /// The maximum number of rules that a specification (a [`Ghost`]) can define. Each rule takes one
 /// of the low bits in the `u32` mask of broken rules.
 pub const RULES_MAX: usize = 29;
@@ -73,7 +73,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     /// the run.
     #[inline]
     pub(crate) fn combined_properties(&self) -> Vec<Property<Self>> {
-        let mut properties = vec![Property::always(EVERY_RULE, all_invariants_hold)];
+        let mut properties = vec![Property::always(COMBINED_PROPERTY_NAME, all_invariants_hold)];
         let conditions = witness_conditions::<A, G>();
         let found = self.control.found.load(Ordering::Relaxed);
         for (index, predicate) in self.predicates().iter().enumerate() {

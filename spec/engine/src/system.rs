@@ -8,7 +8,7 @@ use crate::properties::{
 };
 use crate::reduction::Expansion;
 use crate::state::{Action, ComponentKey, State};
-use crate::universe::{Observation, RESTART_INPUT, TIMER_BIT, Universe};
+use crate::universe::{Observation, RESTART_INPUT, TIMER_INPUT_BIT, Universe};
 use crate::variants::VARIANT_MASK;
 use crate::{Cost, Ghost, Predicate, Rule, Settings, Subject, path, text};
 use smallvec::SmallVec;
@@ -303,7 +303,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     pub(crate) fn step_number(&self, state: &State, action: Action) -> u32 {
         let (node, input) = match action {
             Action::Deliver(message) => (self.universe.destination(message & !VARIANT_MASK), message),
-            Action::Timeout(node, timer) => (node as usize, TIMER_BIT | timer),
+            Action::Timeout(node, timer) => (node as usize, TIMER_INPUT_BIT | timer),
             Action::Restart(node) => (node as usize, RESTART_INPUT),
         };
         self.universe.find_or_run_step(state.locals[node], input)

@@ -2,7 +2,7 @@
 //! admission, and the events that end it early.
 
 use super::METRICS_KIND_LABEL;
-use super::inbox::{CALL_WAIT_TIME_MAX, Inbox, RequestSource};
+use super::inbox::{CALL_WAIT_TIME_MAX, RequestReceiver, RequestSource};
 use super::messages::Header;
 use super::methods::{Admission, Method, ResponseShape};
 use super::metrics::RpcMetrics;
@@ -265,8 +265,8 @@ impl Call {
         Some(Header { cluster_id, member_id, revision, raft_term: service.leader.term() })
     }
 
-    pub(super) fn inbox(&self, method: &Method, source: RequestSource) -> Inbox {
-        let mut inbox = Inbox::new(source, self.service.clone(), self.activity.clone());
+    pub(super) fn inbox(&self, method: &Method, source: RequestSource) -> RequestReceiver {
+        let mut inbox = RequestReceiver::new(source, self.service.clone(), self.activity.clone());
         inbox.deadline = self.deadline.filter(|_| method.shape == ResponseShape::Unary);
         inbox
     }
@@ -292,7 +292,7 @@ impl Call {
 
     /// Runs the call to its end, and updates the metrics. Returns whether the client must
     /// reconnect.
-    pub(super) async fn run(&self, method: &Method, inbox: &mut Inbox, outbox: Outbox) -> bool {
+    pub(super) async fn run(&self, method: &Method, inbox: &mut RequestReceiver, outbox: Outbox) -> bool {
         let started_at = Instant::now();
         let calls = RpcMetrics::for_method(method);
         calls.started.increment(1);
@@ -327,7 +327,12 @@ impl Call {
     }
 
     /// Applies admission control, and then runs the handler.
-    async fn admit_and_run_handler(&self, method: &Method, inbox: &mut Inbox, outbox: &Outbox) -> Result<(), Status> {
+    async fn admit_and_run_handler(
+        &self,
+        method: &Method,
+        inbox: &mut RequestReceiver,
+        outbox: &Outbox,
+    ) -> Result<(), Status> {
         if self.over_limit.is_some() && !method.runs_over_connection_limit() {
             return self.check_connection_limit();
         }
@@ -337,7 +342,7 @@ impl Call {
             Admission::Write => {
                 inbox
                     .wait_in_queue(
-                        Inbox::announced_bytes,
+                        RequestReceiver::announced_bytes,
                         self.share.acquire_call_permit(true, self.service.writes_in_flight_max()),
                     )
                     .await?

@@ -1,7 +1,7 @@
 //! etcd's `Lock` and `Election` services, built on the transactions in [`mvcc::lock`].
 
 use super::call::Call;
-use super::inbox::Inbox;
+use super::inbox::RequestReceiver;
 use super::kv;
 use super::messages::{
     CampaignRequest, CampaignResponse, DeleteRangeRequest, HeaderResponse, LeaderKey, LeaderRequest, LeaderResponse,
@@ -197,7 +197,7 @@ pub(super) async fn leader(call: &Call, request: LeaderRequest) -> Result<Leader
 
 /// Implements etcd's `Observe` call: sends a message each time the election gets a new leader, or
 /// the leader changes its value with `Proclaim`.
-pub(super) async fn observe(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> Result<(), Status> {
+pub(super) async fn observe(call: &Call, inbox: &mut RequestReceiver, outbox: &Outbox) -> Result<(), Status> {
     let LeaderRequest { name } = inbox.receive_single().await?;
     let mut last_sent = None;
     loop {

@@ -30,7 +30,7 @@ pub(super) const GRPC_PREFIX_BYTES: usize = 5;
 const AUTHORIZED_UPLOAD_GRACE_PERIOD: Duration = Duration::from_secs(10);
 /// A client of etcd's API may take this many times as long per byte to send a large request as a
 /// client of the native HTTP API.
-const UPLOAD_TIME_FACTOR: usize = 4;
+const ETCD_UPLOAD_TIMEOUT_FACTOR: usize = 4;
 /// The longest time that a unary call may wait in a queue before it runs. Once it runs, it may wait
 /// as long again for the cluster's answer.
 pub(super) const CALL_WAIT_TIME_MAX: Duration = Duration::from_secs(120);
@@ -49,7 +49,7 @@ pub(super) enum RequestSource {
 }
 
 /// Receives and decodes the request messages of one call, over gRPC or the JSON gateway.
-pub(super) struct Inbox {
+pub(super) struct RequestReceiver {
     source: RequestSource,
     limits: RequestLimits,
     /// Received bytes that have not been decoded yet.
@@ -128,10 +128,14 @@ impl RequestSource {
     }
 }
 
-impl Inbox {
-    pub(super) fn new(source: RequestSource, service: Arc<Service>, activity: Arc<ConnectionActivity>) -> Inbox {
+impl RequestReceiver {
+    pub(super) fn new(
+        source: RequestSource,
+        service: Arc<Service>,
+        activity: Arc<ConnectionActivity>,
+    ) -> RequestReceiver {
         let limits = service.request_limits().unwrap_or_default();
-        Inbox {
+        RequestReceiver {
             source,
             limits,
             buffer: BytesMut::new(),
@@ -168,7 +172,7 @@ impl Inbox {
     /// loses its leader.
     pub(super) async fn wait_in_queue<T>(
         &mut self,
-        bytes: impl FnOnce(&Inbox) -> usize,
+        bytes: impl FnOnce(&RequestReceiver) -> usize,
         permit: impl Future<Output = T>,
     ) -> Result<T, Status> {
         let inbox = &*self;
@@ -247,14 +251,15 @@ impl Inbox {
     }
 
     async fn next_bytes(&mut self) -> Result<Option<Bytes>, Status> {
-        let Inbox { source, buffer, upload, activity, expects_bytes, waiting_since, deadline, .. } = self;
+        let RequestReceiver { source, buffer, upload, activity, expects_bytes, waiting_since, deadline, .. } = self;
         if !*expects_bytes {
             return source.next().await;
         }
         let end = move || async move {
             let _pending =
                 activity.stalls.share.count_pending_message(upload.as_ref().map_or(buffer.capacity(), |it| it.bytes));
-            let too_slow = upload.as_ref().map(|upload| upload.until_too_slow(UPLOAD_TIME_FACTOR * buffer.len()));
+            let too_slow =
+                upload.as_ref().map(|upload| upload.until_too_slow(ETCD_UPLOAD_TIMEOUT_FACTOR * buffer.len()));
             tokio::select! {
                 () = activity.stalls.until_call_evicted(*waiting_since.get_or_insert_with(Instant::now)) => {}
                 Some(()) = OptionFuture::from(deadline.map(sleep_until)) => {}

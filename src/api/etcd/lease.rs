@@ -3,7 +3,7 @@
 use super::answers::LeaseWithKeys;
 use super::call::Call;
 use super::encoding::WireFormat;
-use super::inbox::{Inbox, run_unless_interrupted};
+use super::inbox::{RequestReceiver, run_unless_interrupted};
 use super::messages::{
     Empty, HeaderResponse, LeaseGrantRequest, LeaseId, LeaseLeasesResponse, LeaseResponse, LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse,
@@ -33,7 +33,7 @@ pub(super) async fn revoke(call: &Call, request: LeaseId) -> Result<HeaderRespon
     Ok(HeaderResponse { header: call.header(done.revision) })
 }
 
-pub(super) async fn keep_alive(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> Result<(), Status> {
+pub(super) async fn keep_alive(call: &Call, inbox: &mut RequestReceiver, outbox: &Outbox) -> Result<(), Status> {
     outbox.open()?;
     let mut ended = None;
     let mut refusal = None;

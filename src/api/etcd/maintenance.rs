@@ -3,7 +3,7 @@
 
 use super::call::{Call, member_id};
 use super::cluster::members;
-use super::inbox::{Inbox, run_unless_interrupted};
+use super::inbox::{RequestReceiver, run_unless_interrupted};
 use super::messages::{
     AlarmMember, AlarmRequest, AlarmResponse, Empty, HashResponse, HealthRequest, HealthResponse, MoveLeaderRequest,
     RevisionRequest, SnapshotResponse, StatusResponse,
@@ -186,7 +186,7 @@ async fn send_etcd_snapshot(call: &Call, outbox: &Outbox) -> Result<(), Status> 
 /// Streams a snapshot, in etcd's format if the node is configured for that. Otherwise it sends a
 /// native backup, padded with empty lines to a whole block, followed by the SHA-256 of the padded
 /// backup.
-pub(super) async fn snapshot(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> Result<(), Status> {
+pub(super) async fn snapshot(call: &Call, inbox: &mut RequestReceiver, outbox: &Outbox) -> Result<(), Status> {
     let Empty {} = inbox.receive_single().await?;
     if call.service().has_etcd_snapshots() {
         return send_etcd_snapshot(call, outbox).await;

@@ -2,7 +2,7 @@
 //! "Add an RPC of etcd's API" in `docs/internals/recipes.md`.
 
 use super::call::Call;
-use super::inbox::Inbox;
+use super::inbox::RequestReceiver;
 use super::outbox::Outbox;
 use super::status::{Code, Status};
 use super::{auth, cluster, concurrency, kv, lease, maintenance, range_stream, watch};
@@ -83,7 +83,7 @@ impl Method {
     }
 }
 
-type Handler = for<'a> fn(&'a Call, &'a mut Inbox, &'a Outbox) -> BoxFuture<'a, Result<(), Status>>;
+type Handler = for<'a> fn(&'a Call, &'a mut RequestReceiver, &'a Outbox) -> BoxFuture<'a, Result<(), Status>>;
 
 /// Builds the table of RPCs. Each entry of the macro's input lists the fields of one [`Method`], in
 /// declaration order.

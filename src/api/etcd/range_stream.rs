@@ -6,7 +6,7 @@
 
 use super::answers::{KvResponse, encode_range_stream_message, record_field_len};
 use super::call::Call;
-use super::inbox::Inbox;
+use super::inbox::RequestReceiver;
 use super::kv;
 use super::messages::{Header, RangeRequest};
 use super::outbox::{Outbox, append_framed};
@@ -114,7 +114,7 @@ fn refuse_unsupported_options(request: &RangeRequest) -> Result<(), Status> {
     Ok(())
 }
 
-pub(super) async fn range_stream(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> Result<(), Status> {
+pub(super) async fn range_stream(call: &Call, inbox: &mut RequestReceiver, outbox: &Outbox) -> Result<(), Status> {
     let request: RangeRequest = inbox.receive_single().await?;
     // Report an empty key or an unknown sort option first, with the same error as `Range`.
     if !request.key.is_empty() {

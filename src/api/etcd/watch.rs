@@ -8,7 +8,7 @@
 use super::answers::{DELETE, Events, PUT, event_len, event_type};
 use super::call::{Call, LongLivedGuard};
 use super::encoding::WireFormat;
-use super::inbox::Inbox;
+use super::inbox::RequestReceiver;
 use super::kv::key_range;
 use super::messages::{WatchCreateRequest, WatchResponse};
 use super::outbox::Outbox;
@@ -144,7 +144,7 @@ struct WatchStream<'a> {
     long_lived: Option<LongLivedGuard>,
 }
 
-pub(super) async fn watch(call: &Call, inbox: &mut Inbox, outbox: &Outbox) -> Result<(), Status> {
+pub(super) async fn watch(call: &Call, inbox: &mut RequestReceiver, outbox: &Outbox) -> Result<(), Status> {
     outbox.open()?;
     let group = call.service().watches.group();
     let progress_interval = call.service().watches.progress_interval();

@@ -5,7 +5,7 @@
 //! processed in order, and never delay the delivery of events.
 
 use super::call::Call;
-use super::inbox::Inbox;
+use super::inbox::RequestReceiver;
 use super::messages::{WatchCreateRequest, WatchRequest};
 use super::status::{STREAM_OVERLOADED, Status};
 use crate::api::shares::Reservation;
@@ -42,7 +42,7 @@ enum QueueEntry {
 
 pub(super) struct RequestQueue<'a> {
     call: &'a Call,
-    inbox: &'a mut Inbox,
+    inbox: &'a mut RequestReceiver,
     waiting: VecDeque<QueueEntry>,
     /// The result of the latest read barrier that has completed and left the queue.
     last_barrier: Option<BarrierPosition>,
@@ -57,7 +57,7 @@ pub(super) async fn wait_for_read_barrier(call: &Call) -> Result<BarrierPosition
 }
 
 impl<'a> RequestQueue<'a> {
-    pub(super) fn new(call: &'a Call, inbox: &'a mut Inbox) -> RequestQueue<'a> {
+    pub(super) fn new(call: &'a Call, inbox: &'a mut RequestReceiver) -> RequestQueue<'a> {
         RequestQueue { call, inbox, waiting: VecDeque::new(), last_barrier: None, end: None }
     }
 

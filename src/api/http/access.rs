@@ -4,7 +4,7 @@
 
 use super::errors::{ErrorCode, HttpError};
 use super::request::{HttpRequest, SESSION_HEADER};
-use crate::service::{Consistency, Identity, Required, Service, required_to_restore};
+use crate::service::{Consistency, Identity, Required, Service, permissions_to_restore};
 use paxos_model::mvcc::KeyRange;
 use serde::Deserialize;
 use std::sync::Arc;
@@ -80,7 +80,7 @@ fn required_permissions(request: &HttpRequest, access: Access, rest: &str) -> Re
         Access::ReadPrefix => Required::Read(KeyRange::prefix(&request.bytes_parameter("prefix")?)),
         Access::ReadAll => Required::Read(KeyRange::all()),
         Access::WriteKey => Required::Write(request.key(rest)?.range()),
-        Access::Restore => return Ok(required_to_restore(restored_keys(request)?)),
+        Access::Restore => return Ok(permissions_to_restore(restored_keys(request)?)),
         Access::OpenSession | Access::EndSession => Required::WriteAny,
         Access::Admin => Required::Admin,
     }])

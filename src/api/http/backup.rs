@@ -104,7 +104,7 @@ pub(super) async fn restore(service: &Service, request: &HttpRequest, _: &str) -
             let records = keys.into_iter().map(|Object(Key(record))| record).collect();
             return restored_batch_response(service.backups.restore_records(&context, records).await?);
         }
-        RestoreBody::Floor(floor) => json!({"floor": service.backups.restore_floor(&context, floor).await?}),
+        RestoreBody::Floor(floor) => json!({"floor": service.backups.restore_version_floor(&context, floor).await?}),
         RestoreBody::Begin(Object(BeginBody { revision })) => {
             json!({"revision": service.backups.begin_restore(&context, revision).await?})
         }

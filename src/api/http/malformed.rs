@@ -17,7 +17,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 /// Maximum size of a request's head (its request line and headers), in bytes.
 pub(in crate::api) const HEAD_BYTES_MAX: usize = 128 << 10;
 /// Maximum length of a request's path and query, in bytes. This is hyper's limit.
-const TARGET_BYTES_MAX: usize = 65_534;
+const REQUEST_TARGET_BYTES_MAX: usize = 65_534;
 /// Maximum number of headers in a request. This is hyper's limit.
 const HEADER_COUNT_MAX: usize = 100;
 
@@ -74,7 +74,7 @@ pub(super) fn error_response_for(
     match suppressed_status {
         Some(414) => answer(
             ErrorCode::TargetTooLong,
-            format!("the request's path and query are longer than {TARGET_BYTES_MAX} bytes"),
+            format!("the request's path and query are longer than {REQUEST_TARGET_BYTES_MAX} bytes"),
         ),
         // hyper answers 431 in two cases: the request head is too long, or its content-length is
         // too large for hyper's integers. In the second case hyper has consumed the head, so

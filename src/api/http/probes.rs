@@ -34,7 +34,7 @@ pub(super) async fn readyz(service: &Service, request: &HttpRequest, _: &str) ->
 }
 
 /// `GET /readyz/{check}`: runs one readiness check.
-pub(super) async fn ready_check(service: &Service, request: &HttpRequest, check: &str) -> HandlerResult {
+pub(super) async fn single_readiness_check(service: &Service, request: &HttpRequest, check: &str) -> HandlerResult {
     run_checks(service, request, &[find_check(READINESS_CHECKS, check)?]).await
 }
 
@@ -44,7 +44,7 @@ pub(super) async fn livez(service: &Service, request: &HttpRequest, _: &str) -> 
 }
 
 /// `GET /livez/{check}`: runs one liveness check.
-pub(super) async fn live_check(service: &Service, request: &HttpRequest, check: &str) -> HandlerResult {
+pub(super) async fn single_liveness_check(service: &Service, request: &HttpRequest, check: &str) -> HandlerResult {
     run_checks(service, request, &[find_check(LIVENESS_CHECKS, check)?]).await
 }
 

@@ -22,7 +22,7 @@ const LISTED_CLIENTS_MAX: usize = 100;
 const REQUEST_WEIGHT_BYTES: u64 = 4096;
 
 /// The load that one client caused during the measurement.
-struct MeasuredLoad {
+struct MeasuredClientLoad {
     requests: u64,
     received_bytes: u64,
     sent_bytes: u64,
@@ -63,7 +63,7 @@ pub(super) async fn clients(service: &Service, request: &HttpRequest, _: &str) -
     let mut clients = Vec::from_iter(after.into_iter().map(|(client, now)| {
         let earlier = before.get(&client).copied().unwrap_or_default();
         let since = |count: fn(&LoadTotals) -> u64| count(&now).saturating_sub(count(&earlier));
-        let load = MeasuredLoad {
+        let load = MeasuredClientLoad {
             requests: since(|it| it.requests),
             received_bytes: since(|it| it.received_bytes),
             sent_bytes: since(|it| it.sent_bytes),

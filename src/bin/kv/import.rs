@@ -31,11 +31,11 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs the import, and prints a summary.
 pub(crate) fn run(client: &Client, task: &ImportTask) -> Result<(), Exit> {
-    let mut etcd = EtcdClient::connect(task, client.timeout_ms).map_err(prefix_nothing_written)?;
+    let mut etcd = EtcdClient::connect(task, client.timeout_ms).map_err(add_nothing_written_note)?;
     // Check the feature level now. The restore checks it too, but only after all of etcd was read.
     if restore::is_below_level_2(client) {
         let why = "an import needs feature level 2. Upgrade all nodes, and run `kv upgrade finish`";
-        return Err(prefix_nothing_written(Exit::new(1, why)));
+        return Err(add_nothing_written_note(Exit::new(1, why)));
     }
     if !task.resume {
         restore::refuse_unless_empty(client)?;
@@ -43,7 +43,7 @@ pub(crate) fn run(client: &Client, task: &ImportTask) -> Result<(), Exit> {
     let roles = importable_roles(client, &mut etcd);
     let copied = roles.as_ref().map(|roles| roles.holders.len() + roles.roles.len()).map_err(Clone::clone);
     let (file, summary) =
-        read_into_backup(&mut etcd, task.revision, roles.unwrap_or_default()).map_err(prefix_nothing_written)?;
+        read_into_backup(&mut etcd, task.revision, roles.unwrap_or_default()).map_err(add_nothing_written_note)?;
     let mut progress = ProgressPrinter::new("wrote", summary.keys, "keys");
     let bad_copy = |why| Failure::Refused(format!("nothing was written, since the copy of etcd {why}"));
     let resume_command = format!("the same `kv import` command plus `--resume --revision {}`", summary.revision);
@@ -92,7 +92,7 @@ fn importable_roles(client: &Client, etcd: &mut EtcdClient) -> Result<Roles, Str
     if is_unused { Ok(roles) } else { Err("the target cluster already has users of its own".into()) }
 }
 
-fn prefix_nothing_written(exit: Exit) -> Exit {
+fn add_nothing_written_note(exit: Exit) -> Exit {
     Exit { why: exit.why.map(|why| format!("nothing was written: {why}")), ..exit }
 }
 

@@ -12,7 +12,7 @@ use std::thread;
 use std::time::Duration;
 
 /// How often `--keep-alive` checks whether the lease has ended.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const LEASE_END_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(crate) fn run(store: &Store, task: LeaseTask) -> Result<(), Exit> {
     let id = match task {
@@ -82,7 +82,7 @@ fn run_lease_task(store: &Store, task: LeaseTask) -> Result<(), Exit> {
             let renewer = store.keep_alive(id)?.ok_or_else(|| missing(id))?;
             output::print_write_result(&json!({"lease": id, "ttl": renewer.ttl().as_secs()}));
             while !renewer.has_ended() {
-                thread::park_timeout(POLL_INTERVAL);
+                thread::park_timeout(LEASE_END_POLL_INTERVAL);
             }
             return Err(Exit::new(1, format!("lease {id} has ended, or this user may not renew it any more")));
         }

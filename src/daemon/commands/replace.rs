@@ -97,11 +97,11 @@ pub fn replace(
         // The operator may run this command at each node in turn. By then, this node may already
         // have learned of the peer's new store from the replicated log, and there is nothing left
         // to do.
-        if pins.is_successor(peer as u64) && node.status_if_disk_is(peer, known)?.is_some() {
+        if pins.is_successor(peer as u64) && node.peer_status_with_disk_id(peer, known)?.is_some() {
             print_line(format_args!("node {index} has already admitted the new store that node {peer} runs on"));
             return Ok(());
         }
-        node.check_is_lost(peer, known).map_err(|why| format!("node {peer} is not replaced: {why}"))?;
+        node.check_peer_disk_is_lost(peer, known).map_err(|why| format!("node {peer} is not replaced: {why}"))?;
         let checked = match pins.expected().find(|other| *other != peer as u64 && node.is_member(*other)) {
             Some(other) => {
                 Err(format!("node {other} was replaced as well, and is not back yet. Wait until it is ready"))

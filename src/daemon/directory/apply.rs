@@ -25,7 +25,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 /// The directory to which the files of an earlier recovery attempt are moved.
-const ABANDONED_DIRECTORY: &str = "abandoned-recovery";
+const ABANDONED_RECOVERY_DIRECTORY: &str = "abandoned-recovery";
 
 /// A future that fails if the node would be unable to start. It yields the node's bound sockets,
 /// unless the caller has already bound them.
@@ -150,7 +150,7 @@ impl PlanExecution<'_> {
                     // The size of the current keys and values is only a lower bound for the new
                     // store. `Step::FillNewStore` checks the real size, before the new store is
                     // activated.
-                    Some(new) => (new.state.snapshot.machine.present_bytes(), self.discarded_bytes()),
+                    Some(new) => (new.state.snapshot.machine.present_bytes(), self.unfinished_store_bytes()),
                     None => (self.inputs.seed_bytes, self.etcd_data().freed_bytes(self.etcd_directory())),
                 };
                 let needed = required_free_bytes(bytes);
@@ -188,7 +188,7 @@ impl PlanExecution<'_> {
 
     /// Returns the size of the unfinished store that `--force-new-cluster` deletes before it starts
     /// over.
-    fn discarded_bytes(&self) -> u64 {
+    fn unfinished_store_bytes(&self) -> u64 {
         let StorePaths { new, etcd, .. } = &self.found.paths;
         let is_discarded = etcd.is_some() && !new.join(BOOTSTRAP_FILE).exists();
         new.join(STORE_FILE).metadata().ok().filter(|_| is_discarded).map_or(0, |file| file.len())
@@ -261,7 +261,7 @@ impl PlanExecution<'_> {
 
     fn move_earlier_attempt_aside(&self) -> io::Result<()> {
         let new = &self.found.paths.new;
-        let aside = files::unused_path(self.target_directory(), ABANDONED_DIRECTORY);
+        let aside = files::unused_path(self.target_directory(), ABANDONED_RECOVERY_DIRECTORY);
         if self.found.paths.etcd.is_some() {
             files::rename(new, &aside)?;
         } else {

@@ -9,7 +9,7 @@ use super::members::{ListedMember, MemberState, member_state, to_node_id};
 use super::unfinished::PendingChange;
 use crate::service::auth::AuditRecord;
 use crate::service::level::require_settings;
-use crate::service::node::{State, for_other_machine};
+use crate::service::node::{State, convert_command_type};
 use crate::service::request::{Context, Error, Unavailable};
 use futures_util::future::OptionFuture;
 use paxos_model::mvcc::{Command, Mvcc, Required};
@@ -333,7 +333,7 @@ impl Cluster {
                     }
                 }
                 Step::Act(act) => {
-                    let act = for_other_machine(act).ok_or_else(|| Error::unexpected(&desired))?;
+                    let act = convert_command_type(act).ok_or_else(|| Error::unexpected(&desired))?;
                     let checked = async {
                         has_waited |= self.check_step(&desired, settings, &act, options, quorum_check.take()).await?;
                         // The caller's permission may have been revoked during the wait.

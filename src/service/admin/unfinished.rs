@@ -7,7 +7,7 @@
 //! settings.
 
 use super::cluster::Cluster;
-use crate::service::node::{INTERNAL_TIMEOUT, for_other_machine};
+use crate::service::node::{INTERNAL_TIMEOUT, convert_command_type};
 use crate::service::request::{Context, Error, Unavailable};
 use paxos_model::mvcc::{Command, Label, LabelKind, Maintenance};
 use paxos_model::replica::message::{Act, Done};
@@ -180,7 +180,7 @@ impl ChangeProgress {
                     return Some(());
                 }
                 Step::Act(act) => {
-                    let act = for_other_machine(act)?;
+                    let act = convert_command_type(act)?;
                     if let Some(voters) = new_voters(&settings, &act).filter(|_| !self.is_forced) {
                         self.cluster.has_quorum(&voters).await.then_some(())?;
                     }

@@ -102,7 +102,7 @@ impl Backups {
         context: &Context<'_>,
         entries: &[Entry],
     ) -> Result<RestoredBatch, Error> {
-        let required = required_to_restore(entries.iter().map(|entry| entry.key.clone()).collect());
+        let required = permissions_to_restore(entries.iter().map(|entry| entry.key.clone()).collect());
         self.gate.preauthorize(context, Consistency::Linearizable, || required.clone()).await?;
         self.gate.check_restore_count(context, entries.len()).await?;
         if entries.len() > RESTORE_BATCH_MAX {
@@ -120,7 +120,7 @@ impl Backups {
 
     /// Raises the version floor (the version reported for keys that do not exist) to at least
     /// `floor`, and returns the resulting floor. Call this after the keys are restored.
-    pub(crate) async fn restore_floor(&self, context: &Context<'_>, floor: u64) -> Result<u64, Error> {
+    pub(crate) async fn restore_version_floor(&self, context: &Context<'_>, floor: u64) -> Result<u64, Error> {
         self.auth.authorize_by_quorum(context, &Required::Write(KeyRange::all())).await?;
         if floor > FLOOR_MAX {
             return Err(Error::invalid(format!(
@@ -206,7 +206,7 @@ fn first_overwritten_record(store: &Mvcc, records: &[Record]) -> Option<Record> 
 
 /// Returns the permissions that are required to restore `keys`. If `keys` is empty or longer than a
 /// batch may be, write access to all keys is required.
-pub(crate) fn required_to_restore(keys: Vec<Arc<str>>) -> Vec<Required> {
+pub(crate) fn permissions_to_restore(keys: Vec<Arc<str>>) -> Vec<Required> {
     if !(1..=RESTORE_BATCH_MAX).contains(&keys.len()) {
         return vec![Required::Write(KeyRange::all())];
     }

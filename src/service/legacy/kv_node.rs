@@ -5,7 +5,7 @@
 //! `Kv` behaves like an `Mvcc` whose feature level (protocol version) stays below 2. All
 //! conversions of requests, answers and states between the two are in this module.
 
-use crate::service::node::{Link, MachineHandle, QueuedAnswer, State, for_other_machine, states_of};
+use crate::service::node::{Link, MachineHandle, QueuedAnswer, State, convert_command_type, states_of};
 use futures_util::future::{BoxFuture, Either};
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, StreamExt};
@@ -110,7 +110,7 @@ fn request_for_kv(request: RequestOf<Mvcc>) -> Option<RequestOf<Kv>> {
         Request::Write { session, act } => {
             let act = match act {
                 Act::Apply(command) => Act::Apply(command.released()?),
-                act => for_other_machine(act)?,
+                act => convert_command_type(act)?,
             };
             Request::Write { session, act }
         }

@@ -25,7 +25,7 @@ impl Legacy {
                 reply_without_revision(Box::pin(self.restore_entries(context, &request.required(), entries)).await?)
             }
             Request::Restore(Restore::Floor(floor)) => {
-                reply_without_revision(Box::pin(self.restore_floor(context, *floor)).await?)
+                reply_without_revision(Box::pin(self.restore_version_floor(context, *floor)).await?)
             }
             _ => Box::pin(self.fail_as_unsupported(context)).await?,
         }))

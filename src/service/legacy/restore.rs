@@ -28,7 +28,7 @@ impl Legacy {
 
     /// Raises the version floor (the version reported for keys that do not exist) to `floor`,
     /// unless it is already higher.
-    pub(super) async fn restore_floor(&self, context: &Context<'_>, floor: u64) -> LegacyResult<Response> {
+    pub(super) async fn restore_version_floor(&self, context: &Context<'_>, floor: u64) -> LegacyResult<Response> {
         match self.node.apply(context, mvcc::Command::RaiseFloor { to: floor }).await? {
             mvcc::Reply::Collected(floor) => Ok(Response::Floor(floor)),
             mvcc::Reply::Outdated => Err(Failure::Raised),

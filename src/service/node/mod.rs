@@ -12,7 +12,7 @@ mod reads;
 mod submit;
 
 pub(crate) use admission::queue_deadline;
-pub(crate) use link::{Link, MachineHandle, QueuedAnswer, State, for_other_machine, states_of};
+pub(crate) use link::{Link, MachineHandle, QueuedAnswer, State, convert_command_type, states_of};
 pub use local::About;
 pub(crate) use local::{Deployment, Node};
 pub(crate) use submit::INTERNAL_TIMEOUT;

@@ -322,7 +322,7 @@ pub fn new_voters<C: Value>(settings: &Settings, act: &Act<C>) -> Option<Vec<(Id
 /// Converts an operation for a state machine with commands of type `A` into the same operation for
 /// one with commands of type `B`. Returns `None` if `act` is itself such a command.
 #[doc(hidden)]
-pub fn for_other_machine<A: Value, B: Value>(act: Act<A>) -> Option<Act<B>> {
+pub fn convert_command_type<A: Value, B: Value>(act: Act<A>) -> Option<Act<B>> {
     Some(match act {
         Act::Apply(_) => return None,
         Act::OpenSession => Act::OpenSession,

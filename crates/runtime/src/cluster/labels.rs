@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 /// How often the node checks that the members' labels (names and URLs) are still stored, once none
 /// is missing. The checks continue because the store may drop old labels.
-const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+const LABEL_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// How often the node checks and proposes the members' labels (names and URLs) while some are
 /// missing from the store.
 const MISSING_LABELS_RETRY_INTERVAL: Duration = Duration::from_millis(20);
@@ -38,6 +38,6 @@ pub async fn run(node: NodeHandle<Mvcc>, number: u64, labels: Vec<Label>) {
         if supports_labels && !missing.is_empty() {
             submit(&node, Act::Apply(Maintenance::Label(missing).into())).await;
         }
-        sleep(if is_done { CHECK_INTERVAL } else { MISSING_LABELS_RETRY_INTERVAL }).await;
+        sleep(if is_done { LABEL_CHECK_INTERVAL } else { MISSING_LABELS_RETRY_INTERVAL }).await;
     }
 }

@@ -163,7 +163,7 @@ mod tests {
         };
         let released = PeerVersions::default();
         let versions = PeerVersions::default();
-        versions.set_supported(2, 0);
+        versions.set_supported_feature_level(2, 0);
         let level = |next| if let Next::Ready(settings) = next { Some(settings.level) } else { None };
         assert_eq!(level(next(&Common::default(), &versions, &settings_of(1), 0)), Some(1));
         assert_eq!(level(next(&log(1, 1), &versions, &settings_of(3), 0)), Some(2));

@@ -20,23 +20,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The minimum timeout of a `/readyz` request.
-const READY_TIMEOUT: Duration = Duration::from_secs(1);
+const READYZ_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 /// The error code with which `/readyz` reports that the node is up to date, but that some peer does
 /// not accept the node's new disk yet.
-const STORE_REFUSED: &str = "store_refused";
+const STORE_REFUSED_ERROR_CODE: &str = "store_refused";
 
 /// Asks `/readyz` whether the node at `address` has applied everything that was chosen before this
 /// call. An error says why not.
 ///
-/// The error code [`STORE_REFUSED`] counts as success: it means that the asked node is up to date,
+/// The error code [`STORE_REFUSED_ERROR_CODE`] counts as success: it means that the asked node is up to date,
 /// but that some peer still refuses its new store.
 fn is_up_to_date(address: &str, client: &PeerClient) -> Result<(), String> {
     let allowance = ask(address, "/status", client).map(|status| reported_extra_timeout(&status)).unwrap_or_default();
-    let path = format!("/readyz?timeout_ms={}", (READY_TIMEOUT + allowance).as_millis());
+    let path = format!("/readyz?timeout_ms={}", (READYZ_TIMEOUT_MIN + allowance).as_millis());
     match get(address, &path, &PeerClient { allowance, ..client.clone() })? {
         (200, _) => Ok(()),
-        (_, body) if body["code"] == STORE_REFUSED => Ok(()),
+        (_, body) if body["code"] == STORE_REFUSED_ERROR_CODE => Ok(()),
         (status, body) => Err(error_message(status, &body)),
     }
 }
@@ -121,14 +121,14 @@ impl<'a, M: Hosted> StoppedNode<'a, M> {
     }
 
     /// Returns the status of `peer`, if it is running with the disk ID `known`.
-    pub fn status_if_disk_is(&self, peer: usize, known: StoreId) -> Result<Option<Value>, String> {
+    pub fn peer_status_with_disk_id(&self, peer: usize, known: StoreId) -> Result<Option<Value>, String> {
         let status = self.find_status(peer, &self.client()?).ok().map(|(_, status)| status);
         Ok(status.filter(|status| status["store"] == known.to_string()))
     }
 
     /// Fails if `peer` is running with the disk ID `known`, so that there is nothing to replace.
-    pub fn check_is_lost(&self, peer: usize, known: StoreId) -> Result<(), String> {
-        match self.status_if_disk_is(peer, known)? {
+    pub fn check_peer_disk_is_lost(&self, peer: usize, known: StoreId) -> Result<(), String> {
+        match self.peer_status_with_disk_id(peer, known)? {
             Some(status) if status["fenced"].is_null() => Err(format!(
                 "node {peer} runs, and still has the store that it had before, so there is nothing to replace"
             )),
@@ -147,7 +147,7 @@ impl<'a, M: Hosted> StoppedNode<'a, M> {
                 "node {peer} was removed from the cluster, and can rejoin only with a new node number: see `kv member add`"
             ));
         }
-        self.check_is_lost(peer, known)?;
+        self.check_peer_disk_is_lost(peer, known)?;
         let client = &self.client()?;
         let others: Vec<usize> =
             members.voters().map(usize::from).filter(|other| ![index, peer].contains(other)).collect();

@@ -78,7 +78,7 @@ impl AddressBook {
                 abandoned,
             }),
             hosts: pins.tls.as_ref().map(|_| pins.roster.hosts(self)).unwrap_or_default(),
-            draft: pins.versions.own_draft(),
+            draft: pins.versions.own_feature_level_draft(),
             successor: greeting.successor,
             reads_reports: true,
             reads_probes: true,

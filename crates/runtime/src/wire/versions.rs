@@ -124,20 +124,20 @@ impl PeerVersions {
     /// Records the highest feature `level` of this node's state machine. `draft` numbers the
     /// revision of that level while it is unreleased, and is 0 otherwise. Call this before the node
     /// starts.
-    pub(crate) fn set_supported(&self, level: u32, draft: u32) {
+    pub(crate) fn set_supported_feature_level(&self, level: u32, draft: u32) {
         self.supported.get_or_init(|| (level, draft));
     }
 
     /// Returns which revision (draft) of its highest feature level this node implements, or 0 if
     /// that level is released.
-    pub(crate) fn own_draft(&self) -> u32 {
+    pub(crate) fn own_feature_level_draft(&self) -> u32 {
         self.supported.get().map_or(0, |(_, draft)| *draft)
     }
 
     /// Refuses a peer that implements a different revision (draft) of an unreleased feature level
     /// that both nodes support. `level` is the peer's highest feature level.
-    fn check_draft(&self, peer: u64, level: u32) -> Result<(), Rejection> {
-        let own = (self.own().level, self.own_draft());
+    fn check_feature_level_draft(&self, peer: u64, level: u32) -> Result<(), Rejection> {
+        let own = (self.own().level, self.own_feature_level_draft());
         let theirs = (level, self.capabilities(peer).draft);
         // Draft number 0 means that the level is released, which is newer than all its drafts. The
         // wrapping subtraction makes 0 sort last.
@@ -159,7 +159,7 @@ impl PeerVersions {
 
     /// Records the cluster's feature level according to this node's applied state. Returns whether
     /// the level has changed.
-    pub(crate) fn set_level(&self, level: u32) -> bool {
+    pub(crate) fn set_cluster_feature_level(&self, level: u32) -> bool {
         self.level.swap(level, Ordering::Relaxed) != level
     }
 
@@ -170,7 +170,7 @@ impl PeerVersions {
         if versions.common_version().is_none() {
             return Err(Rejection::Versions(versions.newest < PROTOCOL, env!("CARGO_PKG_VERSION").into()));
         }
-        self.check_draft(peer, versions.level)?;
+        self.check_feature_level_draft(peer, versions.level)?;
         self.check_level(versions)
     }
 
@@ -255,7 +255,7 @@ mod tests {
         assert_eq!(versions.admit(1, Versions::RELEASED), Ok(()));
         assert_eq!(versions.admit(2, peer(4, 9, 7)), Ok(()), "a newer peer is admitted if it also speaks our version");
         assert_eq!(versions.admit(3, peer(5, 9, 7)), Err(Rejection::Versions(false, env!("CARGO_PKG_VERSION").into())));
-        versions.set_level(1);
+        versions.set_cluster_feature_level(1);
         assert!(matches!(versions.admit(1, Versions::RELEASED), Err(Rejection::Level(1, _))));
         assert!(matches!(versions.admit_datagram(1), Err(Rejection::Level(1, _))));
         assert!(versions.admit_datagram(4).is_err(), "the peer has not advertised its versions yet");
@@ -265,7 +265,7 @@ mod tests {
     #[test]
     fn a_peer_with_another_draft_of_a_common_level_is_refused_and_the_error_names_the_draft() {
         let versions = PeerVersions::default();
-        versions.set_supported(3, 2);
+        versions.set_supported_feature_level(3, 2);
         let refusal = |level, draft| {
             versions.update_capabilities(1, |it| it.draft = draft);
             let verdict = versions.admit(1, Versions { level, ..Versions::OWN });

@@ -250,7 +250,7 @@ pub struct Identity {
     /// See `pausing.rs`.
     paused_by_peer: Option<Id>,
     /// Whether a peer has again given this node a reason to pause voting and serving, since the
-    /// last call of [`Identity::end_listening_period`]. If so, the next call does not end the
+    /// last call of [`Identity::end_pause_unless_renewed`]. If so, the next call does not end the
     /// pause.
     is_pause_renewed: bool,
 }

@@ -94,7 +94,7 @@ impl Identity {
     /// Call this periodically, at an interval that is longer than the one at which members redial a
     /// lost node.
     #[doc(hidden)]
-    pub fn end_listening_period(&mut self, view: &View) {
+    pub fn end_pause_unless_renewed(&mut self, view: &View) {
         if !std::mem::take(&mut self.is_pause_renewed) {
             self.paused_by_peer = None;
             if self.is_paused(view) {

@@ -25,8 +25,8 @@ use paxos_model::replica::catching_up::has_unstored_snapshot_data;
 use std::time::{Duration, Instant};
 
 /// The shortest and the longest pause between two probes for free space.
-const PROBE_PAUSE_MIN: Duration = Duration::from_millis(100);
-const PROBE_PAUSE_MAX: Duration = Duration::from_secs(2);
+const SPACE_PROBE_INTERVAL_MIN: Duration = Duration::from_millis(100);
+const SPACE_PROBE_INTERVAL_MAX: Duration = Duration::from_secs(2);
 
 /// Tracks whether the store is full or nearly full ("tight"), and when to check it for free space
 /// again.
@@ -39,7 +39,7 @@ pub(crate) struct DiskSpace<M: Hosted> {
     /// When to check for free space next, if the store is full or nearly full.
     probe_at: Instant,
     /// The backoff between probes for free space. It doubles with each probe or commit that finds
-    /// the store short of space, up to `PROBE_PAUSE_MAX`. It is reset to the minimum only if the
+    /// the store short of space, up to `SPACE_PROBE_INTERVAL_MAX`. It is reset to the minimum only if the
     /// store had enough space for longer than that maximum.
     pause: Duration,
 }
@@ -55,7 +55,12 @@ struct FullStore<M: Hosted> {
 
 impl<M: Hosted> DiskSpace<M> {
     pub(crate) fn new(space_credit: SpaceCredit, now: Instant) -> Self {
-        DiskSpace { space_credit, full: None, probe_at: now + PROBE_PAUSE_MIN, pause: PROBE_PAUSE_MIN }
+        DiskSpace {
+            space_credit,
+            full: None,
+            probe_at: now + SPACE_PROBE_INTERVAL_MIN,
+            pause: SPACE_PROBE_INTERVAL_MIN,
+        }
     }
 
     /// Whether the store counts as full: a commit has failed for lack of space, and no later check
@@ -94,7 +99,7 @@ impl<M: Hosted> DiskSpace<M> {
     }
 
     /// Records that the state `failed` did not fit in the store, which holds `stored`.
-    pub(crate) fn record_full(&mut self, stored: Option<&StoredOf<M>>, failed: &StoredOf<M>, now: Instant) {
+    pub(crate) fn record_out_of_space(&mut self, stored: Option<&StoredOf<M>>, failed: &StoredOf<M>, now: Instant) {
         let stored = stored.cloned().unwrap_or_default();
         let needs = space_class(&stored, failed, self.space_credit.grant.owed_credit);
         let failed_class = self.full.as_ref().map_or(needs, |full| needs.min(full.failed_class));
@@ -122,11 +127,11 @@ impl<M: Hosted> DiskSpace<M> {
 
     /// Schedules the next probe for free space, and doubles the pause for the probe after it.
     fn schedule_next_probe(&mut self, now: Instant) {
-        if now > self.probe_at + PROBE_PAUSE_MAX {
-            self.pause = PROBE_PAUSE_MIN;
+        if now > self.probe_at + SPACE_PROBE_INTERVAL_MAX {
+            self.pause = SPACE_PROBE_INTERVAL_MIN;
         }
         self.probe_at = now + self.pause;
-        self.pause = (self.pause * 2).min(PROBE_PAUSE_MAX);
+        self.pause = (self.pause * 2).min(SPACE_PROBE_INTERVAL_MAX);
     }
 }
 
@@ -176,16 +181,16 @@ mod tests {
         let entry = changed(|value| drop(value.log.insert(1, Entry::Noop)));
         let snapshot = changed(|value| value.snapshot.applied = 1);
         assert!(space.free_bytes() > 0 && !space.lacks_space_to_save(&snapshot));
-        space.record_full(Some(&stored), &snapshot, now);
+        space.record_out_of_space(Some(&stored), &snapshot, now);
         assert!(space.lacks_space_to_save(&snapshot) && space.free_bytes() == 0);
         assert!(!space.lacks_space_to_save(&entry) && !space.lacks_space_to_save(&metadata));
-        space.record_full(Some(&stored), &entry, now);
+        space.record_out_of_space(Some(&stored), &entry, now);
         assert!(
             space.lacks_space_to_save(&snapshot)
                 && space.lacks_space_to_save(&entry)
                 && !space.lacks_space_to_save(&metadata)
         );
-        space.record_full(Some(&stored), &metadata, now);
+        space.record_out_of_space(Some(&stored), &metadata, now);
         assert!(space.lacks_space_to_save(&metadata), "metadata should not fit after a save of metadata has failed");
         let first = space.next_probe().unwrap();
         space.record_probe(false, first);
@@ -200,11 +205,11 @@ mod tests {
             space.next_probe().is_some(),
             "a nearly full store should still be probed, because another program may free space"
         );
-        let later = first + 3 * PROBE_PAUSE_MAX;
-        space.record_full(Some(&stored), &metadata, later);
+        let later = first + 3 * SPACE_PROBE_INTERVAL_MAX;
+        space.record_out_of_space(Some(&stored), &metadata, later);
         assert_eq!(
             space.next_probe().unwrap() - later,
-            PROBE_PAUSE_MIN,
+            SPACE_PROBE_INTERVAL_MIN,
             "the probe interval should be back at its minimum after a long time without probes"
         );
         space.space_credit.update_from_usage(Usage { used: 89, limit: 100 });

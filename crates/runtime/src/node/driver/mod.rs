@@ -615,7 +615,7 @@ impl<M: Hosted> ReplicaDriver<M> {
                 self.space.record_commit(stored);
             }
             Outcome::Full { why, failed, stored } => {
-                self.space.record_full(stored.as_ref(), &failed, now);
+                self.space.record_out_of_space(stored.as_ref(), &failed, now);
                 self.restart_from_store(&stored, &why, now);
                 return Ok(());
             }

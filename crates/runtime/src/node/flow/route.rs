@@ -19,12 +19,12 @@ use std::time::{Duration, Instant};
 /// After requests were resent this many times without an answer, the next path to the leader is
 /// tried. Link probes alone do not reveal every fault: older peers send none, and a firewall may
 /// drop only datagrams.
-const REPEATS_PER_PATH: usize = 2;
+const RESENDS_PER_PATH_MAX: usize = 2;
 /// How long a node uses an alternative path to the leader before it tries the preferred path again.
-const DETOUR_TIME: Duration = Duration::from_secs(10);
+const ALTERNATIVE_PATH_DURATION: Duration = Duration::from_secs(10);
 /// How long a leader may take from a request's arrival to announcing its decision, as a multiple of
 /// the time for one consensus round (`Timeouts::round`).
-const ANSWER_ROUNDS: u32 = 5;
+const ANSWER_TIMEOUT_ROUNDS: u32 = 5;
 /// A node waits longer before it resends a request if large values are queued ahead of that
 /// request. The extra wait is at most the time to transfer this many bytes, because a request
 /// rarely waits behind more.
@@ -65,7 +65,7 @@ pub(super) struct Route {
 
 /// Returns the smallest range that contains the numbers of all requests that were sent but not
 /// answered.
-fn unanswered_numbers<M: Hosted>(state: &State<M>) -> Option<Range<u64>> {
+fn unanswered_request_numbers<M: Hosted>(state: &State<M>) -> Option<Range<u64>> {
     let mut writes = state.gateway.writes.iter().filter(|(_, write)| write.handed_on).map(|(number, _)| *number);
     let mut reads =
         state.gateway.reads.iter().filter(|(_, it)| it.stage != ReadStage::Waiting).map(|(number, _)| *number);
@@ -128,7 +128,7 @@ impl Route {
             self.path = chosen;
             self.awaited = None;
             self.unanswered_repeats = 0;
-            self.resend_below = unanswered_numbers(state).map_or(0, |numbers| numbers.end);
+            self.resend_below = unanswered_request_numbers(state).map_or(0, |numbers| numbers.end);
         }
     }
 
@@ -141,7 +141,7 @@ impl Route {
         timeouts: &Timeouts,
         bytes: usize,
     ) -> u64 {
-        let (Some(peer), Some(Range { start: first, end })) = (self.next_hop, unanswered_numbers(state)) else {
+        let (Some(peer), Some(Range { start: first, end })) = (self.next_hop, unanswered_request_numbers(state)) else {
             return 0;
         };
         let Some((below, retry)) = self.awaited.as_mut().filter(|(below, _)| first < *below) else {
@@ -152,12 +152,14 @@ impl Route {
         // been estimated before the link was measured.
         let backlog_max =
             conditions.link(peer).bandwidth_out().map_or(Duration::MAX, |rate| transfer_time(BACKLOG_BYTES_MAX, rate));
-        if !retry.is_due(conditions, bytes, ANSWER_ROUNDS * timeouts.round + timeouts.backlog.min(backlog_max)) {
+        if !retry.is_due(conditions, bytes, ANSWER_TIMEOUT_ROUNDS * timeouts.round + timeouts.backlog.min(backlog_max))
+        {
             return 0;
         }
         self.unanswered_repeats += 1;
-        if self.unanswered_repeats > REPEATS_PER_PATH {
-            self.detour = Some((self.detour.map_or(1, |(skipped, _)| skipped + 1), conditions.now + DETOUR_TIME));
+        if self.unanswered_repeats > RESENDS_PER_PATH_MAX {
+            self.detour =
+                Some((self.detour.map_or(1, |(skipped, _)| skipped + 1), conditions.now + ALTERNATIVE_PATH_DURATION));
         }
         std::mem::replace(below, end)
     }

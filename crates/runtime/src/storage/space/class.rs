@@ -30,7 +30,7 @@ pub(crate) fn space_class<M: Hosted>(before: &Durable<M>, value: &Durable<M>, ow
             DiffItem::Remove(..) => Some(None),
         })
     };
-    let last_value = entries().flatten().filter(|(_, entry)| has_values::<M>(entry)).last();
+    let last_value = entries().flatten().filter(|(_, entry)| entry_adds_client_data::<M>(entry)).last();
     if last_value.is_some_and(|(slot, _)| !owed.covers(value, slot)) {
         SpaceClass::Values
     } else if value.snapshot.applied > before.snapshot.applied || changes_incoming_snapshot(before, value) {
@@ -56,7 +56,7 @@ fn brings_values<M: Hosted>(act: &Act<M::Command>) -> bool {
     }
 }
 
-fn has_values<M: Hosted>(entry: &Entry<M::Command>) -> bool {
+fn entry_adds_client_data<M: Hosted>(entry: &Entry<M::Command>) -> bool {
     entry.operations().iter().any(|operation| match operation {
         Operation::InSession { act, .. } => brings_values::<M>(act),
         Operation::Open { .. } => false,

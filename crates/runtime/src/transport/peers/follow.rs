@@ -43,7 +43,7 @@ pub(crate) async fn follow_log<M: Hosted>(
     let mut known = pins.roster.known.subscribe();
     loop {
         let present = log.borrow_and_update().clone();
-        if present.settings.as_ref().is_some_and(|settings| pins.versions.set_level(settings.level)) {
+        if present.settings.as_ref().is_some_and(|settings| pins.versions.set_cluster_feature_level(settings.level)) {
             // Make the connections check their peers again: a peer that does not support the new
             // feature level may still be connected.
             pins.admission.send_modify(|_| ());
@@ -146,7 +146,7 @@ pub(crate) async fn maintain_identity(pins: Arc<Pins>) {
             _ = intervals.tick() => {
                 listened = listened.saturating_add(IDENTITY_UPDATE_INTERVAL);
                 if listened.as_millis().is_multiple_of(QUIET_TIME_TO_RESUME.as_millis()) {
-                    pins.apply(|identity, view| identity.end_listening_period(view));
+                    pins.apply(|identity, view| identity.end_pause_unless_renewed(view));
                 }
                 if listened == STARTUP_WAIT {
                     let _ended = pins.initial_handshakes.write().await;

@@ -174,7 +174,7 @@ fn pauses(tables: &Tables<'_>) {
     let t = tables.table("the fence after a period without a call; the fence and the origin after a move", |c| {
         let mut waited = c.identity();
         let mut moved = c.identity();
-        waited.end_listening_period(&c.view);
+        waited.end_pause_unless_renewed(&c.view);
         moved.handle_address_change(&c.view);
         (waited.record().fence, moved.record().fence, moved.record().origin)
     });

@@ -32,7 +32,7 @@ pub fn lost_in_restart(node: Id, saved: &Record, view: &View) -> Option<String> 
     with_run.handle_address_change(view);
     with_run.observe(view);
     with_run.listened();
-    (0..2).for_each(|_| with_run.end_listening_period(view));
+    (0..2).for_each(|_| with_run.end_pause_unless_renewed(view));
     let stays_fenced = with_run.record().fence.is_some() && with_run.participation(view) == Participation::Excluded;
     (!stays_fenced).then(|| format!("{node:?} has saved the fence {fence:?}, and would take part after a restart"))
 }

@@ -362,7 +362,7 @@ impl World {
             if self.is_up(host) {
                 self.hosts[host].process_mut().identity.listened();
                 let view = self.view(host);
-                self.hosts[host].process_mut().identity.end_listening_period(&view);
+                self.hosts[host].process_mut().identity.end_pause_unless_renewed(&view);
                 self.hosts[host].process_mut().dialing.listened();
                 self.note_listened(host);
             }

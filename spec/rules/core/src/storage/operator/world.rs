@@ -356,6 +356,6 @@ fn late_initial_member_waits() -> bool {
     let mut identity = Identity::start(1.into(), identity.record().clone(), None);
     identity.compare_initial_members(2.into(), false, 3, 3, &view);
     identity.listened();
-    (0..2).for_each(|_| identity.end_listening_period(&view));
+    (0..2).for_each(|_| identity.end_pause_unless_renewed(&view));
     identity.participation(&view) == Participation::Excluded
 }
