@@ -62,14 +62,14 @@ pub(crate) fn main() -> ExitCode {
 
 fn print_log(out: &mut impl Write, directory: &Path, in_words: bool) -> io::Result<()> {
     let (identity, stored) =
-        disk::peek_of(directory).map_err(|error| io::Error::other(why_unreadable(directory, &error)))?;
+        disk::peek_of(directory).map_err(|error| io::Error::other(explain_open_error(directory, &error)))?;
     print_stored_state(out, &identity, stored.as_ref(), in_words)?;
     out.flush()
 }
 
 /// Explains why the data directory cannot be read. The text of `error` could mislead: it is worded
 /// for a node, which creates a missing directory, whereas `logcat` only reads.
-fn why_unreadable(directory: &Path, error: &OpenError) -> String {
+fn explain_open_error(directory: &Path, error: &OpenError) -> String {
     let path = directory.display();
     match error {
         OpenError::Directory(_, why) => match fs::metadata(directory.join(STORE_FILE)) {

@@ -11,12 +11,12 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 /// How long a removed member keeps running, so that the client that removed it can finish.
-const EXIT_DELAY: Duration = Duration::from_secs(1);
+const REMOVED_MEMBER_EXIT_DELAY: Duration = Duration::from_secs(1);
 
 /// Creates stand-ins for `member/snap/db` and `member/wal`, by which tools recognise an etcd
 /// member. A failure, as on a full disk, is only logged: the member can run without these files,
 /// and the next start tries again.
-async fn create_placeholders(data: &Path) {
+async fn create_etcd_placeholder_files(data: &Path) {
     let member = data.parent().unwrap_or(data).to_owned();
     if let Ok(Err(error)) = tokio::task::spawn_blocking(move || placeholders::create(&member)).await {
         tracing::warn!(%error, "cannot create member/snap/db and member/wal, by which tools recognise a member");
@@ -39,13 +39,13 @@ async fn announce_readiness(
     }
     let has_level_at_start = has_level(&status.borrow());
     if has_level_at_start {
-        create_placeholders(data).await;
+        create_etcd_placeholder_files(data).await;
     }
     if phase.wait_for(serves).await.is_ok() {
         service_manager::notify(service_manager::READY);
     }
     if !has_level_at_start && status.wait_for(has_level).await.is_ok() {
-        create_placeholders(data).await;
+        create_etcd_placeholder_files(data).await;
     }
     pending().await
 }
@@ -55,7 +55,7 @@ async fn announce_readiness(
 ///
 /// While it waits, the future reports readiness to the service manager. It also creates stand-ins
 /// for etcd's files beside the data directory `data`.
-pub(super) fn until_removed(server: &Server, data: PathBuf) -> impl Future<Output = ()> + use<> {
+pub(super) fn wait_until_member_removed(server: &Server, data: PathBuf) -> impl Future<Output = ()> + use<> {
     let phase = server.phase.clone();
     let status = server.status();
     async move {
@@ -65,6 +65,6 @@ pub(super) fn until_removed(server: &Server, data: PathBuf) -> impl Future<Outpu
             () = announced => {}
             Ok(_) = phase.wait_for(|phase| *phase == LifecyclePhase::Removed) => {}
         }
-        tokio::time::sleep(EXIT_DELAY).await;
+        tokio::time::sleep(REMOVED_MEMBER_EXIT_DELAY).await;
     }
 }

@@ -163,8 +163,13 @@ pub async fn run_node_with_signals(
     }
     let mut opened_trace = open_trace(trace, &config, local_node)?;
     let metrics = metrics::install()?;
-    directory::retire_survivor(&config, index, local_node.number(), check_start(&config, local_node, overrides, false))
-        .await?;
+    directory::retire_old_data_directory(
+        &config,
+        index,
+        local_node.number(),
+        check_start(&config, local_node, overrides, false),
+    )
+    .await?;
     let setup = Setup::from_options(
         &config,
         index,
@@ -197,7 +202,7 @@ pub async fn run_node_with_signals(
         let (error, failed) = match serve.await {
             Err(error) => (error, Vec::new()),
             Ok(mut servers) => {
-                let removal = etcd_member::until_removed(&servers[0].1, config.nodes[index].data.clone());
+                let removal = etcd_member::wait_until_member_removed(&servers[0].1, config.nodes[index].data.clone());
                 match run_until_stopped(&mut servers, &mut signals, |_| {}, removal).await {
                     Ok(_) => return Ok(()),
                     Err(error) => (error, servers),

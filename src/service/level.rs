@@ -99,7 +99,8 @@ impl LevelGate {
             return Ok(());
         }
         let record = self.auth.published_permissions(context).await?;
-        let confirmed = self.try_legacy(|legacy| legacy.confirm_users(context, &record, consistency).boxed()).await?;
+        let confirmed =
+            self.try_legacy(|legacy| legacy.confirmed_permissions(context, &record, consistency).boxed()).await?;
         match confirmed {
             Some(record) => self.auth.check_caller(context, &record, check),
             None => self.auth.check_caller_or_catch_up(context, &record, consistency, check).await,
@@ -219,7 +220,7 @@ impl LevelGate {
         // it, but a session would cache that refusal permanently.
         if self.node.health_samples().request_constraints().awaits_restore {
             let state = Box::pin(self.node.confirmed_state(context, Consistency::Linearizable)).await?;
-            state.machine.check_restored_for(&request)?;
+            state.machine.check_allowed_during_restore(&request)?;
         }
         let attempt = if context.session.is_some() { rand::random::<u64>().max(1) } else { 0 };
         let command =
@@ -285,8 +286,8 @@ impl LevelGate {
 
     /// Refuses a restore request with `count` entries if the cluster is at feature level 0 or 1,
     /// and `count` exceeds the number of entries that those levels allow in one request.
-    pub(crate) async fn check_restore_count(&self, context: &Context<'_>, count: usize) -> Result<(), Error> {
-        self.try_legacy(|legacy| legacy.check_restore_count(context, count).boxed()).await.map(drop)
+    pub(crate) async fn check_restore_entry_count(&self, context: &Context<'_>, count: usize) -> Result<(), Error> {
+        self.try_legacy(|legacy| legacy.check_restore_entry_count(context, count).boxed()).await.map(drop)
     }
 
     /// Changes the user table for an authorized caller.

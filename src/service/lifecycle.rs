@@ -48,7 +48,7 @@ async fn until_serving(node: &Arc<Node>) {
         let _ = status.wait_for(|status| status.leader.is_some()).await;
         if let Ok(state) =
             node.state_after_shared_barrier(node.deadline_after(INTERNAL_TIMEOUT), Consistency::Linearizable).await
-            && state.machine.check_restored().is_ok()
+            && state.machine.check_no_unfinished_restore().is_ok()
             && (state.machine.is_seeded() || node.deployment.serving.seed.is_none())
             && (own_labels.iter().all(|it| state.machine.label(it.node, it.kind).is_some_and(|text| *text == it.text))
                 || first_read.get_or_insert_with(Instant::now).elapsed()

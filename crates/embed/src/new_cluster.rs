@@ -135,7 +135,7 @@ impl<M: Hosted> Node<M> {
             .snapshot
             .settings
             .iter_mut()
-            .for_each(|settings| Arc::make_mut(settings).begin_again(ticket.cluster_id, &[]));
+            .for_each(|settings| Arc::make_mut(settings).prepare_new_cluster(ticket.cluster_id, &[]));
 
         let options = config.joining_options::<M>(&ticket, directory).map_err(StartError::Config)?;
         if !can_create_store(directory) {
@@ -167,7 +167,7 @@ impl<M: Hosted> Node<M> {
             Pins::open(Some(directory), 0, false)?;
             old.iter().try_for_each(|old| PredecessorFile::write(directory, &old.predecessors()))?;
             store.commit(&Arc::new(state))?;
-            old.into_iter().try_for_each(|old| retire_survivor(&old, address, directory))?;
+            old.into_iter().try_for_each(|old| retire_old_data_directory(&old, address, directory))?;
             Ok(ticket.save(directory)?)
         };
         build()
@@ -178,7 +178,7 @@ impl<M: Hosted> Node<M> {
 
 /// Writes a marker file into the surviving node's directory, so that the old cluster cannot start
 /// again at `address`. Does nothing if that node had another address, as in a recovery drill.
-fn retire_survivor<M: Hosted>(old: &OldStore<M>, address: &str, successor: &Path) -> io::Result<()> {
+fn retire_old_data_directory<M: Hosted>(old: &OldStore<M>, address: &str, successor: &Path) -> io::Result<()> {
     let registration =
         old.voted.settings.as_ref().and_then(|settings| settings.registration(Id::from(old.identity.node as usize)));
     let old_addresses = last_peer_address(&old.data, old.identity.node)

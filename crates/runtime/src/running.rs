@@ -80,7 +80,7 @@ pub fn open_directory<M: Hosted>(
             DiskStore::open_with_options(data, &config.cluster_of::<M>(), number, bytes_max, config.storage_options());
         let mut store = store?;
         let is_store_used = store.is_used()?;
-        let is_first_start = !joins && level::prepare_store(&mut store, data, config.initial_level())?;
+        let is_first_start = !joins && level::mark_store_if_first_start(&mut store, data, config.initial_level())?;
         let nodes = config.nodes.len();
         let (pins, is_edited) = match joins {
             true => (Pins::read(Some(data), 0, is_store_used, true)?, false),
@@ -233,7 +233,8 @@ impl<M: Hosted> Running<M> {
         let file_settings = Arc::new(CommonSettings::of_file(&configuration, &options));
         let id = Id::from(number as usize);
         let settings = Settings { id, configuration, options, inputs_max: INPUT_QUEUE_CAPACITY };
-        let admission = if stays_out { watch::channel(Admission::too_small()).1 } else { pins.admission.subscribe() };
+        let admission =
+            if stays_out { watch::channel(Admission::for_insufficient_memory()).1 } else { pins.admission.subscribe() };
         let (node, thread) =
             node::launch(settings, Some(configured), node::NodeIo { store, stored, peers, trace }, admission, config)?;
         pins.follow(node.view.clone());
@@ -314,7 +315,7 @@ impl<M: Hosted> Running<M> {
             let ended = (&mut self.ended).await;
             self.result =
                 Some(ended.unwrap_or_else(|_| Err("the node's thread ended without a result".to_owned().into())));
-            self.scrubbing.iter().for_each(ScrubThread::after_close);
+            self.scrubbing.iter().for_each(ScrubThread::evict_damaged_files_from_cache);
         }
         self.result.clone().unwrap_or(Ok(()))
     }

@@ -7,7 +7,7 @@
 //! later log entries, or the new snapshot. A replica reaches the same state from both.
 
 use crate::Stored;
-use crate::compaction::drop_before;
+use crate::compaction::drop_log_entries_before;
 use paxos_consensus::machine::StateMachine;
 use paxos_consensus::replica::durable::Durable;
 use paxos_consensus::replica::executor::Executor;
@@ -24,7 +24,7 @@ pub(crate) fn with_shortened_log<S: StateMachine>(value: &Stored<S>, bytes_max: 
     });
     let Some((slot, _)) = last_left_out else { return value.clone() };
     let mut shorter = Durable::clone(value);
-    drop_before(&mut shorter, slot + 1);
+    drop_log_entries_before(&mut shorter, slot + 1);
     Arc::new(shorter)
 }
 

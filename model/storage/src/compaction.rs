@@ -25,7 +25,7 @@ use std::sync::Arc;
 
 /// How a store writes the snapshots of its replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SnapshotPace {
+pub(crate) enum SnapshotWriteMode {
     /// Each snapshot is written in one transaction. This mode is used when the disk is nearly full,
     /// because a snapshot frees space. It is also used when snapshots are written in the
     /// background, because then no commit waits for them.
@@ -69,7 +69,7 @@ impl<S: StateMachine> Compaction<S> {
 
     /// Records the durable state that the replica has last saved, or that it has loaded at its
     /// start.
-    pub(crate) fn set_saved(&mut self, saved: Option<Stored<S>>) {
+    pub(crate) fn set_saved_state(&mut self, saved: Option<Stored<S>>) {
         self.saved = saved;
     }
 
@@ -85,7 +85,7 @@ impl<S: StateMachine> Compaction<S> {
         disk: &dyn Disk<S>,
         stored: &Stored<S>,
         value: &Stored<S>,
-        pace: SnapshotPace,
+        pace: SnapshotWriteMode,
     ) -> Stored<S> {
         let Some(saved) = self.saved.clone() else { return value.clone() };
         // To advance its snapshot, the store needs a log without gaps. The store's decided entries
@@ -97,9 +97,9 @@ impl<S: StateMachine> Compaction<S> {
         let stored_slot = stored.snapshot.applied;
         let new_slot = value.snapshot.applied;
         let mut postpones_snapshot = || match pace {
-            SnapshotPace::AtOnce => false,
-            SnapshotPace::InParts => self.is_written_in_parts(disk, stored, value),
-            SnapshotPace::Compacting(_) => true,
+            SnapshotWriteMode::AtOnce => false,
+            SnapshotWriteMode::InParts => self.should_write_snapshot_in_parts(disk, stored, value),
+            SnapshotWriteMode::Compacting(_) => true,
         };
         let keeps_stored_snapshot = new_slot < stored_slot || (new_slot > stored_slot && postpones_snapshot());
         if !keeps_stored_snapshot && value.first() >= stored.first() {
@@ -117,14 +117,14 @@ impl<S: StateMachine> Compaction<S> {
                 next.log.insert(slot, entry);
             }
         }
-        drop_before(&mut next, value.first());
+        drop_log_entries_before(&mut next, value.first());
         Arc::new(next)
     }
 
     /// Whether the snapshot in the durable state `value` is to be written in parts, over several
     /// transactions. Once this has returned true, it does so for all later calls with the same
     /// snapshot.
-    fn is_written_in_parts(&mut self, disk: &dyn Disk<S>, stored: &Stored<S>, value: &Stored<S>) -> bool {
+    fn should_write_snapshot_in_parts(&mut self, disk: &dyn Disk<S>, stored: &Stored<S>, value: &Stored<S>) -> bool {
         let to = value.snapshot.applied;
         if self.gradual.as_ref().is_none_or(|gradual| gradual.to != to) {
             self.gradual = disk.gradual_step(stored, value).map(|step| GradualSnapshot { to, step });
@@ -135,10 +135,10 @@ impl<S: StateMachine> Compaction<S> {
     /// Returns a copy of the durable state `value` with more of the log applied to its snapshot.
     /// `pace` decides how many entries are applied. Returns `None` if there is nothing to apply at
     /// that pace. The caller must have passed `value` through [`Self::state_to_store`].
-    pub(crate) fn with_advanced_snapshot(&self, value: &Stored<S>, pace: SnapshotPace) -> Option<Stored<S>> {
+    pub(crate) fn with_advanced_snapshot(&self, value: &Stored<S>, pace: SnapshotWriteMode) -> Option<Stored<S>> {
         match (pace, &self.gradual) {
-            (SnapshotPace::Compacting(bytes), _) => self.compacted(value, bytes),
-            (SnapshotPace::InParts, Some(GradualSnapshot { to, step })) if value.snapshot.applied < *to => {
+            (SnapshotWriteMode::Compacting(bytes), _) => self.compacted(value, bytes),
+            (SnapshotWriteMode::InParts, Some(GradualSnapshot { to, step })) if value.snapshot.applied < *to => {
                 let next = self.apply(value, *to, *step);
                 // The replica has checked that its own snapshot can be stored, but not this
                 // intermediate state. If the intermediate state cannot be stored, apply all
@@ -146,7 +146,7 @@ impl<S: StateMachine> Compaction<S> {
                 let is_storable = S::check_snapshot(&next.snapshot, &value.snapshot).is_ok();
                 Some(Arc::new(if is_storable { next } else { self.apply(value, *to, u64::MAX) }))
             }
-            (SnapshotPace::InParts | SnapshotPace::AtOnce, _) => None,
+            (SnapshotWriteMode::InParts | SnapshotWriteMode::AtOnce, _) => None,
         }
     }
 
@@ -160,7 +160,7 @@ impl<S: StateMachine> Compaction<S> {
         let mut next = self.apply(value, value.decided, bytes);
         S::check_snapshot(&next.snapshot, &value.snapshot).ok()?;
         let applied = next.snapshot.applied;
-        drop_before(&mut next, applied);
+        drop_log_entries_before(&mut next, applied);
         Some(Arc::new(next))
     }
 
@@ -183,7 +183,7 @@ impl<S: StateMachine> Compaction<S> {
 }
 
 /// Drops the log entries before slot `first`, but only those that the snapshot covers.
-pub(crate) fn drop_before<S: StateMachine>(value: &mut Durable<S>, first: Slot) {
+pub(crate) fn drop_log_entries_before<S: StateMachine>(value: &mut Durable<S>, first: Slot) {
     let first = first.min(value.snapshot.applied);
     for slot in Vec::from_iter(value.log.range(..first).map(|(slot, _)| *slot)) {
         value.log.remove(&slot);

@@ -18,7 +18,7 @@
 //! permanently.
 
 use crate::checkpoint::{EarlySnapshots, with_shortened_log};
-use crate::compaction::{Compaction, SnapshotPace};
+use crate::compaction::{Compaction, SnapshotWriteMode};
 use crate::delta::{Delta, changes_snapshots};
 use crate::journal::{Journal, journal_damage_fault};
 use crate::recovery::replay;
@@ -96,7 +96,7 @@ impl<S: StateMachine> Storage<S> {
             read => read?,
         }
         if let Some(compaction) = &mut self.compaction {
-            compaction.set_saved(self.committed.clone());
+            compaction.set_saved_state(self.committed.clone());
         }
         Ok(self.committed.clone())
     }
@@ -122,7 +122,7 @@ impl<S: StateMachine> Storage<S> {
         };
         written.map_err(|fault| self.record_fault(fault))?;
         if let Some(compaction) = &mut self.compaction {
-            compaction.set_saved(Some(value.clone()));
+            compaction.set_saved_state(Some(value.clone()));
         }
         Ok(())
     }
@@ -432,13 +432,13 @@ impl<S: StateMachine> Storage<S> {
         self.compaction.as_ref()?.compacted(value, u64::MAX)
     }
 
-    fn pace(&self, disk: &dyn Disk<S>) -> SnapshotPace {
+    fn pace(&self, disk: &dyn Disk<S>) -> SnapshotWriteMode {
         match disk.tight_step() {
-            Some(bytes) => SnapshotPace::Compacting(bytes),
+            Some(bytes) => SnapshotWriteMode::Compacting(bytes),
             None if disk.space(self.records_and_bytes()) == Space::NearlyFull || self.can_checkpoint(disk) => {
-                SnapshotPace::AtOnce
+                SnapshotWriteMode::AtOnce
             }
-            None => SnapshotPace::InParts,
+            None => SnapshotWriteMode::InParts,
         }
     }
 

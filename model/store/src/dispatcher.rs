@@ -96,7 +96,7 @@ impl Poll {
     }
 
     /// Whether this poll may reuse the result of `other` instead of running.
-    pub fn may_share(&self, other: &Poll) -> bool {
+    pub fn may_reuse_result_of(&self, other: &Poll) -> bool {
         self.state.applied == other.state.applied && self.cursor == other.cursor && self.caller == other.caller
     }
 }

@@ -123,7 +123,7 @@ impl Mvcc {
         for Expiry { lease, serial } in expiries {
             if keys < KEYS_MAX && self.lease(*lease).is_some_and(|present| present.serial == *serial) {
                 // Clients cannot renew during a restore, so renew the lease for them.
-                if self.check_restored().is_err() {
+                if self.check_no_unfinished_restore().is_err() {
                     self.renew(*lease);
                     continue;
                 }

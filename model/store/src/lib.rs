@@ -368,7 +368,7 @@ impl Mvcc {
     fn answer_with_draft(&self, caller: &Caller, read: &Read, mut draft: Draft<'_>) -> Returned {
         let required = if self.users.are_enforced() { self.required_for_read(caller, read) } else { Vec::new() };
         let allowed = self.check_level().and_then(|()| self.authorize_all(caller, &required));
-        let allowed = allowed.and_then(|()| self.check_restored());
+        let allowed = allowed.and_then(|()| self.check_no_unfinished_restore());
         let reads_keys = matches!(read, Read::Get(_) | Read::Range(_) | Read::Txn(_));
         let allowed = allowed.and_then(|()| if reads_keys { self.check_alarm(AlarmKind::Corrupt) } else { Ok(()) });
         let valid = allowed.and_then(|()| read.validate_within(self.request_ceiling()));
@@ -395,7 +395,7 @@ impl Mvcc {
         let required = if needs_permissions { self.required_for_request(caller, request) } else { Vec::new() };
         let allowed = self.check_level().and_then(|()| self.check_seed_caller(caller, request));
         let allowed = allowed.and_then(|()| self.authorize_all(caller, &required));
-        let allowed = allowed.and_then(|()| self.check_restored_for(request));
+        let allowed = allowed.and_then(|()| self.check_allowed_during_restore(request));
         let valid = allowed.and_then(|()| request.validate_within(self.request_ceiling()));
         let earlier_attempt = valid.and_then(|()| match idempotency_key {
             Some(key) => self.find_earlier_attempt(caller, key, request),

@@ -29,7 +29,7 @@ use std::sync::Arc;
 
 /// The assumed upper bound on the number of revisions that a lost cluster created after its last
 /// backup, or after the last log entry that survived.
-const REVISION_GAP: Revision = 1 << 30;
+const LOST_REVISIONS_MAX: Revision = 1 << 30;
 /// The earliest plausible time, in microseconds since 1970 (a date in 2005). A clock that shows an
 /// earlier time is assumed to be wrong.
 const PLAUSIBLE_CLOCK_US_MIN: i64 = 1 << 50;
@@ -39,7 +39,7 @@ const START_OF_2025_US: i64 = 1_735_689_600_000_000;
 /// The number of microseconds per revision, when a restore derives a revision of at most 14 digits
 /// from the time. This allows for 100,000 revisions a second, more than any cluster creates on
 /// long-term average. At this rate, 14 digits last until 2056.
-const MICROSECONDS_PER_TICK: i64 = 10;
+const MICROSECONDS_PER_14_DIGIT_REVISION: i64 = 10;
 
 /// One of the requests by which a backup is restored, part by part.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -136,7 +136,7 @@ impl Restore {
             is_consistent && is_valid_entry(key, *ver)
         };
         let (fits, is_valid) = match self {
-            Restore::Begin { revision, .. } => (true, *revision <= JUMP_MAX - REVISION_GAP),
+            Restore::Begin { revision, .. } => (true, *revision <= JUMP_MAX - LOST_REVISIONS_MAX),
             Restore::Floor(_) => (true, true),
             Restore::Leases(leases) => {
                 (leases.len() <= LEASE_BATCH_MAX, leases.iter().all(|(id, ttl)| *id != 0 && *ttl <= TTL_MAX))
@@ -170,7 +170,7 @@ impl Restore {
 /// `value` is `None` for a deleted key. Returns `Some(true)` if the key must be written,
 /// `Some(false)` if the store already has it, and `None` for a conflict: the store has another
 /// value with the same or a higher `ver`.
-fn needs_restore(present: &Record, value: Option<&Bytes>, ver: u64) -> Option<bool> {
+fn key_needs_restore(present: &Record, value: Option<&Bytes>, ver: u64) -> Option<bool> {
     // A key that is deleted in the backup counts as restored if it is absent from the store,
     // whatever its `ver`. The store may have removed the key's tombstone, and then reports
     // `Mvcc::floor` in place of the key's own `ver`.
@@ -190,9 +190,9 @@ fn first_safe_revision(known: Revision, clock: i64) -> Revision {
     if clock > known.max(PLAUSIBLE_CLOCK_US_MIN) { clock } else { revision_after_gap(known, clock) }
 }
 
-/// Returns the revision [`REVISION_GAP`] above `known`, or `clock` if that is higher.
+/// Returns the revision [`LOST_REVISIONS_MAX`] above `known`, or `clock` if that is higher.
 fn revision_after_gap(known: Revision, clock: i64) -> Revision {
-    known.saturating_add(REVISION_GAP).max(clock)
+    known.saturating_add(LOST_REVISIONS_MAX).max(clock)
 }
 
 /// Options for choosing the first revision after a restore or a recovery. A node evaluates them
@@ -217,28 +217,28 @@ impl RevisionJump {
     /// Returns the highest value that is allowed for a backup's revision, and for the operator's
     /// minimum revision [`Self::floor`].
     pub fn known_revision_max() -> Revision {
-        JUMP_MAX - REVISION_GAP
+        JUMP_MAX - LOST_REVISIONS_MAX
     }
 
     /// Converts `clock`, in microseconds since 1970, to the number of 10-microsecond ticks since
     /// January 1, 2025. Until 2056, the result has at most 14 digits.
     pub fn ticks_since_2025(clock: i64) -> Revision {
-        clock.saturating_sub(START_OF_2025_US) / MICROSECONDS_PER_TICK
+        clock.saturating_sub(START_OF_2025_US) / MICROSECONDS_PER_14_DIGIT_REVISION
     }
 
     /// Returns the values for the fields `revision` and `clock` of [`Restore::Begin`], in that
     /// order. `known` is the revision of the data to restore, and `clock` is the current time in
     /// microseconds since 1970.
-    pub fn begin_fields(self, known: Revision, clock: i64) -> (Revision, i64) {
+    pub fn restore_begin_fields(self, known: Revision, clock: i64) -> (Revision, i64) {
         StorePoint::JumpFromFloor.hit_if(self.floor > known);
         let known = known.max(self.floor);
         let short = Self::ticks_since_2025(clock);
         // `short` is the revision of at most 14 digits that is derived from the time. The restored
         // data may already have a higher revision, for example after `--bump-revision`. Then add a
-        // whole multiple of `REVISION_GAP` to `short`. The sum still grows with the time, so a
+        // whole multiple of `LOST_REVISIONS_MAX` to `short`. The sum still grows with the time, so a
         // later restore starts higher, unless that restore needs a smaller multiple.
-        let gaps = if short > known { 0 } else { known.saturating_sub(short).min(JUMP_MAX) / REVISION_GAP + 2 };
-        let target = short + gaps * REVISION_GAP;
+        let gaps = if short > known { 0 } else { known.saturating_sub(short).min(JUMP_MAX) / LOST_REVISIONS_MAX + 2 };
+        let target = short + gaps * LOST_REVISIONS_MAX;
         StorePoint::ShortJumpAhead.hit_if(self.prefers_14_digits && gaps > 0);
         StorePoint::ShortJumpTooHigh.hit_if(self.prefers_14_digits && target >= Self::FIRST_15_DIGIT_REVISION);
         // To make the store raise its revision to exactly `target`, pass 0 as the backup's revision
@@ -256,7 +256,7 @@ impl Mvcc {
     /// since 1970; using it makes a later restore of the same backup start at a higher revision.
     pub fn leave_revisions_behind(&mut self, known: Revision, clock: i64) {
         // Feature level 2 must behave as in older releases, which use `clock` only if it is at
-        // least `REVISION_GAP` above `known`.
+        // least `LOST_REVISIONS_MAX` above `known`.
         let to = if self.head.level >= LEVEL_3 {
             first_safe_revision(known, clock)
         } else {
@@ -287,14 +287,14 @@ impl Mvcc {
         clock: i64,
     ) -> Durable<Mvcc> {
         let mut recovered = replica.recover(id.into(), replica.decide_votes(id.into(), stored));
-        Mvcc::begin_again(&mut recovered, cluster_id, added, jump, clock);
+        Mvcc::prepare_new_cluster(&mut recovered, cluster_id, added, jump, clock);
         recovered
     }
 
     /// Turns `recovered`, the result of `Replica::recover`, into the initial state of a new cluster
     /// with its own ID and revisions. `added` holds the peer and client address of each new member.
     #[doc(hidden)]
-    pub fn begin_again(
+    pub fn prepare_new_cluster(
         recovered: &mut Durable<Mvcc>,
         cluster_id: u64,
         added: &[[Arc<str>; 2]],
@@ -302,8 +302,8 @@ impl Mvcc {
         clock: i64,
     ) {
         let Executor { settings, machine, .. } = &mut recovered.snapshot;
-        settings.iter_mut().for_each(|settings| Arc::make_mut(settings).begin_again(cluster_id, added));
-        let (known, target) = jump.begin_fields(machine.revision(), clock);
+        settings.iter_mut().for_each(|settings| Arc::make_mut(settings).prepare_new_cluster(cluster_id, added));
+        let (known, target) = jump.restore_begin_fields(machine.revision(), clock);
         machine.jump_to_revision(first_safe_revision(known, target));
         // New lease IDs are derived from the counter `last_serial`, and must differ from those of
         // the lost cluster. Normally the counter was just set to the current time in microseconds,
@@ -324,16 +324,16 @@ impl Mvcc {
     /// Fails while a restore is unfinished, so that no client mistakes a part of the backup for the
     /// whole data.
     #[doc(hidden)]
-    pub fn check_restored(&self) -> Result<(), Error> {
+    pub fn check_no_unfinished_restore(&self) -> Result<(), Error> {
         if self.head.is_restoring && self.head.level >= LEVEL_3 { Err(Error::RestoreUnfinished) } else { Ok(()) }
     }
 
-    /// Like [`Mvcc::check_restored`], but allows the requests that a restore itself needs.
+    /// Like [`Mvcc::check_no_unfinished_restore`], but allows the requests that a restore itself needs.
     #[doc(hidden)]
-    pub fn check_restored_for(&self, request: &Request) -> Result<(), Error> {
+    pub fn check_allowed_during_restore(&self, request: &Request) -> Result<(), Error> {
         match request {
             Request::Restore(_) | Request::Users { .. } | Request::SetHistory(_) | Request::LimitRequests(_) => Ok(()),
-            _ => self.check_restored(),
+            _ => self.check_no_unfinished_restore(),
         }
     }
 
@@ -376,7 +376,7 @@ impl Mvcc {
 
     fn end_restore(&mut self) {
         // Restart the TTL of every lease, because no client could renew during the restore.
-        if self.check_restored().is_err() {
+        if self.check_no_unfinished_restore().is_err() {
             for id in Vec::from_iter(self.leases.keys().copied()) {
                 self.renew(id);
             }
@@ -392,7 +392,7 @@ impl Mvcc {
                 return Err(Error::InvalidBackup);
             }
             let present = self.get(&record.key);
-            match needs_restore(&present, record.exists().then_some(&record.value), record.ver) {
+            match key_needs_restore(&present, record.exists().then_some(&record.value), record.ver) {
                 Some(true) => to_write.push(record),
                 Some(false) => continue,
                 // An earlier attempt restored this key, and then the key was deleted because its
@@ -429,7 +429,7 @@ impl Mvcc {
             let value = Bytes::from(val.clone());
             let stored = self.get(&key);
             let present = to_write.get(&key).unwrap_or(&stored);
-            let record = match needs_restore(present, Some(&value).filter(|value| !value.is_empty()), *ver) {
+            let record = match key_needs_restore(present, Some(&value).filter(|value| !value.is_empty()), *ver) {
                 Some(true) if value.is_empty() => deletion_record(key.clone(), revision, *ver),
                 Some(true) => record_after_put(&stored, value, 0, revision, *ver),
                 Some(false) => continue,

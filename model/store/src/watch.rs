@@ -84,7 +84,7 @@ impl Mvcc {
         if cursor.next < self.compacted() {
             return Err(Error::Compacted(self.compacted()));
         }
-        self.check_restored()?;
+        self.check_no_unfinished_restore()?;
         let mut events = Vec::new();
         let mut bytes = 0;
         let mut last = None;

@@ -268,7 +268,7 @@ impl AcceptedConnection {
             }
         };
         let certificate = tls.as_ref().and_then(|tls| ClientCertificate::from_stream(tls, &stream));
-        let invalid = ClientCertificate::until_invalid(tls.as_ref(), &stream);
+        let invalid = ClientCertificate::wait_until_invalid(tls.as_ref(), &stream);
         let connection =
             Connection { stream, address, certificate, activity, over_limit, lacks_tls, audience, idle_timeout, stop };
         tokio::select! {

@@ -24,7 +24,7 @@ pub(crate) struct Cli {
     #[command(flatten)]
     pub(crate) connection: Connection,
     #[command(subcommand)]
-    pub(crate) command: Task,
+    pub(crate) command: KvSubcommand,
 }
 
 const EXAMPLES: &str = "\
@@ -46,7 +46,7 @@ Examples:
 kv help COMMAND says more about a command.";
 
 #[derive(Subcommand)]
-pub(crate) enum Task {
+pub(crate) enum KvSubcommand {
     /// Prints the value and version of a key, or of all keys with a prefix.
     Get {
         #[command(flatten)]
@@ -148,7 +148,7 @@ pub(crate) enum Task {
     /// Grants, renews, revokes and shows leases. The keys of a lease are deleted when it ends.
     Lease {
         #[command(subcommand)]
-        task: LeaseTask,
+        task: LeaseSubcommand,
     },
     /// Waits for a lock, and runs a command while it holds the lock.
     ///
@@ -161,7 +161,7 @@ pub(crate) enum Task {
     /// 125 the lock could not be requested; 126 the command cannot be run;
     /// 127 there is no such command.
     #[command(verbatim_doc_comment)]
-    Lock(LockTask),
+    Lock(LockArguments),
     /// Compacts the history before a revision. The store also compacts automatically.
     Compact {
         /// The oldest revision to keep.
@@ -217,27 +217,27 @@ pub(crate) enum Task {
     /// Shows or changes cluster-wide settings.
     Config {
         #[command(subcommand)]
-        task: ConfigTask,
+        task: ConfigSubcommand,
     },
     /// Shows the version of each node, or finishes an upgrade.
     Upgrade {
         #[command(subcommand)]
-        task: UpgradeTask,
+        task: UpgradeSubcommand,
     },
     /// Shows or changes the members of the cluster.
     Member {
         #[command(subcommand)]
-        task: MemberTask,
+        task: MemberSubcommand,
     },
     /// Shows or changes users and their permissions.
     User {
         #[command(subcommand)]
-        task: UserTask,
+        task: UserSubcommand,
     },
     /// Transfers leadership to another node.
     Leader {
         #[command(subcommand)]
-        task: LeaderTask,
+        task: LeaderSubcommand,
     },
     /// Saves a point-in-time backup of the whole store to a file.
     ///
@@ -309,7 +309,7 @@ pub(crate) struct PutOptions {
 }
 
 #[derive(Args)]
-pub(crate) struct LockTask {
+pub(crate) struct LockArguments {
     /// The name of the lock. All keys below NAME/ belong to it.
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub(crate) name: String,
@@ -325,7 +325,7 @@ pub(crate) struct LockTask {
 }
 
 #[derive(Subcommand)]
-pub(crate) enum LeaseTask {
+pub(crate) enum LeaseSubcommand {
     /// Grants a lease, and prints its ID.
     Grant {
         /// The lease's time to live in seconds, or with units as in 5m. At least 2 seconds.
@@ -361,7 +361,7 @@ pub(crate) enum LeaseTask {
 }
 
 #[derive(Subcommand)]
-pub(crate) enum ConfigTask {
+pub(crate) enum ConfigSubcommand {
     /// Prints the settings, and any differences from the queried node's configuration file.
     Get,
     /// Changes settings: window=16 snapshot_every=512
@@ -376,7 +376,7 @@ pub(crate) enum ConfigTask {
 }
 
 #[derive(Subcommand)]
-pub(crate) enum UpgradeTask {
+pub(crate) enum UpgradeSubcommand {
     /// Prints the version and the feature level of each node.
     Status,
     /// Raises the feature level, once every node runs the new version.
@@ -386,7 +386,7 @@ pub(crate) enum UpgradeTask {
 }
 
 #[derive(Subcommand)]
-pub(crate) enum MemberTask {
+pub(crate) enum MemberSubcommand {
     /// Prints each member with its role and addresses, and how many slots it is behind.
     List,
     /// Adds a node, and prints the command that starts it.
@@ -406,7 +406,7 @@ pub(crate) enum MemberTask {
         #[arg(long)]
         learner: bool,
         #[command(flatten)]
-        options: ChangeOptions,
+        options: MembershipChangeOptions,
     },
     /// Adds a node that replaces another one, which may be permanently down.
     ///
@@ -421,7 +421,7 @@ pub(crate) enum MemberTask {
         #[arg(long, value_name = "HOST:PORT")]
         http: Option<String>,
         #[command(flatten)]
-        options: ChangeOptions,
+        options: MembershipChangeOptions,
     },
     /// Promotes a learner to a voter, once it has caught up.
     Promote {
@@ -429,7 +429,7 @@ pub(crate) enum MemberTask {
         #[arg(value_parser = parse_node_number)]
         node: u64,
         #[command(flatten)]
-        options: ChangeOptions,
+        options: MembershipChangeOptions,
     },
     /// Demotes a voter to a learner.
     Demote {
@@ -437,7 +437,7 @@ pub(crate) enum MemberTask {
         #[arg(value_parser = parse_node_number)]
         node: u64,
         #[command(flatten)]
-        options: ChangeOptions,
+        options: MembershipChangeOptions,
     },
     /// Removes a node. It may be switched off once this command has succeeded.
     Remove {
@@ -445,7 +445,7 @@ pub(crate) enum MemberTask {
         #[arg(value_parser = parse_node_number)]
         node: u64,
         #[command(flatten)]
-        options: ChangeOptions,
+        options: MembershipChangeOptions,
     },
     /// Changes the address of a node.
     ///
@@ -461,12 +461,12 @@ pub(crate) enum MemberTask {
         #[arg(long, value_name = "HOST:PORT")]
         http: Option<String>,
         #[command(flatten)]
-        options: ChangeOptions,
+        options: MembershipChangeOptions,
     },
 }
 
 #[derive(Subcommand)]
-pub(crate) enum UserTask {
+pub(crate) enum UserSubcommand {
     /// Prints each user with its permissions.
     List,
     /// Adds a user, or changes its permissions. The token of a new user is printed, once.
@@ -513,7 +513,7 @@ pub(crate) enum UserTask {
 
 /// The options that all membership changes share.
 #[derive(Args)]
-pub(crate) struct ChangeOptions {
+pub(crate) struct MembershipChangeOptions {
     /// Changes nothing, but prints how many voters the cluster has and how many failures it
     /// tolerates, before and after the change.
     #[arg(long)]
@@ -528,7 +528,7 @@ pub(crate) struct ChangeOptions {
 }
 
 #[derive(Subcommand)]
-pub(crate) enum LeaderTask {
+pub(crate) enum LeaderSubcommand {
     /// Transfers leadership. Requests pause for some tens of milliseconds.
     Move {
         /// The new leader's node number, counted from 0. The default is the nearest other voter.

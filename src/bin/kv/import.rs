@@ -12,7 +12,7 @@ use super::etcd_cursor::RangeCursor;
 use super::import_options::ImportTask;
 use super::output::{self, Exit};
 use super::restore;
-use super::resume::InputKind;
+use super::resume::RestoreSource;
 use paxos::backup::format2::{Preamble, Writer};
 use paxos::etcd_snapshot::check_users;
 use paxos::model::mvcc::limits::{KEY_BYTES_MAX, LEASES_MAX, TTL_MAX};
@@ -47,7 +47,7 @@ pub(crate) fn run(client: &Client, task: &ImportTask) -> Result<(), Exit> {
     let mut progress = ProgressPrinter::new("wrote", summary.keys, "keys");
     let bad_copy = |why| Failure::Refused(format!("nothing was written, since the copy of etcd {why}"));
     let resume_command = format!("the same `kv import` command plus `--resume --revision {}`", summary.revision);
-    let resume = task.resume.then_some(InputKind::Etcd);
+    let resume = task.resume.then_some(RestoreSource::Etcd);
     let restored =
         restore::restore_from_input(client, BackupInput::from(file), bad_copy, resume, &resume_command, &mut |done| {
             progress.show(done)

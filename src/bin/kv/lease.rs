@@ -1,7 +1,7 @@
 //! `kv lease`: grants, renews, revokes and shows leases. The keys of a lease are deleted when it
 //! ends.
 
-use super::cli::{LeaseIdArgument, LeaseTask};
+use super::cli::{LeaseIdArgument, LeaseSubcommand};
 use super::output::{self, Exit};
 use paxos_client::Store;
 use paxos_client::answer::Failure;
@@ -14,12 +14,12 @@ use std::time::Duration;
 /// How often `--keep-alive` checks whether the lease has ended.
 const LEASE_END_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-pub(crate) fn run(store: &Store, task: LeaseTask) -> Result<(), Exit> {
+pub(crate) fn run(store: &Store, task: LeaseSubcommand) -> Result<(), Exit> {
     let id = match task {
-        LeaseTask::Renew { id, .. } | LeaseTask::Revoke { id: LeaseIdArgument { id, .. } } | LeaseTask::Show { id } => {
-            Some(id)
-        }
-        LeaseTask::Grant { .. } | LeaseTask::List => None,
+        LeaseSubcommand::Renew { id, .. }
+        | LeaseSubcommand::Revoke { id: LeaseIdArgument { id, .. } }
+        | LeaseSubcommand::Show { id } => Some(id),
+        LeaseSubcommand::Grant { .. } | LeaseSubcommand::List => None,
     };
     run_lease_task(store, task).map_err(|exit| with_hexadecimal_hint(store.client(), id, exit))
 }
@@ -66,19 +66,19 @@ pub(crate) fn with_hexadecimal_hint(client: &Client, id: Option<i64>, mut exit: 
     exit
 }
 
-fn run_lease_task(store: &Store, task: LeaseTask) -> Result<(), Exit> {
+fn run_lease_task(store: &Store, task: LeaseSubcommand) -> Result<(), Exit> {
     let missing = |id: i64| Exit::new(2, format!("there is no lease {id}: it may have expired"));
     match task {
-        LeaseTask::Grant { ttl, id } => {
+        LeaseSubcommand::Grant { ttl, id } => {
             let mut request = store.client().request("POST", "/leases", |body| body["lease"].is_i64());
             request.body = id.map_or(json!({"ttl": ttl}), |id| json!({"ttl": ttl, "id": id})).to_string();
             output::print_write_result(&store.client().write(request)?);
         }
-        LeaseTask::Renew { id, keep_alive: false } => {
+        LeaseSubcommand::Renew { id, keep_alive: false } => {
             let ttl = store.renew(id)?.ok_or_else(|| missing(id))?;
             output::print_write_result(&json!({"lease": id, "ttl": ttl.as_secs()}));
         }
-        LeaseTask::Renew { id, keep_alive: true } => {
+        LeaseSubcommand::Renew { id, keep_alive: true } => {
             let renewer = store.keep_alive(id)?.ok_or_else(|| missing(id))?;
             output::print_write_result(&json!({"lease": id, "ttl": renewer.ttl().as_secs()}));
             while !renewer.has_ended() {
@@ -86,12 +86,12 @@ fn run_lease_task(store: &Store, task: LeaseTask) -> Result<(), Exit> {
             }
             return Err(Exit::new(1, format!("lease {id} has ended, or this user may not renew it any more")));
         }
-        LeaseTask::Revoke { id: LeaseIdArgument { id, etcdctl_id } } => {
+        LeaseSubcommand::Revoke { id: LeaseIdArgument { id, etcdctl_id } } => {
             reject_ambiguous_id(store.client(), id, etcdctl_id.unwrap_or(id))?;
             store.revoke(id)?;
             output::print_write_result(&json!({"lease": id}));
         }
-        LeaseTask::Show { id } => {
+        LeaseSubcommand::Show { id } => {
             let lease = store.lease(id)?.ok_or_else(|| missing(id))?;
             let mut shown = json!({"lease": id, "ttl": lease.ttl.as_secs(), "remaining": lease.remaining.as_secs()});
             match lease.keys.iter().map(|key| str::from_utf8(key)).collect::<Result<Vec<_>, _>>() {
@@ -100,7 +100,7 @@ fn run_lease_task(store: &Store, task: LeaseTask) -> Result<(), Exit> {
             }
             output::print(&shown.to_string())?;
         }
-        LeaseTask::List => {
+        LeaseSubcommand::List => {
             // On a terminal, also show each ID in hexadecimal, since etcdctl reads all lease IDs as
             // hexadecimal.
             let is_terminal = io::stdout().is_terminal();

@@ -6,7 +6,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "the validity of a lease depends on the clock")]
 
-use super::cli::LockTask;
+use super::cli::LockArguments;
 use super::output::{self, Exit};
 use super::process::{self, Process};
 use libc::{SIGCHLD, SIGKILL, SIGTERM, c_int};
@@ -37,7 +37,7 @@ fn status_for_signal(signal: c_int) -> u8 {
     u8::try_from(128 + signal).unwrap_or(u8::MAX)
 }
 
-pub(crate) fn run(store: &Store, task: &LockTask) -> Result<(), Exit> {
+pub(crate) fn run(store: &Store, task: &LockArguments) -> Result<(), Exit> {
     let name = &task.name;
     let signals = process::catch_signals().map_err(|error| {
         Exit::new(EXIT_LOCK_FAILED, format!("cannot install the handlers that forward signals to the command: {error}"))
@@ -87,7 +87,7 @@ pub(crate) fn run(store: &Store, task: &LockTask) -> Result<(), Exit> {
 }
 
 /// Waits for the lock. A signal ends the wait, and removes this process from the lock's queue.
-fn acquire(store: &Store, task: &LockTask, signals: &Receiver<c_int>) -> Result<Lock, Exit> {
+fn acquire(store: &Store, task: &LockArguments, signals: &Receiver<c_int>) -> Result<Lock, Exit> {
     let began = Instant::now();
     let name = &task.name;
     let next_signal = || signals.try_iter().find(|signal| *signal != SIGCHLD);

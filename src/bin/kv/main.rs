@@ -39,7 +39,7 @@ mod user;
 mod value;
 mod watch;
 
-use cli::{Cli, ConfigTask, LeaderTask, PutOptions, Task, UpgradeTask};
+use cli::{Cli, ConfigSubcommand, KvSubcommand, LeaderSubcommand, PutOptions, UpgradeSubcommand};
 use connection::RequiredAvailability;
 use output::Exit;
 use paxos_client::answer::{self, Failure};
@@ -55,15 +55,19 @@ pub(crate) fn main() -> ExitCode {
     process::exit_on_termination_signals();
     let Cli { connection, command } = paxos::arguments::parse();
     let availability = match command {
-        Task::Backup { data: Some(_), .. } => RequiredAvailability::Nothing,
-        Task::Backup { local: true, .. } | Task::Status { .. } | Task::Doctor { .. } => RequiredAvailability::AnyNode,
+        KvSubcommand::Backup { data: Some(_), .. } => RequiredAvailability::Nothing,
+        KvSubcommand::Backup { local: true, .. } | KvSubcommand::Status { .. } | KvSubcommand::Doctor { .. } => {
+            RequiredAvailability::AnyNode
+        }
         _ => RequiredAvailability::Quorum,
     };
     let done = match connection.client(availability) {
         Ok(client) => run(&client.into(), command),
         // `kv lock` reports this failure with its own exit status instead of 1, since the command
         // that it runs may exit with 1, too.
-        Err(Failure::Refused(why)) if matches!(command, Task::Lock(_)) => Err(Exit::new(lock::EXIT_LOCK_FAILED, why)),
+        Err(Failure::Refused(why)) if matches!(command, KvSubcommand::Lock(_)) => {
+            Err(Exit::new(lock::EXIT_LOCK_FAILED, why))
+        }
         Err(failure) => Err(failure.into()),
     };
     match done {
@@ -72,44 +76,44 @@ pub(crate) fn main() -> ExitCode {
     }
 }
 
-fn run(store: &Store, command: Task) -> Result<(), Exit> {
+fn run(store: &Store, command: KvSubcommand) -> Result<(), Exit> {
     let client = store.client();
     let done = match command {
-        Task::Get { keys, revision, local, raw } => match (keys.validate()?, revision) {
+        KvSubcommand::Get { keys, revision, local, raw } => match (keys.validate()?, revision) {
             (SelectedKeys::Key(key), None) => get(client, &key, local, raw),
             (SelectedKeys::Key(key), Some(revision)) => {
                 return ranges::get_at_revision(client, &key, revision, local, raw);
             }
             (SelectedKeys::Prefix(prefix), _) => return ranges::get_prefix(client, &prefix, revision, local),
         },
-        Task::Put { key, val, file, ver, options } => {
+        KvSubcommand::Put { key, val, file, ver, options } => {
             let done = put(client, &key, val, file.as_deref(), ver, &options);
             return done.map_err(|failure| lease::with_hexadecimal_hint(client, options.lease, failure.into()));
         }
-        Task::Delete { keys, ver } => match keys.validate()? {
+        KvSubcommand::Delete { keys, ver } => match keys.validate()? {
             SelectedKeys::Key(key) => delete(client, &key, ver),
             SelectedKeys::Prefix(prefix) => return ranges::delete_prefix(store, &prefix),
         },
-        Task::Keys { prefix, start, after, limit } => {
+        KvSubcommand::Keys { prefix, start, after, limit } => {
             // Appending a zero byte gives the smallest key after `after`.
             let start = after.map_or(start, |after| format!("{after}\0"));
             return keys::run(client, &prefix, &start, limit);
         }
-        Task::List { prefix, revision, print_revision } => {
+        KvSubcommand::List { prefix, revision, print_revision } => {
             return records::list(store, &prefix, revision, print_revision);
         }
-        Task::Save(task) => return save::run(client, &task),
-        Task::Load(task) => return load::run(client, &task),
-        Task::Txn { file, base64 } => return records::run_txn(client, &file, base64),
-        Task::Compact { revision } => return records::compact(store, revision),
-        Task::Lease { task } => return lease::run(store, task),
-        Task::Lock(task) => return lock::run(store, &task),
-        Task::Status { table, wide } if table || wide || io::stdout().is_terminal() => {
+        KvSubcommand::Save(task) => return save::run(client, &task),
+        KvSubcommand::Load(task) => return load::run(client, &task),
+        KvSubcommand::Txn { file, base64 } => return records::run_txn(client, &file, base64),
+        KvSubcommand::Compact { revision } => return records::compact(store, revision),
+        KvSubcommand::Lease { task } => return lease::run(store, task),
+        KvSubcommand::Lock(task) => return lock::run(store, &task),
+        KvSubcommand::Status { table, wide } if table || wide || io::stdout().is_terminal() => {
             status::print_table(client, wide)
         }
-        Task::Status { .. } => status::print_json_lines(client),
-        Task::Doctor { json, accept } => return doctor::run(client, json, &accept::accepted_codes(&accept)?),
-        Task::Backup { file, into, keep, force, local, data } => {
+        KvSubcommand::Status { .. } => status::print_json_lines(client),
+        KvSubcommand::Doctor { json, accept } => return doctor::run(client, json, &accept::accepted_codes(&accept)?),
+        KvSubcommand::Backup { file, into, keep, force, local, data } => {
             let of_node = if local { backup::Source::Node(client) } else { backup::Source::Cluster(client) };
             let source = data.as_deref().map_or(of_node, backup::Source::Directory);
             match into {
@@ -117,24 +121,24 @@ fn run(store: &Store, command: Task) -> Result<(), Exit> {
                 None => backup::run(source, &file.unwrap_or_default(), force),
             }
         }
-        Task::Restore { file, resume } => {
+        KvSubcommand::Restore { file, resume } => {
             let file = rotation::file_to_restore(&file)?;
             output::print_write_result(&restore::restore(client, &file, resume)?);
             Ok(())
         }
-        Task::Import(task) => return import::run(client, &task),
-        Task::Watch { key: Some(key), revision: None, previous: false, .. } => watch::watch_entry(client, &key),
-        Task::Watch { key, prefix, revision, previous } => {
+        KvSubcommand::Import(task) => return import::run(client, &task),
+        KvSubcommand::Watch { key: Some(key), revision: None, previous: false, .. } => watch::watch_entry(client, &key),
+        KvSubcommand::Watch { key, prefix, revision, previous } => {
             let keys = key.map_or_else(|| Keys::prefix(prefix.unwrap_or_default()), Keys::from);
             return watch::watch_events(store, &keys, revision.unwrap_or(0), previous);
         }
-        Task::Config { task: ConfigTask::Get } => cluster::print_settings(client),
-        Task::Config { task: ConfigTask::Set { settings } } => cluster::change_settings(client, settings),
-        Task::Upgrade { task: UpgradeTask::Status } => cluster::print_versions(client),
-        Task::Upgrade { task: UpgradeTask::Finish } => cluster::finish_upgrade(client),
-        Task::Member { task } => member::run(client, task),
-        Task::User { task } => user::run(client, task),
-        Task::Leader { task: LeaderTask::Move { node } } => cluster::move_leader(client, node),
+        KvSubcommand::Config { task: ConfigSubcommand::Get } => cluster::print_settings(client),
+        KvSubcommand::Config { task: ConfigSubcommand::Set { settings } } => cluster::change_settings(client, settings),
+        KvSubcommand::Upgrade { task: UpgradeSubcommand::Status } => cluster::print_versions(client),
+        KvSubcommand::Upgrade { task: UpgradeSubcommand::Finish } => cluster::finish_upgrade(client),
+        KvSubcommand::Member { task } => member::run(client, task),
+        KvSubcommand::User { task } => user::run(client, task),
+        KvSubcommand::Leader { task: LeaderSubcommand::Move { node } } => cluster::move_leader(client, node),
     };
     Ok(done?)
 }

@@ -2,7 +2,7 @@
 //!
 //! Each command specifies a target state, so it is safe to repeat after an interruption.
 
-use super::cli::{ChangeOptions, MemberTask};
+use super::cli::{MemberSubcommand, MembershipChangeOptions};
 use super::output;
 use super::status::{NodeStatus, query_every_node};
 use paxos::join_command::certs_command;
@@ -18,32 +18,32 @@ fn is_change_response(body: &Value) -> bool {
     body["may_fail"].is_object()
 }
 
-pub(crate) fn run(client: &Client, task: MemberTask) -> Result<(), Failure> {
+pub(crate) fn run(client: &Client, task: MemberSubcommand) -> Result<(), Failure> {
     match task {
-        MemberTask::List => print_members(client),
-        MemberTask::Add { address, http, learner, options } => {
+        MemberSubcommand::List => print_members(client),
+        MemberSubcommand::Add { address, http, learner, options } => {
             let role = if learner { "learner" } else { "voter" };
             let body = [("rpc", Some(json!(address))), ("http", http.map(Value::from)), ("role", Some(json!(role)))];
             request_change(client, "POST", "/members", body.into(), &options)
         }
-        MemberTask::Replace { node, address, http, options } => {
+        MemberSubcommand::Replace { node, address, http, options } => {
             let body =
                 [("rpc", Some(json!(address))), ("http", http.map(Value::from)), ("replaces", Some(json!(node)))];
             request_change(client, "POST", "/members", body.into(), &options)
         }
-        MemberTask::Promote { node, options } => {
+        MemberSubcommand::Promote { node, options } => {
             update_member(client, node, [("role", Some(json!("voter")))].into(), &options)
         }
-        MemberTask::Demote { node, options } => {
+        MemberSubcommand::Demote { node, options } => {
             update_member(client, node, [("role", Some(json!("learner")))].into(), &options)
         }
-        MemberTask::SetAddress { node, address, http, options } => update_member(
+        MemberSubcommand::SetAddress { node, address, http, options } => update_member(
             client,
             node,
             [("rpc", Some(json!(address))), ("http", http.map(Value::from))].into(),
             &options,
         ),
-        MemberTask::Remove { node, options } => {
+        MemberSubcommand::Remove { node, options } => {
             request_change(client, "DELETE", &format!("/members/{node}"), Vec::new(), &options)
         }
     }
@@ -52,7 +52,12 @@ pub(crate) fn run(client: &Client, task: MemberTask) -> Result<(), Failure> {
 /// The fields of a request body. Fields without a value are omitted.
 type BodyFields = Vec<(&'static str, Option<Value>)>;
 
-fn update_member(client: &Client, node: u64, fields: BodyFields, options: &ChangeOptions) -> Result<(), Failure> {
+fn update_member(
+    client: &Client,
+    node: u64,
+    fields: BodyFields,
+    options: &MembershipChangeOptions,
+) -> Result<(), Failure> {
     request_change(client, "PUT", &format!("/members/{node}"), fields, options)
 }
 
@@ -63,7 +68,7 @@ fn request_change(
     method: &'static str,
     path: &str,
     fields: BodyFields,
-    options: &ChangeOptions,
+    options: &MembershipChangeOptions,
 ) -> Result<(), Failure> {
     let mut request = client.request(method, path, is_change_response);
     for (name, is_set) in [("dry_run", options.dry_run), ("force", options.force)] {

@@ -3,7 +3,7 @@
 use super::backup_input::BackupInput;
 use super::refusals::Refusal;
 use super::requirements::RestoreRequirements;
-use super::resume::{self, EarlierRun, InputKind};
+use super::resume::{self, EarlierRestoreState, RestoreSource};
 use super::{backup, output, process};
 use paxos::RESTORE_MAX;
 use paxos::backup::Head;
@@ -85,7 +85,7 @@ pub(crate) fn restore(client: &Client, path: &Path, resume: bool) -> Result<Valu
         client,
         BackupInput::open(path).map_err(bad_file)?,
         bad_file,
-        resume.then_some(InputKind::File),
+        resume.then_some(RestoreSource::File),
         &resume_command,
         &mut |_| (),
     )
@@ -102,7 +102,7 @@ pub(super) fn restore_from_input(
     client: &Client,
     mut input: BackupInput,
     bad_file: impl Fn(String) -> Failure,
-    resume: Option<InputKind>,
+    resume: Option<RestoreSource>,
     resume_command: &str,
     progress: &mut dyn FnMut(u64),
 ) -> Result<Value, Failure> {
@@ -122,16 +122,16 @@ pub(super) fn restore_from_input(
         Some(input_kind) => input
             .text_reader()
             .map_err(&bad_file)
-            .and_then(|text| resume::check_earlier_run(client, text, &bad_file, input_kind)),
-        None => refuse_unless_empty(client).map(|()| EarlierRun::Resumable),
+            .and_then(|text| resume::check_earlier_restore(client, text, &bad_file, input_kind)),
+        None => refuse_unless_empty(client).map(|()| EarlierRestoreState::Resumable),
     };
     let summary = earlier.and_then(|earlier| match earlier {
-        EarlierRun::Resumable => {
+        EarlierRestoreState::Resumable => {
             let is_enforced = contents.state.as_ref().is_some_and(|state| state.users == Users::Enforced);
             requirements.check(client, is_enforced, resume.is_some())?;
             write_to_cluster(client, &mut input, &contents, resume_command, progress)
         }
-        EarlierRun::Complete { keys, floor } => {
+        EarlierRestoreState::Complete { keys, floor } => {
             if contents.state.as_ref().is_some_and(|state| state.users == Users::Enforced) {
                 warn_if_open(client, "this resumed restore has not written the backup's users");
             }

@@ -21,7 +21,7 @@ const RESTORE_REVISION_JUMP_MIN: Revision = 1 << 30;
 
 /// Where the data to restore comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum InputKind {
+pub(super) enum RestoreSource {
     File,
     /// A running etcd that is being imported. Some of its leases may have ended since the earlier,
     /// interrupted import.
@@ -29,7 +29,7 @@ pub(super) enum InputKind {
 }
 
 /// The state in which an earlier run of the restore has left the cluster.
-pub(super) enum EarlierRun {
+pub(super) enum EarlierRestoreState {
     /// It is safe to resume: the earlier restore was interrupted, or running it again would only
     /// repeat the same writes.
     Resumable,
@@ -86,12 +86,12 @@ impl<R: BufRead, F: Fn(String) -> Failure> BackupKeyReader<R, F> {
 
 /// Compares the cluster with `input`, the backup to restore, and returns whether an earlier restore
 /// of it has finished or can be resumed. Fails if the cluster has data that is not in `input`.
-pub(super) fn check_earlier_run(
+pub(super) fn check_earlier_restore(
     client: &Client,
     input: impl BufRead,
     bad_input: impl Fn(String) -> Failure,
-    input_kind: InputKind,
-) -> Result<EarlierRun, Failure> {
+    input_kind: RestoreSource,
+) -> Result<EarlierRestoreState, Failure> {
     let mut input = BackupKeyReader::new(input, bad_input)?;
     let bad_backup = |why| Failure::Refused(format!("nothing was written: the backup of the cluster {why}"));
     // `unfinished=true` allows a backup during an unfinished restore. Earlier releases reject this
@@ -109,7 +109,7 @@ pub(super) fn check_earlier_run(
     let refusal = |record: &Record| key_mismatch_error(input_kind, revision, record);
     let has_revisions = revision.and(cluster.revision()).is_some();
     let is_revision_raised = cluster.revision() >= Some(RESTORE_REVISION_JUMP_MIN);
-    let may_have_ended_leases = input_kind == InputKind::Etcd && is_revision_raised;
+    let may_have_ended_leases = input_kind == RestoreSource::Etcd && is_revision_raised;
     // The first key without a lease that is in the backup but missing from the cluster.
     let mut first_missing = None;
     // The keys with a lease that are in the cluster but not in the backup.
@@ -134,7 +134,7 @@ pub(super) fn check_earlier_run(
         keys += 1;
         match next_present.take_if(|present| present.key == wanted.key) {
             Some(present) if is_restored(&wanted, &present, has_revisions) => next_present = cluster.next_record()?,
-            Some(present) if input_kind == InputKind::File && present.ver >= wanted.ver => {
+            Some(present) if input_kind == RestoreSource::File && present.ver >= wanted.ver => {
                 return Err(version_conflict_error(&present));
             }
             Some(present) => return Err(refusal(&present)),
@@ -156,7 +156,7 @@ pub(super) fn check_earlier_run(
     let follows_clock = is_revision_raised
         && revision >= Some(RESTORE_REVISION_JUMP_MIN)
         && has_unfinished_restore(client)?
-            .is_some_and(|has_unfinished_restore| has_unfinished_restore || input_kind == InputKind::File);
+            .is_some_and(|has_unfinished_restore| has_unfinished_restore || input_kind == RestoreSource::File);
     let jump_min = if follows_clock { 1 } else { RESTORE_REVISION_JUMP_MIN };
     // A restore begins by raising the revision, so only a raised revision shows that one began in
     // this cluster. Matching keys do not show that, since the cluster from which the backup was
@@ -175,8 +175,9 @@ pub(super) fn check_earlier_run(
     }
     // Only the restore of a file can count as finished here. An import may always be resumed, to
     // add keys that etcd has gained since: it has no users or settings to overwrite.
-    let has_no_restore_running =
-        input_kind == InputKind::File && cluster.revision().is_some() && has_unfinished_restore(client)? == Some(false);
+    let has_no_restore_running = input_kind == RestoreSource::File
+        && cluster.revision().is_some()
+        && has_unfinished_restore(client)? == Some(false);
     let has_ended = has_restored_users || has_no_restore_running && has_revisions && !never_begun;
     match first_missing {
         // A restore writes all keys without a lease before it raises the version floor (the version
@@ -191,15 +192,15 @@ pub(super) fn check_earlier_run(
                      restored",
                 );
             }
-            Ok(EarlierRun::Complete { keys, floor })
+            Ok(EarlierRestoreState::Complete { keys, floor })
         }
         // A backup of format 1 may have been restored below feature level 2, where the cluster does
         // not record that a restore has begun or ended. So treat it as finished if no key is
         // missing.
         None if has_no_restore_running && has_all_keys && (is_revision_raised || !is_empty) => {
-            Ok(EarlierRun::Complete { keys, floor })
+            Ok(EarlierRestoreState::Complete { keys, floor })
         }
-        _ => Ok(EarlierRun::Resumable),
+        _ => Ok(EarlierRestoreState::Resumable),
     }
 }
 
@@ -222,14 +223,14 @@ fn is_restored(wanted: &Record, present: &Record, has_revisions: bool) -> bool {
 }
 
 /// Builds the error for a `record` in the cluster that does not match the data being restored.
-fn key_mismatch_error(input_kind: InputKind, revision: Option<Revision>, record: &Record) -> Failure {
+fn key_mismatch_error(input_kind: RestoreSource, revision: Option<Revision>, record: &Record) -> Failure {
     let why = match input_kind {
-        InputKind::File => {
+        RestoreSource::File => {
             "the backup, so the cluster is in use or has a part of another backup. Restore into an empty \
                          cluster"
                 .into()
         }
-        InputKind::Etcd => format!(
+        RestoreSource::Etcd => format!(
             "etcd at revision {}. Add --revision with the revision that the interrupted import has printed, or use an empty \
              cluster",
             revision.unwrap_or_default()

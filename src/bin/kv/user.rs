@@ -1,6 +1,6 @@
 //! `kv user`: lists and changes users, their tokens and their permissions.
 
-use super::cli::UserTask;
+use super::cli::UserSubcommand;
 use super::output;
 use super::refusals::Refusal;
 use paxos::model::mvcc::Permission;
@@ -20,26 +20,26 @@ fn reports_auth_disabled(body: &Value) -> bool {
     body["needs_rights"] == false
 }
 
-pub(crate) fn run(client: &Client, task: UserTask) -> Result<(), Failure> {
+pub(crate) fn run(client: &Client, task: UserSubcommand) -> Result<(), Failure> {
     let answer = match task {
-        UserTask::List => return print_users(client),
-        UserTask::Set { name, rights: permissions, certificate_only } => {
+        UserSubcommand::List => return print_users(client),
+        UserSubcommand::Set { name, rights: permissions, certificate_only } => {
             permissions.iter().try_for_each(|permission| validate_permission(permission))?;
             let token = if certificate_only { "none" } else { "keep" };
             put_user(client, &name, &json!({"rights": permissions, "token": token}))?
         }
-        UserTask::Token { name, add: true, .. } => put_user(client, &name, &json!({"token": "add"}))?,
-        UserTask::Token { name, drop_old: true, .. } => put_user(client, &name, &json!({"token": "drop_old"}))?,
-        UserTask::Token { name, .. } => replace_token(client, &name)?,
-        UserTask::Enforce { off } => {
+        UserSubcommand::Token { name, add: true, .. } => put_user(client, &name, &json!({"token": "add"}))?,
+        UserSubcommand::Token { name, drop_old: true, .. } => put_user(client, &name, &json!({"token": "drop_old"}))?,
+        UserSubcommand::Token { name, .. } => replace_token(client, &name)?,
+        UserSubcommand::Enforce { off } => {
             let mut request = client.request("PUT", "/users", |body| body["needs_rights"].is_boolean());
             request.body = json!({"enforce": !off}).to_string();
             client.once(request)?
         }
-        UserTask::Remove { name } => {
+        UserSubcommand::Remove { name } => {
             client.once(client.request("DELETE", &format!("/users/{}", encode(&name)), is_user_response))?
         }
-        UserTask::RemoveAll => client.once(client.request("DELETE", "/users", reports_auth_disabled))?,
+        UserSubcommand::RemoveAll => client.once(client.request("DELETE", "/users", reports_auth_disabled))?,
     };
     output::print(&answer.to_string())?;
     Ok(())

@@ -43,8 +43,8 @@ pub(crate) struct Bootstrap {
 }
 
 /// Returns this member's peer URLs according to the flags.
-pub(crate) fn own_urls(flags: &Flags) -> Result<Vec<Url>, String> {
-    Ok(InitialCluster::from_flags(flags)?.own_urls().to_vec())
+pub(crate) fn own_peer_urls(flags: &Flags) -> Result<Vec<Url>, String> {
+    Ok(InitialCluster::from_flags(flags)?.own_peer_urls().to_vec())
 }
 
 /// Returns the name of the cluster that is bootstrapped with `token`.
@@ -82,7 +82,7 @@ impl Bootstrap {
         let initial_member = Bootstrap {
             cluster: cluster_name_for_token(&initial.token),
             node: members.keys().take_while(|other| **other != initial.own_name).count() as u64,
-            peer_urls: urls::to_comma_list(initial.own_urls()),
+            peer_urls: urls::to_comma_list(initial.own_peer_urls()),
             advertised_at_discovery: is_from_dns.then(|| advertised[0].address.clone()),
             initial_members: members.iter().map(|(name, urls)| (name.clone(), urls::to_comma_list(urls))).collect(),
             other_names: initial.others().map(|(name, _)| name.clone()).collect(),
@@ -90,10 +90,10 @@ impl Bootstrap {
         };
         let other_urls = initial.others().flat_map(|(_, urls)| urls).filter(has_own_scheme);
         let others = Vec::from_iter(other_urls.map(|url| url.address.clone()));
-        let mut own = Vec::from_iter(initial.own_urls().iter().map(|url| url.address.clone()));
+        let mut own = Vec::from_iter(initial.own_peer_urls().iter().map(|url| url.address.clone()));
         if may_bootstrap
             && (!flags.is_true("bootstrap-with-all")
-                || initial_member.are_all_without_cluster(&others, &own[0], config).await?)
+                || initial_member.all_peers_report_no_cluster(&others, &own[0], config).await?)
         {
             return Ok(initial_member);
         }
@@ -120,7 +120,12 @@ impl Bootstrap {
     /// Asks the members at the addresses `others`, and returns whether all of them report that they
     /// have no cluster yet. They may be asking this member the same question, so this member
     /// listens on its peer port meanwhile. `own` is this member's peer address.
-    async fn are_all_without_cluster(&self, others: &[String], own: &str, config: &Options) -> Result<bool, String> {
+    async fn all_peers_report_no_cluster(
+        &self,
+        others: &[String],
+        own: &str,
+        config: &Options,
+    ) -> Result<bool, String> {
         let listeners = NodeSockets::bind_without_warning(config, 0).await?.peers;
         is_new_to_all(
             others,

@@ -1,6 +1,6 @@
 //! Finds etcd's data directory, and reads which member it belongs to.
 
-use super::bootstrap::{Bootstrap, own_urls};
+use super::bootstrap::{Bootstrap, own_peer_urls};
 use super::flags::Flags;
 use super::urls;
 use paxos::daemon::directory::{EtcdDirectory, has_store};
@@ -63,7 +63,7 @@ pub(crate) fn read_bootstrap(store: &Path, flags: &Flags) -> Result<Option<Boots
             let identity = identity_in(store).map_err(|error| error.to_string())?;
             let cluster = identity.cluster;
             let node = identity.node;
-            let peer_urls = urls::to_comma_list(&own_urls(flags)?);
+            let peer_urls = urls::to_comma_list(&own_peer_urls(flags)?);
             Ok(Some(Bootstrap { cluster, node, peer_urls, ..Bootstrap::default() }))
         }
         Err(error) => Err(unusable(error.to_string())),

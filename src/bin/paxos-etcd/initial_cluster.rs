@@ -35,7 +35,7 @@ impl InitialCluster {
         Ok(InitialCluster { members, own_name: name.into(), token: flags.text("initial-cluster-token").into() })
     }
 
-    pub(crate) fn own_urls(&self) -> &[Url] {
+    pub(crate) fn own_peer_urls(&self) -> &[Url] {
         &self.members[&self.own_name]
     }
 

@@ -1,13 +1,14 @@
 //! Prepares the data directory for a start. [`paxos::model::storage::planner`] decides which steps
 //! are needed.
 
-use super::bootstrap::{Bootstrap, own_urls};
+use super::bootstrap::{Bootstrap, own_peer_urls};
 use super::directory::{self, read_bootstrap};
 use super::flags::Flags;
 use super::options::FlagOptions;
 use super::{bootstrap_marker, founder, security, urls};
 use paxos::daemon::directory::{
-    NewCluster, PlanInputs, Settings, StorePaths, apply, has_store, inspect, may_retire_survivor, retire_survivor,
+    NewCluster, PlanInputs, Settings, StorePaths, apply, has_store, inspect, may_retire_old_data_directory,
+    retire_old_data_directory,
 };
 use paxos::daemon::serve::{LocalNode, SafetyOverrides, check_start};
 use paxos::daemon::spare_bootstrap;
@@ -49,7 +50,8 @@ pub(crate) async fn prepare(
     // If the start may still be refused, create self-signed certificates in a temporary directory
     // first, so that a refused start leaves no new certificates in the data directory.
     let uses_auto_tls = flags.is_true("auto-tls") || flags.is_true("peer-auto-tls");
-    let may_refuse = matches!(plan.steps[..], [Step::Check(_), ..]) || may_retire_survivor(&found.paths.store);
+    let may_refuse =
+        matches!(plan.steps[..], [Step::Check(_), ..]) || may_retire_old_data_directory(&found.paths.store);
     let trial_directory = (uses_auto_tls && may_refuse).then(|| tempfile::tempdir().ok()).flatten();
     options.read_tls(trial_directory.as_ref().map_or(&directory.member, |it| it.path()))?;
 
@@ -93,7 +95,7 @@ pub(crate) async fn prepare(
     let (config, local_node) = options.for_member(&bootstrap, &directory, has_store)?;
     let start = || check_start(&config, local_node, overrides, true);
     if plan.result == Outcome::Unchanged {
-        retire_survivor(&config, local_node.index(), bootstrap.node, start()).await?;
+        retire_old_data_directory(&config, local_node.index(), bootstrap.node, start()).await?;
     }
     let bytes = serde_json::to_vec(&bootstrap).map_err(|error| error.to_string())?;
     let inputs = PlanInputs {
@@ -123,6 +125,7 @@ pub(crate) async fn prepare(
 /// cluster. `old` is its identity in the previous cluster.
 fn bootstrap_of_survivor(flags: &Flags, old: Bootstrap, new: &NewCluster) -> Bootstrap {
     let names_urls = flags.given("initial-cluster").or(flags.given("initial-advertise-peer-urls")).is_some();
-    let peer_urls = own_urls(flags).ok().filter(|_| names_urls).map_or(old.peer_urls, |own| urls::to_comma_list(&own));
+    let peer_urls =
+        own_peer_urls(flags).ok().filter(|_| names_urls).map_or(old.peer_urls, |own| urls::to_comma_list(&own));
     Bootstrap { cluster: new.name.clone(), node: new.node, peer_urls, ..Bootstrap::default() }
 }

@@ -125,13 +125,13 @@ pub(crate) fn ports(flags: &Flags) -> Result<Vec<Port>, String> {
                 is_shared: flags.is_true("socket-reuse-port"),
             });
         }
-        ports.extend(merge_schemes(ports_of_flag));
+        ports.extend(merge_tls_and_plain_ports(ports_of_flag));
     }
     Ok(ports)
 }
 
 /// Merges the two entries of an address that is listed both with and without TLS into one port.
-fn merge_schemes(mut ports: Vec<Port>) -> Vec<Port> {
+fn merge_tls_and_plain_ports(mut ports: Vec<Port>) -> Vec<Port> {
     let listed = ports.clone();
     let with_other_scheme =
         |port: &Port| listed.iter().find(|other| other.address == port.address && other.is_plain != port.is_plain);

@@ -25,8 +25,8 @@ use paxos_runtime::options::Options;
 use paxos_runtime::transport::pins::was_ever_started;
 
 /// Returns whether `node recover` created the store in `data`, and the old data directory has not
-/// yet been marked as retired (see [`retire_survivor`]).
-pub fn may_retire_survivor(data: &std::path::Path) -> bool {
+/// yet been marked as retired (see [`retire_old_data_directory`]).
+pub fn may_retire_old_data_directory(data: &std::path::Path) -> bool {
     data.join(origin::ORIGIN_FILE).exists()
 }
 
@@ -34,7 +34,12 @@ pub fn may_retire_survivor(data: &std::path::Path) -> bool {
 /// starts on it again. This happens only if the node starts at the old node's address, so a
 /// recovery drill at another address has no effect on the real cluster. `index` is the node's
 /// position in `config`.
-pub async fn retire_survivor(config: &Options, index: usize, number: u64, start: StartCheck<'_>) -> Result<(), String> {
+pub async fn retire_old_data_directory(
+    config: &Options,
+    index: usize,
+    number: u64,
+    start: StartCheck<'_>,
+) -> Result<(), String> {
     let node = &config.nodes[index];
     let Some(origin) = Origin::read(&node.data) else { return Ok(()) };
     let takes_address = retires_survivor(&node.rpc, &origin.addresses);

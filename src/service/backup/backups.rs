@@ -2,7 +2,7 @@
 //! snapshots.
 
 use super::etcd_snapshot::Export;
-use super::format::{CHUNK_BYTES, Parts, check_format_1};
+use super::format::{CHUNK_BYTES, Parts, check_keys_fit_format_1};
 use super::local::LocalBackups;
 use crate::service::auth::{Audit, Authorizer};
 use crate::service::level::{LevelGate, fits_backup_format_1, require_revisions_in};
@@ -140,7 +140,7 @@ impl Backups {
             return Err(Rejection::LevelTooLow.because(why));
         }
         require_revisions_in(&state.machine)?;
-        state.machine.check_restored()?;
+        state.machine.check_no_unfinished_restore()?;
         let is_open = self.node.deployment.serving.is_auth_open;
         state.machine.users().authorize_password_hashes(&context.caller.to_store_caller(), is_open)?;
         if consistency == Consistency::Local {
@@ -197,7 +197,7 @@ impl Backups {
             return Err(Unavailable::NotReady.because("this node has no data: take the backup from another one"));
         }
         if !source.may_be_unfinished {
-            state.machine.check_restored()?;
+            state.machine.check_no_unfinished_restore()?;
         }
         let cluster = self.node.about.cluster.clone();
         let caller = context.caller.to_store_caller();
@@ -238,7 +238,7 @@ pub fn from_data_directory(data: &Path) -> Result<(Parts, usize), String> {
     let votes = stored.accepted.len();
     let replica = Replica::new(Configuration::of_voters(0), Options::default());
     let state = replica.state_after_votes((identity.node as usize).into(), stored);
-    state.machine.check_restored().map_err(|error| error.to_string())?;
+    state.machine.check_no_unfinished_restore().map_err(|error| error.to_string())?;
     let format = if fits_backup_format_1(&state.machine) { BackupFormat::Keys } else { BackupFormat::Full };
     Ok((backup_parts(format, &identity.cluster, &state, None).map_err(|error| error.to_string())?, votes))
 }
@@ -255,9 +255,9 @@ fn backup_parts(
     match format {
         BackupFormat::Keys => {
             if !fits_backup_format_1(&store) {
-                check_format_1(&store).map_err(Error::invalid)?;
+                check_keys_fit_format_1(&store).map_err(Error::invalid)?;
             }
-            Ok(Parts::in_format_1(cluster, state.applied, store))
+            Ok(Parts::start_format_1(cluster, state.applied, store))
         }
         BackupFormat::Full => {
             require_revisions_in(&store)?;

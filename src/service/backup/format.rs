@@ -74,7 +74,7 @@ fn to_format_1_entry(record: &Record) -> Result<Entry, &'static str> {
 }
 
 /// Fails if format 1 cannot represent a key of `store`, and names that key. Scans every key.
-pub(super) fn check_format_1(store: &Mvcc) -> Result<(), String> {
+pub(super) fn check_keys_fit_format_1(store: &Mvcc) -> Result<(), String> {
     for record in store.records(&KeyRange::all()) {
         to_format_1_entry(&record).map_err(|why| format!("the key {:.80} {why}", format!("{:?}", record.key)))?;
     }
@@ -101,8 +101,8 @@ impl Parts {
     }
 
     /// Starts a backup of `store` in format 1. The caller must first have verified with
-    /// [`check_format_1`] that this format can represent all keys.
-    pub(super) fn in_format_1(cluster: &str, slot: Slot, store: Mvcc) -> Parts {
+    /// [`check_keys_fit_format_1`] that this format can represent all keys.
+    pub(super) fn start_format_1(cluster: &str, slot: Slot, store: Mvcc) -> Parts {
         Parts::begin(FORMAT, cluster, slot, store)
     }
 
@@ -137,7 +137,7 @@ impl Iterator for Parts {
             } else if let Ok(entry) = to_format_1_entry(&record) {
                 push_line(&mut part, &entry);
             } else {
-                // Skip a deleted key that format 1 cannot represent. `check_format_1` has already
+                // Skip a deleted key that format 1 cannot represent. `check_keys_fit_format_1` has already
                 // verified that the format can represent all existing keys.
                 continue;
             }
@@ -157,12 +157,12 @@ impl Iterator for Parts {
 pub struct Entries<R> {
     /// The first line of the backup.
     pub head: Head,
-    lines: Lines<R>,
+    lines: BackupLineReader<R>,
 }
 
 /// Reads the body of a backup line by line. At the backup's last line, verifies the number of
 /// entries and the checksum.
-struct Lines<R> {
+struct BackupLineReader<R> {
     input: R,
     hasher: Hasher,
     /// The number of keys read so far.
@@ -185,7 +185,7 @@ fn read_line(input: &mut impl BufRead) -> Result<Option<(Vec<u8>, bool)>, String
     Ok(Some((line.trim_ascii().to_vec(), line.ends_with(b"\n"))))
 }
 
-impl<R: BufRead> Lines<R> {
+impl<R: BufRead> BackupLineReader<R> {
     /// Reads the first line of a backup. Refuses formats above `newest`.
     fn new(mut input: R, newest: u64) -> Result<(Head, Self), String> {
         let Some((first, true)) = read_line(&mut input)? else {
@@ -204,7 +204,7 @@ impl<R: BufRead> Lines<R> {
         let mut hasher = Hasher::new();
         hasher.update(&first);
         hasher.update(b"\n");
-        Ok((head, Lines { input, hasher, entries: 0, ended: false }))
+        Ok((head, BackupLineReader { input, hasher, entries: 0, ended: false }))
     }
 
     /// Parses the next line. Returns `None` at the end of the backup, and after an error.
@@ -269,7 +269,7 @@ impl<R: BufRead> Lines<R> {
 impl<R: BufRead> Entries<R> {
     /// Reads the first line of a backup.
     pub fn new(input: R) -> Result<Self, String> {
-        Lines::new(input, FORMAT).map(|(head, lines)| Entries { head, lines })
+        BackupLineReader::new(input, FORMAT).map(|(head, lines)| Entries { head, lines })
     }
 }
 

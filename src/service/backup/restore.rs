@@ -55,7 +55,7 @@ impl Backups {
     /// `revision` is the old cluster's last known revision. Returns the new revision.
     pub(crate) async fn begin_restore(&self, context: &Context<'_>, revision: Revision) -> Result<Revision, Error> {
         let jump = self.node.deployment.serving.revision_jump;
-        let (revision, clock) = jump.begin_fields(revision, revision_jump::clock_us());
+        let (revision, clock) = jump.restore_begin_fields(revision, revision_jump::clock_us());
         let raised = self.submit_restore_request(context, "begin", Restore::Begin { revision, clock }).await?;
         revision_jump::log(jump, raised);
         Ok(raised)
@@ -104,7 +104,7 @@ impl Backups {
     ) -> Result<RestoredBatch, Error> {
         let required = permissions_to_restore(entries.iter().map(|entry| entry.key.clone()).collect());
         self.gate.preauthorize(context, Consistency::Linearizable, || required.clone()).await?;
-        self.gate.check_restore_count(context, entries.len()).await?;
+        self.gate.check_restore_entry_count(context, entries.len()).await?;
         if entries.len() > RESTORE_BATCH_MAX {
             return Err(Error::too_many_entries(RESTORE_BATCH_MAX));
         }

@@ -19,7 +19,7 @@ impl Legacy {
     /// Returns the permissions to check a caller against. Returns `record`, this node's own copy,
     /// if `consistency` is local or a quorum has recently confirmed that copy. Otherwise fetches
     /// the current permissions with a linearizable read.
-    pub(crate) async fn confirm_users(
+    pub(crate) async fn confirmed_permissions(
         &self,
         context: &Context<'_>,
         record: &PermissionsRecord,

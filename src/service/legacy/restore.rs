@@ -14,7 +14,7 @@ use paxos_runtime::node::Consistency;
 impl Legacy {
     /// Fails if the cluster is below feature level 2, and the number of entries, `count`, exceeds
     /// what one restore command can hold at that level.
-    pub(crate) async fn check_restore_count(&self, context: &Context<'_>, count: usize) -> LegacyResult<()> {
+    pub(crate) async fn check_restore_entry_count(&self, context: &Context<'_>, count: usize) -> LegacyResult<()> {
         if count <= RESTORE_MAX {
             return Ok(());
         }
@@ -49,7 +49,7 @@ impl Legacy {
         required: &[Required],
         entries: &[Entry],
     ) -> LegacyResult<Response> {
-        self.check_restore_count(context, entries.len()).await?;
+        self.check_restore_entry_count(context, entries.len()).await?;
         let put = |Entry { key, val, ver }: &Entry| Put { key: key.clone(), val: val.clone(), ver: Some(*ver) };
         let puts: Vec<Put> = entries.iter().map(put).collect();
         let mut session = context.session_operation();

@@ -104,7 +104,7 @@ impl Store {
         self.gate.authorize(context, &required, consistency).await?;
         let state = self.node.confirmed_state(context, consistency).await?;
         self.auth.authorize_against(context, &required, &state.machine.permissions())?;
-        state.machine.check_restored()?;
+        state.machine.check_no_unfinished_restore()?;
         rest.key = rest.key.max(start.into());
         let revision = revision_of(&state.machine);
         Ok((KeyListing { state, rest, limit }, revision))

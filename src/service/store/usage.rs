@@ -44,7 +44,7 @@ impl Store {
         self.gate.require_revisions(context).await?;
         let read = move |store: &Mvcc, caller: &Caller| -> Result<_, Error> {
             store.authorize(caller, &required)?;
-            store.check_restored()?;
+            store.check_no_unfinished_restore()?;
             Ok(AtRevision { revision: store.revision(), repeated: false, value: usage(store, &prefix) })
         };
         let slot = self.node.barrier(context.deadline, consistency).await?;

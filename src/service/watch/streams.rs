@@ -346,7 +346,8 @@ impl Watcher {
     /// watcher would read the same events, advances its cursor past them and returns true. Call
     /// this only for a watcher with a pending notification.
     pub(super) fn try_share_poll(&mut self, poll: &Poll, batch: &Batch) -> bool {
-        let is_same = self.cursor.keys == poll.cursor.keys && self.resume().is_ok_and(|own| own.may_share(poll));
+        let is_same =
+            self.cursor.keys == poll.cursor.keys && self.resume().is_ok_and(|own| own.may_reuse_result_of(poll));
         if is_same {
             self.notifier.notified.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.number);
             self.advance_past(poll, batch);

@@ -25,7 +25,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// How often the leader checks which feature level its peers support.
-const LEVEL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const FEATURE_LEVEL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns whether the node with the data directory `data` is starting for the first time.
 ///
@@ -35,7 +35,11 @@ const LEVEL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Call this before [`pins::Pins::open`]. Every release creates `peers.json` at its first start, so
 /// a store next to that file is never marked, even if it is empty. After a crash before the file
 /// exists, the next start counts as the first again.
-pub(crate) fn prepare_store<M: Hosted>(store: &mut impl Store<M>, data: &Path, level: u32) -> Result<bool, String> {
+pub(crate) fn mark_store_if_first_start<M: Hosted>(
+    store: &mut impl Store<M>,
+    data: &Path,
+    level: u32,
+) -> Result<bool, String> {
     let file = data.join(pins::FILE);
     if file.try_exists().map_err(|error| format!("{} cannot be read: {error}", file.display()))? {
         return Ok(false);
@@ -55,12 +59,12 @@ pub(crate) fn prepare_store<M: Hosted>(store: &mut impl Store<M>, data: &Path, l
 /// Returns the peers that are not connected, or do not support feature level 1. The nodes are
 /// numbered `0..members`, and `this_node` is skipped.
 pub fn behind(versions: &PeerVersions, members: u64, this_node: u64) -> Vec<u64> {
-    peers_without_level(1, versions, 0..members, this_node)
+    peers_not_ready_for_level(1, versions, 0..members, this_node)
 }
 
 /// Returns the nodes among `members` that are not connected, or do not support the feature level
 /// `level`. Never includes `this_node`.
-fn peers_without_level(
+fn peers_not_ready_for_level(
     level: u32,
     versions: &PeerVersions,
     members: impl Iterator<Item = u64>,
@@ -112,7 +116,7 @@ pub fn next(log: &Common, versions: &PeerVersions, file: &Settings, this_node: u
         }
     };
     let members = settings.members_from(0).into_iter().map(|member| usize::from(member) as u64);
-    match peers_without_level(settings.level, versions, members, this_node) {
+    match peers_not_ready_for_level(settings.level, versions, members, this_node) {
         behind if behind.is_empty() => Next::Ready(settings),
         behind => Next::Behind(behind),
     }
@@ -131,7 +135,7 @@ pub(crate) async fn run<M: Hosted>(
     // The next feature level, and the time since which all members have supported that level.
     let mut supported: Option<(u32, Instant)> = None;
     loop {
-        sleep(time.min(LEVEL_CHECK_INTERVAL)).await;
+        sleep(time.min(FEATURE_LEVEL_CHECK_INTERVAL)).await;
         let leads = node.status().borrow().role == "leader";
         let log = node.common().borrow().clone();
         match next(&log, &versions, &file, this_node) {

@@ -46,7 +46,7 @@ impl ScrubThread {
 
     /// If the store's files are damaged, evicts them from the page cache, so that the next start
     /// reads the damage from the disk. Call this once the store is closed.
-    pub(crate) fn after_close(&self) {
+    pub(crate) fn evict_damaged_files_from_cache(&self) {
         if self.health_samples.read().damage.is_some()
             && let Err(error) = self.scrub.evict()
         {

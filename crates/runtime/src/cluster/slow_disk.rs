@@ -13,7 +13,7 @@ use stateright::actor::Id;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const DISK_SPEED_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The disk counts as slow after this many consecutive periodic checks have seen a slow sync. A
 /// check is skipped if the disk has not synced since the previous check.
 const CHECKS_UNTIL_SLOW: u32 = 3;
@@ -24,7 +24,7 @@ const CHECKS_UNTIL_FAST: u32 = 10;
 const CHECKS_UNTIL_HAND_OVER: u32 = 10;
 /// A peer's disk counts as much faster than the leader's if the round trip to that peer takes at
 /// most this fraction of the leader's sync time.
-const FASTER_RATIO: f64 = 0.25;
+const FAST_PEER_ROUND_TRIP_RATIO_MAX: f64 = 0.25;
 /// The initial minimum time between two leadership handovers by one node. The time doubles after
 /// each handover: a disk may be slow only under the extra load of leading, and then changing the
 /// leader does not help.
@@ -34,10 +34,10 @@ const HAND_OVER_PAUSE_MAX: Duration = Duration::from_secs(3600);
 /// Returns the voter that should take over the leadership: the one with the shortest round trip.
 /// Returns `None` unless this node's disk is slow, and the much faster peers form a quorum without
 /// this node.
-fn faster_successor(sync_ms: f64, peers: &[Contact], members: &Configuration) -> Option<Id> {
+fn successor_with_faster_disk(sync_ms: f64, peers: &[Contact], members: &Configuration) -> Option<Id> {
     let responsive = peers.iter().filter(|peer| !peer.silent);
     let timed = responsive.filter_map(|peer| Some((Id::from(peer.node as usize), peer.round_trip_ms?)));
-    let faster = timed.filter(|(peer, ms)| members.is_voter(*peer) && *ms <= FASTER_RATIO * sync_ms);
+    let faster = timed.filter(|(peer, ms)| members.is_voter(*peer) && *ms <= FAST_PEER_ROUND_TRIP_RATIO_MAX * sync_ms);
     let is_due = sync_ms >= in_ms(SLOW_SYNC) && members.is_quorum(&faster.clone().map(|(peer, _)| peer).collect());
     faster.min_by(|a, b| a.1.total_cmp(&b.1)).map(|(peer, _)| peer).filter(|_| is_due)
 }
@@ -65,13 +65,13 @@ impl DiskSpeed {
 /// Limits how often this node gives up the leadership because of its slow disk, so that the
 /// leadership does not flap.
 #[derive(Default)]
-struct HandoverDamper {
+struct HandoverRateLimiter {
     checks: u32,
     /// The time of the last handover, and the minimum pause after it.
     last: Option<(Instant, Duration)>,
 }
 
-impl HandoverDamper {
+impl HandoverRateLimiter {
     /// Records whether the latest periodic check found a voter with a much faster disk. Returns
     /// whether this node should hand the leadership over now.
     fn check(&mut self, has_successor: bool, now: Instant) -> bool {
@@ -81,7 +81,7 @@ impl HandoverDamper {
         }
         let recent = self.last.filter(|(at, _)| now < *at + 2 * HAND_OVER_PAUSE_MAX);
         let pause = recent.map_or(HAND_OVER_PAUSE_MIN, |(_, pause)| HAND_OVER_PAUSE_MAX.min(2 * pause));
-        *self = HandoverDamper { checks: 0, last: Some((now, pause)) };
+        *self = HandoverRateLimiter { checks: 0, last: Some((now, pause)) };
         true
     }
 }
@@ -90,10 +90,10 @@ impl HandoverDamper {
 pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, this_node: u64) {
     let health_samples = node.health_samples();
     let mut disk_state = DiskSpeed::default();
-    let mut damper = HandoverDamper::default();
+    let mut damper = HandoverRateLimiter::default();
     let mut previous_sync = None;
     loop {
-        sleep(CHECK_INTERVAL).await;
+        sleep(DISK_SPEED_CHECK_INTERVAL).await;
         let reading = health_samples.read();
         let last_sync = health_samples.last_sync();
         let is_new = std::mem::replace(&mut previous_sync, last_sync) != last_sync;
@@ -106,7 +106,7 @@ pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, this_node: u64) {
         let status = node.status().borrow().clone();
         // At feature level 0 the log has no cluster settings, and a leader cannot hand over.
         let settings = node.common().borrow().settings.clone().filter(|_| status.role == "leader");
-        let to = settings.and_then(|settings| faster_successor(sync_ms, &reading.peers, settings.latest()));
+        let to = settings.and_then(|settings| successor_with_faster_disk(sync_ms, &reading.peers, settings.latest()));
         if damper.check(to.is_some(), Instant::now()) {
             let successor = to.map(usize::from);
             tracing::warn!(this_node, successor, sync_ms, "handing over: a majority has much faster disks");
@@ -127,7 +127,7 @@ mod tests {
     fn only_a_majority_of_much_faster_voters_gets_the_leadership() {
         let peer = |node, ms| Contact { node, round_trip_ms: Some(ms), ..Contact::default() };
         let successor_for =
-            |sync_ms, peers: [Contact; 2]| faster_successor(sync_ms, &peers, &Configuration::of_voters(3));
+            |sync_ms, peers: [Contact; 2]| successor_with_faster_disk(sync_ms, &peers, &Configuration::of_voters(3));
         assert_eq!(successor_for(200.0, [peer(1, 50.0), peer(2, 3.0)]), Some(2.into()));
         assert_eq!(successor_for(200.0, [peer(1, 51.0), peer(2, 3.0)]), None);
         assert_eq!(successor_for(49.0, [peer(1, 1.0), peer(2, 1.0)]), None);
@@ -138,9 +138,11 @@ mod tests {
     #[test]
     fn a_node_that_is_slow_whenever_it_leads_hands_over_ever_more_rarely() {
         let hand_overs = |is_slow: fn(u32) -> bool| {
-            let mut damper = HandoverDamper::default();
+            let mut damper = HandoverRateLimiter::default();
             let start = Instant::now();
-            (1..8000).filter(|check| damper.check(is_slow(*check), start + *check * CHECK_INTERVAL)).collect::<Vec<_>>()
+            (1..8000)
+                .filter(|check| damper.check(is_slow(*check), start + *check * DISK_SPEED_CHECK_INTERVAL))
+                .collect::<Vec<_>>()
         };
         assert_eq!(hand_overs(|_| true), [10, 70, 190, 430, 910, 1870, 3790, 7390]);
         assert!(hand_overs(|check| check % 10 != 0).is_empty());

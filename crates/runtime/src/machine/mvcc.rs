@@ -99,7 +99,7 @@ impl Hosted for Mvcc {
 
     fn request_constraints(state: &Executor<Mvcc>) -> RequestConstraints {
         RequestConstraints {
-            awaits_restore: state.machine.check_restored().is_err(),
+            awaits_restore: state.machine.check_no_unfinished_restore().is_err(),
             lacks_memory: Mvcc::lacks_memory(state),
             lacks_headroom: state.machine.is_upgraded()
                 && Mvcc::memory_quota(state)

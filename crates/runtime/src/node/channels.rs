@@ -91,7 +91,7 @@ pub(crate) struct Admission {
 impl Admission {
     /// Returns the admission state of a node that lacks the memory to load its data, and so neither
     /// votes nor serves clients.
-    pub(crate) fn too_small() -> Admission {
+    pub(crate) fn for_insufficient_memory() -> Admission {
         let fenced = Some(INSUFFICIENT_MEMORY_MESSAGE.into());
         Admission { participation: Participation::Excluded, fenced, is_removed: false, is_too_small: true }
     }
@@ -131,7 +131,7 @@ pub(super) struct Inbox<M: Hosted> {
 }
 
 /// The senders through which the node's event loop publishes its state to other threads.
-pub(super) struct Publishers<M: Hosted> {
+pub(super) struct NodeStatePublishers<M: Hosted> {
     pub(super) status: watch::Sender<Status>,
     pub(super) state: StatePublisher<M>,
     pub(super) common: watch::Sender<Common>,
@@ -141,7 +141,7 @@ pub(super) struct Publishers<M: Hosted> {
 
 /// The wake-up signals and flags that the node's threads share.
 #[derive(Default)]
-pub(super) struct Signals {
+pub(super) struct NodeThreadSignals {
     /// Wakes the actor thread, which runs the node loop.
     pub(super) actor: Notifier,
     /// Wakes the disk thread.

@@ -1,7 +1,7 @@
 //! One iteration of the node loop: it passes the queued inputs to the replica, gives the disk
 //! thread its next job, and publishes the results. `run.rs` has the threads that run the loop.
 
-use super::channels::{Admission, Common, Inbox, Input, PeerMessage, Publishers, Signals, Status};
+use super::channels::{Admission, Common, Inbox, Input, NodeStatePublishers, NodeThreadSignals, PeerMessage, Status};
 use super::driver::disk::{Completion, Job, Outcome};
 use super::driver::output_router::OutputRouter;
 use super::driver::timers::now;
@@ -51,8 +51,8 @@ pub(super) struct EventLoop<M: Hosted> {
     driver: ReplicaDriver<M>,
     router: Arc<OutputRouter<M>>,
     inbox: Inbox<M>,
-    publish: Publishers<M>,
-    signals: Arc<Signals>,
+    publish: NodeStatePublishers<M>,
+    signals: Arc<NodeThreadSignals>,
     jobs: Sender<Job<M>>,
     completions: Receiver<Completion<M>>,
     iterations: u64,
@@ -79,8 +79,8 @@ pub(super) struct EventLoop<M: Hosted> {
 /// The node loop's ends of its channels to the other threads.
 pub(super) struct LoopChannels<M: Hosted> {
     pub(super) inbox: Inbox<M>,
-    pub(super) publish: Publishers<M>,
-    pub(super) signals: Arc<Signals>,
+    pub(super) publish: NodeStatePublishers<M>,
+    pub(super) signals: Arc<NodeThreadSignals>,
     pub(super) jobs: Sender<Job<M>>,
     pub(super) completions: Receiver<Completion<M>>,
 }

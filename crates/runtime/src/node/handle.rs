@@ -4,7 +4,7 @@
 //! Each kind of input has a bounded queue, and no call here blocks. If a queue is full, a message
 //! is dropped and a request is refused.
 
-use super::channels::{Admission, Common, Inbox, Input, NumberedRequest, PeerMessage, Publishers, Status};
+use super::channels::{Admission, Common, Inbox, Input, NodeStatePublishers, NumberedRequest, PeerMessage, Status};
 use super::driver::output_router::OutputRouter;
 use super::driver::quick::{is_quick_message, is_quick_request};
 use super::driver::timers::now;
@@ -68,7 +68,7 @@ impl<M: Hosted> NodeHandle<M> {
         router: &OutputRouter<M>,
         capacity: usize,
         admission: watch::Receiver<Admission>,
-    ) -> (Self, Inbox<M>, Publishers<M>) {
+    ) -> (Self, Inbox<M>, NodeStatePublishers<M>) {
         let (peer_sender, peers) = bounded(capacity);
         let (request_sender, requests) = bounded(capacity);
         let (urgent_sender, urgent) = bounded(capacity);
@@ -76,8 +76,13 @@ impl<M: Hosted> NodeHandle<M> {
         let (stop_sender, stop) = bounded(1);
         let shared = Arc::<SharedLoop<M>>::default();
         let (status, common, permissions, view) = Default::default();
-        let publish =
-            Publishers { status, common, permissions, view, state: StatePublisher::new(shared.signals.actor.clone()) };
+        let publish = NodeStatePublishers {
+            status,
+            common,
+            permissions,
+            view,
+            state: StatePublisher::new(shared.signals.actor.clone()),
+        };
         let handle = NodeHandle {
             peers: peer_sender,
             requests: request_sender,

@@ -5,7 +5,7 @@
 //! [small input](super::driver::quick) itself. Such a thread never waits for the loop: if another
 //! thread is running the loop, it queues the input.
 
-use super::channels::{Input, Signals};
+use super::channels::{Input, NodeThreadSignals};
 use super::driver::timers::now;
 use super::event_loop::EventLoop;
 use crate::machine::Hosted;
@@ -19,13 +19,13 @@ pub(super) struct SharedLoop<M: Hosted> {
     /// `None` before the loop starts and after it ends. A panic in any thread that holds the lock
     /// poisons it, and so ends the node.
     pub(super) event_loop: Mutex<Option<EventLoop<M>>>,
-    pub(super) signals: Arc<Signals>,
+    pub(super) signals: Arc<NodeThreadSignals>,
 }
 
 /// Exclusive access to the idle node loop, for handling one small input on the calling thread.
 pub(super) struct IdleLoopGuard<'a, M: Hosted> {
     guard: MutexGuard<'a, Option<EventLoop<M>>>,
-    signals: &'a Signals,
+    signals: &'a NodeThreadSignals,
     now: Instant,
 }
 

@@ -20,7 +20,7 @@ pub fn tell_process() {
 }
 
 /// Returns the gauge for the bytes that are queued at `node` for `peer`.
-pub(crate) fn peer_queue_bytes(node: u64, peer: u64) -> metrics::Gauge {
+pub(crate) fn peer_queue_bytes_gauge(node: u64, peer: u64) -> metrics::Gauge {
     gauge!("paxos_peer_queue_bytes", group::labels(&[("node", &node), ("peer", &peer)]))
 }
 
@@ -39,7 +39,7 @@ pub fn tell_fenced(node: u64, is_fenced: bool) {
 
 /// Sets the gauge for the days until a certificate of `node` expires. `None` means that the
 /// certificate is no longer in use.
-pub(crate) fn set_certificate_days(node: u64, file: &'static str, subject: &str, days: Option<u64>) {
+pub(crate) fn set_certificate_expiry_gauge(node: u64, file: &'static str, subject: &str, days: Option<u64>) {
     gauge!("paxos_certificate_days", group::labels(&[("node", &node), ("file", &file), ("subject", &subject)]))
         .set(days.map_or(f64::NAN, |days| days as f64));
 }

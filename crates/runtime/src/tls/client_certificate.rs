@@ -29,7 +29,7 @@ impl ClientCertificate {
     /// Returns a future that completes when the client's certificate on `stream` expires or is
     /// revoked. Its output is the reason, and the caller must then close the connection. The future
     /// never completes if the node does not require client certificates.
-    pub fn until_invalid<S: AsyncRead + AsyncWrite + Unpin>(
+    pub fn wait_until_invalid<S: AsyncRead + AsyncWrite + Unpin>(
         tls: Option<&Arc<Tls>>,
         stream: &Secured<S>,
     ) -> impl Future<Output = String> + use<S> {

@@ -384,7 +384,7 @@ impl Tls {
                 // would trigger alerts for certificates that are no longer in use.
                 for old in &self.credentials().certificates {
                     group::within(self.group.clone(), || {
-                        metrics::set_certificate_days(self.node.number, old.option, &old.content.subject, None)
+                        metrics::set_certificate_expiry_gauge(self.node.number, old.option, &old.content.subject, None)
                     });
                 }
                 self.credentials.send_replace(Arc::new(loaded));
@@ -447,7 +447,7 @@ impl Tls {
         }
         for ((option, subject), days) in earliest {
             group::within(self.group.clone(), || {
-                metrics::set_certificate_days(self.node.number, option, subject, Some(days))
+                metrics::set_certificate_expiry_gauge(self.node.number, option, subject, Some(days))
             });
         }
     }

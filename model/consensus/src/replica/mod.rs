@@ -184,7 +184,7 @@ impl<S: StateMachine> Actor for Replica<S> {
         };
         let mut state = Cow::Owned(state);
         self.handle(id, &mut state, out, |handler| {
-            handler.arm_election();
+            handler.reset_election_timer();
             handler.arm_resend();
         });
         state.into_owned()

@@ -23,7 +23,7 @@
 //! {"roles":[{"name":"r","grants":[{"keys":{"key":"a","end":"b"},"access":"Read"}]}],"holders":[…]}
 //! ```
 
-use super::{Head, LastLine, Lines, Parts, format_checksum, push_line};
+use super::{BackupLineReader, Head, LastLine, Parts, format_checksum, push_line};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use crc32fast::Hasher;
@@ -405,7 +405,7 @@ pub struct Reader<R> {
     pub head: Head,
     /// The second line of the backup. `None` in format 1, which has no such line.
     pub state: Option<State>,
-    lines: Lines<R>,
+    lines: BackupLineReader<R>,
     leases: BTreeSet<LeaseId>,
 }
 
@@ -416,7 +416,7 @@ fn is_valid_restore_request(part: Restore) -> bool {
 impl<R: BufRead> Reader<R> {
     /// Reads the first line of a backup, and the second one if its format has a [`State`].
     pub fn new(input: R) -> Result<Self, String> {
-        let (head, mut lines) = Lines::new(input, FORMAT_WITH_ROLES)?;
+        let (head, mut lines) = BackupLineReader::new(input, FORMAT_WITH_ROLES)?;
         let state = match head.format {
             FORMAT.. => Some(
                 lines

@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 
 /// The minimum time without a message after which a peer counts as silent. With a long election
 /// timeout, the actual threshold is higher.
-const SILENT_TIME_MIN: Duration = Duration::from_secs(3);
+const PEER_SILENCE_THRESHOLD_MIN: Duration = Duration::from_secs(3);
 /// How often to check for silent peers.
-const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+const PEER_SILENCE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Tracks when each peer was last heard from.
 pub(crate) struct PeerContact {
@@ -43,7 +43,7 @@ impl PeerContact {
         PeerContact {
             node,
             peers: peers.filter(|peer| *peer != node).map(|peer| (peer, PeerActivity::default())).collect(),
-            silent_time: SILENT_TIME_MIN.max(2 * election),
+            silent_time: PEER_SILENCE_THRESHOLD_MIN.max(2 * election),
             expects_all_peers_since: None,
             next_check: now,
         }
@@ -97,7 +97,7 @@ impl PeerContact {
         if now < self.next_check {
             return;
         }
-        self.next_check = now + CHECK_INTERVAL;
+        self.next_check = now + PEER_SILENCE_CHECK_INTERVAL;
         let this_node = usize::from(self.node);
         for (id, peer) in &mut self.peers {
             let number = usize::from(*id);

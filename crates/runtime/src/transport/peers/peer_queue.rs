@@ -198,7 +198,7 @@ const URGENT_BYTES_BUDGET: usize = 1 << 20;
 impl PeerQueue {
     fn new(node: u64, peer: u64, links: Arc<Links>, memory: Gauge) -> (PeerQueue, PeerQueueEnd) {
         let (sender, receiver) = mpsc::channel(QUEUED_MESSAGES_MAX);
-        let gauge = crate::telemetry::metrics::peer_queue_bytes(node, peer);
+        let gauge = crate::telemetry::metrics::peer_queue_bytes_gauge(node, peer);
         let queued = Arc::new(QueuedBytes { bytes: 0.into(), gauge });
         let writer = Arc::new(DirectWriter::default());
         let connected_address = ConnectedAddress::default();

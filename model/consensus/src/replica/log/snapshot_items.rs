@@ -80,7 +80,7 @@ impl<'de, S: StateMachine> Deserialize<'de> for Executor<S> {
 
 /// The approximate fixed size of a snapshot item that holds a session, a result or the settings, in
 /// bytes. The size of a reply or of the settings is added to it.
-const OVERHEAD_BYTES: usize = 64;
+const SNAPSHOT_ITEM_OVERHEAD_BYTES: usize = 64;
 
 impl<S: StateMachine> Executor<S> {
     /// The approximate size of an item and its key in a message, in bytes.
@@ -88,15 +88,19 @@ impl<S: StateMachine> Executor<S> {
         match item {
             SnapshotItem::Item(part) => match key {
                 SnapshotKey::Item(place) => S::item_size(place, part),
-                SnapshotKey::Session(_) | SnapshotKey::Done(_) => OVERHEAD_BYTES,
-                SnapshotKey::Settings => OVERHEAD_BYTES,
+                SnapshotKey::Session(_) | SnapshotKey::Done(_) => SNAPSHOT_ITEM_OVERHEAD_BYTES,
+                SnapshotKey::Settings => SNAPSHOT_ITEM_OVERHEAD_BYTES,
             },
-            SnapshotItem::Done(Done::Applied(reply)) => OVERHEAD_BYTES.saturating_add(S::reply_size(reply)),
-            SnapshotItem::Settings(settings) | SnapshotItem::Done(Done::Set { settings: Some(settings), .. }) => {
-                OVERHEAD_BYTES + settings.bytes()
+            SnapshotItem::Done(Done::Applied(reply)) => {
+                SNAPSHOT_ITEM_OVERHEAD_BYTES.saturating_add(S::reply_size(reply))
             }
-            SnapshotItem::Session { .. } | SnapshotItem::Done(Done::Opened(_) | Done::Expired) => OVERHEAD_BYTES,
-            SnapshotItem::Done(Done::Set { settings: None, .. }) => OVERHEAD_BYTES,
+            SnapshotItem::Settings(settings) | SnapshotItem::Done(Done::Set { settings: Some(settings), .. }) => {
+                SNAPSHOT_ITEM_OVERHEAD_BYTES + settings.bytes()
+            }
+            SnapshotItem::Session { .. } | SnapshotItem::Done(Done::Opened(_) | Done::Expired) => {
+                SNAPSHOT_ITEM_OVERHEAD_BYTES
+            }
+            SnapshotItem::Done(Done::Set { settings: None, .. }) => SNAPSHOT_ITEM_OVERHEAD_BYTES,
         }
     }
 

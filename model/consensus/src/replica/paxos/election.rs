@@ -30,7 +30,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// its promised ballot to the voters, because that promise may prevent it from following the
     /// current leader.
     pub(crate) fn on_election_timeout(&mut self) {
-        self.arm_election();
+        self.reset_election_timer();
         if !self.is_voter() {
             CoveragePoint::LearnerWaits.hit();
             self.follow_nobody();
@@ -167,10 +167,10 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             state.following = None;
             state.role = Role::Following;
         }
-        self.arm_election();
+        self.reset_election_timer();
     }
 
-    pub(crate) fn arm_election(&mut self) {
+    pub(crate) fn reset_election_timer(&mut self) {
         self.out.set_timer(Timer::Election, self.replica.options.election.clone());
     }
 }

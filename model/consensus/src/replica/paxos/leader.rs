@@ -102,7 +102,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         let state = self.state.to_mut();
         state.role = Role::Leading(leader);
         state.following = Some(ballot);
-        self.arm_election();
+        self.reset_election_timer();
     }
 
     /// Phase 2a: proposes an entry in the next slot. Nothing is saved here. The leader votes like

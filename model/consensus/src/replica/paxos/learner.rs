@@ -112,7 +112,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             state.following = Some(ballot);
             self.arm_flush_if_waiting();
         }
-        self.arm_election();
+        self.reset_election_timer();
         self.out.send(src, Message::HeartbeatAck { ballot, round });
         while self.state.durable.decided < decided
             && self.state.durable.accepted.get(&self.state.durable.decided) == Some(&ballot)

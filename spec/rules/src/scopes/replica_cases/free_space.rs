@@ -476,7 +476,7 @@ fn recoveries(c: &Cases<'_>) -> Result<(), Broken> {
     let state = node.replica.state_after_votes(0.into(), voted.into());
     c.expect("a state with its votes", (decided, state.applied, state.sessions.len()), (2, 4, 1))?;
     let mut settings = Settings::of_file(&Configuration::of_voters(1), &node.replica.options);
-    settings.begin_again(7, &[["a", "b"].map(Arc::from), ["c", "d"].map(Arc::from)]);
+    settings.prepare_new_cluster(7, &[["a", "b"].map(Arc::from), ["c", "d"].map(Arc::from)]);
     let members = Vec::from_iter(settings.latest().members.values().copied());
     let added = settings.registration(2.into()).map(|known| (&*known.rpc, &*known.http, known.promotion));
     let expected = (7, 3, vec![Member::Voter, Member::Learner, Member::Learner], Some(("c", "d", Promotion::Votes)));

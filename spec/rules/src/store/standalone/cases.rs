@@ -237,7 +237,7 @@ fn revision_jumps() -> Check {
     for (clock, wanted) in [(set, set), (0, 1 + gap + 5)] {
         let mut recovered = Durable::<Mvcc>::default();
         recovered.snapshot.machine.raise_level(NEWEST_LEVEL);
-        Mvcc::begin_again(&mut recovered, 5, &[], RevisionJump::default(), clock);
+        Mvcc::prepare_new_cluster(&mut recovered, 5, &[], RevisionJump::default(), clock);
         same!(recovered.snapshot.machine.last_serial(), wanted as u64, "the serial number at the time {clock}");
     }
     Ok(())
@@ -272,8 +272,8 @@ fn short_revision_jumps() -> Check {
             let mut recovered = Durable::<Mvcc>::default();
             recovered.snapshot.machine = restored.clone();
             recovered.snapshot.machine.leave_revisions_behind(0, known);
-            Mvcc::begin_again(&mut recovered, 1, &[], jump, time_of(tick));
-            let (revision, clock) = jump.begin_fields(known, time_of(tick));
+            Mvcc::prepare_new_cluster(&mut recovered, 1, &[], jump, time_of(tick));
+            let (revision, clock) = jump.restore_begin_fields(known, time_of(tick));
             restored.apply(&part(Restore::Begin { revision, clock }));
             let found = [restored.revision(), recovered.snapshot.machine.revision()];
             same!(found, [wanted; 2], "the revisions after {known} and {floor} at level {level}, at the tick {tick}");
@@ -314,9 +314,9 @@ fn restore_before_the_raise() -> Check {
     let mut store = Mvcc::default();
     let served = [2, 3, 3].map(|level| {
         store.raise_level(level);
-        let before = store.check_restored().is_ok();
+        let before = store.check_no_unfinished_restore().is_ok();
         store.apply(&part(Restore::Begin { revision: 1, clock: 0 }));
-        [before, store.check_restored().is_ok()]
+        [before, store.check_no_unfinished_restore().is_ok()]
     });
     let is_right = served == [[true, true], [true, false], [false, false]];
     if is_right { Ok(()) } else { Err(format!("clients are served before and after a restore begins: {served:?}")) }

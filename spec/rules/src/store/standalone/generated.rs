@@ -71,7 +71,7 @@ fn recoveries() -> Check {
             stored.snapshot.settings = Some(settings.into());
             let known = stored.snapshot.machine.revision();
             let added = vec![["a", "b"].map(Arc::from); index % 4];
-            Mvcc::begin_again(&mut stored, 7, &added, jump, clock);
+            Mvcc::prepare_new_cluster(&mut stored, 7, &added, jump, clock);
             let revision = stored.snapshot.machine.revision();
             ensure!(revision > known.max(jump.floor), "{jump:?} at the time {clock} leads from {known} to {revision}");
             let members = stored.snapshot.settings.iter().flat_map(|it| it.latest().members.keys().copied());

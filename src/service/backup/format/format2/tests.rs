@@ -1,7 +1,7 @@
 //! Tests writing, reading and restoring backups in format 2.
 
 use super::*;
-use crate::service::backup::format::{Entries, LINE_BYTES_MAX, check_format_1};
+use crate::service::backup::format::{Entries, LINE_BYTES_MAX, check_keys_fit_format_1};
 use paxos_model::kv::{self, Kv};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::limits::REQUEST_BYTES_MAX;
@@ -156,8 +156,9 @@ fn a_deleted_key_that_was_collected_is_in_no_backup() {
 
 #[test]
 fn format_1_refuses_keys_that_it_cannot_represent() {
-    let format_1 =
-        |store: &Mvcc| check_format_1(store).map(|()| Parts::in_format_1("c", 9, store.clone()).flatten().collect());
+    let format_1 = |store: &Mvcc| {
+        check_keys_fit_format_1(store).map(|()| Parts::start_format_1("c", 9, store.clone()).flatten().collect())
+    };
     let long_key = [b'k'; 512];
     let long_value = vec![b'v'; (1 << 20) + 1];
     for (key, value) in [(&b"\xff"[..], &b"v"[..]), (b"k", b"\xff"), (&long_key, b"v"), (b"k", &long_value)] {

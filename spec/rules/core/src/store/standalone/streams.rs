@@ -138,7 +138,7 @@ impl Stream {
             if self.watches[other].as_ref().is_some_and(|watch| !watch.waits)
                 && let Some(own) = self.resume(other)?
             {
-                if own.may_share(poll) {
+                if own.may_reuse_result_of(poll) {
                     self.deliver(other, &own, &result)?;
                 } else {
                     ensure!(own != *poll, "watches {number} and {other} do not share equal polls");
