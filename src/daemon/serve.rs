@@ -4,7 +4,7 @@
 use super::directory::{self, StartCheck, origin};
 use super::output::print_line;
 use super::signals::Signals;
-use super::started_with::StartedWith;
+use super::started_with::LastStartOptions;
 use super::{etcd_member, service_manager, spare_bootstrap};
 use crate::addresses::NodeSockets;
 use crate::metrics;
@@ -187,7 +187,7 @@ pub async fn run_node_with_signals(
             // TLS or has joined later. For any other node, the default options are enough.
             let must_record_file = config.tls.is_some() || matches!(local_node, LocalNode::Joining { .. });
             let client_cert_auth = config.serving.tls.requires_client_certificate;
-            StartedWith::new(file.filter(|_| must_record_file), config.details(index).listen, client_cert_auth)
+            LastStartOptions::new(file.filter(|_| must_record_file), config.details(index).listen, client_cert_auth)
                 .record(&config.nodes[index].data);
             spare_bootstrap::save_copy(&config.nodes[index].data);
             if requires_init {

@@ -7,12 +7,12 @@ use serde::{Deserialize, Serialize};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
-const STARTED_WITH_FILE: &str = "started_with.json";
+const LAST_START_OPTIONS_FILE: &str = "started_with.json";
 const CONFIG_FLAG_HINT: &str = "Specify the node's configuration file with --config FILE";
 
 /// The options with which a node was last started.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct StartedWith {
+pub(crate) struct LastStartOptions {
     /// The file with the options, as an absolute path.
     pub(crate) config: Option<PathBuf>,
     listen_rpc: Option<String>,
@@ -26,22 +26,27 @@ pub(crate) fn absolute(path: &Path) -> PathBuf {
     std::path::absolute(path).unwrap_or_else(|_| path.into())
 }
 
-impl StartedWith {
-    pub(crate) fn new(config: Option<&Path>, listen: Listen, client_cert_auth: bool) -> StartedWith {
-        StartedWith { config: config.map(absolute), listen_rpc: listen.rpc, listen_http: listen.http, client_cert_auth }
+impl LastStartOptions {
+    pub(crate) fn new(config: Option<&Path>, listen: Listen, client_cert_auth: bool) -> LastStartOptions {
+        LastStartOptions {
+            config: config.map(absolute),
+            listen_rpc: listen.rpc,
+            listen_http: listen.http,
+            client_cert_auth,
+        }
     }
 
     /// Reads the recorded options from the data directory `data`. If `config` is given, it replaces
     /// the recorded path of the configuration file.
-    pub(crate) fn read(data: &Path, config: Option<&Path>) -> Result<StartedWith, String> {
-        let path = data.join(STARTED_WITH_FILE);
-        let recorded: Result<StartedWith, String> = match std::fs::read(&path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(StartedWith::default()),
+    pub(crate) fn read(data: &Path, config: Option<&Path>) -> Result<LastStartOptions, String> {
+        let path = data.join(LAST_START_OPTIONS_FILE);
+        let recorded: Result<LastStartOptions, String> = match std::fs::read(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(LastStartOptions::default()),
             Err(error) => Err(error.to_string()),
             Ok(bytes) => serde_json::from_slice(&bytes).map_err(|error| error.to_string()),
         };
         match config {
-            Some(config) => Ok(StartedWith { config: Some(absolute(config)), ..recorded.unwrap_or_default() }),
+            Some(config) => Ok(LastStartOptions { config: Some(absolute(config)), ..recorded.unwrap_or_default() }),
             None => recorded.map_err(|why| format!("{}: {why}. {CONFIG_FLAG_HINT}", path.display())),
         }
     }
@@ -49,16 +54,16 @@ impl StartedWith {
     /// Records these options in `data`. A failure, as on a full disk, is only logged, since the
     /// node can run without the record.
     pub(crate) fn record(&self, data: &Path) {
-        if StartedWith::read(data, None).is_ok_and(|recorded| recorded == *self) {
+        if LastStartOptions::read(data, None).is_ok_and(|recorded| recorded == *self) {
             return;
         }
         let write = || -> io::Result<()> {
-            let mut file = NewFile::in_data_directory(&data.join(STARTED_WITH_FILE))?;
+            let mut file = NewFile::in_data_directory(&data.join(LAST_START_OPTIONS_FILE))?;
             file.write_all(&serde_json::to_vec(self)?)?;
             file.finish(true)
         };
         if let Err(error) = write() {
-            tracing::warn!(%error, "cannot write {STARTED_WITH_FILE}: `node recover` and `node replace` will need --config for this node");
+            tracing::warn!(%error, "cannot write {LAST_START_OPTIONS_FILE}: `node recover` and `node replace` will need --config for this node");
         }
     }
 

@@ -6,7 +6,7 @@ use super::auth::{Audit, Authorizer};
 use super::backup::Backups;
 use super::level::LevelGate;
 use super::monitor::{LeaderTracker, Monitor};
-use super::node::{About, Deployment, INTERNAL_TIMEOUT, Link, Node};
+use super::node::{About, Deployment, INTERNAL_OPERATION_TIMEOUT, Link, Node};
 use super::request::{Caller, Context, Error, Identity};
 use super::store::Store;
 use super::watch::Watches;
@@ -150,7 +150,7 @@ impl Service {
         tasks.spawn(self.leader.clone().run());
         tasks.spawn(self.auth.clone().track_login_ages());
         tasks.spawn(seed::run(self.cluster.clone(), self.backups.clone()));
-        self.node.wake_loop().await;
+        self.node.wake_node_loop_on_requests().await;
     }
 
     /// Authenticates the caller, and returns an error unless `check` accepts the caller's identity.
@@ -202,7 +202,8 @@ impl Service {
     /// Returns the revisions and the size of the store, or `None` if the node loop does not answer
     /// in time. This method authorizes no caller, so the result must not be sent to a client.
     pub(crate) async fn store_summary(&self) -> Option<StoreSummary> {
-        let store = &self.node.applied_state(self.node.deadline_after(INTERNAL_TIMEOUT), 0).await.ok()?.machine;
+        let store =
+            &self.node.applied_state(self.node.deadline_after(INTERNAL_OPERATION_TIMEOUT), 0).await.ok()?.machine;
         Some(StoreSummary {
             compacted: store.compacted(),
             revision: store.revision(),

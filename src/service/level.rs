@@ -14,7 +14,7 @@
 
 use super::auth::Authorizer;
 use super::legacy::{Failure, Legacy, LegacyResult, NO_REVISION, convert_legacy_reply};
-use super::node::{INTERNAL_TIMEOUT, Node, State};
+use super::node::{INTERNAL_OPERATION_TIMEOUT, Node, State};
 use super::request::{Context, Error, IdempotencyKey, Identity, Rejection, SessionName, Unknown, UserChangeResult};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, OptionFuture};
@@ -313,7 +313,7 @@ impl LevelGate {
     /// Adds the user of `token` as an administrator. Does nothing if the cluster has already
     /// applied this token before.
     pub(crate) async fn add_first_token(&self, token: FirstToken) -> Result<(), Error> {
-        let deadline = self.node.deadline_after(INTERNAL_TIMEOUT);
+        let deadline = self.node.deadline_after(INTERNAL_OPERATION_TIMEOUT);
         if self.try_legacy(|legacy| legacy.add_first_token(deadline, &token).boxed()).await?.is_some() {
             return Ok(());
         }

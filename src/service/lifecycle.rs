@@ -7,7 +7,7 @@
 
 use super::admin::seed;
 use super::assembly::Service;
-use super::node::{INTERNAL_TIMEOUT, Node};
+use super::node::{INTERNAL_OPERATION_TIMEOUT, Node};
 use paxos_model::identity::Fence;
 use paxos_model::mvcc::LabelKind;
 use paxos_runtime::advice::Setup;
@@ -46,8 +46,9 @@ async fn until_serving(node: &Arc<Node>) {
     let own_labels = Vec::from_iter(labels.filter(|it| it.node == node.about.node && it.kind != LabelKind::PeerUrls));
     loop {
         let _ = status.wait_for(|status| status.leader.is_some()).await;
-        if let Ok(state) =
-            node.state_after_shared_barrier(node.deadline_after(INTERNAL_TIMEOUT), Consistency::Linearizable).await
+        if let Ok(state) = node
+            .state_after_shared_barrier(node.deadline_after(INTERNAL_OPERATION_TIMEOUT), Consistency::Linearizable)
+            .await
             && state.machine.check_no_unfinished_restore().is_ok()
             && (state.machine.is_seeded() || node.deployment.serving.seed.is_none())
             && (own_labels.iter().all(|it| state.machine.label(it.node, it.kind).is_some_and(|text| *text == it.text))

@@ -67,7 +67,7 @@ fn context(caller: &Caller) -> Context<'_> {
 async fn raise_level(service: &Service, level: u32) {
     let settings = paxos_model::replica::settings::Settings { level, ..(*service.node.deployment.file).clone() };
     let deadline = Instant::now() + Duration::from_secs(60);
-    service.node.act_in_temporary_session(deadline, Act::RaiseLevel(settings.into())).await.expect("it is raised");
+    service.node.submit_in_temporary_session(deadline, Act::RaiseLevel(settings.into())).await.expect("it is raised");
 }
 
 /// Calls every operation of the service. Returns the name of each operation with its error, or with

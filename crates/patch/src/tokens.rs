@@ -28,8 +28,8 @@ pub(super) fn tokens(text: &str) -> Vec<Token<'_>> {
             [b' ' | b'\t' | b'\r' | b'\n', ..] => (1, false),
             [b'/', b'/', ..] => (rest.find('\n').unwrap_or(rest.len()), false),
             [b'/', b'*', ..] => (block_comment_length(rest), false),
-            [b'"', ..] | [b'\'', b'\\', ..] => (quoted_length(rest), true),
-            [b'\'', ..] if rest.chars().nth(2) == Some('\'') => (quoted_length(rest), true),
+            [b'"', ..] | [b'\'', b'\\', ..] => (quoted_literal_length(rest), true),
+            [b'\'', ..] if rest.chars().nth(2) == Some('\'') => (quoted_literal_length(rest), true),
             _ => (raw_string_length(rest).unwrap_or_else(|| word_length(rest).max(1)), true),
         };
         if is_token {
@@ -71,7 +71,7 @@ fn word_length(text: &str) -> usize {
 }
 
 /// Returns the length of the quoted literal at the start of `text`, including its closing quote.
-fn quoted_length(text: &str) -> usize {
+fn quoted_literal_length(text: &str) -> usize {
     let bytes = text.as_bytes();
     let mut end = 1;
     while end < bytes.len() && bytes[end] != bytes[0] {

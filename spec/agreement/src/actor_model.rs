@@ -146,13 +146,13 @@ impl Actor for BoundedReplica {
         if self.bounds.elections[usize::from(id)] > 0 {
             out.set_timer(Timer::Election, model_timeout());
         }
-        self.run_filtered(id, out, |out| self.replica.on_start(id, saved, out))
+        self.run_handler_within_bounds(id, out, |out| self.replica.on_start(id, saved, out))
     }
 
     fn on_msg(&self, id: Id, state: &mut Cow<'_, State<Kv>>, src: Id, Msg(message): Msg, out: &mut Out<Self>) {
         if self.bounds.delivers_votes || !matches!(message, Message::Accepted { .. }) {
-            self.run_filtered(id, out, |out| self.replica.on_msg(id, state, src, message, out));
-            self.offer_values(id, state, out);
+            self.run_handler_within_bounds(id, out, |out| self.replica.on_msg(id, state, src, message, out));
+            self.offer_values_to_leader(id, state, out);
         }
     }
 
@@ -163,15 +163,15 @@ impl Actor for BoundedReplica {
         if matches!(state.role, Role::Leading(_)) {
             return;
         }
-        self.run_filtered(id, out, |out| self.replica.on_timeout(id, state, timer, out));
-        self.offer_values(id, state, out);
+        self.run_handler_within_bounds(id, out, |out| self.replica.on_timeout(id, state, timer, out));
+        self.offer_values_to_leader(id, state, out);
     }
 }
 
 impl BoundedReplica {
     /// Gives a leader a value to propose in each slot that it considers free: A at node 0, B at
     /// node 1, and so on.
-    fn offer_values(&self, id: Id, state: &mut Cow<'_, State<Kv>>, out: &mut Out<Self>) {
+    fn offer_values_to_leader(&self, id: Id, state: &mut Cow<'_, State<Kv>>, out: &mut Out<Self>) {
         let Role::Leading(leader) = &state.role else { return };
         for slot in leader.next..self.bounds.slots {
             let index = slot * self.bounds.elections.len() as u64 + usize::from(id) as u64;
@@ -183,15 +183,20 @@ impl BoundedReplica {
                 act: Act::Apply(Command::Write { puts: vec![put], atomic: false }),
             };
             let request = Message::Forward { operations: [operation].into(), relayed: true };
-            self.run_filtered(id, out, |out| self.replica.on_msg(id, state, id, request, out));
-            self.run_filtered(id, out, |out| self.replica.on_timeout(id, state, &Timer::Flush, out));
+            self.run_handler_within_bounds(id, out, |out| self.replica.on_msg(id, state, id, request, out));
+            self.run_handler_within_bounds(id, out, |out| self.replica.on_timeout(id, state, &Timer::Flush, out));
         }
     }
 
     /// Runs one of the replica's handlers, and filters its output into `out`. Writes to disk are
     /// kept. Messages are kept if the model's bounds allow them. Timer commands are dropped,
     /// because the model lets an election begin at any time anyway.
-    fn run_filtered<T>(&self, id: Id, out: &mut Out<Self>, handler: impl FnOnce(&mut Out<Replica<Kv>>) -> T) -> T {
+    fn run_handler_within_bounds<T>(
+        &self,
+        id: Id,
+        out: &mut Out<Self>,
+        handler: impl FnOnce(&mut Out<Replica<Kv>>) -> T,
+    ) -> T {
         let mut all = Out::new();
         let result = handler(&mut all);
         let is_excluded = |dst: Id| dst != id && !self.bounds.followers.contains(&dst.into());

@@ -33,10 +33,10 @@ const FRAME_PAYLOAD_BYTES_MAX: usize = 16 << 10;
 /// HTTP/2's default for `SETTINGS_HEADER_TABLE_SIZE`. The server must not announce more.
 const HPACK_TABLE_BYTES: usize = 4096;
 /// Maximum number of frames in one header block. `h2` closes the connection beyond this limit.
-const BLOCK_FRAMES_MAX: usize = HEAD_BYTES_MAX / FRAME_PAYLOAD_BYTES_MAX * 5 / 4 + 2;
+const HEADER_BLOCK_FRAMES_MAX: usize = HEAD_BYTES_MAX / FRAME_PAYLOAD_BYTES_MAX * 5 / 4 + 2;
 /// Maximum decoded size of one header block, in bytes. `h2` closes the connection beyond this
 /// limit.
-const DECODED_BLOCK_BYTES_MAX: usize = 4 * HEAD_BYTES_MAX;
+const DECODED_HEADER_BLOCK_BYTES_MAX: usize = 4 * HEAD_BYTES_MAX;
 /// The size that HTTP/2 counts for each header field in addition to its name and value, in bytes.
 const FIELD_OVERHEAD_BYTES: usize = 32;
 
@@ -45,20 +45,20 @@ const FRAME_HEADER_BYTES: usize = 9;
 const PRIORITY_BYTES: usize = 5;
 
 // Frame types.
-const HEADERS: u8 = 0x1;
-const CONTINUATION: u8 = 0x9;
+const HEADERS_FRAME: u8 = 0x1;
+const CONTINUATION_FRAME: u8 = 0x9;
 
 // Frame flags.
-const END_STREAM: u8 = 0x1;
-const END_HEADERS: u8 = 0x4;
-const PADDED: u8 = 0x8;
-const PRIORITY: u8 = 0x20;
+const END_STREAM_FLAG: u8 = 0x1;
+const END_HEADERS_FLAG: u8 = 0x4;
+const PADDED_FLAG: u8 = 0x8;
+const PRIORITY_FLAG: u8 = 0x20;
 
 /// Wraps a client's socket so that `h2` always reads a valid `:authority`.
 pub(super) struct AuthorityRewriter<S> {
     stream: S,
     /// `None` once the connection has switched to passing all bytes through unchanged.
-    transcoder: Option<Box<Transcoder>>,
+    transcoder: Option<Box<HeaderTranscoder>>,
     /// The bytes that `h2` reads next. The next header block is decoded only when this buffer is
     /// empty, which bounds the buffer's size.
     output: BytesMut,
@@ -69,8 +69,12 @@ impl<S> AuthorityRewriter<S> {
     pub(super) fn new(stream: S) -> Self {
         let mut decoder = Decoder::new();
         decoder.set_max_allowed_table_size(HPACK_TABLE_BYTES);
-        let transcoder =
-            Transcoder { input: BytesMut::new(), forward_bytes: PREFACE_BYTES, decoder, has_replaced_authority: false };
+        let transcoder = HeaderTranscoder {
+            input: BytesMut::new(),
+            forward_bytes: PREFACE_BYTES,
+            decoder,
+            has_replaced_authority: false,
+        };
         AuthorityRewriter { stream, transcoder: Some(Box::new(transcoder)), output: BytesMut::new() }
     }
 }
@@ -146,7 +150,7 @@ enum NoOutputReason {
     PassThrough,
 }
 
-struct Transcoder {
+struct HeaderTranscoder {
     /// The client's bytes that have not been forwarded yet: at most one header block plus one read.
     input: BytesMut,
     /// How many of the next input bytes are forwarded without inspection, because they are the rest
@@ -156,7 +160,7 @@ struct Transcoder {
     has_replaced_authority: bool,
 }
 
-impl Transcoder {
+impl HeaderTranscoder {
     /// Processes bytes that were just read from the client. Returns how many leading bytes can be
     /// passed to `h2` unchanged, and buffers the rest for rewriting.
     fn receive(&mut self, bytes: &[u8]) -> usize {
@@ -179,7 +183,7 @@ impl Transcoder {
 
     /// Decodes the HPACK header block `fields`, replaces an invalid `:authority`, and re-encodes
     /// each field as a literal, without references to the HPACK table. Returns `None` if the block
-    /// is malformed or decodes to more than [`DECODED_BLOCK_BYTES_MAX`] bytes.
+    /// is malformed or decodes to more than [`DECODED_HEADER_BLOCK_BYTES_MAX`] bytes.
     fn transcode(&mut self, mut fields: &[u8]) -> Option<Vec<u8>> {
         let mut literals = Vec::new();
         let mut field = Vec::new();
@@ -187,17 +191,17 @@ impl Transcoder {
         // Decode one field at a time, so that the size limit can be checked in between. The
         // decoder's callback cannot abort a whole block.
         while !fields.is_empty() {
-            take_field(&mut fields, &mut field)?;
+            take_hpack_field(&mut fields, &mut field)?;
             let outcome = self.decoder.decode_with_cb(&field, |name, value| {
                 let is_refused = *name == *b":authority" && Authority::try_from(&*value).is_err();
                 self.has_replaced_authority |= is_refused;
                 decoded += name.len() + value.len() + FIELD_OVERHEAD_BYTES;
                 if decoded < HEAD_BYTES_MAX {
-                    put_literal(&mut literals, &name, if is_refused { REPLACEMENT_AUTHORITY } else { &value });
+                    put_literal_field(&mut literals, &name, if is_refused { REPLACEMENT_AUTHORITY } else { &value });
                 }
             });
             match outcome {
-                Ok(()) if decoded <= DECODED_BLOCK_BYTES_MAX => {}
+                Ok(()) if decoded <= DECODED_HEADER_BLOCK_BYTES_MAX => {}
                 // This was a table size update rather than a field. HPACK allows that before the
                 // first field of a block.
                 Err(DecoderError::SizeUpdateAtEnd) if decoded == 0 => {}
@@ -209,18 +213,18 @@ impl Transcoder {
             // refuse only this request. The real fields might need so many frames that `h2` would
             // close the connection.
             literals.clear();
-            put_literal(&mut literals, b"oversized", &vec![b'x'; HEAD_BYTES_MAX]);
+            put_literal_field(&mut literals, b"oversized", &vec![b'x'; HEAD_BYTES_MAX]);
         }
         Some(literals)
     }
 }
 
 /// Returns the length of the prefix of `bytes` that can be forwarded unchanged. The prefix ends at
-/// the next `HEADERS` frame or incomplete frame header. If a frame extends beyond the input, its
+/// the next `HEADERS_FRAME` frame or incomplete frame header. If a frame extends beyond the input, its
 /// remaining length is stored in `forward_bytes` for the next call.
 fn bytes_before_header_block(bytes: &[u8], forward_bytes: &mut usize) -> usize {
     let mut end = *forward_bytes;
-    while let Some(head) = bytes.get(end..).and_then(FrameHeader::parse).filter(|head| head.kind != HEADERS) {
+    while let Some(head) = bytes.get(end..).and_then(FrameHeader::parse).filter(|head| head.kind != HEADERS_FRAME) {
         end += FRAME_HEADER_BYTES + head.length;
     }
     *forward_bytes = end.saturating_sub(bytes.len());
@@ -250,7 +254,7 @@ fn put_frame(output: &mut BytesMut, kind: u8, flags: u8, stream: u32, payload: &
     }
 }
 
-/// A `HEADERS` frame with its `CONTINUATION` frames.
+/// A `HEADERS_FRAME` frame with its `CONTINUATION_FRAME` frames.
 struct HeaderBlock {
     first: FrameHeader,
     priority: Vec<u8>,
@@ -264,18 +268,18 @@ impl HeaderBlock {
     fn parse(input: &[u8]) -> Result<HeaderBlock, NoOutputReason> {
         let first = FrameHeader::parse(input).ok_or(NoOutputReason::Incomplete)?;
         let mut rest = input;
-        let mut payloads = [&[][..]; BLOCK_FRAMES_MAX];
-        for index in 0..BLOCK_FRAMES_MAX {
+        let mut payloads = [&[][..]; HEADER_BLOCK_FRAMES_MAX];
+        for index in 0..HEADER_BLOCK_FRAMES_MAX {
             let head = FrameHeader::parse(rest).ok_or(NoOutputReason::Incomplete)?;
             if head.length > FRAME_PAYLOAD_BYTES_MAX
                 || head.stream != first.stream
-                || (index > 0 && head.kind != CONTINUATION)
+                || (index > 0 && head.kind != CONTINUATION_FRAME)
             {
                 return Err(NoOutputReason::PassThrough);
             }
             (payloads[index], rest) =
                 rest[FRAME_HEADER_BYTES..].split_at_checked(head.length).ok_or(NoOutputReason::Incomplete)?;
-            if head.flags & END_HEADERS != 0 {
+            if head.flags & END_HEADERS_FLAG != 0 {
                 let priority =
                     take_padding_and_priority(&mut payloads[0], first.flags).ok_or(NoOutputReason::PassThrough)?;
                 return Ok(HeaderBlock {
@@ -293,34 +297,34 @@ impl HeaderBlock {
     /// lengths is safe, because flow control counts only `DATA` frames.
     fn encode_frames(&self, fields: &[u8]) -> BytesMut {
         let payloads = [&self.priority, fields].concat();
-        let mut frames = BytesMut::with_capacity(payloads.len() + BLOCK_FRAMES_MAX * FRAME_HEADER_BYTES);
+        let mut frames = BytesMut::with_capacity(payloads.len() + HEADER_BLOCK_FRAMES_MAX * FRAME_HEADER_BYTES);
         let mut rest = &payloads[..];
-        let mut kind = HEADERS;
-        let mut flags = self.first.flags & (END_STREAM | PRIORITY);
+        let mut kind = HEADERS_FRAME;
+        let mut flags = self.first.flags & (END_STREAM_FLAG | PRIORITY_FLAG);
         while rest.len() > FRAME_PAYLOAD_BYTES_MAX {
             put_frame(&mut frames, kind, flags, self.first.stream, &rest[..FRAME_PAYLOAD_BYTES_MAX]);
             rest = &rest[FRAME_PAYLOAD_BYTES_MAX..];
-            kind = CONTINUATION;
+            kind = CONTINUATION_FRAME;
             flags = 0;
         }
-        put_frame(&mut frames, kind, flags | END_HEADERS, self.first.stream, rest);
+        put_frame(&mut frames, kind, flags | END_HEADERS_FLAG, self.first.stream, rest);
         frames
     }
 }
 
-/// Strips the padding and the priority from the payload of a `HEADERS` frame, and returns the
+/// Strips the padding and the priority from the payload of a `HEADERS_FRAME` frame, and returns the
 /// priority.
 fn take_padding_and_priority(payload: &mut &[u8], flags: u8) -> Option<Vec<u8>> {
-    let padding = if flags & PADDED == 0 { 0 } else { *payload.split_off_first()? };
+    let padding = if flags & PADDED_FLAG == 0 { 0 } else { *payload.split_off_first()? };
     *payload = &payload[..payload.len().checked_sub(padding.into())?];
-    let length = if flags & PRIORITY == 0 { 0 } else { PRIORITY_BYTES };
+    let length = if flags & PRIORITY_FLAG == 0 { 0 } else { PRIORITY_BYTES };
     payload.split_off(..length).map(Vec::from)
 }
 
 /// Consumes one HPACK field or table size update (RFC 7541, section 6) from `fields`, and writes it
 /// to `field` with its Huffman-coded strings decoded. Huffman decoding is not left to
 /// `loona_hpack`, which rebuilds its table for each string and so can take seconds for one block.
-fn take_field(fields: &mut &[u8], field: &mut Vec<u8>) -> Option<()> {
+fn take_hpack_field(fields: &mut &[u8], field: &mut Vec<u8>) -> Option<()> {
     let start = *fields;
     let (prefix_bits, is_literal) = match start.first()? {
         0x80.. => (7, false),
@@ -328,25 +332,25 @@ fn take_field(fields: &mut &[u8], field: &mut Vec<u8>) -> Option<()> {
         0x20.. => (5, false),
         _ => (4, true),
     };
-    let has_name = take_integer(fields, prefix_bits)? == 0;
+    let has_name = take_hpack_integer(fields, prefix_bits)? == 0;
     start[..start.len() - fields.len()].clone_into(field);
     let strings = if is_literal { 1 + usize::from(has_name) } else { 0 };
     for _ in 0..strings {
         let is_huffman = fields.first()? & 0x80 != 0;
-        let length = take_integer(fields, 7)?;
+        let length = take_hpack_integer(fields, 7)?;
         let string = fields.split_off(..length)?;
         let mut plain = Vec::new();
         if is_huffman {
             httlib_huffman::decode(string, &mut plain, DecoderSpeed::FourBits).ok()?;
         }
-        put_string(field, if is_huffman { &plain } else { string });
+        put_hpack_string(field, if is_huffman { &plain } else { string });
     }
     Some(())
 }
 
 /// Consumes an HPACK integer (RFC 7541, section 5.1). As in `h2`, an integer has at most five
 /// bytes.
-fn take_integer(bytes: &mut &[u8], prefix_bits: u8) -> Option<usize> {
+fn take_hpack_integer(bytes: &mut &[u8], prefix_bits: u8) -> Option<usize> {
     let mask = (1 << prefix_bits) - 1;
     let mut value = usize::from(*bytes.split_off_first()?) & mask;
     if value < mask {
@@ -363,13 +367,13 @@ fn take_integer(bytes: &mut &[u8], prefix_bits: u8) -> Option<usize> {
 }
 
 /// Appends a literal field that is not added to the HPACK table (RFC 7541, section 6.2.2).
-fn put_literal(output: &mut Vec<u8>, name: &[u8], value: &[u8]) {
+fn put_literal_field(output: &mut Vec<u8>, name: &[u8], value: &[u8]) {
     output.push(0);
-    put_string(output, name);
-    put_string(output, value);
+    put_hpack_string(output, name);
+    put_hpack_string(output, value);
 }
 
-fn put_string(output: &mut Vec<u8>, string: &[u8]) {
+fn put_hpack_string(output: &mut Vec<u8>, string: &[u8]) {
     encode_integer_into(string.len(), 7, 0, output)
         .expect("encoding should succeed, because writing to a Vec cannot fail");
     output.extend_from_slice(string);

@@ -52,7 +52,7 @@ pub(super) async fn admit(
     if access == Access::Public || access == Access::Metrics && service.has_open_metrics() {
         return Ok(());
     }
-    request.refuse_if_timed_out()?;
+    request.refuse_if_body_timed_out()?;
     let consistency = match access {
         // A node's status must be available even if the node cannot reach its peers.
         Access::Identity | Access::Health | Access::Metrics => Consistency::Local,

@@ -58,7 +58,7 @@ struct RestoredEntry {
 
 /// `GET /backup`: streams a consistent copy of the whole store.
 pub(super) async fn backup(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
-    request.allow_parameters(&["format", "consistency", "unfinished"])?;
+    request.reject_unknown_parameters(&["format", "consistency", "unfinished"])?;
     let bad = |message| HttpError::new(ErrorCode::BadParameter, message);
     let format = match request.number_parameter("format")? {
         None | Some(1) => BackupFormat::Keys,
@@ -83,13 +83,13 @@ pub(super) async fn backup(service: &Service, request: &HttpRequest, _: &str) ->
 
 /// `GET /restore/status`: reports whether a restore has begun but not finished.
 pub(super) async fn restore_status(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
-    request.allow_parameters(&[])?;
+    request.reject_unknown_parameters(&[])?;
     Ok(json_response(200, &json!({"unfinished": service.backups.is_restoring(&request.context()).await?})))
 }
 
 /// `POST /restore`: writes one part of a backup.
 pub(super) async fn restore(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
-    request.allow_parameters(&[])?;
+    request.reject_unknown_parameters(&[])?;
     let expected_shape =
         r#"{"entries": [{"key", "val", "ver"}, …]}, {"floor"}, {"begin"}, {"leases"}, {"records"} or {"end"}"#;
     let body = request.parse_json(expected_shape)?;

@@ -27,26 +27,26 @@ fn settings_response(
 /// `GET /config`: returns the cluster-wide settings, and lists the settings that have a different
 /// value in this node's configuration file.
 pub(super) async fn config(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
-    request.allow_parameters(&[])?;
+    request.reject_unknown_parameters(&[])?;
     Ok(settings_response(&service.cluster.settings(&request.context()).await?))
 }
 
 /// `PUT /config`: changes settings for all nodes.
 pub(super) async fn set_config(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
-    request.allow_parameters(&[])?;
+    request.reject_unknown_parameters(&[])?;
     let Once(wanted) = request.parse_json(r#"{"window": 16}, with any of the settings"#)?;
     Ok(settings_response(&service.cluster.change_settings(&request.context_in_session()?, &wanted).await?))
 }
 
 /// `POST /upgrade`: raises the feature level.
 pub(super) async fn upgrade(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
-    request.allow_parameters(&[])?;
+    request.reject_unknown_parameters(&[])?;
     Ok(json_response(200, &json!({"level": service.cluster.upgrade(&request.context()).await?})))
 }
 
 /// `POST /leader`: transfers the leadership from this node to another.
 pub(super) async fn move_leader(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
-    request.allow_parameters(&["node"])?;
+    request.reject_unknown_parameters(&["node"])?;
     let leader = service.cluster.move_leader(&request.context(), request.number_parameter("node")?).await?;
     Ok(json_response(200, &json!({"leader": leader})))
 }

@@ -23,7 +23,7 @@ use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use paxos_runtime::options::PortAudience;
-use paxos_runtime::tls::Secured;
+use paxos_runtime::tls::MaybeTlsStream;
 use std::future::poll_fn;
 use std::io::{self, Write};
 use std::pin::Pin;
@@ -73,7 +73,7 @@ pub(super) async fn serve(
         address,
         activity: activity.clone(),
         certificate,
-        is_encrypted: matches!(stream, Secured::Encrypted(_)),
+        is_encrypted: matches!(stream, MaybeTlsStream::Encrypted(_)),
         closes_on_invalid_certificate: false,
         share: activity.stalls.share.clone(),
         over_limit: over_limit.map(|max| too_many_connections_error(max).message.into()),

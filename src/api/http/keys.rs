@@ -44,7 +44,7 @@ fn with_optional_revision(revision: Option<Revision>, response: HttpResponse) ->
 
 /// `GET /kvstore/`: lists the keys in order.
 pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
-    request.allow_parameters(&["prefix", "start", "limit", "consistency", "encoding"])?;
+    request.reject_unknown_parameters(&["prefix", "start", "limit", "consistency", "encoding"])?;
     let prefix = request.bytes_parameter("prefix")?;
     let start = request.bytes_parameter("start")?;
     let encoding = Encoding::from_request(request)?;
@@ -60,7 +60,7 @@ pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> H
 /// version exceeds N or the deadline passes.
 pub(super) async fn get(service: &Service, request: &HttpRequest, rest: &str) -> HandlerResult {
     let key = request.key(rest)?;
-    request.allow_parameters(&["consistency", "wait_ver_gt", "encoding"])?;
+    request.reject_unknown_parameters(&["consistency", "wait_ver_gt", "encoding"])?;
     let encoding = Encoding::from_request(request)?;
     let condition = conditions::from_request(request)?.unwrap_or_default();
     let context = request.context();
@@ -85,7 +85,7 @@ pub(super) async fn get(service: &Service, request: &HttpRequest, rest: &str) ->
 /// `PUT` or `POST /kvstore/{key}`: writes the value in the request body to the key.
 pub(super) async fn put(service: &Service, request: &HttpRequest, rest: &str) -> HandlerResult {
     let key = request.key(rest)?;
-    request.allow_parameters(&["encoding", "ttl", "lease"])?;
+    request.reject_unknown_parameters(&["encoding", "ttl", "lease"])?;
     let (val, ver) = request.parse_put_body(key.bytes())?;
     execute_write(service, request, key, val, parse_lease_parameters(request)?, ver).await
 }
@@ -110,7 +110,7 @@ fn parse_lease_parameters(request: &HttpRequest) -> Result<WithLease, HttpError>
 /// `DELETE /kvstore/{key}`: writes the empty value, which stands for a deleted key.
 pub(super) async fn delete(service: &Service, request: &HttpRequest, rest: &str) -> HandlerResult {
     let key = request.key(rest)?;
-    request.allow_parameters(&["ver", "encoding"])?;
+    request.reject_unknown_parameters(&["ver", "encoding"])?;
     if request.has_body()? {
         return Err(HttpError::new(
             ErrorCode::BadBody,

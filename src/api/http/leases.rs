@@ -37,7 +37,7 @@ pub(super) async fn grant(service: &Service, request: &HttpRequest, _: &str) -> 
         duration_in_json(SECONDS, json)
     }
 
-    request.allow_parameters(&[])?;
+    request.reject_unknown_parameters(&[])?;
     let Object(Body { ttl, id }) = request.parse_json(r#"{"ttl": seconds, "id": optional whole number}"#)?;
     let context = request.context_in_session()?;
     let granted = service.store.grant_lease(&context, id, saturating_i64(ttl), idempotency_key(request)?).await?;
@@ -47,7 +47,7 @@ pub(super) async fn grant(service: &Service, request: &HttpRequest, _: &str) -> 
 
 /// Parses the lease ID in the path, and refuses a request with parameters or a body.
 fn parse_request_with_only_lease_id(request: &HttpRequest, rest: &str) -> Result<LeaseId, HttpError> {
-    request.allow_parameters(&[])?;
+    request.reject_unknown_parameters(&[])?;
     if request.has_body()? {
         return Err(HttpError::new(
             ErrorCode::BadBody,
@@ -77,7 +77,7 @@ pub(super) async fn revoke(service: &Service, request: &HttpRequest, rest: &str)
 
 /// `GET /leases/{id}`: returns the remaining time of a lease, and with `keys=true` also its keys.
 pub(super) async fn get(service: &Service, request: &HttpRequest, rest: &str) -> HandlerResult {
-    request.allow_parameters(&["keys", "consistency", "encoding"])?;
+    request.reject_unknown_parameters(&["keys", "consistency", "encoding"])?;
     let id = parse_lease_id(rest)?;
     let wants_keys = request.bool_parameter("keys")?;
     let encoding = Encoding::from_request(request)?;
@@ -95,7 +95,7 @@ pub(super) async fn get(service: &Service, request: &HttpRequest, rest: &str) ->
 
 /// `GET /leases`: returns the IDs of all leases.
 pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
-    request.allow_parameters(&["consistency"])?;
+    request.reject_unknown_parameters(&["consistency"])?;
     let found = service.store.leases(&request.context(), request.consistency()?).await?;
     Ok(json_at_revision(&found, &json!({"leases": found.value})))
 }

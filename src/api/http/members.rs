@@ -54,7 +54,7 @@ impl From<RoleName> for Role {
 /// `GET /members`: lists each member with its role, addresses and disk ID. With `settled=true`, it
 /// waits until no membership change is in progress, or until the request times out.
 pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
-    request.allow_parameters(&["settled"])?;
+    request.reject_unknown_parameters(&["settled"])?;
     let membership = service.cluster.members(&request.context(), request.bool_parameter("settled")?).await?;
     let member = |ListedMember { node, member_state, addresses, store, .. }| {
         let (role, then) = match member_state {
@@ -140,6 +140,6 @@ fn parse_node(text: &str) -> Result<u64, HttpError> {
 
 /// Parses the parameters `dry_run` and `force` of a membership change.
 fn parse_change_options(request: &HttpRequest) -> Result<ChangeOptions, HttpError> {
-    request.allow_parameters(&["dry_run", "force"])?;
+    request.reject_unknown_parameters(&["dry_run", "force"])?;
     Ok(ChangeOptions { dry_run: request.bool_parameter("dry_run")?, force: request.bool_parameter("force")? })
 }

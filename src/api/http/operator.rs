@@ -15,7 +15,7 @@ pub(super) async fn version(_: &Service, _: &HttpRequest, _: &str) -> HandlerRes
 
 /// `GET /metrics`: returns the metrics of this process, for Prometheus.
 pub(super) async fn metrics(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
-    request.allow_parameters(&[])?;
+    request.reject_unknown_parameters(&[])?;
     let (mut text, figures) = service.monitor.metrics(&request.context()).await?;
     etcd::metrics::append_etcd_metrics(&mut text, &figures);
     Ok(response::metrics_text(text))
@@ -23,7 +23,7 @@ pub(super) async fn metrics(service: &Service, request: &HttpRequest, _: &str) -
 
 /// `GET /status`: returns the state of this node, as of the latest step of its event loop.
 pub(super) async fn status(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
-    request.allow_parameters(&["vitals"])?;
+    request.reject_unknown_parameters(&["vitals"])?;
     Ok(json_response(
         200,
         &status_body(service.monitor.status(&request.context(), request.bool_parameter("vitals")?).await?),
@@ -32,7 +32,7 @@ pub(super) async fn status(service: &Service, request: &HttpRequest, _: &str) ->
 
 /// `GET /diagnosis`: returns the problems of the cluster that this node can detect.
 pub(super) async fn diagnosis(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
-    request.allow_parameters(&[])?;
+    request.reject_unknown_parameters(&[])?;
     let mut body = json!(service.monitor.diagnose(&request.context(), status_body).await?);
     body["node"] = service.monitor.node_number().into();
     Ok(json_response(200, &body))

@@ -14,7 +14,7 @@ const LIVENESS_CHECKS: &[&str] = &["serializable_read"];
 
 /// `GET /healthz`: returns 200 as long as the process can respond.
 pub(super) async fn healthz(_: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
-    request.allow_parameters(&[])?;
+    request.reject_unknown_parameters(&[])?;
     Ok(json_response(200, &json!({"alive": true})))
 }
 
@@ -28,7 +28,7 @@ pub(super) async fn readyz(service: &Service, request: &HttpRequest, _: &str) ->
     if has("verbose") || has("exclude") || service.is_like_etcd() && !has("timeout_ms") {
         return run_checks(service, request, READINESS_CHECKS).await;
     }
-    request.allow_parameters(&[])?;
+    request.reject_unknown_parameters(&[])?;
     service.monitor.ready(&request.context()).await?;
     Ok(json_response(200, &json!({"ready": true})))
 }

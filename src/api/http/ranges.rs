@@ -121,7 +121,7 @@ pub(super) fn write_range_result(encoding: Encoding, range: &RangeResponse, reco
 
 /// `GET /range`: returns the records in a range of keys.
 pub(super) async fn range(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
-    request.allow_parameters(RANGE_PARAMETERS)?;
+    request.reject_unknown_parameters(RANGE_PARAMETERS)?;
     let encoding = Encoding::from_request(request)?;
     let range = RangeQuery::from_parameters(request)?.parse(encoding);
     let range = range.map_err(|why| HttpError::new(ErrorCode::BadParameter, why))?;
@@ -142,7 +142,7 @@ pub(super) async fn compact(service: &Service, request: &HttpRequest, _: &str) -
         revision: u64,
     }
 
-    request.allow_parameters(&[])?;
+    request.reject_unknown_parameters(&[])?;
     let Object(Body { revision }) = request.parse_json(r#"{"revision": whole number}"#)?;
     let done = service
         .store

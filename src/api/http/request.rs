@@ -373,7 +373,7 @@ impl HttpRequest {
 
     /// Refuses a request with any parameter other than `names` and `timeout_ms`, so that a mistyped
     /// parameter is not silently ignored.
-    pub(super) fn allow_parameters(&self, names: &[&str]) -> Result<(), HttpError> {
+    pub(super) fn reject_unknown_parameters(&self, names: &[&str]) -> Result<(), HttpError> {
         let query = self.query.as_ref().map_err(Clone::clone)?;
         let known = |name: &str| {
             name == "timeout_ms" || names.contains(&name) || self.has_key_parameter && name == KEY_PARAMETER
@@ -476,7 +476,7 @@ impl HttpRequest {
     }
 
     /// Refuses a request that timed out before its body arrived.
-    pub(super) fn refuse_if_timed_out(&self) -> Result<(), HttpError> {
+    pub(super) fn refuse_if_body_timed_out(&self) -> Result<(), HttpError> {
         match &self.body {
             Err(error) if error.code == ErrorCode::RequestTimeout => Err(error.clone()),
             _ => Ok(()),

@@ -228,7 +228,7 @@ fn write_txn(
 
 /// `POST /txn`: performs a transaction.
 pub(super) async fn transact(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
-    request.allow_parameters(&["consistency", "encoding"])?;
+    request.reject_unknown_parameters(&["consistency", "encoding"])?;
     let encoding = Encoding::from_request(request)?;
     let consistency = request.consistency()?;
     let txn = parse_transaction(request, encoding, service.request_limits().unwrap_or_default())?;

@@ -31,7 +31,7 @@ struct MeasuredClientLoad {
 /// `GET /usage`: returns the number of keys and bytes under a prefix, and its largest sub-prefixes
 /// and keys.
 pub(super) async fn space_usage(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
-    request.allow_parameters(&["prefix", "encoding", "consistency"])?;
+    request.reject_unknown_parameters(&["prefix", "encoding", "consistency"])?;
     let encoding = Encoding::from_request(request)?;
     let prefix = request.bytes_parameter("prefix")?;
     let found = service.store.usage(&request.context(), prefix, request.consistency()?).await?;
@@ -51,7 +51,7 @@ pub(super) async fn space_usage(service: &Service, request: &HttpRequest, _: &st
 /// `GET /clients`: measures the load of each client of this node for one second, and returns the
 /// busiest clients.
 pub(super) async fn clients(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
-    request.allow_parameters(&[])?;
+    request.reject_unknown_parameters(&[])?;
     let context = request.context();
     let sample = || request.connection.as_ref().map(|own| own.load_of_all_clients()).unwrap_or_default();
     let before = sample();

@@ -47,7 +47,7 @@ fn account_to_json(Account { name, permissions, tokens }: &Account) -> Value {
 
 /// `GET /users`: lists all users with their permissions. Tokens are never included.
 pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
-    request.allow_parameters(&[])?;
+    request.reject_unknown_parameters(&[])?;
     let users = service.users.users(&request.context()).await?;
     let listed = |account: &Account| {
         let mut listed = account_to_json(account);
@@ -66,7 +66,7 @@ pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> H
 
 /// `GET /whoami`: returns the caller's name, permissions and roles.
 pub(super) async fn whoami(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
-    request.allow_parameters(&[])?;
+    request.reject_unknown_parameters(&[])?;
     let context = request.context();
     let users = service.users.local_users(&context, &Required::User).await?;
     let caller = context.caller.to_store_caller();
@@ -89,7 +89,7 @@ pub(super) async fn whoami(service: &Service, request: &HttpRequest, _: &str) ->
 
 /// `PUT /users`: turns the enforcement of permissions on or off.
 pub(super) async fn enforce(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
-    request.allow_parameters(&[])?;
+    request.reject_unknown_parameters(&[])?;
     let Object(EnforcementBody { enforce }) = request.parse_json(r#"{"enforce": true} or {"enforce": false}"#)?;
     service.users.enforce_permissions(&request.context(), enforce).await?;
     Ok(json_response(200, &json!({"needs_rights": enforce})))
@@ -97,7 +97,7 @@ pub(super) async fn enforce(service: &Service, request: &HttpRequest, _: &str) -
 
 /// `PUT /users/{name}`: adds or changes a user. A new token appears only in this response.
 pub(super) async fn set(service: &Service, request: &HttpRequest, name: &str) -> HandlerResult {
-    request.allow_parameters(&[])?;
+    request.reject_unknown_parameters(&[])?;
     let name = decode(name, ErrorCode::BadParameter, "the name")?;
     let expected_shape = r#"{"rights": ["read:orders/"]}, optionally with "token": "new", "none", "add" or "drop_old""#;
     let Object(SetUserBody { permissions, token }) = request.parse_json(expected_shape)?;
@@ -133,7 +133,7 @@ pub(super) async fn set(service: &Service, request: &HttpRequest, name: &str) ->
 
 /// `DELETE /users/{name}`: removes a user.
 pub(super) async fn remove(service: &Service, request: &HttpRequest, name: &str) -> HandlerResult {
-    request.allow_parameters(&[])?;
+    request.reject_unknown_parameters(&[])?;
     let name = decode(name, ErrorCode::BadParameter, "the name")?;
     service.users.remove_user(&request.context(), &name).await?;
     Ok(json_response(200, &json!({"user": name, "removed": true})))
@@ -141,7 +141,7 @@ pub(super) async fn remove(service: &Service, request: &HttpRequest, name: &str)
 
 /// `DELETE /users`: removes all users, which turns access control off.
 pub(super) async fn remove_all(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
-    request.allow_parameters(&[])?;
+    request.reject_unknown_parameters(&[])?;
     service.users.remove_all_users(&request.context()).await?;
     Ok(json_response(200, &json!({"needs_rights": false})))
 }

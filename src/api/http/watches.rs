@@ -73,7 +73,7 @@ async fn next_line(encoding: Encoding, watcher: Option<Watcher>) -> Option<(Body
 
 /// `GET /watch`: streams the changes of a range of keys, until an error ends the watch.
 pub(super) async fn watch(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
-    request.allow_parameters(&["key", "prefix", "end", "revision", "previous", "encoding"])?;
+    request.reject_unknown_parameters(&["key", "prefix", "end", "revision", "previous", "encoding"])?;
     let encoding = Encoding::from_request(request)?;
     let wants_previous = request.bool_parameter("previous")?;
     let key = request.parameter("key")?;

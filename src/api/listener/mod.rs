@@ -25,7 +25,7 @@ use paxos_runtime::memory::Pressure;
 use paxos_runtime::memory::connections::{ConnectionLimit, ConnectionPermits};
 use paxos_runtime::options::PortAudience;
 use paxos_runtime::telemetry::log_throttle;
-use paxos_runtime::tls::{ClientCertificate, Incoming, Secured, Tls, describe_io_error};
+use paxos_runtime::tls::{ClientCertificate, Incoming, MaybeTlsStream, Tls, describe_io_error};
 use std::collections::VecDeque;
 use std::io::ErrorKind::{ConnectionReset, UnexpectedEof};
 use std::net::SocketAddr;
@@ -63,7 +63,7 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// A client's connection, after the TLS handshake if there is one.
 pub(super) struct Connection {
-    pub(super) stream: Secured<WriteTimeout<ClientSocket>>,
+    pub(super) stream: MaybeTlsStream<WriteTimeout<ClientSocket>>,
     pub(super) address: SocketAddr,
     pub(super) certificate: Option<ClientCertificate>,
     /// Records whether a request is being answered. The API keeps it up to date, so that a busy
@@ -239,7 +239,7 @@ impl AcceptedConnection {
             Box::pin(async move { until_write_timeout(&activity, activity.stalls.uses_etcd_api()).await })
         });
         let (stream, lacks_tls) = match &tls {
-            None => (Secured::plain(stream), false),
+            None => (MaybeTlsStream::plain(stream), false),
             Some(tls) => {
                 let accepted = tokio::select! {
                     accepted = timeout(idle_timeout, tls.accept_client(stream, prefers_http1)) => accepted,
@@ -247,7 +247,7 @@ impl AcceptedConnection {
                     () = async { stopped(&mut stop).await; sleep(SHUTDOWN_GRACE_PERIOD).await } => return,
                 };
                 match accepted {
-                    Ok(Ok(Incoming::Secured(stream))) => (stream, false),
+                    Ok(Ok(Incoming::MaybeTlsStream(stream))) => (stream, false),
                     Ok(Ok(Incoming::Refused(stream))) => {
                         audience = plain_audience.unwrap_or(audience);
                         (stream, plain_audience.is_none())

@@ -9,7 +9,7 @@ mod commands;
 use super::recovered_members::{self, Addresses};
 use crate::daemon::directory::{Inspection, OldStore, PlanInputs, Settings, StorePaths, apply, inspect};
 use crate::daemon::output::print_line;
-use crate::daemon::started_with::{StartedWith, absolute};
+use crate::daemon::started_with::{LastStartOptions, absolute};
 use crate::join_command::{option, word};
 use crate::transport::pins::{fence_in, joined_existing_cluster, last_peer_address};
 use commands::StartCommands;
@@ -54,7 +54,7 @@ struct Survivor {
     config: Options,
     /// The node's old data directory.
     data: PathBuf,
-    started: StartedWith,
+    started: LastStartOptions,
 }
 
 impl Recovery {
@@ -64,7 +64,7 @@ impl Recovery {
         match self.index {
             None if self.from.is_dir() => {
                 let data = data_directory(&self.from);
-                let started = StartedWith::read(&data, self.config.as_deref())?;
+                let started = LastStartOptions::read(&data, self.config.as_deref())?;
                 let mut config = started.options()?;
                 if joined_existing_cluster(&data)? {
                     config.nodes.clear();
@@ -78,8 +78,8 @@ impl Recovery {
             Some(index) => {
                 let config = crate::daemon::config_file::read(&self.from).map_err(|error| error.to_string())?;
                 let data = config.node(index).map_err(|error| error.to_string())?.data.clone();
-                let client_cert_auth = StartedWith::read(&data, Some(&self.from))?.client_cert_auth;
-                let started = StartedWith::new(Some(&self.from), config.details(index).listen, client_cert_auth);
+                let client_cert_auth = LastStartOptions::read(&data, Some(&self.from))?.client_cert_auth;
+                let started = LastStartOptions::new(Some(&self.from), config.details(index).listen, client_cert_auth);
                 Ok(Survivor { config, data, started })
             }
         }

@@ -7,7 +7,7 @@
 
 use crate::daemon::output::print_line;
 use crate::daemon::serve::{LocalNode, open_store};
-use crate::daemon::started_with::StartedWith;
+use crate::daemon::started_with::LastStartOptions;
 use crate::join_command::word;
 use crate::replacement::StoppedNode;
 use crate::storage::{Store, identity_in};
@@ -31,7 +31,7 @@ fn config_of_joined_node(data: &Path, index: usize, options: Option<&Path>) -> R
     // nodes from the log.
     let [rpc, store] = ["127.0.0.1:1", "127.0.0.1:2"].map(str::to_owned);
     let own = NodeConfig { data: data.into(), rpc, store, transport: None };
-    let options = StartedWith::read(data, options)?.options()?;
+    let options = LastStartOptions::read(data, options)?.options()?;
     options.of_joining(identity.cluster, own, Listen::default()).map_err(|error| error.to_string())
 }
 

@@ -176,7 +176,7 @@ impl EtcdDirectory {
         let _lock = lock(&db, wal).map_err(refuse)?;
         let (cluster, origin) = match restored_cluster(wal) {
             Some(cluster) => (cluster, DbOrigin::Restore),
-            None => (RestoredCluster::from_only_member(&db, wal).map_err(refuse)?, DbOrigin::OnlyMember),
+            None => (RestoredCluster::from_single_member_files(&db, wal).map_err(refuse)?, DbOrigin::OnlyMember),
         };
         Ok((EtcdFiles::Data, Some(EtcdData { cluster, db, origin, _lock })))
     }

@@ -4,7 +4,7 @@
 use super::origin::Origin;
 use crate::StoredOf;
 use crate::daemon::commands::recovered_members::Addresses;
-use crate::daemon::started_with::{StartedWith, absolute};
+use crate::daemon::started_with::{LastStartOptions, absolute};
 use crate::service::revision_jump;
 use crate::storage::identity::Identity;
 use paxos_model::identity::lineage;
@@ -39,7 +39,7 @@ pub struct NewCluster {
     pub node: u64,
     pub(crate) state: StoredOf<Mvcc>,
     pub(crate) origin: Origin,
-    pub(crate) started: StartedWith,
+    pub(crate) started: LastStartOptions,
     pub(super) predecessors: Predecessors,
     pub(super) jump: RevisionJump,
     pub(super) config: Options,
@@ -73,7 +73,7 @@ impl Settings {
                 jump: Some((jump.prefers_14_digits, jump.floor)),
                 ..Origin::default()
             },
-            started: StartedWith::default(),
+            started: LastStartOptions::default(),
             predecessors: old.predecessors(),
             jump: *jump,
             config: config.clone(),

@@ -163,7 +163,7 @@ impl Cluster {
     /// Proposes `settings`, which have the next feature level. Returns the settings that are in
     /// effect afterwards, whether or not the level was raised.
     async fn raise_level(&self, context: &Context<'_>, settings: Arc<Settings>) -> Result<Arc<Settings>, Error> {
-        match self.node.act_in_temporary_session(context.deadline, Act::RaiseLevel(settings)).await {
+        match self.node.submit_in_temporary_session(context.deadline, Act::RaiseLevel(settings)).await {
             // A concurrent request may have raised the level first.
             Ok(Done::Set { settings: Some(settings), .. }) => Ok(settings),
             Ok(other) => Err(Error::unexpected(&other)),

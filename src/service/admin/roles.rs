@@ -4,7 +4,7 @@
 use super::users::UserAdmin;
 use crate::service::auth::issue_login_token;
 use crate::service::level::require_request_limits;
-use crate::service::node::INTERNAL_TIMEOUT;
+use crate::service::node::INTERNAL_OPERATION_TIMEOUT;
 use crate::service::request::{AtRevision, Context, Error};
 use futures_util::future::OptionFuture;
 use paxos_model::mvcc::{self, Caller, PasswordHash, ROOT, Request, Required, Revision, RoleChange, Users};
@@ -115,8 +115,10 @@ impl UserAdmin {
                 && self.passwords.verify(context, name, stored_hash, password).await?;
             // The wait for bcrypt may have lasted beyond `context.deadline`. Extend the deadline,
             // as far as the request allows, so that there is time to issue the token.
-            let deadline =
-                context.deadline.max(self.node.deadline_after(INTERNAL_TIMEOUT)).min(context.latest_deadline());
+            let deadline = context
+                .deadline
+                .max(self.node.deadline_after(INTERNAL_OPERATION_TIMEOUT))
+                .min(context.latest_deadline());
             let token = holder.filter(|_| is_correct).map(|it| issue_login_token(&self.node, deadline, &users, it));
             OptionFuture::from(token).await.flatten().map_or(LoginOutcome::WrongPassword, LoginOutcome::Token)
         };

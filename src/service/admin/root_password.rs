@@ -7,7 +7,7 @@
 
 use super::users::UserAdmin;
 use crate::service::auth::hash_new_password;
-use crate::service::node::INTERNAL_TIMEOUT;
+use crate::service::node::INTERNAL_OPERATION_TIMEOUT;
 use crate::service::request::{Caller, Context, Credentials, Error};
 use paxos_model::mvcc::{PasswordHash, ROOT, RoleChange};
 use paxos_runtime::node::{Consistency, Waiter};
@@ -95,7 +95,7 @@ async fn enable_authentication(users: &UserAdmin, password: &PasswordHash) -> Re
     let caller = Caller::new(Credentials::None);
     let context = || Context {
         caller: &caller,
-        deadline: node.deadline_after(INTERNAL_TIMEOUT),
+        deadline: node.deadline_after(INTERNAL_OPERATION_TIMEOUT),
         waiter: Waiter::FixedDeadline,
         session: None,
     };

@@ -7,7 +7,7 @@
 //! settings.
 
 use super::cluster::Cluster;
-use crate::service::node::{INTERNAL_TIMEOUT, convert_command_type};
+use crate::service::node::{INTERNAL_OPERATION_TIMEOUT, convert_command_type};
 use crate::service::request::{Context, Error, Unavailable};
 use paxos_model::mvcc::{Command, Label, LabelKind, Maintenance};
 use paxos_model::replica::message::{Act, Done};
@@ -87,7 +87,7 @@ impl PendingChange {
         // Pass `None` to use the session that all requests of this node share. That session would
         // be blocked if the leader held the operation back. This cannot happen here: the leader
         // holds back only promotions of learners, and this step is never a promotion.
-        let done = self.0.cluster.node.act_with_waiter(context.waiter, context.deadline, None, act).await;
+        let done = self.0.cluster.node.submit_action_with_waiter(context.waiter, context.deadline, None, act).await;
         self.0.unconfirmed_step.take_if(|_| !matches!(done, Err(Error::Unknown(..))));
         if let Done::Set { allowed: true, settings } = done.map_err(|error| self.error_for_caller(error))? {
             self.0.settings_after_last_step = settings;
@@ -147,7 +147,7 @@ impl ChangeProgress {
         // that the membership change has failed. Without the stored URLs, the member list shows
         // only the member's first peer URL.
         if let Err(error) =
-            local_node.act(local_node.deadline_after(INTERNAL_TIMEOUT), None, Act::Apply(label.into())).await
+            local_node.act(local_node.deadline_after(INTERNAL_OPERATION_TIMEOUT), None, Act::Apply(label.into())).await
         {
             tracing::warn!(node, %error, "cannot store the peer URLs of a member");
         }

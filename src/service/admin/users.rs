@@ -4,7 +4,7 @@
 
 use crate::service::auth::{Audit, Authorizer, Passwords};
 use crate::service::level::LevelGate;
-use crate::service::node::{INTERNAL_TIMEOUT, Node};
+use crate::service::node::{INTERNAL_OPERATION_TIMEOUT, Node};
 use crate::service::request::{Context, Error, Rejection, UserChangeOutcome, UserChangeResult};
 use paxos_model::mvcc::{Account, Permission, Required, TokenChange, UserChange, Users};
 use paxos_runtime::machine::users::{check_name, hash, new_token};
@@ -167,7 +167,7 @@ impl UserAdmin {
     /// since anyone there could then read and write.
     pub(crate) async fn warn_if_access_control_is_off(self: Arc<Self>) {
         let state = loop {
-            let deadline = self.node.deadline_after(INTERNAL_TIMEOUT);
+            let deadline = self.node.deadline_after(INTERNAL_OPERATION_TIMEOUT);
             if let Ok(state) = self.node.state_after_shared_barrier(deadline, Consistency::Linearizable).await {
                 break state;
             }

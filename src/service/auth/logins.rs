@@ -12,7 +12,7 @@
 //! derives the token's age from that slot. Nodes of release 0.3.0 put a random number there
 //! instead, so the age of their tokens is computed from the time of issue and the wall clock.
 
-use crate::service::node::{INTERNAL_TIMEOUT, Node};
+use crate::service::node::{INTERNAL_OPERATION_TIMEOUT, Node};
 use crate::service::request::Caller;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -158,7 +158,9 @@ impl Logins {
     /// barrier is due.
     pub(super) async fn run_timed_barrier(&self, node: &Node) {
         let began = self.uptime_ms();
-        let Ok(applied) = node.barrier(node.deadline_after(INTERNAL_TIMEOUT), Consistency::Linearizable).await else {
+        let Ok(applied) =
+            node.barrier(node.deadline_after(INTERNAL_OPERATION_TIMEOUT), Consistency::Linearizable).await
+        else {
             return sleep(BARRIER_INTERVAL_MIN).await;
         };
         let barrier = TimedBarrier { began, passed: self.uptime_ms(), applied };

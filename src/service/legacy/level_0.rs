@@ -2,7 +2,7 @@
 //! the log holds no settings, so each node takes them from its configuration file.
 
 use super::state::{Legacy, LegacyResult};
-use crate::service::node::{Deployment, INTERNAL_TIMEOUT};
+use crate::service::node::{Deployment, INTERNAL_OPERATION_TIMEOUT};
 use crate::service::request::Unavailable;
 use paxos_model::replica::Options;
 use paxos_model::replica::configuration::Configuration;
@@ -42,7 +42,8 @@ impl Legacy {
         }
         // Ignore the result: the next call sees whether the level was raised.
         let raise = Act::RaiseLevel(first_settings(file, versions));
-        let _ = self.node.act_in_temporary_session(self.node.deadline_after(INTERNAL_TIMEOUT), raise).await;
+        let _ =
+            self.node.submit_in_temporary_session(self.node.deadline_after(INTERNAL_OPERATION_TIMEOUT), raise).await;
         Ok(false)
     }
 }

@@ -94,7 +94,7 @@ impl Legacy {
                      give it a timeout_ms of 2000 or more. Nothing was changed",
                 ).into());
             }
-            match self.node.act_in_temporary_session(context.deadline, write_users(&users, &entry)).await {
+            match self.node.submit_in_temporary_session(context.deadline, write_users(&users, &entry)).await {
                 Ok(done) if is_written(&done) => {
                     let propagated_at = Instant::now() + self.propagation_time();
                     sleep_until(propagated_at.min(answer_by)).await;
@@ -141,7 +141,7 @@ impl Legacy {
         }
         users.set(&token.name, User { permissions, token: Some(token.hash.to_string()) }).map_err(Error::invalid)?;
         if !is_written(&fail_if_level_raised(
-            self.node.act_in_temporary_session(deadline, write_users(&users, &entry)).await?,
+            self.node.submit_in_temporary_session(deadline, write_users(&users, &entry)).await?,
         )?) {
             return Err(
                 Error::read_failed("the token was not added, because the users were changed concurrently").into()

@@ -45,7 +45,7 @@ impl Sampler {
     /// and, if the node is the leader, starts a round of heartbeats.
     pub(super) async fn generate_samples(&self) {
         if self.node.status().borrow().role == "leader" {
-            self.node.start_barrier(self.node.deadline_after(PROBE_TIMEOUT));
+            self.node.start_read_barrier(self.node.deadline_after(PROBE_TIMEOUT));
         }
         let health_samples = self.node.health_samples().clone();
         let about = self.node.about.clone();

@@ -15,4 +15,4 @@ pub(crate) use admission::queue_deadline;
 pub(crate) use link::{Link, MachineHandle, QueuedAnswer, State, convert_command_type, states_of};
 pub use local::About;
 pub(crate) use local::{Deployment, Node};
-pub(crate) use submit::INTERNAL_TIMEOUT;
+pub(crate) use submit::INTERNAL_OPERATION_TIMEOUT;

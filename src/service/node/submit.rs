@@ -30,11 +30,11 @@ use tokio::time::{Instant, timeout_at};
 pub(super) const DEADLINE_GRACE_PERIOD: Duration = Duration::from_millis(250);
 /// The timeout for one attempt of an operation that the node starts itself. Extended on slow links
 /// and disks.
-pub(crate) const INTERNAL_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const INTERNAL_OPERATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// When the node's memory quota is used up, how long a write waits for the node to free memory by
 /// trimming its log and its history.
-const MEMORY_WAIT: Duration = Duration::from_secs(2);
+const FREE_MEMORY_TIMEOUT: Duration = Duration::from_secs(2);
 
 const INTERRUPTED_MESSAGE: &str =
     "the node was interrupted before it could answer: it is stopping, its replica has restarted, or its disk hangs";
@@ -77,7 +77,7 @@ impl Node {
 
     /// Returns the message with which this node refuses requests after its removal from the
     /// cluster. The message lists the client addresses of the other members.
-    fn removed_message(&self) -> String {
+    fn node_removed_message(&self) -> String {
         let all = self.members.all().into_iter().filter(|(node, _)| *node != self.about.node);
         let others: Vec<String> = all.map(|(_, member)| member.store).filter(|address| !address.is_empty()).collect();
         let why = "this node was removed from the cluster: ask another one";
@@ -88,7 +88,7 @@ impl Node {
     /// voting because its data cannot be trusted (it is fenced).
     pub(crate) fn check_serving(&self) -> Result<(), Error> {
         if self.is_removed() {
-            return Err(Unavailable::Removed.because(self.removed_message()));
+            return Err(Unavailable::Removed.because(self.node_removed_message()));
         }
         if let Some(why) = self.fenced() {
             return Err(Unavailable::NotReady.because(format!("this node is fenced: {why}")));
@@ -110,7 +110,7 @@ impl Node {
         };
         let in_session = matches!(operation, Request::Write { session: Some(_), .. });
         // If requests arrive one at a time, this request wakes the node loop immediately. Otherwise
-        // a background task (`wake_loop`) wakes the loop once for all requests that arrived
+        // a background task (`wake_node_loop_on_requests`) wakes the loop once for all requests that arrived
         // together.
         let is_alone =
             self.submitted_since_answer.fetch_add(1, Relaxed) == 0 && self.was_last_request_alone.load(Relaxed);
@@ -166,8 +166,8 @@ impl Node {
         loop {
             if self.memory().pressure() == Pressure::Exhausted && Mvcc::adds_data(&command) {
                 let relieved = self.memory().wait_for_pressure(|pressure| pressure < Pressure::Exhausted);
-                let memory_deadline =
-                    *memory_deadline.get_or_insert_with(|| context.latest_deadline().min(Instant::now() + MEMORY_WAIT));
+                let memory_deadline = *memory_deadline
+                    .get_or_insert_with(|| context.latest_deadline().min(Instant::now() + FREE_MEMORY_TIMEOUT));
                 Box::pin(timeout_at(memory_deadline, relieved)).await.map_err(|_| no_memory_error())?;
             }
             let done = self.propose(&context, command.clone()).await;
@@ -200,7 +200,7 @@ impl Node {
 
     /// Returns the current deadline of `context`. A sliding deadline ([`Waiter::Sliding`]) moves
     /// forward whenever this node makes progress on its queued writes.
-    fn deadline_of(&self, context: &Context<'_>) -> Instant {
+    fn current_deadline(&self, context: &Context<'_>) -> Instant {
         let Waiter::Sliding(sliding) = context.waiter else { return context.deadline };
         let moved = self.health_samples().write_queues.advanced_at().map(|at| sliding.after_advance(at).into());
         moved.unwrap_or(context.deadline).max(context.deadline)
@@ -221,14 +221,19 @@ impl Node {
             }
             let extended =
                 context.latest_deadline().min(context.deadline + self.timeouts().extension().unwrap_or_default());
-            end = Some(self.deadline_of(context).max(extended)).filter(|end| *end > Instant::now())?;
+            end = Some(self.current_deadline(context).max(extended)).filter(|end| *end > Instant::now())?;
         }
     }
 
     /// Submits `command` to this node's replica, bypassing admission control.
     pub(super) async fn propose(&self, context: &Context<'_>, command: Command) -> Result<Reply, Error> {
         match self
-            .act_with_waiter(context.waiter, context.deadline, context.session_operation(), Act::Apply(command))
+            .submit_action_with_waiter(
+                context.waiter,
+                context.deadline,
+                context.session_operation(),
+                Act::Apply(command),
+            )
             .await?
         {
             Done::Applied(reply) => Ok(reply),
@@ -245,11 +250,11 @@ impl Node {
         session: Option<(OperationId, u64)>,
         act: Act<Command>,
     ) -> Result<Done<Reply>, Error> {
-        self.act_with_waiter(Waiter::FixedDeadline, deadline, session, act).await
+        self.submit_action_with_waiter(Waiter::FixedDeadline, deadline, session, act).await
     }
 
     /// Like [`Node::act`], but `waiter` decides whether the deadline can be extended.
-    pub(crate) async fn act_with_waiter(
+    pub(crate) async fn submit_action_with_waiter(
         &self,
         waiter: Waiter,
         deadline: Instant,
@@ -265,7 +270,7 @@ impl Node {
     /// Submits the operation `act` in a session that is opened just for it. Use this for operations
     /// that the leader delays until its peers respond. In the node's shared internal session, such
     /// a delay would block other writes.
-    pub(crate) async fn act_in_temporary_session(
+    pub(crate) async fn submit_in_temporary_session(
         self: &Arc<Self>,
         deadline: Instant,
         act: Act<Command>,
@@ -277,7 +282,7 @@ impl Node {
         let done = self.act(deadline, Some((OperationId { session, sequence: 1 }, 1)), act).await;
         // Close the session in the background. If that fails, it expires like any idle session.
         let node = self.clone();
-        let deadline = self.deadline_after(INTERNAL_TIMEOUT);
+        let deadline = self.deadline_after(INTERNAL_OPERATION_TIMEOUT);
         tokio::spawn(async move { node.act(deadline, None, Act::ExpireSession(session)).await });
         done
     }
@@ -326,7 +331,7 @@ impl Node {
 
     /// Starts a linearizable read barrier without waiting for its result, in order to make the
     /// leader send heartbeats.
-    pub(crate) fn start_barrier(&self, deadline: Instant) {
+    pub(crate) fn start_read_barrier(&self, deadline: Instant) {
         // If the request queue is full, ignore the error: the queued reads make the leader send
         // heartbeats anyway.
         drop(self.link.handle.queue_barrier(Consistency::Linearizable, remaining_ms(deadline)));
@@ -362,7 +367,7 @@ impl Node {
     ///
     /// Waking the loop costs more than handling a request, so it is woken once for all requests
     /// that arrived together.
-    pub(crate) async fn wake_loop(&self) {
+    pub(crate) async fn wake_node_loop_on_requests(&self) {
         loop {
             self.queued.notified().await;
             // Yield, so that other ready tasks queue their requests before the loop wakes.

@@ -256,7 +256,8 @@ impl Store {
         };
         // The write may have used up the deadline, so allow extra time for reading the records.
         let context = &Context {
-            deadline: context.deadline.max(tokio::time::Instant::now()) + crate::service::node::INTERNAL_TIMEOUT,
+            deadline: context.deadline.max(tokio::time::Instant::now())
+                + crate::service::node::INTERNAL_OPERATION_TIMEOUT,
             ..context.clone()
         };
         let expanded = async {

@@ -4,7 +4,7 @@
 //! Any member may propose such a compaction at any time. So a revision counts as *expiring* once
 //! it is halfway to one of the limits in `docs/reference/limits.md`, "History".
 
-use crate::service::node::{INTERNAL_TIMEOUT, Node, State};
+use crate::service::node::{INTERNAL_OPERATION_TIMEOUT, Node, State};
 use paxos_model::mvcc::limits::HISTORY_BYTES;
 use paxos_model::mvcc::{HistoryRetention, Mvcc, RETAIN_BY_AGE, Revision};
 use paxos_runtime::memory::Pressure;
@@ -74,7 +74,7 @@ pub(super) async fn publish_expiring_revision(node: Arc<Node>, expiring: watch::
     loop {
         let begun = Instant::now();
         if expiring.receiver_count() > 0
-            && let Ok(state) = node.applied_state(begun + INTERNAL_TIMEOUT, 0).await
+            && let Ok(state) = node.applied_state(begun + INTERNAL_OPERATION_TIMEOUT, 0).await
         {
             if begun - sampled_at >= age / 4 {
                 aging_revision = sampled_revision;

@@ -15,7 +15,7 @@ use crate::storage::disk::DiskStore;
 use crate::storage::identity::{Identity as StoreIdentity, StoreId};
 use crate::storage::memory::MemoryStore;
 use crate::storage::{OpenError, Store, set_aside};
-use paxos_model::identity::repair::{Damage, NoRepair};
+use paxos_model::identity::repair::{Damage, RepairObstacle};
 use paxos_model::identity::{Identity, Record};
 use stateright::actor::Id;
 use std::path::PathBuf;
@@ -123,7 +123,7 @@ impl Repair {
     pub fn save_new_identity(self, record: Record) -> Result<(), String> {
         let Repair { data, content, .. } = self;
         if !set_aside::second_store_fits(&data) {
-            return Err(format!("{} is damaged. {}", data.display(), explain_no_repair(NoRepair::NoSpace)));
+            return Err(format!("{} is damaged. {}", data.display(), explain_no_repair(RepairObstacle::NoSpace)));
         }
         let content = IdentityContent { record, opened_by: None, awaits_store: true, ..content };
         let saved = set_aside::prepare(&data, &[pins::RECORD_FILE, pins::FILE]);
@@ -159,22 +159,24 @@ pub(crate) fn finish<M: Hosted>(config: &Options, index: usize, number: u64, joi
     Ok(())
 }
 
-fn explain_no_repair(why: NoRepair) -> String {
+fn explain_no_repair(why: RepairObstacle) -> String {
     let why = match why {
-        NoRepair::TurnedOff => "the node was started with --no-repair",
-        NoRepair::Fenced => {
+        RepairObstacle::TurnedOff => "the node was started with --no-repair",
+        RepairObstacle::Fenced => {
             "this store is fenced (barred from voting and from serving clients), or belongs to another node"
         }
-        NoRepair::Unsupported => "a repair needs a cluster at feature level 3 or higher, with at least three voters",
-        NoRepair::FilesAside => {
+        RepairObstacle::Unsupported => {
+            "a repair needs a cluster at feature level 3 or higher, with at least three voters"
+        }
+        RepairObstacle::FilesAside => {
             "the files of an earlier repair are still in the subdirectory `damaged`. To allow a repair, \
              check the disk, move that subdirectory out of the data directory, and start the node again"
         }
-        NoRepair::NewVersion => {
+        RepairObstacle::NewVersion => {
             "this version has never opened the store, so it may be wrong about the damage. First try to start the \
              node with the version that it ran before"
         }
-        NoRepair::NoSpace => {
+        RepairObstacle::NoSpace => {
             "the disk has no space for a second store. To allow a repair, free some space and start the \
              node again"
         }

@@ -17,7 +17,7 @@ pub struct SmallerStore {
 
 /// The address space that a node needs besides the store's map: thread stacks, allocator arenas and
 /// the heap. With less, any allocation could abort the process.
-const OTHER_ADDRESS_SPACE_BYTES: u64 = 512 << 20;
+const NON_STORE_ADDRESS_SPACE_BYTES: u64 = 512 << 20;
 
 /// The largest store size that the resource limits of this process allow, if it runs `stores`
 /// stores. `None` if neither the address space nor the file size is limited.
@@ -25,7 +25,7 @@ const OTHER_ADDRESS_SPACE_BYTES: u64 = 512 << 20;
 /// Each store needs a memory map of `MAP_SIZE_FACTOR` times its size. The data file can grow as
 /// large as the map, so the map must be within the file size limit. The unused address space is
 /// divided equally among the stores. A store's map may take at most half of that store's share, and
-/// must leave at least `OTHER_ADDRESS_SPACE_BYTES` of the share free.
+/// must leave at least `NON_STORE_ADDRESS_SPACE_BYTES` of the share free.
 pub fn store_mib_max(stores: usize) -> Option<SmallerStore> {
     let limit_of = |resource: Resource| resource.get().map_or(rlimit::INFINITY, |(soft, _)| soft);
     let in_use = platform::process_memory().map_or(0, |memory| memory.address_space);
@@ -59,7 +59,7 @@ fn largest_store_within_limits(address_space: u64, in_use: u64, file: u64, store
     let stores = stores.max(1);
     let free = address_space.saturating_sub(in_use) / stores;
     let by_space = (address_space != rlimit::INFINITY).then(|| SmallerStore {
-        mib: mib((free / 2).min(free.saturating_sub(OTHER_ADDRESS_SPACE_BYTES))),
+        mib: mib((free / 2).min(free.saturating_sub(NON_STORE_ADDRESS_SPACE_BYTES))),
         limit: "the address space (`ulimit -v`)",
     });
     let by_file =

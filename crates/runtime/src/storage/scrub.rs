@@ -7,7 +7,7 @@
 //! is being read. An error therefore counts as damage only if it occurs again in a second read,
 //! during which nothing is committed.
 
-use super::lmdb::codec::checked_value;
+use super::lmdb::codec::verify_and_strip_checksum;
 use super::lmdb::direct_file::DirectFile;
 use super::lmdb::file_names;
 use super::lmdb::layout::{CheckResult, FileReader};
@@ -264,13 +264,15 @@ fn check_next_records(
     let begin = file.bytes.get();
     let mut next = None;
     let checked = visit_records_from(file, table, from, &mut |key, mut record| {
-        if let Some(rests) = rests.filter(|_| may_have_rest(&record) && checked_value(key, &record).is_err()) {
+        if let Some(rests) =
+            rests.filter(|_| may_have_rest(&record) && verify_and_strip_checksum(key, &record).is_err())
+        {
             visit_records_from(file, rests, key, &mut |rest_key, rest| {
                 record.extend(rest.iter().filter(|_| rest_key == key));
                 Ok(false)
             })?;
         }
-        checked_value(key, &record)?;
+        verify_and_strip_checksum(key, &record)?;
         next = (file.bytes.get() - begin >= BATCH_BYTES).then(|| [key, &[0]].concat());
         Ok(next.is_none())
     });

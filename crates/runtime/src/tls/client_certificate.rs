@@ -1,6 +1,6 @@
 //! Identifies a client by its TLS certificate.
 
-use super::{Credentials, Holder, PresentedChain, Secured, Tls};
+use super::{Credentials, Holder, MaybeTlsStream, PresentedChain, Tls};
 use crate::options::CertificateLogin;
 use std::fmt;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ impl ClientCertificate {
     /// presented no certificate, or if login by certificate is off.
     pub fn from_stream<S: AsyncRead + AsyncWrite + Unpin>(
         tls: &Arc<Tls>,
-        stream: &Secured<S>,
+        stream: &MaybeTlsStream<S>,
     ) -> Option<ClientCertificate> {
         let presented_chain =
             PresentedChain::from_stream((tls.rules().login != CertificateLogin::Off).then_some(tls), stream)?;
@@ -31,7 +31,7 @@ impl ClientCertificate {
     /// never completes if the node does not require client certificates.
     pub fn wait_until_invalid<S: AsyncRead + AsyncWrite + Unpin>(
         tls: Option<&Arc<Tls>>,
-        stream: &Secured<S>,
+        stream: &MaybeTlsStream<S>,
     ) -> impl Future<Output = String> + use<S> {
         let presented_chain =
             PresentedChain::from_stream(tls.filter(|tls| tls.rules().requires_client_certificate), stream);

@@ -207,7 +207,7 @@ impl Credentials {
             skips_verification,
             client_server_config: Arc::new(client_server_config),
             #[cfg(feature = "server")]
-            https_config: super::agent::of_node(&roots, &outgoing.chain, texts.key_text(outgoing_options))?,
+            https_config: super::agent::of_node(&roots, &outgoing.chain, texts.private_key_text(outgoing_options))?,
             chain,
             outgoing_chain,
             certificates,

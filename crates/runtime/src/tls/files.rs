@@ -133,7 +133,7 @@ impl TlsFiles {
     /// belongs to the certificate.
     pub(super) fn chain_and_key(&self, options: KeyPairOptionNames) -> Result<ChainAndKey, String> {
         let chain = self.certificates(options.certificate)?;
-        let key = key(self.key_text(options)).map_err(|why| self.option_error(options.key, why))?;
+        let key = key(self.private_key_text(options)).map_err(|why| self.option_error(options.key, why))?;
         Ok(ChainAndKey { chain, key })
     }
 
@@ -146,7 +146,7 @@ impl TlsFiles {
     }
 
     /// Returns the text of the file with the private key.
-    pub(super) fn key_text(&self, options: KeyPairOptionNames) -> &str {
+    pub(super) fn private_key_text(&self, options: KeyPairOptionNames) -> &str {
         self.0.get(options.key).map_or("", |file| &file.text)
     }
 

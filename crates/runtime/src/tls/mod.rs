@@ -52,7 +52,7 @@ pub(crate) use secured::WritingHalf;
 #[doc(hidden)]
 pub use {
     client_certificate::ClientCertificate, names::Holder, paxos_certificates::tls_errors::describe_io_error,
-    secured::Secured,
+    secured::MaybeTlsStream,
 };
 
 use crate::memory::{Gauge, shares};
@@ -105,9 +105,9 @@ pub fn read_again() -> bool {
 #[doc(hidden)]
 pub enum Incoming<S> {
     /// The connection may be used. It is encrypted, or the mode allows plain connections.
-    Secured(Secured<S>),
+    MaybeTlsStream(MaybeTlsStream<S>),
     /// The other side does not use TLS, although TLS is required.
-    Refused(Secured<S>),
+    Refused(MaybeTlsStream<S>),
 }
 
 /// A node's TLS state: its certificates, the CAs that it trusts, and the result of the last reload.
@@ -265,14 +265,14 @@ impl Tls {
     }
 
     /// Accepts a connection from a peer, and verifies the peer's certificate.
-    pub(crate) async fn accept_peer(&self, stream: TcpStream) -> Result<Secured<TcpStream>, String> {
+    pub(crate) async fn accept_peer(&self, stream: TcpStream) -> Result<MaybeTlsStream<TcpStream>, String> {
         let config = self.credentials().peer_server_config.clone();
         let from = stream.peer_addr().map_err(|error| describe_io_error(&error))?.ip();
         match accept(stream, self.peer_mode(), config, self.buffer_bytes())
             .await
             .map_err(|error| describe_io_error(&error))?
         {
-            Incoming::Secured(stream) => {
+            Incoming::MaybeTlsStream(stream) => {
                 let chain = stream.certificates().unwrap_or_default();
                 if self.rules().checks_incoming_like_etcd() && !self.rules().allows_any_peer_host {
                     like_etcd::check_source_address(&chain, from)?;
@@ -295,7 +295,7 @@ impl Tls {
             Arc::make_mut(&mut config).alpn_protocols.reverse();
         }
         let incoming = accept(stream, self.client_mode(), Some(config), self.buffer_bytes()).await?;
-        if let Incoming::Secured(stream) = &incoming {
+        if let Incoming::MaybeTlsStream(stream) = &incoming {
             let chain = stream.certificates().unwrap_or_default();
             self.check_incoming_chain(chain).await.map_err(io::Error::other)?;
         }
@@ -308,7 +308,7 @@ impl Tls {
         &self,
         stream: TcpStream,
         names: &[ServerName<'static>],
-    ) -> io::Result<Secured<TcpStream>> {
+    ) -> io::Result<MaybeTlsStream<TcpStream>> {
         let config = self
             .credentials()
             .config_for_dialing(names)
@@ -318,7 +318,7 @@ impl Tls {
             .ok_or(io::Error::other("the peer has no host name against which to verify its certificate"))?
             .clone();
         let stream = TlsConnector::from(Arc::new(config)).connect(name, secured::PeekedStream::new(stream)).await;
-        let stream = Secured::Encrypted(Box::new(stream?.into()));
+        let stream = MaybeTlsStream::Encrypted(Box::new(stream?.into()));
         rules::check_names(self.rules(), &stream.certificates().unwrap_or_default())
             .map(|()| stream)
             .map_err(io::Error::other)
@@ -489,17 +489,17 @@ where
 {
     let mut peeked = secured::PeekedStream::new(stream);
     let Some(config) = config.filter(|_| mode != TlsMode::Off) else {
-        return Ok(Incoming::Secured(Secured::Plain(peeked)));
+        return Ok(Incoming::MaybeTlsStream(MaybeTlsStream::Plain(peeked)));
     };
-    if !peeked.begins_handshake().await? {
-        let plain = Secured::Plain(peeked);
-        return Ok(if mode == TlsMode::Optional { Incoming::Secured(plain) } else { Incoming::Refused(plain) });
+    if !peeked.starts_with_tls_handshake().await? {
+        let plain = MaybeTlsStream::Plain(peeked);
+        return Ok(if mode == TlsMode::Optional { Incoming::MaybeTlsStream(plain) } else { Incoming::Refused(plain) });
     }
     let timed_out = |_| io::Error::new(io::ErrorKind::TimedOut, "the TLS handshake was not completed in time");
     let mut stream =
         timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(config).accept(peeked)).await.map_err(timed_out)??;
     stream.get_mut().1.set_buffer_limit(Some(buffer_bytes));
-    Ok(Incoming::Secured(Secured::Encrypted(Box::new(stream.into()))))
+    Ok(Incoming::MaybeTlsStream(MaybeTlsStream::Encrypted(Box::new(stream.into()))))
 }
 
 /// Reloads a node's TLS files when they change or on request, until the task is aborted.

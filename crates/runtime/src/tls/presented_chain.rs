@@ -1,7 +1,7 @@
 //! Re-verifies the certificates that the other side of an open connection presented.
 
 use super::names::CertificateInfo;
-use super::{Chain, Credentials, Secured, Tls};
+use super::{Chain, Credentials, MaybeTlsStream, Tls};
 use crate::util::mutex::Mutex;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -27,7 +27,7 @@ pub(crate) struct PresentedChain {
 impl PresentedChain {
     /// Returns the chain that the other side of `stream` presented. Returns `None` if the
     /// connection is not encrypted, or if no certificate was presented.
-    pub(crate) fn from_stream<S>(tls: Option<&Arc<Tls>>, stream: &Secured<S>) -> Option<PresentedChain>
+    pub(crate) fn from_stream<S>(tls: Option<&Arc<Tls>>, stream: &MaybeTlsStream<S>) -> Option<PresentedChain>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {

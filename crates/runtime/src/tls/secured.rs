@@ -32,7 +32,7 @@ impl<S: AsyncRead + Unpin> PeekedStream<S> {
     }
 
     /// Reads up to three bytes ahead, and returns whether they begin a TLS handshake.
-    pub(super) async fn begins_handshake(&mut self) -> io::Result<bool> {
+    pub(super) async fn starts_with_tls_handshake(&mut self) -> io::Result<bool> {
         for (index, matches_handshake) in HANDSHAKE_PREFIX.iter().enumerate() {
             self.peeked_bytes[index] = self.stream.read_u8().await?;
             self.unread.end = index + 1;
@@ -86,55 +86,55 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for PeekedStream<S> {
 /// A connection, encrypted or not.
 #[derive(Debug)]
 #[doc(hidden)]
-pub enum Secured<S> {
+pub enum MaybeTlsStream<S> {
     Plain(PeekedStream<S>),
     Encrypted(Box<TlsStream<PeekedStream<S>>>),
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> Secured<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> MaybeTlsStream<S> {
     /// Wraps `stream` without encryption.
     #[doc(hidden)]
     pub fn plain(stream: S) -> Self {
-        Secured::Plain(PeekedStream::new(stream))
+        MaybeTlsStream::Plain(PeekedStream::new(stream))
     }
 
     /// Returns the certificate chain that the other side presented.
     pub(crate) fn certificates(&self) -> Option<Vec<CertificateDer<'static>>> {
         match self {
-            Secured::Plain(_) => None,
-            Secured::Encrypted(stream) => stream.get_ref().1.peer_certificates().map(<[_]>::to_vec),
+            MaybeTlsStream::Plain(_) => None,
+            MaybeTlsStream::Encrypted(stream) => stream.get_ref().1.peer_certificates().map(<[_]>::to_vec),
         }
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Secured<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for MaybeTlsStream<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         match &mut *self {
-            Secured::Plain(stream) => Pin::new(stream).poll_read(cx, buffer),
-            Secured::Encrypted(stream) => Pin::new(stream).poll_read(cx, buffer),
+            MaybeTlsStream::Plain(stream) => Pin::new(stream).poll_read(cx, buffer),
+            MaybeTlsStream::Encrypted(stream) => Pin::new(stream).poll_read(cx, buffer),
         }
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Secured<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for MaybeTlsStream<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         match &mut *self {
-            Secured::Plain(stream) => Pin::new(stream).poll_write(cx, bytes),
-            Secured::Encrypted(stream) => Pin::new(stream).poll_write(cx, bytes),
+            MaybeTlsStream::Plain(stream) => Pin::new(stream).poll_write(cx, bytes),
+            MaybeTlsStream::Encrypted(stream) => Pin::new(stream).poll_write(cx, bytes),
         }
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut *self {
-            Secured::Plain(stream) => Pin::new(stream).poll_flush(cx),
-            Secured::Encrypted(stream) => Pin::new(stream).poll_flush(cx),
+            MaybeTlsStream::Plain(stream) => Pin::new(stream).poll_flush(cx),
+            MaybeTlsStream::Encrypted(stream) => Pin::new(stream).poll_flush(cx),
         }
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut *self {
-            Secured::Plain(stream) => Pin::new(stream).poll_shutdown(cx),
-            Secured::Encrypted(stream) => Pin::new(stream).poll_shutdown(cx),
+            MaybeTlsStream::Plain(stream) => Pin::new(stream).poll_shutdown(cx),
+            MaybeTlsStream::Encrypted(stream) => Pin::new(stream).poll_shutdown(cx),
         }
     }
 
@@ -144,15 +144,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Secured<S> {
         bytes: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         match &mut *self {
-            Secured::Plain(stream) => Pin::new(stream).poll_write_vectored(cx, bytes),
-            Secured::Encrypted(stream) => Pin::new(stream).poll_write_vectored(cx, bytes),
+            MaybeTlsStream::Plain(stream) => Pin::new(stream).poll_write_vectored(cx, bytes),
+            MaybeTlsStream::Encrypted(stream) => Pin::new(stream).poll_write_vectored(cx, bytes),
         }
     }
 
     fn is_write_vectored(&self) -> bool {
         match self {
-            Secured::Plain(stream) => stream.is_write_vectored(),
-            Secured::Encrypted(stream) => stream.is_write_vectored(),
+            MaybeTlsStream::Plain(stream) => stream.is_write_vectored(),
+            MaybeTlsStream::Encrypted(stream) => stream.is_write_vectored(),
         }
     }
 }
@@ -171,11 +171,11 @@ pub(crate) enum WritingHalf {
     Encrypted(WriteHalf<TlsStream<PeekedStream<TcpStream>>>),
 }
 
-impl Secured<TcpStream> {
+impl MaybeTlsStream<TcpStream> {
     pub(crate) fn socket(&self) -> &TcpStream {
         match self {
-            Secured::Plain(peeked) => &peeked.stream,
-            Secured::Encrypted(stream) => &stream.get_ref().0.stream,
+            MaybeTlsStream::Plain(peeked) => &peeked.stream,
+            MaybeTlsStream::Encrypted(stream) => &stream.get_ref().0.stream,
         }
     }
 
@@ -183,11 +183,11 @@ impl Secured<TcpStream> {
     /// already have been consumed.
     pub(crate) fn into_halves(self) -> (ReadingHalf, WritingHalf) {
         match self {
-            Secured::Plain(peeked) => {
+            MaybeTlsStream::Plain(peeked) => {
                 let (read, write) = peeked.stream.into_split();
                 (ReadingHalf::Plain(read), WritingHalf::Plain(write))
             }
-            Secured::Encrypted(stream) => {
+            MaybeTlsStream::Encrypted(stream) => {
                 let (read, write) = split(*stream);
                 (ReadingHalf::Encrypted(read), WritingHalf::Encrypted(write))
             }

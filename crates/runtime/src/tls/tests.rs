@@ -48,7 +48,7 @@ async fn try_connect(server: &Tls, client: &Tls, number: u64) -> ConnectionOutco
         let (stream, _) = listener.accept().await.expect("a connection");
         let config = server.credentials().peer_server_config.clone();
         match accept(stream, TlsMode::Required, config, 1 << 16).await.map_err(|error| describe_io_error(&error))? {
-            Incoming::Secured(mut stream) => {
+            Incoming::MaybeTlsStream(mut stream) => {
                 let written = async { stream.write_all(b"x").await.and(stream.flush().await) };
                 written.await.map_err(|error| describe_io_error(&error))
             }

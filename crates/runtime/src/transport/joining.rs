@@ -7,7 +7,7 @@ use crate::addresses::{Listeners, connect_by_name};
 use crate::identity::address_book::AddressBook;
 use crate::identity::pins::Pins;
 use crate::options::{Options, split};
-use crate::tls::{self, Secured, Tls};
+use crate::tls::{self, MaybeTlsStream, Tls};
 use crate::wire::codec::Seal;
 use crate::wire::tcp_frames::{HANDSHAKE_BYTES_MAX, read, write};
 use futures_util::future::{join_all, select_all};
@@ -152,7 +152,7 @@ async fn send_join_request_on(
             .connect(stream, &tls.accepted_names(0, split(member).map(|(host, _)| host)))
             .await
             .map_err(|it| describe_io_error(&it))?,
-        None => Secured::plain(stream),
+        None => MaybeTlsStream::plain(stream),
     };
     let request = postcard::to_stdvec(&(JOIN_REQUEST_TAG, request))
         .expect("a join request should serialize, because it holds only plain data");
@@ -293,7 +293,7 @@ async fn answer_before_start(own: &str, listeners: &Listeners, config: &Options,
     let answer = async |stream: TcpStream| {
         let mut stream = match tls {
             Some(tls) => tls.accept_peer(stream).await.ok()?,
-            None => Secured::plain(stream),
+            None => MaybeTlsStream::plain(stream),
         };
         decode_request(&read(&mut stream, Seal::NONE, HANDSHAKE_BYTES_MAX).await.ok()?)?;
         let answer =

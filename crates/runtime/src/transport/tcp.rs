@@ -22,7 +22,7 @@ use crate::node::side_frame::SideFrame;
 use crate::options::split;
 use crate::telemetry::group;
 use crate::telemetry::log_throttle::{self, DisconnectReasons, dropped};
-use crate::tls::{self, Credentials, PresentedChain, Secured};
+use crate::tls::{self, Credentials, MaybeTlsStream, PresentedChain};
 use crate::transport::probe::rival_answers;
 use crate::util::mutex::Mutex;
 use crate::wire::codec::{self, Encoded, Hello, MESSAGE_MAX, Seal};
@@ -181,7 +181,7 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
 /// messages may write to the connection directly (see `direct_writer.rs`). Returns `Ok` when the
 /// queue is closed. Fails when the connection breaks.
 async fn write_queued(
-    stream: Secured<TcpStream>,
+    stream: MaybeTlsStream<TcpStream>,
     seal: Seal,
     queue: &mut PeerQueueEnd,
     reads_urgent: bool,
@@ -415,7 +415,7 @@ async fn receive<M: Hosted>(
 /// - `Some(Err(refusal))` if this node no longer accepts the peer;
 /// - `None` if the connection has closed.
 async fn receive_frames<M: Hosted>(
-    stream: Secured<TcpStream>,
+    stream: MaybeTlsStream<TcpStream>,
     handshake: &Handshake,
     to: &Weak<ListenerState<M>>,
 ) -> Option<Result<DropReason, Refused>> {
@@ -477,13 +477,13 @@ async fn accept_handshake(
     stream: TcpStream,
     book: &AddressBook,
     pins: &Pins,
-) -> Result<Option<(Handshake, Secured<TcpStream>)>, DropReason> {
+) -> Result<Option<(Handshake, MaybeTlsStream<TcpStream>)>, DropReason> {
     let fault = |error: io::Error| ("introduction", tls::describe_io_error(&error));
     stream.set_nodelay(true).map_err(fault)?;
     let caller = stream.peer_addr().map_err(fault)?.ip();
     let mut stream = match &pins.tls {
         Some(tls) => tls.accept_peer(stream).await.map_err(|why| ("certificate", why))?,
-        None => Secured::plain(stream),
+        None => MaybeTlsStream::plain(stream),
     };
     let mut start = [0; 8];
     stream.read_exact(&mut start).await.map_err(fault)?;
@@ -494,7 +494,7 @@ async fn accept_handshake(
         return Err(("introduction", "it comes from a client, not from a peer".into()));
     }
     let hello = read(&mut start.as_slice().chain(&mut stream), Seal::NONE, HANDSHAKE_BYTES_MAX).await.map_err(fault)?;
-    let certifies_host = |stream: &Secured<_>, address: &str| match (&pins.tls, stream.certificates()) {
+    let certifies_host = |stream: &MaybeTlsStream<_>, address: &str| match (&pins.tls, stream.certificates()) {
         (Some(tls), Some(chain)) => split(address).is_some_and(|(host, _)| tls.has_host(&chain, host)),
         _ => true,
     };

@@ -16,7 +16,7 @@
 //! The ID of the successor (the replacement disk) is not saved, so no two disks are ever created
 //! with the same ID. After a restart, the damaged node asks for a repair with a new ID.
 
-use super::replacement::replace_in_log;
+use super::replacement::next_disk_replacement_step;
 use super::{Contact, Fence, Greeting, Holder, Identity, Known, Origin, Record, Runs, Step, StoreNumber, View};
 use crate::machine::Value;
 use crate::replica::ballot::Slot;
@@ -27,7 +27,7 @@ use crate::replica::settings::Settings;
 use stateright::actor::Id;
 
 /// The first feature level that supports automatic repairs.
-const REPAIR_LEVEL: u32 = 3;
+const REPAIR_FEATURE_LEVEL_MIN: u32 = 3;
 /// The minimum number of voters for a repair. With fewer, the other voters do not form a quorum.
 const REPAIR_VOTERS_MIN: usize = 3;
 
@@ -50,7 +50,7 @@ pub struct Damage {
 /// Why a damaged node does not ask for a repair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs, reason = "`Identity::start_damaged` lists the condition for each variant")]
-pub enum NoRepair {
+pub enum RepairObstacle {
     TurnedOff,
     Fenced,
     Unsupported,
@@ -79,16 +79,21 @@ impl Identity {
     /// Starts node `node` without its replica's state, only to ask its peers for a repair. Nothing
     /// is saved, and this start is not added to the disk's list of starts. The ID of the
     /// replacement disk is derived from `random`.
-    pub fn start_damaged(node: Id, mut record: Record, damage: Damage, random: u64) -> Result<Identity, NoRepair> {
+    pub fn start_damaged(
+        node: Id,
+        mut record: Record,
+        damage: Damage,
+        random: u64,
+    ) -> Result<Identity, RepairObstacle> {
         let obstacles = [
-            (!damage.may_repair, NoRepair::TurnedOff),
+            (!damage.may_repair, RepairObstacle::TurnedOff),
             // `pins` holds the disk IDs of peers only. If it has an entry for this node's own
             // number, the data directory belongs to another node.
-            (record.fence.is_some() || record.pins.contains_key(&node), NoRepair::Fenced),
-            (damage.has_files_aside, NoRepair::FilesAside),
-            (!record.is_repairable, NoRepair::Unsupported),
-            (damage.is_new_version, NoRepair::NewVersion),
-            (!damage.second_store_fits, NoRepair::NoSpace),
+            (record.fence.is_some() || record.pins.contains_key(&node), RepairObstacle::Fenced),
+            (damage.has_files_aside, RepairObstacle::FilesAside),
+            (!record.is_repairable, RepairObstacle::Unsupported),
+            (damage.is_new_version, RepairObstacle::NewVersion),
+            (!damage.second_store_fits, RepairObstacle::NoSpace),
         ];
         if let Some((_, why)) = obstacles.into_iter().find(|(applies, _)| *applies) {
             return Err(why);
@@ -132,7 +137,7 @@ impl Identity {
             && registered != successor
             && pin.runs.latest().is_none()
             && !settings.latest().is_voter(peer.node);
-        let pending_voters = pending_voters(settings);
+        let learners_awaiting_promotion = learners_awaiting_promotion(settings);
         let agrees = (is_member || is_left_over)
             && self.is_of_same_cluster(peer)
             // The disk ID recorded for the peer must be the one in the log. It is not if the
@@ -144,8 +149,8 @@ impl Identity {
             // request could replace a disk that the peer has created in a later repair.
             && request.dialed_at == settings.since
             && allows_repair(settings)
-            && (pending_voters.is_empty() || pending_voters.contains(&peer.node));
-        match replace_in_log(settings, peer.node, successor, view.is_member_change_complete()) {
+            && (learners_awaiting_promotion.is_empty() || learners_awaiting_promotion.contains(&peer.node));
+        match next_disk_replacement_step(settings, peer.node, successor, view.is_member_change_complete()) {
             Step::Submit(act) if agrees => Some(act),
             _ => None,
         }
@@ -160,7 +165,7 @@ fn replacement_disk_id(runs: &Runs, random: u64) -> StoreNumber {
 }
 
 /// The learners that have registered a disk and wait to be promoted to voters.
-fn pending_voters(settings: &Settings) -> Vec<Id> {
+fn learners_awaiting_promotion(settings: &Settings) -> Vec<Id> {
     let waiting = settings.registered.iter().filter(|(node, registration)| {
         let is_learner = settings.latest().members.get(node) == Some(&Role::Learner);
         is_learner && registration.promotion != Promotion::Never && !registration.store.is_empty()
@@ -171,6 +176,6 @@ fn pending_voters(settings: &Settings) -> Vec<Id> {
 /// Whether a cluster with these settings supports automatic repairs: it needs a high enough feature
 /// level and enough voters. A node that is being repaired still counts as a voter.
 pub(super) fn allows_repair(settings: &Settings) -> bool {
-    settings.level >= REPAIR_LEVEL
-        && settings.latest().voters().count() + pending_voters(settings).len() >= REPAIR_VOTERS_MIN
+    settings.level >= REPAIR_FEATURE_LEVEL_MIN
+        && settings.latest().voters().count() + learners_awaiting_promotion(settings).len() >= REPAIR_VOTERS_MIN
 }

@@ -190,7 +190,7 @@ impl Identity {
             pin.lost = None;
             return Step::Done;
         }
-        replace_in_log(settings, peer, store, view.is_member_change_complete())
+        next_disk_replacement_step(settings, peer, store, view.is_member_change_complete())
     }
 
     /// Whether this node runs on a replacement disk that has caught up with all slots in which the
@@ -213,7 +213,7 @@ impl Identity {
 /// Returns the next log operation that is needed to replace the disk of `node` with the disk
 /// `store`. Each operation takes effect only if `settings` are still current, so several nodes may
 /// take these steps concurrently.
-pub(super) fn replace_in_log<C: Value>(
+pub(super) fn next_disk_replacement_step<C: Value>(
     settings: &Settings,
     node: Id,
     store: StoreNumber,

@@ -23,15 +23,15 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> BytesMut {
 /// Builds a POST to `http://authority/` with the additional encoded fields `more`, and no body.
 fn request(stream: u32, authority: &[u8], more: &[u8]) -> BytesMut {
     let mut fields = vec![0x83, 0x86, 0x84];
-    put_literal(&mut fields, b":authority", authority);
+    put_literal_field(&mut fields, b":authority", authority);
     fields.extend(more);
-    let first = FrameHeader { length: 0, kind: HEADERS, flags: END_STREAM, stream };
+    let first = FrameHeader { length: 0, kind: HEADERS_FRAME, flags: END_STREAM_FLAG, stream };
     HeaderBlock { first, priority: vec![], fields: vec![], wire_bytes: 0 }.encode_frames(&fields)
 }
 
 fn literal(name: &str, value: &[u8]) -> Vec<u8> {
     let mut field = Vec::new();
-    put_literal(&mut field, name.as_bytes(), value);
+    put_literal_field(&mut field, name.as_bytes(), value);
     field
 }
 
@@ -103,7 +103,7 @@ fn read_in_random_pieces(bytes: &[u8], piece_max: usize, seed: u64) -> Vec<u8> {
         let poll = Pin::new(&mut socket).poll_read(&mut Context::from_waker(Waker::noop()), &mut buffer);
         let held = socket.output.len() + socket.transcoder.as_ref().map_or(0, |it| it.input.len());
         assert!(
-            held <= BLOCK_FRAMES_MAX * (FRAME_HEADER_BYTES + FRAME_PAYLOAD_BYTES_MAX) + READ_BYTES_MAX,
+            held <= HEADER_BLOCK_FRAMES_MAX * (FRAME_HEADER_BYTES + FRAME_PAYLOAD_BYTES_MAX) + READ_BYTES_MAX,
             "seed {seed}"
         );
         match (poll.map(Result::unwrap), buffer.filled().strip_prefix(b"!").unwrap()) {
@@ -180,9 +180,9 @@ fn large_and_malformed_blocks_are_treated_as_without_the_transcoder() {
     let with = |fields: &[u8]| request(3, b"kv", fields).to_vec();
     // The four pseudo-headers and this field's name add 201 bytes to the size of the header list.
     let sized = |bytes: usize| with(&literal("a", &vec![b'a'; bytes - 201]));
-    let begun = |rest: &[u8]| [&frame(HEADERS, 0, 3, &[0x83, 0x86, 0x84]), rest].concat();
-    let end = frame(CONTINUATION, END_HEADERS, 3, &[]);
-    let framed = |count: usize| begun(&[&frame(CONTINUATION, 0, 3, &[]).repeat(count - 2), &end[..]].concat());
+    let begun = |rest: &[u8]| [&frame(HEADERS_FRAME, 0, 3, &[0x83, 0x86, 0x84]), rest].concat();
+    let end = frame(CONTINUATION_FRAME, END_HEADERS_FLAG, 3, &[]);
+    let framed = |count: usize| begun(&[&frame(CONTINUATION_FRAME, 0, 3, &[]).repeat(count - 2), &end[..]].concat());
     // The last element of each case is the number of requests that the server accepts, or `None` if
     // it closes the connection.
     for (case, block, requests) in [
@@ -192,14 +192,22 @@ fn large_and_malformed_blocks_are_treated_as_without_the_transcoder() {
         ("expands to many frames", with(&field_with_references(30)), Some(3)),
         ("expands to an oversized head", with(&field_with_references(128)), Some(2)),
         ("expands to an abusive head", with(&field_with_references(129)), None),
-        ("most frames", framed(BLOCK_FRAMES_MAX), Some(3)),
-        ("too many frames", framed(BLOCK_FRAMES_MAX + 1), None),
-        ("interrupted", begun(&frame(DATA, END_HEADERS, 3, &[])), None),
-        ("another stream", begun(&frame(CONTINUATION, END_HEADERS, 5, &[])), None),
-        ("oversized frame", frame(HEADERS, END_HEADERS, 3, &[0x20; FRAME_PAYLOAD_BYTES_MAX + 1]).into(), None),
-        ("too much padding", frame(HEADERS, END_HEADERS | PADDED, 3, &[2, 0]).into(), None),
-        ("depends on itself", frame(HEADERS, END_HEADERS | PRIORITY, 3, &[0, 0, 0, 3, 0]).into(), Some(2)),
-        ("oversized table", frame(HEADERS, END_HEADERS, 3, &[0x3f, 0xe2, 0x1f]).into(), None),
+        ("most frames", framed(HEADER_BLOCK_FRAMES_MAX), Some(3)),
+        ("too many frames", framed(HEADER_BLOCK_FRAMES_MAX + 1), None),
+        ("interrupted", begun(&frame(DATA, END_HEADERS_FLAG, 3, &[])), None),
+        ("another stream", begun(&frame(CONTINUATION_FRAME, END_HEADERS_FLAG, 5, &[])), None),
+        (
+            "oversized frame",
+            frame(HEADERS_FRAME, END_HEADERS_FLAG, 3, &[0x20; FRAME_PAYLOAD_BYTES_MAX + 1]).into(),
+            None,
+        ),
+        ("too much padding", frame(HEADERS_FRAME, END_HEADERS_FLAG | PADDED_FLAG, 3, &[2, 0]).into(), None),
+        (
+            "depends on itself",
+            frame(HEADERS_FRAME, END_HEADERS_FLAG | PRIORITY_FLAG, 3, &[0, 0, 0, 3, 0]).into(),
+            Some(2),
+        ),
+        ("oversized table", frame(HEADERS_FRAME, END_HEADERS_FLAG, 3, &[0x3f, 0xe2, 0x1f]).into(), None),
         ("late table size", with(&[0x20]), None),
         ("unknown index", with(&[0xbe]), None),
     ] {
@@ -218,7 +226,7 @@ fn random_calls(authority: &[u8], seed: u64) -> Vec<u8> {
     let mut framing = StdRng::seed_from_u64(!seed);
     let mut encoder = Encoder::new();
     let mut calls = CLIENT_PREFACE_AND_SETTINGS.to_vec();
-    for (stream, flags) in [(1, 0), (3, 0), (1, END_STREAM), (5, 0), (5, END_STREAM)] {
+    for (stream, flags) in [(1, 0), (3, 0), (1, END_STREAM_FLAG), (5, 0), (5, END_STREAM_FLAG)] {
         let mut fields = Vec::new();
         if random.random_ratio(1, 4) {
             let size = HPACK_TABLE_BYTES >> random.random_range(0..14);
@@ -240,7 +248,7 @@ fn random_calls(authority: &[u8], seed: u64) -> Vec<u8> {
         }
         calls.extend(random_frames(&fields, flags, stream, &mut framing));
         if flags == 0 {
-            calls.extend(frame(DATA, 0, stream, &vec![HEADERS; random.random_range(1..100)]));
+            calls.extend(frame(DATA, 0, stream, &vec![HEADERS_FRAME; random.random_range(1..100)]));
         }
     }
     calls
@@ -248,18 +256,18 @@ fn random_calls(authority: &[u8], seed: u64) -> Vec<u8> {
 
 fn random_frames(mut fields: &[u8], flags: u8, stream: u32, random: &mut StdRng) -> BytesMut {
     let mut frames = BytesMut::new();
-    let mut kind = HEADERS;
-    let mut flags = flags | (random.random::<u8>() & (PADDED | PRIORITY));
+    let mut kind = HEADERS_FRAME;
+    let mut flags = flags | (random.random::<u8>() & (PADDED_FLAG | PRIORITY_FLAG));
     for left in (0..random.random_range(1..4)).rev() {
         let length = if left == 0 { fields.len() } else { random.random_range(0..=fields.len()) };
-        let mut payload = vec![0; if flags & PRIORITY == 0 { 0 } else { PRIORITY_BYTES }];
+        let mut payload = vec![0; if flags & PRIORITY_FLAG == 0 { 0 } else { PRIORITY_BYTES }];
         payload.extend(fields.split_off(..length).unwrap());
-        if flags & PADDED != 0 {
+        if flags & PADDED_FLAG != 0 {
             let padding = random.random_range(0..20);
             payload = [vec![padding], payload, vec![0; padding.into()]].concat();
         }
-        put_frame(&mut frames, kind, if left == 0 { flags | END_HEADERS } else { flags }, stream, &payload);
-        kind = CONTINUATION;
+        put_frame(&mut frames, kind, if left == 0 { flags | END_HEADERS_FLAG } else { flags }, stream, &payload);
+        kind = CONTINUATION_FRAME;
         flags = 0;
     }
     frames
@@ -287,7 +295,7 @@ fn fuzzed_input_is_bounded_and_keeps_its_meaning_at_any_split() {
             );
             let noise: Vec<u8> = (0..random.random_range(0..40)).map(|_| random.random()).collect();
             let huffman = [&[0x41, 0x80 | noise.len() as u8], &noise[..]].concat();
-            for rest in [&noise[..], &frame(HEADERS, random.random(), 3, &noise), &request(3, &noise, &huffman)] {
+            for rest in [&noise[..], &frame(HEADERS_FRAME, random.random(), 3, &noise), &request(3, &noise, &huffman)] {
                 read_in_random_pieces(
                     &[CLIENT_PREFACE_AND_SETTINGS, &request(1, ENDPOINT_LIST_AUTHORITY, &[]), rest].concat(),
                     READ_BYTES_MAX,
@@ -302,8 +310,8 @@ fn fuzzed_input_is_bounded_and_keeps_its_meaning_at_any_split() {
 fn a_refused_authority_is_replaced_when_it_comes_from_the_table() {
     let calls = |authority| {
         let indexed = [&[0x83, 0x86, 0x84, 0x40], &literal(":authority", authority)[1..]].concat();
-        let again = frame(HEADERS, END_HEADERS, 3, &[0x83, 0x86, 0x84, 0xbe]);
-        [CLIENT_PREFACE_AND_SETTINGS, &frame(HEADERS, END_HEADERS, 1, &indexed), &again].concat()
+        let again = frame(HEADERS_FRAME, END_HEADERS_FLAG, 3, &[0x83, 0x86, 0x84, 0xbe]);
+        [CLIENT_PREFACE_AND_SETTINGS, &frame(HEADERS_FRAME, END_HEADERS_FLAG, 1, &indexed), &again].concat()
     };
     assert_eq!(serve(&calls(ENDPOINT_LIST_AUTHORITY), true), serve(&calls(REPLACEMENT_AUTHORITY), false));
 }

@@ -3,7 +3,7 @@
 use super::RecoveryTarget;
 use crate::daemon::commands::recovered_members::{self, Addresses, host};
 use crate::daemon::output::print_line;
-use crate::daemon::started_with::{StartedWith, absolute};
+use crate::daemon::started_with::{LastStartOptions, absolute};
 use crate::join_command::{is_loopback, join_command, option};
 use crate::tls::names;
 use paxos_runtime::options::{Listen, Options};
@@ -17,13 +17,13 @@ pub(super) struct StartCommands {
     pub(super) own: Addresses,
     pub(super) others: Vec<(u64, Addresses)>,
     pub(super) config: Options,
-    pub(super) started: StartedWith,
+    pub(super) started: LastStartOptions,
     pub(super) target: RecoveryTarget,
 }
 
 impl StartCommands {
     /// Returns the `node join` command for node `number`.
-    fn join_command_for(&self, number: u64, addresses: &Addresses, data: &str, started: &StartedWith) -> String {
+    fn join_command_for(&self, number: u64, addresses: &Addresses, data: &str, started: &LastStartOptions) -> String {
         let StartCommands { name, cluster_id, node, own, others, config, .. } = self;
         let mut command = join_command((name, *cluster_id), number, &addresses.rpc, &addresses.http, data);
         // Certificates from the old cluster are validated by the host name that they contain. An
@@ -87,7 +87,7 @@ impl StartCommands {
         ));
         print_line(format_args!("{command}"));
         let others_started_with =
-            StartedWith::new(started.config.as_deref(), Listen::default(), started.client_cert_auth);
+            LastStartOptions::new(started.config.as_deref(), Listen::default(), started.client_cert_auth);
         for (number, addresses) in others {
             print_line(format_args!(
                 "{}",
@@ -100,7 +100,7 @@ impl StartCommands {
 
 /// Returns the options of `node join` that make a node at `addresses` run with its previous
 /// settings.
-fn options_to_keep(config: &Options, started: &StartedWith, addresses: &Addresses) -> String {
+fn options_to_keep(config: &Options, started: &LastStartOptions, addresses: &Addresses) -> String {
     let Listen { rpc, http } = started.listen();
     let listens = [rpc.as_deref().unwrap_or(&addresses.rpc), http.as_deref().unwrap_or(&addresses.http)];
     let is_insecure = config.tls.is_none() && !listens.iter().all(|address| is_loopback(address));
@@ -113,6 +113,6 @@ fn options_to_keep(config: &Options, started: &StartedWith, addresses: &Addresse
 
 /// Returns the path of the configuration file, for use in a printed command. If the configuration
 /// came from a pipe, which cannot be read again, returns the placeholder `FILE`.
-fn options_file(started: &StartedWith) -> Option<String> {
+fn options_file(started: &LastStartOptions) -> Option<String> {
     started.config.as_ref().map(|file| if file.is_file() { file.display().to_string() } else { "FILE".into() })
 }

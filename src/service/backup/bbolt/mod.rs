@@ -28,7 +28,7 @@ const FILE_FORMAT_VERSION: u64 = 2;
 /// of a page, and a bucket header.
 const HEADER_BYTES: usize = 16;
 /// The size of a meta page up to its checksum, in bytes.
-const META_BYTES: usize = HEADER_BYTES + 56;
+const META_PAGE_BYTES_BEFORE_CHECKSUM: usize = HEADER_BYTES + 56;
 const BRANCH_PAGE: u16 = 1;
 const LEAF_PAGE: u16 = 2;
 const META_PAGE: u16 = 4;
@@ -37,5 +37,5 @@ const FREE_LIST_PAGE: u16 = 16;
 /// Returns the FNV-1a hash of the fields of the meta `page`.
 fn checksum(page: &[u8]) -> u64 {
     let mix = |sum: u64, byte: &u8| (sum ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
-    page[HEADER_BYTES..META_BYTES].iter().fold(0xcbf2_9ce4_8422_2325, mix)
+    page[HEADER_BYTES..META_PAGE_BYTES_BEFORE_CHECKSUM].iter().fold(0xcbf2_9ce4_8422_2325, mix)
 }

@@ -5,7 +5,9 @@
 
 #![allow(clippy::disallowed_types, reason = "this module reads files")]
 
-use super::{BRANCH_PAGE, FILE_FORMAT_VERSION, HEADER_BYTES, LEAF_PAGE, MAGIC, META_BYTES, checksum};
+use super::{
+    BRANCH_PAGE, FILE_FORMAT_VERSION, HEADER_BYTES, LEAF_PAGE, MAGIC, META_PAGE_BYTES_BEFORE_CHECKSUM, checksum,
+};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
@@ -107,8 +109,9 @@ impl<S: ReadAt> Reader<S> {
     }
 
     fn read_meta_page(&self, at: u64) -> Result<Vec<u8>, String> {
-        let page = self.read_bytes(at, META_BYTES + 8)?;
-        let is_intact = page[16..20] == MAGIC && read_number(&page, META_BYTES, 8)? == checksum(&page);
+        let page = self.read_bytes(at, META_PAGE_BYTES_BEFORE_CHECKSUM + 8)?;
+        let is_intact =
+            page[16..20] == MAGIC && read_number(&page, META_PAGE_BYTES_BEFORE_CHECKSUM, 8)? == checksum(&page);
         if is_intact && read_number(&page, 20, 4)? == FILE_FORMAT_VERSION {
             Ok(page)
         } else {

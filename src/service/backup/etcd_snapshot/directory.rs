@@ -119,7 +119,7 @@ fn read_wal(segments: &[PathBuf], cluster: &mut RestoredCluster, found: &mut Etc
 impl RestoredCluster {
     /// Reads the cluster of a stopped etcd member from its `db` file and its `wal` directory. Fails
     /// unless it was the only member, and `db` contains all its writes.
-    pub fn from_only_member(db: &Path, wal: &Path) -> Result<RestoredCluster, String> {
+    pub fn from_single_member_files(db: &Path, wal: &Path) -> Result<RestoredCluster, String> {
         let mut cluster = RestoredCluster::default();
         let mut found = EtcdDirectory::default();
         let segments = wal_files(wal);

@@ -40,7 +40,7 @@ fn are_in_different_clusters(one: &Status, other: &Status) -> bool {
 
 /// Groups the nodes into clusters. Clusters that serve come first, and then larger ones before
 /// smaller ones.
-pub(super) fn group_nodes(overview: &ClusterOverview) -> Vec<Cluster<'_>> {
+pub(super) fn group_nodes_by_cluster(overview: &ClusterOverview) -> Vec<Cluster<'_>> {
     let all = overview.answered.iter().map(|(_, status)| status);
     let mut statuses: Vec<&Status> = all.filter(|it| it.is_active() || !it.removed && it.applied > 0).collect();
     statuses.sort_by_key(|it| Reverse(it.applied));
@@ -96,7 +96,7 @@ impl Cluster<'_> {
     }
 
     /// Returns the advice on how to print this cluster's keys.
-    pub(super) fn advice_to_list_keys(&self) -> String {
+    pub(super) fn advice_for_listing_keys(&self) -> String {
         let setup = self.answered.first().map(|it| it.setup()).unwrap_or_default();
         format!("{} at {}", setup.show_keys_command(), self.nodes[0].address)
     }
@@ -114,14 +114,14 @@ impl Cluster<'_> {
     /// Returns whether this cluster has seen a node of `other`, or has a member whose address a
     /// node of `other` uses. If neither cluster knows of the other, the two clusters only appear in
     /// the same list of endpoints.
-    pub(super) fn knows_of(&self, other: &Cluster<'_>) -> bool {
+    pub(super) fn knows_node_of(&self, other: &Cluster<'_>) -> bool {
         let heard = self.answered.iter().flat_map(|it| &it.other_clusters).map(|it| &it.address);
         let mut known = heard.chain(self.answered.iter().flat_map(|it| &it.members).map(|it| &it.rpc));
         known.any(|address| other.nodes.iter().any(|it| it.address == *address))
     }
 
     /// Returns advice, in full sentences, on how to keep this cluster and abandon the `others`.
-    pub(super) fn advice_to_keep(&self, others: &[&Cluster<'_>]) -> String {
+    pub(super) fn advice_for_keeping_cluster(&self, others: &[&Cluster<'_>]) -> String {
         let own = addresses([self]);
         let theirs = addresses(others.iter().copied());
         let mut steps = format!("If your data is at {own}, stop what runs at {theirs}");

@@ -21,9 +21,9 @@ const LEADER_LOSSES_MAX: usize = 5;
 const CONNECT_GRACE_SECONDS: u64 = 5;
 /// A link counts as slow if its round trip takes at least this many milliseconds. For the leader's
 /// links, the option `resend_ms` is the threshold instead if it is higher.
-const SLOW_LINK_MS: f64 = 100.0;
+const SLOW_ROUND_TRIP_MS: f64 = 100.0;
 /// A link is saturated if it is busy for more than this fraction of the time.
-const SATURATED_UTILIZATION: f64 = 0.8;
+const SATURATED_LINK_UTILIZATION: f64 = 0.8;
 
 /// How serious a finding is. The most serious variant sorts first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -51,173 +51,176 @@ pub struct Finding {
 ///
 /// Tests find the codes by searching this source for a severity that is followed by a string, so
 /// this type must stay a tuple.
-type Kind = (Severity, &'static str, &'static str);
+type FindingKind = (Severity, &'static str, &'static str);
 
-const NO_ANSWER: Kind = (
+const NO_NODE_ANSWERS: FindingKind = (
     Critical,
     "no_answer",
     "Start the nodes, or ask another one. Check the addresses, the CA, the client certificate (`--cert` and \
      `--cert-key`) and the token (`PAXOS_TOKEN` or `--token-file`). `node token` replaces a lost token.",
 );
-const ONLY_FENCED_OR_REMOVED_ANSWER: Kind = (Critical, "no_answer", "Ask another member: the cluster may be healthy.");
-const TWO_CLUSTERS: Kind =
+const NO_ACTIVE_NODE_ANSWERS: FindingKind = (Critical, "no_answer", "Ask another member: the cluster may be healthy.");
+const TWO_CLUSTERS: FindingKind =
     (Critical, "two_clusters", "Erase nothing: either cluster may have your data, even one that is not serving.");
-const FOREIGN_NODE: Kind = (Warning, "stranger", TWO_CLUSTERS.2);
-const MIXED_ENDPOINTS: Kind =
+const FOREIGN_NODE: FindingKind = (Warning, "stranger", TWO_CLUSTERS.2);
+const ENDPOINTS_OF_DIFFERENT_CLUSTERS: FindingKind =
     (Critical, "two_clusters", "These clusters are independent. Give each client the endpoints of only one.");
-const TWO_LEADERS: Kind = (
+const TWO_LEADERS: FindingKind = (
     Critical,
     "two_leaders",
     "If this lasts longer than an election, copied data directories are running as a separate cluster, and both sides \
      accept writes. Stop the copies, and erase nothing before you have compared their keys.",
 );
-const NO_QUORUM: Kind = (
+const NO_QUORUM: FindingKind = (
     Critical,
     "no_quorum",
     "Query the unreachable voters directly: they may be serving behind a network partition. Otherwise start them, each \
      on its own disk.",
 );
-const NO_ELECTION_WINNER: Kind = (
+const NO_ELECTION_WINNER: FindingKind = (
     Critical,
     "no_quorum",
     "Enough voters are running. Look for disks that hang, or whose syncs take several seconds. Otherwise check the \
      network between the `rpc` addresses, and the certificates. If members have new addresses, read their logs.",
 );
-const FENCED: Kind = (
+const NODE_FENCED: FindingKind = (
     Critical,
     "fenced",
     "Follow the instructions that the fenced node gives. Do not run `node init` on a disk that was lost.",
 );
-const FENCED_FOREIGN_NODE: Kind = (Warning, "stranger", FENCED.2);
-const QUORUM_FENCED: Kind = (
+const FENCED_FOREIGN_NODE: FindingKind = (Warning, "stranger", NODE_FENCED.2);
+const QUORUM_FENCED: FindingKind = (
     Critical,
     "fenced",
     "Most voters are fenced. Erase nothing, and replace no node. If their original disks exist, start the voters \
      on those disks.",
 );
-const STORE_DAMAGED: Kind = (Critical, "store_damaged", "Check the node's disk for hardware and file system errors.");
-const RESTORE_UNFINISHED: Kind = (Critical, "restore_unfinished", "Wait if the restore or import is still running.");
-const STORE_FULL: Kind = (Critical, "store_full", "Free space on the node's file system.");
-const TOO_FULL_TO_VOTE: Kind =
+const STORE_DAMAGED: FindingKind =
+    (Critical, "store_damaged", "Check the node's disk for hardware and file system errors.");
+const RESTORE_UNFINISHED: FindingKind =
+    (Critical, "restore_unfinished", "Wait if the restore or import is still running.");
+const STORE_FULL: FindingKind = (Critical, "store_full", "Free space on the node's file system.");
+const DISK_TOO_FULL_TO_VOTE: FindingKind =
     (Critical, "store_full", "Free space on its file system, including enough for the writes that it missed.");
-const NO_MEMORY: Kind =
+const NO_MEMORY: FindingKind =
     (Critical, "memory_full", "Delete keys. Or give the node more memory, or a higher `--memory-max-mib`.");
-const ADMITS_EVERYBODY: Kind = (
+const CLIENT_CERTIFICATE_NOT_REQUIRED: FindingKind = (
     Critical,
     "admits_everybody",
     "Start the node with `--client-cert-auth`, and with TLS on every port. Or require every client to log in as a \
      user: see docs/operate/users.md.",
 );
-const DATA_DIRECTORY_REFUSED: Kind = (
+const DATA_DIRECTORY_REFUSED: FindingKind = (
     Warning,
     "store_refused",
     "Mount the right disk at the refused node. If that disk is lost, run `kv member replace`.",
 );
-const SILENT_MEMBER: Kind = (
+const SILENT_MEMBER: FindingKind = (
     Warning,
     "silent",
     "Read the end of the node's log, and start it (a new member with `node join`). If it is already running, then it \
      is hung, its certificate is refused, or the network drops its packets. If the host is gone, run \
      `kv member replace`.",
 );
-const SILENT_ETCD_MEMBER: Kind = (
+const SILENT_ETCD_MEMBER: FindingKind = (
     Warning,
     "silent",
     "Read the end of the member's log, and start the member. If it is already running, then it is hung, its \
      certificate is refused, or the network drops its packets. If the host is gone, run `etcdctl member remove`, then \
      `etcdctl member add`.",
 );
-const CUT_OFF_FROM_LEADER: Kind = (
+const CUT_OFF_FROM_LEADER: FindingKind = (
     Warning,
     "cut_off",
     "Check the network between the `rpc` addresses, and the certificates. Search the logs for `not connected` to find \
      the cause.",
 );
-const UNREACHABLE: Kind = (
+const STATUS_UNREACHABLE: FindingKind = (
     Warning,
     "unreachable",
     "Check the node's client address, its firewall and its certificate. `kv member list` shows the addresses.",
 );
-const SLOW_DISK: Kind = (
+const SLOW_DISK: FindingKind = (
     Warning,
     "slow_disk",
     "Look for another program that uses this disk, and for errors in the kernel's log. If it stays slow, replace \
      it: `kv member replace`.",
 );
-const RETENTION_LOST: Kind =
+const HISTORY_COMPACTED_EARLY: FindingKind =
     (Warning, "retention_not_kept", "Set a shorter retention, or give the history more space on every node.");
-const DISK_ERROR: Kind = (Warning, "disk_error", "Check the free space, the mount and the kernel's log.");
-const LAGGING: Kind = (
+const DISK_ERROR: FindingKind = (Warning, "disk_error", "Check the free space, the mount and the kernel's log.");
+const NODE_LAGGING: FindingKind = (
     Warning,
     "lagging",
     "Wait if the lag shrinks, and stop no other node meanwhile. Otherwise check the lagging node's disk, CPU and \
      network.",
 );
-const SLOW_LINK: Kind = (
+const SLOW_LINK: FindingKind = (
     Warning,
     "slow_link",
     "Check that node's network and CPU. Between distant sites this is expected, and the timeouts adapt to it.",
 );
-const SATURATED_LINK: Kind =
+const SATURATED_LINK: FindingKind =
     (Warning, "slow_link", "Write less, or give the link more bandwidth. This is temporary if a node is catching up.");
-const FREQUENT_ELECTIONS: Kind = (
+const FREQUENT_ELECTIONS: FindingKind = (
     Warning,
     "elections",
     "Look for nodes that restart or lack CPU time, for disks that stall, and for links that fail.",
 );
-const CERTIFICATE_EXPIRING: Kind =
+const CERTIFICATE_EXPIRING: FindingKind =
     (Warning, "certificate", "Replace the certificate file. Nodes need no restart, because they reload the file.");
-const CERTIFICATE_EXPIRY_IMMINENT: Kind = (Critical, "certificate", CERTIFICATE_EXPIRING.2);
-const UNUSABLE_CERTIFICATE_FILES: Kind = (
+const CERTIFICATE_EXPIRY_IMMINENT: FindingKind = (Critical, "certificate", CERTIFICATE_EXPIRING.2);
+const UNUSABLE_CERTIFICATE_FILES: FindingKind = (
     Warning,
     "certificate_files",
     "Put the right files back, and restart no node until then: the working certificates exist only in the \
      node's memory.",
 );
-const EVEN_VOTERS: Kind =
+const EVEN_VOTER_COUNT: FindingKind =
     (Warning, "even_voters", "Add a voter with `kv member add`, or remove one with `kv member remove`.");
-const EVEN_VOTERS_WITH_LEARNER: Kind = (
+const EVEN_VOTER_COUNT_WITH_LEARNER: FindingKind = (
     Warning,
     "even_voters",
     "Wait while a learner catches up, as after a repair. If the learner is not catching up, promote or remove it: \
      see `kv member list`.",
 );
-const UPGRADE_UNFINISHED: Kind = (
+const UPGRADE_UNFINISHED: FindingKind = (
     Warning,
     "upgrade",
     "Install the same version on all nodes, one at a time. Then run `kv upgrade finish`, which cannot be undone.",
 );
-const NO_TLS: Kind = (Warning, "no_tls", "Make certificates with `node certs`, and require TLS for peers and clients.");
-const NO_USERS: Kind = (
+const NO_TLS: FindingKind =
+    (Warning, "no_tls", "Make certificates with `node certs`, and require TLS for peers and clients.");
+const USERS_NOT_ENFORCED: FindingKind = (
     Warning,
     "no_users",
     "Make an administrator with `node token --prepare`, give each client a user, and run `kv user enforce`.",
 );
-const CLIENT_AT_PEER_PORT: Kind = (
+const CLIENT_AT_PEER_PORT: FindingKind = (
     Warning,
     "client_at_peer_port",
     "Give that client a client URL instead of the peer URL. If it was trying to set a password, see whether \
      authentication is on with `etcdctl auth status`. A restart of the node clears this finding.",
 );
-const IMPLICIT_LOGIN: Kind = (
+const IMPLICIT_CERTIFICATE_LOGIN: FindingKind = (
     Warning,
     "implicit_certificate_login",
     "Start the member with `--client-cert-auth=false` to require passwords, or with `--client-cert-auth=true` to \
      confirm that certificates may log in.",
 );
-const GATEWAY_LOGIN: Kind = (
+const GATEWAY_CERTIFICATE_LOGIN: FindingKind = (
     Note,
     "gateway_certificate_login",
     "If an HTTP proxy or a browser holds a user's certificate, consider `--enable-grpc-gateway=false`.",
 );
-const REMOVED_NODE_RUNNING: Kind =
+const REMOVED_NODE_RUNNING: FindingKind =
     (Note, "removed", "Stop the removed node, and delete its address from your clients' endpoints.");
-const DAMAGED_FILES_KEPT: Kind = (
+const DAMAGED_FILES_KEPT: FindingKind = (
     Note,
     "repaired",
     "Check that disk. Once the node votes, move the subdirectory `damaged` aside, out of its data directory.",
 );
-const UNCHECKED_PROTOCOL: Kind = (
+const UNCHECKED_PROTOCOL: FindingKind = (
     Note,
     "unchecked",
     "Run `node --version` on that host to see why its build was not model checked. Install a checked build, and use \
@@ -230,7 +233,7 @@ pub(super) fn describe_cluster(status: &Status) -> String {
 }
 
 /// Formats a list of nodes, as in "node 0" or "nodes 0, 1 and 2".
-fn node_list(nodes: &[u64]) -> String {
+fn format_node_list(nodes: &[u64]) -> String {
     match nodes.iter().map(u64::to_string).collect::<Vec<_>>().as_slice() {
         [] => "no node".into(),
         [one] => format!("node {one}"),
@@ -258,20 +261,20 @@ struct FindingCollector<'a> {
 
 /// Returns all findings, the most severe first. Within a severity, causes precede their effects.
 pub(super) fn collect(overview: &ClusterOverview) -> Vec<Finding> {
-    let clusters = &clusters::group_nodes(overview);
+    let clusters = &clusters::group_nodes_by_cluster(overview);
     let mut rules = FindingCollector { overview, clusters, found: Vec::new() };
     rules.check_other_clusters();
     rules.check_two_leaders();
     if overview.has_active_node() {
         rules.check_quorum();
     }
-    rules.check_fences();
+    rules.check_fenced_nodes();
     rules
         .found
         .extend(overview.statuses().filter_map(|status| super::small_members::check_member_memory(overview, status)));
     overview.statuses().filter(|status| !status.memory.stays_out).for_each(|status| rules.check_store(status));
     if overview.has_active_node() {
-        overview.members.iter().for_each(|member| rules.check_contact(member));
+        overview.members.iter().for_each(|member| rules.check_member_connectivity(member));
     } else {
         rules.report_no_answer();
     }
@@ -279,7 +282,7 @@ pub(super) fn collect(overview: &ClusterOverview) -> Vec<Finding> {
     rules.check_slow_links();
     rules.found.extend(super::far_leader::check_leader_distance(overview));
     rules.found.extend(super::long_revisions::check_revision_length(overview));
-    rules.check_distant_links();
+    rules.check_long_round_trips();
     rules.check_elections();
     rules.check_security();
     rules.check_membership();
@@ -290,7 +293,7 @@ pub(super) fn collect(overview: &ClusterOverview) -> Vec<Finding> {
 }
 
 impl FindingCollector<'_> {
-    fn add(&mut self, kind: Kind, nodes: &[u64], title: impl Into<String>, detail: impl Into<String>) {
+    fn add(&mut self, kind: FindingKind, nodes: &[u64], title: impl Into<String>, detail: impl Into<String>) {
         let (severity, code, remedy) = kind;
         let title = title.into();
         let detail = detail.into();
@@ -325,7 +328,7 @@ impl FindingCollector<'_> {
     }
 
     /// Returns whether a node of another cluster is running at the address of member `node`.
-    fn is_displaced(&self, node: u64) -> bool {
+    fn is_address_taken_by_other_cluster(&self, node: u64) -> bool {
         let rpc = self.overview.statuses().flat_map(|it| &it.members).find(|it| it.node == node).map(|it| &it.rpc);
         let is_there = |(_, it): &(String, Status)| it.fenced.is_some() && Some(&it.setup().rpc) == rpc;
         self.found.iter().any(|it| it.code == TWO_CLUSTERS.1 && it.nodes.contains(&node))
@@ -334,10 +337,16 @@ impl FindingCollector<'_> {
 
     /// Adds one finding for all members whose status satisfies `holds`, if there are any. The list
     /// of these nodes is appended to `title`.
-    fn add_for_matching_nodes(&mut self, kind: Kind, title: &str, detail: &str, holds: impl Fn(&Status) -> bool) {
+    fn add_for_matching_nodes(
+        &mut self,
+        kind: FindingKind,
+        title: &str,
+        detail: &str,
+        holds: impl Fn(&Status) -> bool,
+    ) {
         let nodes: Vec<u64> = self.overview.statuses().filter(|it| holds(it)).map(|it| it.node).collect();
         if !nodes.is_empty() {
-            self.add(kind, &nodes, format!("{title} {}", node_list(&nodes)), detail);
+            self.add(kind, &nodes, format!("{title} {}", format_node_list(&nodes)), detail);
         }
     }
 
@@ -347,29 +356,32 @@ impl FindingCollector<'_> {
         let all = self.clusters;
         let Some((first, rest @ [second, ..])) = all.split_first() else { return };
         let rivals_of = |one: &Cluster<'_>| {
-            Vec::from_iter(all.iter().filter(|it| !std::ptr::eq(*it, one) && (it.knows_of(one) || one.knows_of(it))))
+            Vec::from_iter(
+                all.iter().filter(|it| !std::ptr::eq(*it, one) && (it.knows_node_of(one) || one.knows_node_of(it))),
+            )
         };
         let title = format!("{} different clusters answer", all.len());
         let detail = join_with_semicolons(all.iter().map(Cluster::describe));
         if all.iter().all(|it| rivals_of(it).is_empty()) {
-            return self.add(MIXED_ENDPOINTS, &[], title, detail);
+            return self.add(ENDPOINTS_OF_DIFFERENT_CLUSTERS, &[], title, detail);
         }
         let nodes: Vec<u64> =
             rest.iter().flat_map(|other| first.members_displaced_by(other)).map(|(node, _)| node).collect();
         let (kind, title) = match nodes.is_empty() {
             _ if !first.serves() || second.serves() => (TWO_CLUSTERS, title),
             true => (FOREIGN_NODE, format!("a node of another cluster runs at {}", clusters::addresses(rest))),
-            false => {
-                (TWO_CLUSTERS, format!("the serving cluster differs from the one stored at {}", node_list(&nodes)))
-            }
+            false => (
+                TWO_CLUSTERS,
+                format!("the serving cluster differs from the one stored at {}", format_node_list(&nodes)),
+            ),
         };
         self.add(kind, &nodes, title, detail);
         self.append_to_remedy(&format!(
             "Compare their keys: {}.",
-            join_with_semicolons(all.iter().map(Cluster::advice_to_list_keys))
+            join_with_semicolons(all.iter().map(Cluster::advice_for_listing_keys))
         ));
         for cluster in all.iter().filter(|it| !rivals_of(it).is_empty()) {
-            self.append_to_remedy(&cluster.advice_to_keep(&rivals_of(cluster)));
+            self.append_to_remedy(&cluster.advice_for_keeping_cluster(&rivals_of(cluster)));
         }
     }
 
@@ -398,9 +410,9 @@ impl FindingCollector<'_> {
         let of_members = overview.members.iter().filter_map(|it| Some((&it.address, it.error.as_ref()?)));
         let errors = overview.unreachable_endpoints.iter().map(|(address, why)| (address, why)).chain(of_members);
         let (kind, title) = if overview.answered.is_empty() {
-            (NO_ANSWER, "no node reports its status")
+            (NO_NODE_ANSWERS, "no node reports its status")
         } else {
-            (ONLY_FENCED_OR_REMOVED_ANSWER, "only fenced or removed nodes answer")
+            (NO_ACTIVE_NODE_ANSWERS, "only fenced or removed nodes answer")
         };
         self.add(kind, &[], title, join_with_semicolons(errors.map(|(address, why)| format!("{address}: {why}"))));
     }
@@ -422,7 +434,7 @@ impl FindingCollector<'_> {
         }
     }
 
-    fn check_fences(&mut self) {
+    fn check_fenced_nodes(&mut self) {
         let overview = self.overview;
         let mut seen = BTreeSet::new();
         let url =
@@ -452,7 +464,7 @@ impl FindingCollector<'_> {
                     self.add(QUORUM_FENCED, &[node], format!("node {node} is fenced"), why);
                     self.advise_recovery();
                 }
-                Some(node) => self.add(FENCED, &[node], format!("node {node} is fenced"), why),
+                Some(node) => self.add(NODE_FENCED, &[node], format!("node {node} is fenced"), why),
             }
         }
     }
@@ -480,7 +492,7 @@ impl FindingCollector<'_> {
         }
         if status.too_full_to_vote {
             let why = "it does not vote, because its disk has no space for the writes that it missed";
-            self.add(TOO_FULL_TO_VOTE, &[node], format!("node {node} is out of space"), why);
+            self.add(DISK_TOO_FULL_TO_VOTE, &[node], format!("node {node} is out of space"), why);
         } else if status.full {
             self.add(
                 STORE_FULL,
@@ -517,11 +529,11 @@ impl FindingCollector<'_> {
         // Ignore this node's list of rejected peers if the node has stopped serving (is fenced), or
         // if another cluster's node runs at its address. That list then comes from the wrong data
         // directory.
-        let is_credible = status.is_active() && !self.is_displaced(node);
+        let is_credible = status.is_active() && !self.is_address_taken_by_other_cluster(node);
         for peer in status.refuses.iter().filter(|_| is_credible) {
             let has_other_finding = |it: &Status| !it.is_active() || refuse_each_other(status, it);
             let member = self.overview.members.iter().find(|it| it.node == peer.node);
-            if !self.is_displaced(peer.node)
+            if !self.is_address_taken_by_other_cluster(peer.node)
                 && member.is_some_and(|it| !it.status.as_ref().is_some_and(has_other_finding))
             {
                 self.add(
@@ -545,7 +557,7 @@ impl FindingCollector<'_> {
         }
         if let Some(loss) = health_samples.reading.retention_loss {
             self.add(
-                RETENTION_LOST,
+                HISTORY_COMPACTED_EARLY,
                 &[node],
                 format!("node {node} compacted history within the retention period"),
                 loss.describe(),
@@ -571,9 +583,9 @@ impl FindingCollector<'_> {
     }
 
     /// Checks that a member responds, is in contact with the leader, and does not lag.
-    fn check_contact(&mut self, member: &Member) {
+    fn check_member_connectivity(&mut self, member: &Member) {
         let Member { node, ref address, .. } = *member;
-        if self.is_displaced(node) {
+        if self.is_address_taken_by_other_cluster(node) {
             return;
         }
         let heard =
@@ -586,7 +598,9 @@ impl FindingCollector<'_> {
                 SILENT_MEMBER
             };
             return match member.in_contact || self.overview.lacks_leader_status() {
-                true => self.add(UNREACHABLE, &[node], format!("node {node} does not report its status"), detail),
+                true => {
+                    self.add(STATUS_UNREACHABLE, &[node], format!("node {node} does not report its status"), detail)
+                }
                 false => self.add(silent, &[node], format!("node {node} is silent"), detail),
             };
         };
@@ -600,19 +614,19 @@ impl FindingCollector<'_> {
             let slots = member.lag_slots.unwrap_or(0);
             let seconds = LAG_TIME.as_secs();
             self.add(
-                LAGGING,
+                NODE_LAGGING,
                 &[node],
                 format!("node {node} lags"),
                 format!("it is more than {seconds} s behind (log slots missing: {slots})"),
             );
         }
         if let Some(health_samples) = &status.health_samples {
-            self.check_links(member, health_samples);
+            self.check_peer_connections(member, health_samples);
         }
     }
 
     /// Checks that a member has a connection from each peer that has had time to connect.
-    fn check_links(&mut self, member: &Member, health_samples: &ReportedHealth) {
+    fn check_peer_connections(&mut self, member: &Member, health_samples: &ReportedHealth) {
         let node = member.node;
         let is_settled = |it: &Member| {
             it.in_contact
@@ -624,7 +638,7 @@ impl FindingCollector<'_> {
         let missing: Vec<u64> =
             peers.filter(|peer| *peer != node && !health_samples.connected.contains(peer)).collect();
         if !missing.is_empty() {
-            let title = format!("node {node} has no connection from {}", node_list(&missing));
+            let title = format!("node {node} has no connection from {}", format_node_list(&missing));
             self.add(
                 (Warning, "broken_link", CUT_OFF_FROM_LEADER.2),
                 &[node],
@@ -646,7 +660,7 @@ impl FindingCollector<'_> {
 
     fn check_saturated_links(&mut self) {
         let saturated =
-            self.measured_links().into_iter().filter(|link| link.reading.utilization > SATURATED_UTILIZATION);
+            self.measured_links().into_iter().filter(|link| link.reading.utilization > SATURATED_LINK_UTILIZATION);
         for MeasuredLink { from, to, reading: link } in saturated {
             let percent = 100.0 * link.utilization;
             let mbit = link.bytes_per_second as f64 * 8e-6;
@@ -660,9 +674,9 @@ impl FindingCollector<'_> {
     /// Reports long round trips as a note, unless there already is a finding about a slow link.
     /// Unlike [`FindingCollector::check_slow_links`], this check also covers links between
     /// followers, and works in an idle cluster.
-    fn check_distant_links(&mut self) {
+    fn check_long_round_trips(&mut self) {
         let mut links = self.measured_links();
-        links.retain(|link| link.reading.round_trip_ms >= SLOW_LINK_MS);
+        links.retain(|link| link.reading.round_trip_ms >= SLOW_ROUND_TRIP_MS);
         if !links.is_empty() && self.found.iter().all(|it| it.code != SLOW_LINK.1) {
             let nodes = Vec::from_iter(BTreeSet::from_iter(links.iter().flat_map(|link| [link.from, link.to])));
             let each = links.iter().map(|MeasuredLink { from, to, reading }| {
@@ -684,7 +698,7 @@ impl FindingCollector<'_> {
         else {
             return;
         };
-        let limit = SLOW_LINK_MS.max(health_samples.reading.resend_ms);
+        let limit = SLOW_ROUND_TRIP_MS.max(health_samples.reading.resend_ms);
         let peers = self.overview.members.iter().filter(|it| it.in_contact && it.node != *leader);
         let slow_trip = |peer: &Member| {
             // Allow for two disk syncs, which a follower's answer may have to wait for.
@@ -699,7 +713,7 @@ impl FindingCollector<'_> {
             self.add(
                 SLOW_LINK,
                 &nodes,
-                format!("the network of {} is slow", node_list(&nodes)),
+                format!("the network of {} is slow", format_node_list(&nodes)),
                 join_with_semicolons(each),
             );
         }
@@ -749,7 +763,7 @@ impl FindingCollector<'_> {
                 1 => "expires in 1 day".into(),
                 _ => format!("expires in {days} days"),
             };
-            let title = format!("a certificate of {} {when}", node_list(&nodes));
+            let title = format!("a certificate of {} {when}", format_node_list(&nodes));
             let setup = self.overview.statuses().find(|it| it.node == nodes[0]).map(Status::setup).unwrap_or_default();
             if setup.is_etcd() {
                 let flag = if file == "certificate" { "cert-file" } else { "trusted-ca-file" };
@@ -785,14 +799,14 @@ impl FindingCollector<'_> {
             exposed_without(|it| it.tls),
         );
         self.add_for_matching_nodes(
-            NO_USERS,
+            USERS_NOT_ENFORCED,
             "clients need not log in at",
             "other hosts can read and change everything in the store without logging in",
             exposed_without(|it| it.users || it.takes_certificates),
         );
         let is_open = |it: &ReportedHealth| it.takes_certificates && !it.demands_certificates && !it.users;
         self.add_for_matching_nodes(
-            ADMITS_EVERYBODY,
+            CLIENT_CERTIFICATE_NOT_REQUIRED,
             "clients need no certificate at",
             "a CA for clients is configured, but a client without a certificate can read and change everything",
             |it| it.is_active() && it.health_samples.as_ref().is_some_and(is_open),
@@ -806,16 +820,16 @@ impl FindingCollector<'_> {
         // A node may accept a client certificate as a login although `--client-cert-auth` was not
         // given. That is a warning if clients must log in. Otherwise it is only a note, since a
         // login then grants nothing.
-        for (severity, users) in [(IMPLICIT_LOGIN.0, true), (Note, false)] {
+        for (severity, users) in [(IMPLICIT_CERTIFICATE_LOGIN.0, true), (Note, false)] {
             self.add_for_matching_nodes(
-                (severity, IMPLICIT_LOGIN.1, IMPLICIT_LOGIN.2),
+                (severity, IMPLICIT_CERTIFICATE_LOGIN.1, IMPLICIT_CERTIFICATE_LOGIN.2),
                 "client certificates count as logins without --client-cert-auth at",
                 "a certificate authenticates the user in its common name, where etcd would require a password",
                 |it| it.health_samples.as_ref().is_some_and(|it| it.implicit_certificate_login && it.users == users),
             );
         }
         self.add_for_matching_nodes(
-            GATEWAY_LOGIN,
+            GATEWAY_CERTIFICATE_LOGIN,
             "client certificates count as logins over HTTP at",
             "etcd accepts a certificate as a user's login only over gRPC, not over HTTP",
             |it| it.health_samples.as_ref().is_some_and(|it| it.gateway_certificate_login && it.users),
@@ -828,7 +842,7 @@ impl FindingCollector<'_> {
         if voters > 0 && voters.is_multiple_of(2) {
             let detail =
                 format!("{voters} voters survive no more failures than {} would, and need a larger quorum", voters - 1);
-            let kind = if voters < overview.members.len() { EVEN_VOTERS_WITH_LEARNER } else { EVEN_VOTERS };
+            let kind = if voters < overview.members.len() { EVEN_VOTER_COUNT_WITH_LEARNER } else { EVEN_VOTER_COUNT };
             self.add(kind, &[], "the number of voters is even", detail);
         }
         for (address, Status { node, .. }) in overview.answered.iter().filter(|(_, status)| status.removed) {
@@ -840,7 +854,7 @@ impl FindingCollector<'_> {
             );
         }
         for (address, why) in overview.unreachable_endpoints.iter().filter(|_| !overview.answered.is_empty()) {
-            self.add(UNREACHABLE, &[], format!("the endpoint {address} does not report its status"), why);
+            self.add(STATUS_UNREACHABLE, &[], format!("the endpoint {address} does not report its status"), why);
         }
     }
 
@@ -853,7 +867,7 @@ impl FindingCollector<'_> {
         {
             let each = versions.iter().map(|(version, supported)| {
                 let same = all().filter(|it| (&it.version, it.level.supported) == (*version, *supported));
-                let nodes = node_list(&same.map(|it| it.node).collect::<Vec<_>>());
+                let nodes = format_node_list(&same.map(|it| it.node).collect::<Vec<_>>());
                 let version =
                     if version.is_empty() { "the first release".into() } else { format!("version {version}") };
                 format!("{version} at {nodes} supports feature level {supported}")

@@ -13,11 +13,11 @@ use std::time::Duration;
 
 /// How much longer the last heartbeat or acknowledgement is repeated if the running commit writes a
 /// snapshot.
-const SNAPSHOT_REPEAT_TIME: Duration = Duration::from_secs(5);
+const EXTRA_HEARTBEAT_REPEAT_TIME_FOR_SNAPSHOT: Duration = Duration::from_secs(5);
 /// How long the last heartbeat or acknowledgement is repeated while the replica handles a single
 /// input. Handling an input never waits for the disk, but can take long, for example to delete
 /// millions of keys.
-const STEP_REPEAT_TIME: Duration = Duration::from_secs(30);
+const HEARTBEAT_REPEAT_TIME_DURING_STEP: Duration = Duration::from_secs(30);
 
 /// Tracks whether the node is busy, for the keepalive thread.
 #[derive(Default)]
@@ -53,12 +53,13 @@ impl Keepalive {
     /// Returns for how long after its first sending the last heartbeat or acknowledgement may still
     /// be repeated. The result is zero if the node is not busy. Call this once per heartbeat
     /// interval.
-    pub(super) fn repeat_age_max(&self) -> Duration {
+    pub(super) fn heartbeat_repeat_time(&self) -> Duration {
         let iteration = self.iteration.load(Relaxed);
         let is_in_long_iteration = self.checked_iteration.swap(iteration, Relaxed) == iteration && iteration != 0;
-        let snapshot_allowance = if self.writes_snapshot.load(Relaxed) { SNAPSHOT_REPEAT_TIME } else { Duration::ZERO };
+        let snapshot_allowance =
+            if self.writes_snapshot.load(Relaxed) { EXTRA_HEARTBEAT_REPEAT_TIME_FOR_SNAPSHOT } else { Duration::ZERO };
         let commit_allowance = snapshot_allowance + Duration::from_millis(self.commit_repeat_ms.load(Relaxed));
-        if is_in_long_iteration { STEP_REPEAT_TIME } else { commit_allowance }
+        if is_in_long_iteration { HEARTBEAT_REPEAT_TIME_DURING_STEP } else { commit_allowance }
     }
 }
 
@@ -85,19 +86,19 @@ mod tests {
             before,
         );
         let later = before + pause;
-        let due = |at| outbound.lock().keepalive_repeats(pause..keepalive.repeat_age_max(), at).into_vec();
+        let due = |at| outbound.lock().keepalive_repeats(pause..keepalive.heartbeat_repeat_time(), at).into_vec();
         assert_eq!(due(later), [], "the loop sleeps");
         keepalive.begin_iteration(1);
         assert_eq!(due(later), [], "the iteration has just begun");
         assert_eq!(due(later), [(smallvec![peer], heartbeat)]);
-        assert_eq!([due(before), due(later + STEP_REPEAT_TIME)], [[], []]);
+        assert_eq!([due(before), due(later + HEARTBEAT_REPEAT_TIME_DURING_STEP)], [[], []]);
         keepalive.begin_iteration(0);
         keepalive.set_commit_repeat_time(2 * pause);
         assert_eq!([due(later).len(), due(later + pause).len()], [1, 0]);
         keepalive.set_commit_repeat_time(Duration::ZERO);
         keepalive.set_writes_snapshot(true);
         outbound.lock().on_leader_change(Some(ballot));
-        assert_eq!([due(later).len(), due(later + SNAPSHOT_REPEAT_TIME).len()], [1, 0]);
+        assert_eq!([due(later).len(), due(later + EXTRA_HEARTBEAT_REPEAT_TIME_FOR_SNAPSHOT).len()], [1, 0]);
         outbound.lock().on_leader_change(None);
         assert_eq!(due(later), [], "the node has stepped down");
     }

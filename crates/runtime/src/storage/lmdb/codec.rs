@@ -33,12 +33,12 @@ pub(crate) fn encode_with(key: &[u8], mut record: Vec<u8>, append: impl FnOnce(V
 
 /// Decodes the record of `key`. An error says what is wrong with the record.
 pub(crate) fn decode<T: DeserializeOwned>(key: &[u8], record: &[u8]) -> Result<T, String> {
-    decode_exact(checked_value(key, record)?)
+    decode_exact(verify_and_strip_checksum(key, record)?)
 }
 
 /// Verifies the checksum of the record for `key`, and returns its encoded value. An error says what
 /// is wrong with the record.
-pub(crate) fn checked_value<'r>(key: &[u8], record: &'r [u8]) -> Result<&'r [u8], String> {
+pub(crate) fn verify_and_strip_checksum<'r>(key: &[u8], record: &'r [u8]) -> Result<&'r [u8], String> {
     let Some((sum, value)) = record.split_at_checked(CHECKSUM_BYTES) else {
         return Err(format!("a record of {} bytes is too short for its checksum", record.len()));
     };

@@ -17,7 +17,7 @@
 //! slot, and the version that is reported for keys that do not exist. See [`SnapshotHeader`].
 
 use super::codec::MemoryCheck;
-use super::codec::{checked_value, decode, encode, encode_with};
+use super::codec::{decode, encode, encode_with, verify_and_strip_checksum};
 use super::split_table::{SplitTable, write_changes};
 use crate::machine::Hosted;
 use heed::{RoTxn, RwTxn, WithoutTls};
@@ -76,7 +76,7 @@ impl SnapshotTables {
         for record in self.items.iter(txn).map_err(|error| error.to_string())? {
             let (key, record) = record.map_err(|error| error.to_string())?;
             check_memory(record.len())?;
-            let item = checked_value(key, &record).and_then(|value| M::read_item(key, value));
+            let item = verify_and_strip_checksum(key, &record).and_then(|value| M::read_item(key, value));
             let (place, item) = item.map_err(|why| format!("the item {:?}: {why}", String::from_utf8_lossy(key)))?;
             state.machine.put(place, item);
         }

@@ -11,7 +11,7 @@ use crate::options::{TlsMode, split};
 use crate::platform;
 use crate::telemetry::log_throttle;
 use crate::tls::is_revocation;
-use crate::tls::{Secured, describe_io_error};
+use crate::tls::{MaybeTlsStream, describe_io_error};
 use crate::wire::codec::Seal;
 use crate::wire::rejection::Rejection;
 use crate::wire::tcp_frames::{HANDSHAKE_BYTES_MAX, read, write};
@@ -74,7 +74,7 @@ pub(crate) struct DialTarget<'a> {
 
 /// A new connection to a peer.
 pub(crate) struct PeerConnection {
-    pub(crate) stream: Secured<TcpStream>,
+    pub(crate) stream: MaybeTlsStream<TcpStream>,
     pub(crate) peer: Handshake,
     pub(crate) at: SocketAddr,
     /// The addresses that were tried before, each with the reason why it does not work.
@@ -181,7 +181,7 @@ async fn perform_handshake(
     DialTarget { node, address, is_probe }: DialTarget<'_>,
     book: &AddressBook,
     pins: &Pins,
-) -> Result<(Secured<TcpStream>, Handshake), DialError> {
+) -> Result<(MaybeTlsStream<TcpStream>, Handshake), DialError> {
     stream.set_nodelay(true).map_err(|error| error.to_string())?;
     let mut stream = match pins.tls.as_ref().filter(|_| encrypts) {
         Some(tls) => {
@@ -192,7 +192,7 @@ async fn perform_handshake(
             }
             tls.connect(stream, &names).await?
         }
-        None => Secured::plain(stream),
+        None => MaybeTlsStream::plain(stream),
     };
     let contact = Contact::new(pins.roster.is_address_of(node, address, book), false);
     let mut own = book.handshake(node, contact, pins);

@@ -3,7 +3,7 @@
 use super::{COMPLETE, Case, OTHER, OWN, PEER, SINCE, Tables, peer_disk, registration, runs};
 use crate::properties::audit::Tagged;
 use paxos_model::identity::Holder::{Admitted, Any, Expected, Registered};
-use paxos_model::identity::repair::{Damage, NoRepair, Request};
+use paxos_model::identity::repair::{Damage, RepairObstacle, Request};
 use paxos_model::identity::{Contact, Fence, Identity, Runs, StoreNumber};
 use paxos_model::replica::message::Act;
 use paxos_model::replica::registration::{Promotion, Registration};
@@ -19,7 +19,7 @@ pub(super) fn cases(tables: &Tables<'_>) {
     successor_records(tables);
 }
 
-fn start(case: &Case, damage: Damage) -> Result<Option<StoreNumber>, NoRepair> {
+fn start(case: &Case, damage: Damage) -> Result<Option<StoreNumber>, RepairObstacle> {
     let identity = Identity::start_damaged(0.into(), case.record.clone(), damage, 5)?;
     Ok(identity.greet(1.into(), Contact::default(), &case.view).successor.filter(|_| identity.is_excluded()))
 }
@@ -42,14 +42,14 @@ fn repair_requests(tables: &Tables<'_>) {
     }
 
     let t = tables.table("the successor for which a damaged node asks", |c| start(c, DAMAGE));
-    t.is("its cluster does not support repairs", Err(NoRepair::Unsupported));
+    t.is("its cluster does not support repairs", Err(RepairObstacle::Unsupported));
     let t = t.given(|c| c.record.is_repairable = true);
     t.is("its cluster supports repairs", Ok(Some(NEXT)));
-    t.case("it is fenced", |c| c.record.fence = Some(Fence::Removed), Err(NoRepair::Fenced));
+    t.case("it is fenced", |c| c.record.fence = Some(Fence::Removed), Err(RepairObstacle::Fenced));
     t.case(
         "the record is a peer's",
         |c| c.record.pins = [(0.into(), c.peer_disk().clone())].into(),
-        Err(NoRepair::Fenced),
+        Err(RepairObstacle::Fenced),
     );
     let t = tables.table("why a damaged node does not ask", |c| {
         let facts = [
@@ -60,7 +60,8 @@ fn repair_requests(tables: &Tables<'_>) {
         ];
         facts.map(|damage| start(c, damage))
     });
-    let reasons = [NoRepair::TurnedOff, NoRepair::FilesAside, NoRepair::NewVersion, NoRepair::NoSpace];
+    let reasons =
+        [RepairObstacle::TurnedOff, RepairObstacle::FilesAside, RepairObstacle::NewVersion, RepairObstacle::NoSpace];
     t.case("one fact is against it", |c| c.record.is_repairable = true, reasons.map(Err));
 
     let t = tables.table("the holder after a handshake", |c| {
