@@ -218,7 +218,7 @@ const HISTOGRAM_BUCKETS_SECONDS: [f64; 14] =
     [0.0002, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0];
 /// How often recorded samples are merged into the histograms. Each sample occupies memory until it
 /// is merged.
-const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
+const HISTOGRAM_MERGE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Installs the metrics recorder for this process. Must be called within a tokio runtime.
 pub fn install() -> Result<PrometheusHandle, String> {
@@ -235,7 +235,7 @@ pub fn install() -> Result<PrometheusHandle, String> {
     register_series();
     let upkeep_handle = handle.clone();
     tokio::spawn(async move {
-        let mut ticks = tokio::time::interval(UPKEEP_INTERVAL);
+        let mut ticks = tokio::time::interval(HISTOGRAM_MERGE_INTERVAL);
         loop {
             ticks.tick().await;
             upkeep_handle.run_upkeep();

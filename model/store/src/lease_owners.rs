@@ -134,7 +134,7 @@ impl Mvcc {
     /// - permissions are not enforced;
     /// - the caller is the owner or an administrator;
     /// - the owner is unknown, or is a user managed through etcd's API.
-    fn non_owner_and_owner(&self, id: LeaseId, caller: &Caller) -> Option<LeaseUsers<'_>> {
+    fn users_of_foreign_lease(&self, id: LeaseId, caller: &Caller) -> Option<LeaseUsers<'_>> {
         let serial = self.owners.get(id).owner.filter(|_| self.users.are_enforced())?;
         let is_non_owner = |user: &&User| user.serial != serial && !self.users.allow(user, &Required::Admin);
         let non_owner = self.users.user_of(caller).filter(is_non_owner)?;
@@ -152,14 +152,14 @@ impl Mvcc {
         request: &Request,
     ) -> Result<Vec<(LeaseId, Bytes)>, Error> {
         if let Request::Revoke(id) = *request
-            && let Some(LeaseUsers { non_owner, .. }) = self.non_owner_and_owner(id, caller)
+            && let Some(LeaseUsers { non_owner, .. }) = self.users_of_foreign_lease(id, caller)
             && (self.owners.get(id).is_lent || self.keyspace.leased_keys(id).is_empty())
         {
             return Err(Error::LeaseOfAnotherUser(non_owner.name.clone(), id));
         }
         let mut borrowed = Vec::new();
         for (id, key) in lease_attachments(request) {
-            let Some(LeaseUsers { non_owner, owner }) = self.non_owner_and_owner(id, caller) else { continue };
+            let Some(LeaseUsers { non_owner, owner }) = self.users_of_foreign_lease(id, caller) else { continue };
             if !Required::Write(KeyRange::one(key.clone())).is_granted_by(&owner.permissions) {
                 return Err(Error::LeaseOfAnotherUser(non_owner.name.clone(), id));
             }

@@ -20,8 +20,8 @@ use tokio::sync::oneshot;
 const DEFAULT_LEASE_TTL_SECONDS: i64 = 60;
 /// Maximum number of attempts to delete the key of a client that has given up waiting for a lock or
 /// an election. Without a quorum, each attempt lasts one request timeout.
-const WITHDRAW_ATTEMPTS_MAX: usize = 12;
-const LEADER_FIELD_MISSING: Status = Code::Unknown.with_text("\"leader\" field must be provided");
+const LEAVE_QUEUE_ATTEMPTS_MAX: usize = 12;
+const LEADER_FIELD_MISSING_MESSAGE: Status = Code::Unknown.with_text("\"leader\" field must be provided");
 
 /// Returns all records of the next range result in a response. If the response left them out to be
 /// read later, they come from `deferred_records`. Otherwise they are the records in `listed`. Use
@@ -48,7 +48,7 @@ async fn transact(call: &Call, txn: Txn) -> Result<AtRevision<TxnResponse>, Stat
 
 /// Waits until one of `keys` changes after `revision`. Also returns if the history after `revision`
 /// has been compacted, since a change may then have been missed.
-async fn until_changed(call: &Call, keys: KeyRange, revision: Revision) -> Result<(), Status> {
+async fn wait_for_key_change(call: &Call, keys: KeyRange, revision: Revision) -> Result<(), Status> {
     let mut group = call.service().watches.group();
     let confirmed = call.service().watches.read_barrier(&call.context()).await?;
     group.add(&call.context(), confirmed, keys, revision + 1, false).await?;
@@ -60,7 +60,7 @@ async fn until_changed(call: &Call, keys: KeyRange, revision: Revision) -> Resul
 
 /// Waits until `own`, this client's key, is the oldest key in the queue of the lock or election
 /// `name`, which makes the client the holder. Returns a revision at which that was true.
-async fn until_first_in_queue(call: &Call, name: &[u8], own: &Record) -> Result<Revision, Status> {
+async fn wait_until_first_in_queue(call: &Call, name: &[u8], own: &Record) -> Result<Revision, Status> {
     loop {
         let seen = transact(call, lock::read_predecessor_txn(name, own)).await?;
         let [predecessor_key, own_key] = match lock::status_from_response(own, seen.value) {
@@ -69,42 +69,42 @@ async fn until_first_in_queue(call: &Call, name: &[u8], own: &Record) -> Result<
             LockStatus::Wait(keys) => keys.map(KeyRange::one),
         };
         tokio::select! {
-            changed = until_changed(call, predecessor_key, seen.revision) => changed?,
-            changed = until_changed(call, own_key, seen.revision) => changed?,
+            changed = wait_for_key_change(call, predecessor_key, seen.revision) => changed?,
+            changed = wait_for_key_change(call, own_key, seen.revision) => changed?,
         }
     }
 }
 
 /// The result of acquiring a lock or winning an election.
-struct Acquisition {
+struct LockAcquisition {
     /// A revision at which the client held the lock or was the leader.
     revision: Revision,
     /// The record of the key that represents the client in the queue of the lock or election.
     own: Record,
 }
 
-type AcquisitionResult = Result<Acquisition, Status>;
+type LockAcquisitionResult = Result<LockAcquisition, Status>;
 
 /// Joins the queue of a lock or an election, waits to become the holder, and sends the outcome to
 /// `answer`. Deletes the client's key from the queue if the wait fails, or if the client has gone
 /// away (the receiver of `answer` is dropped).
-async fn compete_for_lock(call: Call, request: CampaignRequest, mut answer: oneshot::Sender<AcquisitionResult>) {
+async fn compete_for_lock(call: Call, request: CampaignRequest, mut answer: oneshot::Sender<LockAcquisitionResult>) {
     let own = match call.retry_transient(|| !answer.is_closed(), || create_contender_key(&call, &request)).await {
         Ok(own) => own,
         Err(error) => return drop(answer.send(Err(error))),
     };
     call.note_authorized();
     let won = tokio::select! {
-        won = call.retry_transient(|| true, || until_first_in_queue(&call, &request.name, &own)) => Some(won),
+        won = call.retry_transient(|| true, || wait_until_first_in_queue(&call, &request.name, &own)) => Some(won),
         () = answer.closed() => None,
     };
     if let Some(Ok(revision)) = won {
-        if answer.send(Ok(Acquisition { revision, own: own.clone() })).is_err() {
-            withdraw(&call, &request.name, &own).await;
+        if answer.send(Ok(LockAcquisition { revision, own: own.clone() })).is_err() {
+            leave_queue(&call, &request.name, &own).await;
         }
         return;
     }
-    withdraw(&call, &request.name, &own).await;
+    leave_queue(&call, &request.name, &own).await;
     if let Some(Err(error)) = won {
         let _ = answer.send(Err(error));
     }
@@ -122,7 +122,7 @@ async fn create_contender_key(call: &Call, request: &CampaignRequest) -> Result<
 }
 
 /// Removes the client from the queue of the lock or election `name`, by deleting its key `own`.
-async fn withdraw(call: &Call, name: &[u8], own: &Record) {
+async fn leave_queue(call: &Call, name: &[u8], own: &Record) {
     let txn = lock::withdraw_txn(name, own);
     // If all attempts fail, the key is deleted when its lease expires.
     let attempt = || async {
@@ -131,11 +131,11 @@ async fn withdraw(call: &Call, name: &[u8], own: &Record) {
             .transact(&call.context_without_deadline(), txn.clone(), Consistency::Linearizable, None)
             .await
     };
-    let mut attempts = 1..WITHDRAW_ATTEMPTS_MAX;
+    let mut attempts = 1..LEAVE_QUEUE_ATTEMPTS_MAX;
     let _ = call.retry_transient(|| attempts.next().is_some(), attempt).await;
 }
 
-async fn acquire(call: &Call, request: CampaignRequest) -> AcquisitionResult {
+async fn acquire(call: &Call, request: CampaignRequest) -> LockAcquisitionResult {
     let (answer, answered) = oneshot::channel();
     let _long_lived = call.mark_long_lived()?;
     // Use a separate task, so that the client's key is removed from the queue even if the client
@@ -145,7 +145,7 @@ async fn acquire(call: &Call, request: CampaignRequest) -> AcquisitionResult {
 }
 
 pub(super) async fn lock(call: &Call, request: CampaignRequest) -> Result<LockResponse, Status> {
-    let Acquisition { revision, own } =
+    let LockAcquisition { revision, own } =
         acquire(call, CampaignRequest { value: bytes::Bytes::new(), ..request }).await?;
     Ok(LockResponse { header: call.header(revision), key: to_shared_bytes(own.key) })
 }
@@ -158,13 +158,13 @@ pub(super) async fn unlock(call: &Call, UnlockRequest { key }: UnlockRequest) ->
 
 pub(super) async fn campaign(call: &Call, request: CampaignRequest) -> Result<CampaignResponse, Status> {
     let name = request.name.clone();
-    let Acquisition { revision, own } = acquire(call, request).await?;
+    let LockAcquisition { revision, own } = acquire(call, request).await?;
     let leader = LeaderKey { name, key: to_shared_bytes(own.key), rev: own.create_revision, lease: own.lease };
     Ok(CampaignResponse { header: call.header(revision), leader: Some(leader) })
 }
 
 pub(super) async fn proclaim(call: &Call, request: ProclaimRequest) -> Result<HeaderResponse, Status> {
-    let leader = request.leader.ok_or(LEADER_FIELD_MISSING)?;
+    let leader = request.leader.ok_or(LEADER_FIELD_MISSING_MESSAGE)?;
     let key = Bytes::from(&leader.key[..]);
     let done = transact(call, lock::proclaim(&key, leader.rev, leader.lease, request.value[..].into())).await?;
     let response = HeaderResponse { header: call.header(done.revision) };
@@ -172,7 +172,7 @@ pub(super) async fn proclaim(call: &Call, request: ProclaimRequest) -> Result<He
 }
 
 pub(super) async fn resign(call: &Call, request: ProclaimRequest) -> Result<HeaderResponse, Status> {
-    let leader = request.leader.ok_or(LEADER_FIELD_MISSING)?;
+    let leader = request.leader.ok_or(LEADER_FIELD_MISSING_MESSAGE)?;
     let key = Bytes::from(&leader.key[..]);
     let done = transact(call, lock::resign(&key, leader.rev)).await?;
     Ok(HeaderResponse { header: call.header(done.revision) })
@@ -180,7 +180,11 @@ pub(super) async fn resign(call: &Call, request: ProclaimRequest) -> Result<Head
 
 /// Returns the record of the leader of the election `name` at `revision` (0 means the latest), and
 /// the store's current revision.
-async fn leader_at(call: &Call, name: &[u8], revision: Revision) -> Result<(Option<Record>, Revision), Status> {
+async fn election_leader_at_revision(
+    call: &Call,
+    name: &[u8],
+    revision: Revision,
+) -> Result<(Option<Record>, Revision), Status> {
     let first = Range { revision, ..lock::holder_range(name) };
     // A local read suffices for a past revision, whose content never changes.
     let consistency = if revision > 0 { Consistency::Local } else { Consistency::Linearizable };
@@ -190,7 +194,7 @@ async fn leader_at(call: &Call, name: &[u8], revision: Revision) -> Result<(Opti
 }
 
 pub(super) async fn leader(call: &Call, request: LeaderRequest) -> Result<LeaderResponse, Status> {
-    let (leader, revision) = leader_at(call, &request.name, 0).await?;
+    let (leader, revision) = election_leader_at_revision(call, &request.name, 0).await?;
     let leader = leader.ok_or(Code::Unknown.with_text("election: no leader"))?;
     Ok(LeaderResponse { header: call.header(revision), kv: Some(leader.into()) })
 }
@@ -219,7 +223,7 @@ async fn stream_leaders(
     let mut group = call.service().watches.group();
     let confirmed = wait_for_read_barrier(call).await?;
     let mut revision = group.add(&call.context(), confirmed, lock::contender_keys(name), 0, false).await?.revision;
-    let mut leader = call.retry_transient(|| true, || leader_at(call, name, revision)).await?.0;
+    let mut leader = call.retry_transient(|| true, || election_leader_at_revision(call, name, revision)).await?.0;
     call.note_authorized();
     let _long_lived = call.mark_long_lived()?;
     outbox.open()?;
@@ -239,7 +243,7 @@ async fn stream_leaders(
         };
         if leader.as_ref().is_none_or(|leader| leader.key == record.key) && record.mod_revision > revision {
             revision = record.mod_revision;
-            leader = call.retry_transient(|| true, || leader_at(call, name, revision)).await?.0;
+            leader = call.retry_transient(|| true, || election_leader_at_revision(call, name, revision)).await?.0;
         }
     }
 }

@@ -79,7 +79,7 @@ impl<'a> RequestQueue<'a> {
                     self.last_barrier = Some(passed.unwrap_or(Err(super::status::STOPPED))?);
                     self.waiting.pop_front();
                 }
-                first = self.inbox.receive(), if reads => self.read_batch(first),
+                first = self.inbox.receive(), if reads => self.queue_arrived_requests(first),
                 else => return self.end.clone().transpose().map(|_| None),
             }
         }
@@ -114,7 +114,7 @@ impl<'a> RequestQueue<'a> {
 
     /// Queues `first` and the requests that have already arrived after it, and starts one barrier
     /// for the create requests among them.
-    fn read_batch(&mut self, first: Result<Option<WatchRequest>, Status>) {
+    fn queue_arrived_requests(&mut self, first: Result<Option<WatchRequest>, Status>) {
         let before = self.waiting.len();
         let mut first_creation = None;
         for received in [first]

@@ -18,7 +18,7 @@ pub(super) async fn metrics(service: &Service, request: &HttpRequest, _: &str) -
     request.reject_unknown_parameters(&[])?;
     let (mut text, figures) = service.monitor.metrics(&request.context()).await?;
     etcd::metrics::append_etcd_metrics(&mut text, &figures);
-    Ok(response::metrics_text(text))
+    Ok(response::metrics_response(text))
 }
 
 /// `GET /status`: returns the state of this node, as of the latest step of its event loop.

@@ -15,7 +15,7 @@ use warp::http::{HeaderName, HeaderValue, Response, StatusCode};
 
 /// Maximum number of chunks that are encoded before a response is sent. A body that ends within
 /// them is sent as one buffer.
-const EAGER_CHUNKS_MAX: usize = 8;
+const PRE_ENCODED_CHUNKS_MAX: usize = 8;
 /// Maximum size of a response that gets a `content-length` header, in bytes. Larger responses are
 /// streamed without the header. Existing clients cannot depend on the header for those, because
 /// earlier releases could not send responses that large.
@@ -26,7 +26,7 @@ pub(in crate::api) type HttpResponse = warp::reply::Response;
 pub(super) type HandlerResult = Result<HttpResponse, HttpError>;
 
 /// Returns `no-store`, the value of the `cache-control` header in every response.
-fn no_store() -> HeaderValue {
+fn no_store_header_value() -> HeaderValue {
     HeaderValue::from_static("no-store")
 }
 
@@ -45,7 +45,7 @@ pub(super) fn entry_response(status: u16, entry: &Entry) -> HttpResponse {
 pub(super) fn not_modified(ver: u64) -> HttpResponse {
     let mut response = HttpResponse::default();
     *response.status_mut() = StatusCode::NOT_MODIFIED;
-    response.headers_mut().insert(CACHE_CONTROL, no_store());
+    response.headers_mut().insert(CACHE_CONTROL, no_store_header_value());
     with_entity_tag(response, Some(ver))
 }
 
@@ -79,7 +79,7 @@ pub(super) fn with_entity_tag(mut response: HttpResponse, ver: Option<u64>) -> H
 /// the response has no `content-length` until the caller passes it to [`add_content_length`].
 pub(in crate::api) fn json_body(status: u16, mut body: Body) -> HttpResponse {
     let mut first = Vec::new();
-    for _ in 0..EAGER_CHUNKS_MAX {
+    for _ in 0..PRE_ENCODED_CHUNKS_MAX {
         if !body.is_empty() && first.len() < 2 * CHUNK_BYTES {
             first.extend_from_slice(&body.next_chunk(CHUNK_BYTES));
         }
@@ -109,7 +109,7 @@ pub(in crate::api) async fn add_content_length(response: &mut HttpResponse, memo
 }
 
 /// Builds a 200 response with metrics in Prometheus's text format.
-pub(super) fn metrics_text(body: String) -> HttpResponse {
+pub(super) fn metrics_response(body: String) -> HttpResponse {
     build_response(200, "text/plain; version=0.0.4", body.into_bytes())
 }
 
@@ -120,7 +120,7 @@ pub(in crate::api) fn stream<B: Into<Bytes>>(
 ) -> HttpResponse {
     let mut response = warp::Reply::into_response(warp::reply::stream(chunks));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/x-ndjson"));
-    response.headers_mut().insert(CACHE_CONTROL, no_store());
+    response.headers_mut().insert(CACHE_CONTROL, no_store_header_value());
     response
 }
 
@@ -158,7 +158,9 @@ impl HttpError {
 }
 
 pub(super) fn build_response(status: u16, content_type: &'static str, body: Vec<u8>) -> HttpResponse {
-    let builder =
-        Response::builder().status(status).header(CONTENT_TYPE, content_type).header(CACHE_CONTROL, no_store());
+    let builder = Response::builder()
+        .status(status)
+        .header(CONTENT_TYPE, content_type)
+        .header(CACHE_CONTROL, no_store_header_value());
     builder.body(body.into()).expect("the response's status code and headers should be valid")
 }

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
 /// Maximum number of clients for which the totals of closed connections are kept.
-const CLOSED_CLIENTS_MAX: usize = 256;
+const CLIENTS_WITH_CLOSED_CONNECTIONS_MAX: usize = 256;
 
 /// Identifies a client by its host and, if known, its user.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -101,11 +101,11 @@ impl LoadCounters {
 #[derive(Debug, Default)]
 pub(super) struct ClosedConnectionTotals {
     count: u64,
-    clients: BTreeMap<ClientName, ClosedClient>,
+    clients: BTreeMap<ClientName, ClientClosedConnections>,
 }
 
 #[derive(Debug, Default)]
-struct ClosedClient {
+struct ClientClosedConnections {
     /// The sequence number, among all closed connections, of the one that this client closed last.
     /// It shows which client has been inactive the longest.
     last_close: u64,
@@ -114,14 +114,14 @@ struct ClosedClient {
 
 impl ClosedConnectionTotals {
     /// Adds the counters of a closed connection to its client's totals. If more than
-    /// [`CLOSED_CLIENTS_MAX`] clients are then tracked, forgets the client that has least recently
+    /// [`CLIENTS_WITH_CLOSED_CONNECTIONS_MAX`] clients are then tracked, forgets the client that has least recently
     /// closed a connection.
     pub(super) fn add(&mut self, load: &LoadCounters) {
         self.count += 1;
-        let ClosedClient { last_close, totals } = self.clients.entry(load.client()).or_default();
+        let ClientClosedConnections { last_close, totals } = self.clients.entry(load.client()).or_default();
         *last_close = self.count;
         load.add_to(totals);
-        if self.clients.len() > CLOSED_CLIENTS_MAX {
+        if self.clients.len() > CLIENTS_WITH_CLOSED_CONNECTIONS_MAX {
             let oldest = self.clients.values().map(|closed| closed.last_close).min();
             self.clients.retain(|_, closed| Some(closed.last_close) != oldest);
         }
@@ -145,6 +145,9 @@ mod tests {
             closed.add(&busy);
             closed.add(&LoadCounters::new(other.to_be_bytes().into()));
         }
-        assert_eq!((closed.totals().len(), closed.totals()[&busy.client()].requests), (CLOSED_CLIENTS_MAX, 1000));
+        assert_eq!(
+            (closed.totals().len(), closed.totals()[&busy.client()].requests),
+            (CLIENTS_WITH_CLOSED_CONNECTIONS_MAX, 1000)
+        );
     }
 }

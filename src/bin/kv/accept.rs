@@ -3,7 +3,7 @@
 
 use paxos_client::answer::Failure;
 
-const ACCEPT_VARIABLE: &str = "PAXOS_ACCEPT";
+const ACCEPT_ENV_VAR: &str = "PAXOS_ACCEPT";
 
 /// The codes of findings that an operator may have caused on purpose, such as running without TLS.
 /// For these, `kv doctor` prints a hint about `--accept`.
@@ -48,13 +48,13 @@ const OUTAGE_FINDINGS: [&str; 2] = ["no_answer", "no_quorum"];
 /// Returns the codes of the findings that `kv doctor` should not count against the cluster's
 /// health. They come from `PAXOS_ACCEPT` and from `lists`, the values of `--accept`.
 pub(crate) fn accepted_codes(lists: &[String]) -> Result<Vec<&'static str>, Failure> {
-    let variable = std::env::var_os(ACCEPT_VARIABLE).unwrap_or_default();
-    let mut codes = parse_codes(ACCEPT_VARIABLE, &variable.to_string_lossy())?;
-    codes.extend(parse_codes("--accept", &lists.join(","))?);
+    let variable = std::env::var_os(ACCEPT_ENV_VAR).unwrap_or_default();
+    let mut codes = parse_finding_codes(ACCEPT_ENV_VAR, &variable.to_string_lossy())?;
+    codes.extend(parse_finding_codes("--accept", &lists.join(","))?);
     Ok(codes)
 }
 
-fn parse_codes(source: &str, list: &str) -> Result<Vec<&'static str>, Failure> {
+fn parse_finding_codes(source: &str, list: &str) -> Result<Vec<&'static str>, Failure> {
     let names = list.split(|it: char| it == ',' || it.is_whitespace()).filter(|name| !name.is_empty());
     names
         .map(|name| find_acceptable_code(name).map_err(|why| Failure::Usage(format!("{source} has {name:?}, {why}"))))
@@ -79,5 +79,5 @@ fn find_acceptable_code(name: &str) -> Result<&'static str, String> {
 pub(crate) fn acceptance_hint(code: &str) -> Option<String> {
     POSSIBLY_INTENDED_FINDINGS
         .contains(&code)
-        .then(|| format!("  If this is intended, add --accept {code}, or set {ACCEPT_VARIABLE}={code}."))
+        .then(|| format!("  If this is intended, add --accept {code}, or set {ACCEPT_ENV_VAR}={code}."))
 }

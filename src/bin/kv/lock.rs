@@ -26,14 +26,14 @@ const EXIT_CANNOT_RUN: u8 = 126;
 const EXIT_COMMAND_NOT_FOUND: u8 = 127;
 
 /// The grace period between SIGTERM and SIGKILL is the TTL divided by this number.
-const GRACE_PERIOD_DIVISOR: u32 = 5;
+const KILL_GRACE_PERIOD_TTL_DIVISOR: u32 = 5;
 /// How often the lock's remaining time is checked.
 const LOCK_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// How long the command's child processes may outlive it before `kv` prints that it is still
 /// holding the lock for them.
-const DESCENDANTS_NOTE_DELAY: Duration = Duration::from_secs(2);
+const LINGERING_CHILDREN_NOTICE_DELAY: Duration = Duration::from_secs(2);
 
-fn status_for_signal(signal: c_int) -> u8 {
+fn exit_status_for_signal(signal: c_int) -> u8 {
     u8::try_from(128 + signal).unwrap_or(u8::MAX)
 }
 
@@ -80,7 +80,7 @@ pub(crate) fn run(store: &Store, task: &LockArguments) -> Result<(), Exit> {
             format!("the lock {name} may have been lost before the command ended ({status})"),
         ));
     }
-    match status.signal().map_or_else(|| status.code().unwrap_or_default() as u8, status_for_signal) {
+    match status.signal().map_or_else(|| status.code().unwrap_or_default() as u8, exit_status_for_signal) {
         0 => Ok(()),
         status => Err(Exit { status, why: None }),
     }
@@ -97,7 +97,7 @@ fn acquire(store: &Store, task: &LockArguments, signals: &Receiver<c_int>) -> Re
         signal.is_some() || task.wait.is_some_and(|wait| began.elapsed().as_secs() >= wait)
     });
     if let Some(signal) = signal.or_else(next_signal) {
-        return Err(Exit { status: status_for_signal(signal), why: None });
+        return Err(Exit { status: exit_status_for_signal(signal), why: None });
     }
     lock.map_err(|error| Exit::new(EXIT_LOCK_FAILED, format!("the command was not run: {error}")))?.ok_or_else(|| {
         Exit::new(EXIT_LOCK_BUSY, format!("the command was not run: the lock {name} was not free in time"))
@@ -107,7 +107,7 @@ fn acquire(store: &Store, task: &LockArguments, signals: &Receiver<c_int>) -> Re
 /// Forwards signals to the command until it exits, and returns its status. Returns `None` if the
 /// command had to be terminated because the lock may be lost.
 fn supervise(process: &mut Process, lock: &Lock, signals: &Receiver<c_int>) -> io::Result<Option<ExitStatus>> {
-    let grace = lock.ttl() / GRACE_PERIOD_DIVISOR;
+    let grace = lock.ttl() / KILL_GRACE_PERIOD_TTL_DIVISOR;
     let forward_next_signal = |process: &mut Process| {
         if let Some(signal) = signals.recv_timeout(LOCK_CHECK_INTERVAL).ok().filter(|signal| *signal != SIGCHLD) {
             process.forward(signal);
@@ -121,7 +121,7 @@ fn supervise(process: &mut Process, lock: &Lock, signals: &Receiver<c_int>) -> i
         }
         if process.has_exited()
             && !has_noted
-            && exited_at.get_or_insert_with(Instant::now).elapsed() > DESCENDANTS_NOTE_DELAY
+            && exited_at.get_or_insert_with(Instant::now).elapsed() > LINGERING_CHILDREN_NOTICE_DELAY
         {
             output::note("the command has ended; the lock is held until the processes that it started have ended, too");
             has_noted = true;

@@ -219,7 +219,7 @@ impl PlanExecution<'_> {
                     files::write(&new.join(BOOTSTRAP_FILE), &self.inputs.bootstrap)?;
                 }
                 self.building = None;
-                revision_jump::log(cluster.jump, cluster.state.snapshot.machine.revision());
+                revision_jump::warn_about_raised_revision(cluster.jump, cluster.state.snapshot.machine.revision());
             }
             Step::MoveOldStoreAside => {
                 let aside = files::unused_path(self.target_directory(), BEFORE_RECOVERY_PREFIX);

@@ -9,7 +9,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Returns the time in microseconds since 1970.
 #[allow(clippy::disallowed_methods, reason = "only the time distinguishes two restores of the same data")]
-pub(super) fn clock_us() -> i64 {
+pub(super) fn unix_time_us() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_micros().try_into().unwrap_or(i64::MAX))
 }
 
@@ -23,14 +23,14 @@ pub(crate) fn recover(
     added: &[[Arc<str>; 2]],
     jump: RevisionJump,
 ) -> Durable<Mvcc> {
-    Mvcc::recover(replica, node, stored, rand::random::<u64>().max(1), added, jump, clock_us())
+    Mvcc::recover(replica, node, stored, rand::random::<u64>().max(1), added, jump, unix_time_us())
 }
 
 /// Warns the operator that a restore or a recovery has raised the store's revision to `revision`.
 ///
 /// Logs nothing unless `jump` tries to keep revisions within 14 digits. Only then may clients have
 /// seen a higher revision in the old cluster, which the node cannot detect.
-pub(crate) fn log(jump: RevisionJump, revision: Revision) {
+pub(crate) fn warn_about_raised_revision(jump: RevisionJump, revision: Revision) {
     if !jump.prefers_14_digits {
         return;
     }
@@ -45,7 +45,7 @@ pub(crate) fn log(jump: RevisionJump, revision: Revision) {
         "the revision is raised. If clients have seen a higher one, as after a restore or recovery by version 0.3.0 \
          (16 digits), restore again with --revision-floor set to that revision, or restart all clients"
     );
-    if revision > RevisionJump::ticks_since_2025(clock_us()) {
+    if revision > RevisionJump::ticks_since_2025(unix_time_us()) {
         tracing::warn!(
             "the revision is ahead of this host's clock. Until the clock catches up, another restore needs \
              --revision-floor to stay above it"

@@ -20,7 +20,7 @@ impl Legacy {
         // Box the futures of the rarer requests, so that they do not enlarge this function's
         // future, which every plain write uses.
         Ok(Arc::new(match request {
-            Request::Write(write) => reply_to_write(self.write(context, write, key).await?),
+            Request::Write(write) => write_result_to_reply(self.write(context, write, key).await?),
             Request::Restore(Restore::Entries(entries)) => {
                 reply_without_revision(Box::pin(self.restore_entries(context, &request.required(), entries)).await?)
             }
@@ -41,15 +41,16 @@ impl Legacy {
         write: &Write,
     ) -> Result<Option<Arc<Returned>>, Error> {
         let earlier = self.answer_before_level_2(context, key, write).await?;
-        Ok(earlier
-            .map(|answered| Arc::new(Returned { revision: REVISION_OF_LEGACY_WRITES, ..reply_to_write(answered) })))
+        Ok(earlier.map(|answered| {
+            Arc::new(Returned { revision: REVISION_OF_LEGACY_WRITES, ..write_result_to_reply(answered) })
+        }))
     }
 }
 
 /// The revision of all keys that were written before the cluster reached feature level 2.
 const REVISION_OF_LEGACY_WRITES: Revision = 1;
 
-fn reply_to_write(WriteResult { record, is_conflict, repeated, .. }: WriteResult) -> Returned {
+fn write_result_to_reply(WriteResult { record, is_conflict, repeated, .. }: WriteResult) -> Returned {
     let response = if is_conflict { Response::Conflict(record) } else { Response::Written(record) };
     Returned { repeated, ..reply_without_revision(response) }
 }
@@ -61,7 +62,7 @@ pub(crate) fn convert_legacy_reply(reply: Reply) -> Result<Arc<Returned>, Error>
         Reply::Written(mut written) if written.len() == 1 => {
             let answered = to_write_result(written.remove(0));
             let required = vec![Required::Read(KeyRange::one(answered.record.key.clone()))];
-            Ok(Arc::new(Returned { revision: REVISION_OF_LEGACY_WRITES, required, ..reply_to_write(answered) }))
+            Ok(Arc::new(Returned { revision: REVISION_OF_LEGACY_WRITES, required, ..write_result_to_reply(answered) }))
         }
         _ => Err(Error::write_unknown(
             "the operation was answered before the feature level was raised, and that reply cannot be converted \

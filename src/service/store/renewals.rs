@@ -16,7 +16,7 @@ const RENEWALS_TO_START_BATCHING: u32 = 8;
 /// How long batching pauses after a batch has ended early because no renewal joined it for an idle
 /// timeout. Each element is a multiple of that timeout. The first element applies after one early
 /// ending, the second after two in a row, and so on; the last one applies to all longer runs.
-const PAUSE_MULTIPLIERS: [u32; 4] = [1, 4, 16, 32];
+const BATCHING_PAUSE_MULTIPLIERS: [u32; 4] = [1, 4, 16, 32];
 
 /// Collects lease renewals that arrive in close succession into batches.
 #[derive(Default)]
@@ -29,13 +29,13 @@ struct BatcherState {
     last: Option<(Instant, LeaseId)>,
     /// How many renewals have arrived in close succession.
     streak: u32,
-    batch: Option<Batch>,
+    batch: Option<RenewalBatch>,
     /// How many batches in a row have ended early because no more renewals arrived.
     early_endings: usize,
     paused_until: Option<Instant>,
 }
 
-struct Batch {
+struct RenewalBatch {
     begin: Instant,
     last_joined: Instant,
     end: Instant,
@@ -54,7 +54,7 @@ impl BatcherState {
     /// Releases the renewals in the open batch if its time is up, or if no renewal has joined it
     /// for a while. Otherwise returns the time at which the batch will be due for release.
     fn release_if_due(&mut self, now: Instant) -> Option<Instant> {
-        let &Batch { begin, last_joined, end, .. } = self.batch.as_ref()?;
+        let &RenewalBatch { begin, last_joined, end, .. } = self.batch.as_ref()?;
         let idle_timeout = (end - begin) / 2;
         let due = end.min(last_joined + idle_timeout);
         if now < due {
@@ -62,8 +62,10 @@ impl BatcherState {
         }
         self.batch = None;
         let ended_early = due < end;
-        self.paused_until = ended_early
-            .then(|| due + idle_timeout * PAUSE_MULTIPLIERS[self.early_endings.min(PAUSE_MULTIPLIERS.len() - 1)]);
+        self.paused_until = ended_early.then(|| {
+            due + idle_timeout
+                * BATCHING_PAUSE_MULTIPLIERS[self.early_endings.min(BATCHING_PAUSE_MULTIPLIERS.len() - 1)]
+        });
         self.early_endings = if ended_early { self.early_endings + 1 } else { 0 };
         None
     }
@@ -86,7 +88,8 @@ impl RenewalBatcher {
             arrivals.streak >= RENEWALS_TO_START_BATCHING && arrivals.paused_until.is_none_or(|end| end <= now);
         let end = now + wait_max;
         if is_frequent && arrivals.batch.is_none() {
-            arrivals.batch = Some(Batch { begin: now, last_joined: now, end, release: watch::Sender::default() });
+            arrivals.batch =
+                Some(RenewalBatch { begin: now, last_joined: now, end, release: watch::Sender::default() });
         }
         let batch = arrivals.batch.as_mut()?;
         batch.last_joined = now;

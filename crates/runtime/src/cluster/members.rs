@@ -45,7 +45,9 @@ impl Members {
     pub fn of(&self, settings: Option<&Settings>) -> BTreeMap<u64, Member> {
         match settings {
             None => (0..).zip(self.file.iter().cloned()).collect(),
-            Some(settings) => settings.latest().members.keys().map(|node| self.in_log(settings, *node)).collect(),
+            Some(settings) => {
+                settings.latest().members.keys().map(|node| self.member_from_settings(settings, *node)).collect()
+            }
         }
     }
 
@@ -55,12 +57,12 @@ impl Members {
         let Some(settings) = common.settings.as_ref().filter(|_| !common.is_complete) else { return BTreeMap::new() };
         let before = settings.configurations.iter().flat_map(|(_, before)| before.members.keys());
         let leave = before.filter(|node| !settings.latest().members.contains_key(*node));
-        leave.map(|node| self.in_log(settings, *node)).collect()
+        leave.map(|node| self.member_from_settings(settings, *node)).collect()
     }
 
     /// Returns the node number and the addresses of `node`, as recorded in the replicated
     /// `settings`. If `settings` has no addresses for it, uses those in the configuration file.
-    fn in_log(&self, settings: &Settings, node: Id) -> (u64, Member) {
+    fn member_from_settings(&self, settings: &Settings, node: Id) -> (u64, Member) {
         let registered = settings
             .registration(node)
             .filter(|registration| !registration.rpc.is_empty())

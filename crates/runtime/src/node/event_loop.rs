@@ -39,9 +39,9 @@ const SELF_MESSAGE_PASSES_MAX: usize = 4;
 /// How often the loop polls for changes that do not wake it. It checks the memory pressure, whether
 /// the node has been barred from voting and serving (fenced), and whether the node's handles and
 /// its disk thread still exist.
-const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+const LOOP_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How often the node takes an early snapshot, to free its log, while memory is tight but not
-/// exhausted. This is longer than `CHECK_INTERVAL`, because memory may stay tight indefinitely.
+/// exhausted. This is longer than `LOOP_POLL_INTERVAL`, because memory may stay tight indefinitely.
 const TIGHT_MEMORY_SNAPSHOT_INTERVAL: Duration = Duration::from_millis(150);
 /// The minimum time that a stopping node waits for its last commits.
 const STOP_TIMEOUT_MIN: Duration = Duration::from_secs(5);
@@ -156,9 +156,9 @@ impl<M: Hosted> EventLoop<M> {
             if let Some(slot) = self.publish_status() {
                 return Err(Failure::NeedsReplacement(differing_state::failure_message(slot)));
             }
-            self.log_changes();
+            self.log_leader_and_peer_changes();
             if self.prepare_to_sleep() {
-                let next_check = now() + CHECK_INTERVAL;
+                let next_check = now() + LOOP_POLL_INTERVAL;
                 self.wakes_at = self.driver.next_wake().map_or(next_check, |at| at.min(next_check));
                 return Ok(Some(self.wakes_at));
             }
@@ -168,7 +168,7 @@ impl<M: Hosted> EventLoop<M> {
     /// Whether the calling thread may run the loop itself for one small input, instead of waking
     /// the actor thread. This requires that no other input is queued, and that no slow work is
     /// pending.
-    pub(super) fn is_idle_for_quick_input(&self, now: Instant) -> bool {
+    pub(super) fn can_handle_input_inline(&self, now: Instant) -> bool {
         let Inbox { peers, requests, urgent, admission, .. } = &self.inbox;
         let is_idle = peers.is_empty() && requests.is_empty() && urgent.is_empty() && self.completions.is_empty();
         let is_undisturbed =
@@ -178,7 +178,7 @@ impl<M: Hosted> EventLoop<M> {
 
     /// Handles `input` on the calling thread, to avoid a thread switch. Returns whether work
     /// remains for which the loop's own thread must be woken.
-    pub(super) fn handle_quick_input(&mut self, input: Input<M>, now: Instant) -> bool {
+    pub(super) fn handle_input_inline(&mut self, input: Input<M>, now: Instant) -> bool {
         self.iterations += 1;
         self.router.keepalive.begin_iteration(self.iterations);
         match input {
@@ -219,7 +219,7 @@ impl<M: Hosted> EventLoop<M> {
         self.driver.set_pressure(pressure);
         if now >= self.next_memory_check_at {
             self.next_memory_check_at =
-                now + if pressure == Pressure::Tight { TIGHT_MEMORY_SNAPSHOT_INTERVAL } else { CHECK_INTERVAL };
+                now + if pressure == Pressure::Tight { TIGHT_MEMORY_SNAPSHOT_INTERVAL } else { LOOP_POLL_INTERVAL };
             self.apply_memory_quota();
             self.memory_guard.update(&self.signals.is_fenced_for_memory, now);
             let has_long_log =
@@ -303,7 +303,7 @@ impl<M: Hosted> EventLoop<M> {
         // or a new status may read the state immediately.
         self.publish.state.update(self.driver.applied());
         if self.driver.take_progress() {
-            self.publish_progress();
+            self.publish_replica_state();
         }
         if let Some(job) = self.driver.next_job(now()) {
             self.jobs.send(job).expect("the disk thread should accept a job, because it outlives the node loop");
@@ -314,7 +314,7 @@ impl<M: Hosted> EventLoop<M> {
     /// Publishes to other threads what they need from the replica: the users' permissions, the
     /// replica's state as used to check peers' disk IDs, and the cluster-wide settings. Call this
     /// before the replica's latest messages are sent.
-    fn publish_progress(&mut self) {
+    fn publish_replica_state(&mut self) {
         // Other threads check against these permissions whether a client may see an answer: see
         // `NodeHandle::permissions`.
         let permissions = self.driver.applied().machine.permissions();
@@ -357,7 +357,7 @@ impl<M: Hosted> EventLoop<M> {
             }
             // Requests that arrive meanwhile do not wake this thread, but their deadlines must
             // still be enforced.
-            let next = end.min(now() + CHECK_INTERVAL);
+            let next = end.min(now() + LOOP_POLL_INTERVAL);
             match self.completions.recv_deadline(next) {
                 // The last batch did not fit in the store, so its messages are never sent. A
                 // running node would now restart its replica, but this node is stopping anyway.
@@ -381,7 +381,7 @@ impl<M: Hosted> EventLoop<M> {
     }
 
     /// Logs a change of the leader, and peers that have fallen silent.
-    fn log_changes(&mut self) {
+    fn log_leader_and_peer_changes(&mut self) {
         let now = now();
         self.publish_health_samples(now);
         // A node that is excluded from the cluster (fenced) ignores all messages from its peers. It
@@ -397,7 +397,7 @@ impl<M: Hosted> EventLoop<M> {
 
     fn publish_health_samples(&mut self, now: Instant) {
         if now >= self.next_health_sample_at {
-            self.next_health_sample_at = now + CHECK_INTERVAL;
+            self.next_health_sample_at = now + LOOP_POLL_INTERVAL;
             self.router.health_samples.silent_peers.send_replace(self.contact.silent_peers());
             self.router.health_samples.disagreement.store(self.disagreement.update(self.driver.state()));
             if self.driver.state().following.is_some() {

@@ -35,7 +35,7 @@ impl<M: Hosted> SharedLoop<M> {
     pub(super) fn try_lock_idle(&self) -> Option<IdleLoopGuard<'_, M>> {
         let guard = self.event_loop.try_lock().ok()?;
         let now = now();
-        guard.as_ref()?.is_idle_for_quick_input(now).then(|| IdleLoopGuard { guard, signals: &self.signals, now })
+        guard.as_ref()?.can_handle_input_inline(now).then(|| IdleLoopGuard { guard, signals: &self.signals, now })
     }
 }
 
@@ -43,7 +43,7 @@ impl<M: Hosted> IdleLoopGuard<'_, M> {
     /// Handles `input`, and wakes the actor thread if work remains.
     pub(super) fn run(self, input: Input<M>) {
         let IdleLoopGuard { mut guard, signals, now } = self;
-        if guard.as_mut().is_some_and(|event_loop| event_loop.handle_quick_input(input, now)) {
+        if guard.as_mut().is_some_and(|event_loop| event_loop.handle_input_inline(input, now)) {
             drop(guard);
             signals.actor.ring();
         }

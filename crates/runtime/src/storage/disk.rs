@@ -58,7 +58,7 @@ impl<M: Hosted> DiskStore<M> {
         let store = files.lmdb.identity().store.0;
         let open = || Storage::open(&mut files, store, limits).map_err(|fault| OpenError::from_fault(path, fault));
         let storage = retry_without_reserve(path, open)?;
-        files.lmdb.budget.create_reserve();
+        files.lmdb.budget.create_reserve_file();
         files.lmdb.measure_disk();
         Ok(DiskStore { storage, files, last_committed: None })
     }

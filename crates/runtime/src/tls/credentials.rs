@@ -161,7 +161,7 @@ impl Credentials {
                     if skips_verification { WebPkiClientVerifier::no_client_auth() } else { verifier.clone() };
                 let config = config.map_err(|error| error.to_string())?.with_client_cert_verifier(verifier);
                 let config = config.with_single_cert(chain.clone(), key.clone_key()).map_err(wrong_key)?;
-                Some(Arc::new(without_resumption(config)))
+                Some(Arc::new(disable_session_resumption(config)))
             }
         };
         if requires_client_certificate && (client_roots.is_empty() || options.clients != TlsMode::Required) {
@@ -181,7 +181,7 @@ impl Credentials {
                 None => config.with_no_client_auth(),
             };
         let mut client_server_config =
-            without_resumption(config.with_single_cert(chain.clone(), key.clone_key()).map_err(wrong_key)?);
+            disable_session_resumption(config.with_single_cert(chain.clone(), key.clone_key()).map_err(wrong_key)?);
         // Prefer HTTP/2: a proxy offers both versions, but can forward gRPC only over HTTP/2.
         client_server_config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         let peer_dial_config = if roots.is_empty() {
@@ -314,7 +314,7 @@ pub(super) fn has_name(certificate: &CertificateDer<'_>, names: &[ServerName<'st
 
 /// Disables session resumption. A resumed session skips certificate verification, and so could
 /// outlive a revocation.
-fn without_resumption(mut config: ServerConfig) -> ServerConfig {
+fn disable_session_resumption(mut config: ServerConfig) -> ServerConfig {
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     config

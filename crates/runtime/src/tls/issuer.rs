@@ -84,16 +84,16 @@ pub(super) struct Issuer {
     unnamed_issuer: rcgen::Issuer<'static, CaKey>,
 }
 
-fn damaged_error(_: der::Error) -> String {
+fn damaged_certificate_error(_: der::Error) -> String {
     "it is damaged, or is not an X.509 certificate: copy it again".into()
 }
 
 impl Issuer {
     pub(super) fn new(certificate: CertificateDer<'static>, key: CaKey) -> Result<Issuer, String> {
-        let content = Certificate::from_der(&certificate).map_err(damaged_error)?.tbs_certificate().clone();
+        let content = Certificate::from_der(&certificate).map_err(damaged_certificate_error)?.tbs_certificate().clone();
         // OpenSSL uses the key identifier to find the CA that signed a certificate, so keep the
         // identifier that the CA's own certificate states.
-        let key_id = match content.get_extension::<SubjectKeyIdentifier>().map_err(damaged_error)? {
+        let key_id = match content.get_extension::<SubjectKeyIdentifier>().map_err(damaged_certificate_error)? {
             Some((_, id)) => KeyIdMethod::PreSpecified(id.0.as_bytes().to_vec()),
             None => KeyIdMethod::Sha256,
         };
@@ -107,16 +107,19 @@ impl Issuer {
     /// does not check them, because it accepts any certificate as a trust anchor.
     fn check_purpose(&self) -> Result<(), String> {
         let content = &self.content;
-        let constraints = content.get_extension::<BasicConstraints>().map_err(damaged_error)?;
+        let constraints = content.get_extension::<BasicConstraints>().map_err(damaged_certificate_error)?;
         let is_ca = constraints.map_or(content.version() == Version::V1, |(_, constraints)| constraints.ca);
         if !is_ca {
             return Err("this is not a CA certificate: create it with `basicConstraints=critical,CA:TRUE`".into());
         }
-        if content.get_extension::<KeyUsage>().map_err(damaged_error)?.is_some_and(|(_, usage)| !usage.key_cert_sign())
+        if content
+            .get_extension::<KeyUsage>()
+            .map_err(damaged_certificate_error)?
+            .is_some_and(|(_, usage)| !usage.key_cert_sign())
         {
             return Err("this CA may not sign certificates: create it with `keyUsage=keyCertSign,cRLSign`".into());
         }
-        let purposes = content.get_extension::<ExtendedKeyUsage>().map_err(damaged_error)?;
+        let purposes = content.get_extension::<ExtendedKeyUsage>().map_err(damaged_certificate_error)?;
         if purposes.is_some_and(|(_, all)| !all.0.contains(&ID_KP_SERVER_AUTH) || !all.0.contains(&ID_KP_CLIENT_AUTH)) {
             return Err("this CA does not permit both server and client authentication: create it without \
                  `extendedKeyUsage`"

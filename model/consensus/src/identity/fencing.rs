@@ -144,7 +144,7 @@ impl Identity {
     /// ignored: copies of a quorum's disks can decide things that the real cluster never did, such
     /// as a removal.
     fn is_known_copy(&self, peer: &Greeting) -> bool {
-        self.record.pins.get(&peer.node).is_some_and(|pin| pin.detects_copy(peer))
+        self.record.pins.get(&peer.node).is_some_and(|pin| pin.is_peer_on_copied_disk(peer))
     }
 
     /// Whether this node should ignore that `peer` has refused its connection. A refusal is ignored

@@ -9,7 +9,7 @@ const ROUND_TRIP_GAIN_MS_MIN: f64 = 20.0;
 
 /// Returns the round trip between two members. Load only inflates a measurement, so the smaller of
 /// the two directions is used. Returns `None` if either direction is too busy to measure.
-fn distance_ms(one: &Member, other: &Member) -> Option<f64> {
+fn round_trip_between_ms(one: &Member, other: &Member) -> Option<f64> {
     let measured = |from: &Member, to: &Member| {
         let distances = &from.status.as_ref()?.health_samples.as_ref()?.reading.distances_ms;
         distances.iter().find(|(node, _)| *node == to.node).map(|(_, ms)| *ms)
@@ -21,7 +21,7 @@ pub(super) fn check_leader_distance(overview: &ClusterOverview) -> Option<Findin
     let working = || overview.voters().filter(|voter| voter.in_contact && !voter.lags);
     let to_quorum_ms = |voter: &Member, unknown: f64| {
         let peers = working().filter(|peer| peer.node != voter.node);
-        let mut distances = Vec::from_iter(peers.map(|peer| distance_ms(voter, peer).unwrap_or(unknown)));
+        let mut distances = Vec::from_iter(peers.map(|peer| round_trip_between_ms(voter, peer).unwrap_or(unknown)));
         distances.sort_by(f64::total_cmp);
         distances.get(overview.quorum_size().checked_sub(2)?).copied()
     };

@@ -166,7 +166,7 @@ impl<M: Hosted> LmdbStore<M> {
         // the identity.
         self.identity = identity;
         self.journal_start = journal_start;
-        self.budget.set_used(used);
+        self.budget.set_table_sizes(used);
         Ok(())
     }
 
@@ -249,7 +249,7 @@ impl<M: Hosted> LmdbStore<M> {
         let journal_start = tables.journal_start(&txn).map_err(|why| OpenError::Damaged(self.path.clone(), why))?;
         drop(txn);
         self.journal_start = journal_start;
-        self.budget.set_history(committed.as_ref().map_or(0, |value| value.snapshot.machine.history_bytes()));
+        self.budget.set_history_bytes(committed.as_ref().map_or(0, |value| value.snapshot.machine.history_bytes()));
         self.committed = committed.map(Arc::new);
         self.snapshot_uses_second_pair = uses_second_pair.unwrap_or_default();
         Ok(self.committed.clone())
@@ -258,7 +258,7 @@ impl<M: Hosted> LmdbStore<M> {
     /// Whether it is worth retrying after a commit has run out of space: returns true if a similar
     /// commit may succeed now.
     pub(super) fn can_retry_commit(&mut self) -> bool {
-        self.budget.recreate_reserve();
+        self.budget.recreate_reserve_file();
         self.measure_disk();
         let free_bytes_in_file = self.free_bytes_in_file();
         self.budget.can_retry_commit(free_bytes_in_file)
@@ -355,7 +355,7 @@ impl<M: Hosted> LmdbStore<M> {
 
     /// Updates this struct and the space budget after a successful transaction.
     fn record_commit(&mut self, CommittedState { value, uses_second_pair, format, journal, used }: CommittedState<M>) {
-        self.budget.set_history(value.snapshot.machine.history_bytes());
+        self.budget.set_history_bytes(value.snapshot.machine.history_bytes());
         self.committed = Some(value);
         self.snapshot_uses_second_pair = uses_second_pair;
         self.has_failed = false;
@@ -364,7 +364,7 @@ impl<M: Hosted> LmdbStore<M> {
         if self.budget.usage().used.abs_diff(used.all) >= LARGE_TRANSACTION_BYTES {
             self.last_large_commit = Some(Instant::now());
         }
-        self.budget.set_used(used);
+        self.budget.set_table_sizes(used);
         self.budget.count_commit();
         self.measure_disk();
     }
@@ -456,7 +456,7 @@ impl<M: Hosted> LmdbStore<M> {
         let Environment { env, tables } = self.environment.as_ref().ok_or_else(closed)?;
         let before = self.committed.clone().unwrap_or_default();
         let format = self.format_with(value);
-        let mut limit = self.budget.limit_for_class(class, value.snapshot.machine.history_bytes());
+        let mut limit = self.budget.size_limit_for_commit_class(class, value.snapshot.machine.history_bytes());
         if value.arriving.is_some() && changes_incoming_snapshot(&before, value) {
             limit = limit.min(self.budget.limit_for_incoming_snapshot());
         }

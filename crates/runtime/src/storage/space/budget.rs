@@ -43,9 +43,9 @@ use std::path::{Path, PathBuf};
 const LIMIT_FACTOR_WITHOUT_CLIENT_DATA: u64 = 2;
 /// If the reserve file (which sets disk space aside for when the disk is full) is missing, the
 /// store tries to recreate it once per this many commits.
-const RESERVE_RETRY_INTERVAL_COMMITS: u32 = 1024;
+const RESERVE_FILE_RETRY_INTERVAL_COMMITS: u32 = 1024;
 /// The maximum size in bytes of the safety margin: the disk space that new writes may not use.
-pub(super) const MARGIN_BYTES_MAX: u64 = 64 << 20;
+pub(super) const SAFETY_MARGIN_BYTES_MAX: u64 = 64 << 20;
 /// Writes that are already in flight may use the disk's safety margin, which is closed to new
 /// writes. The margin divided by this number is the part that even they must leave free.
 const IN_FLIGHT_MARGIN_DIVISOR: u64 = 8;
@@ -54,7 +54,7 @@ const IN_FLIGHT_MARGIN_DIVISOR: u64 = 8;
 const LOW_SPACE_MARGIN_FACTOR: u64 = 4;
 /// A disk whose capacity is below this many bytes always counts as low on space, because one
 /// snapshot could fill it.
-const SMALL_DISK_BYTES: u64 = 512 << 20;
+const SMALL_DISK_THRESHOLD_BYTES: u64 = 512 << 20;
 /// The minimum number of bytes of log entries that one LMDB transaction applies to the stored
 /// snapshot, when the log is compacted in steps because disk space is low.
 const COMPACTION_STEP_BYTES_MIN: u64 = 1 << 20;
@@ -170,7 +170,7 @@ impl SpaceBudget {
             free: u64::MAX,
             unused: UnusedPages::default(),
             capacity: u64::MAX,
-            small_disk_bytes: SMALL_DISK_BYTES,
+            small_disk_bytes: SMALL_DISK_THRESHOLD_BYTES,
             shortage: None,
             has_reserve: false,
             reserved_journal_bytes: 0,
@@ -211,14 +211,14 @@ impl SpaceBudget {
     /// Computes how much space is left for new log entries and client data, and whether a large
     /// value would be refused.
     fn assess(&self, usage: Usage) -> SpaceAssessment {
-        let guaranteed_bytes = self.guaranteed_bytes();
+        let guaranteed_log_space_bytes = self.guaranteed_log_space_bytes();
         let live = Usage { used: self.used.saturating_sub(self.history + self.log), ..usage };
         let below_hard_limit = (self.limit + self.limit / 5 * 2).saturating_sub(usage.used);
         // Cap the size of a single value at the most space that this node could ever offer the
         // leader. A larger value is then refused at once, instead of waiting for space that never
         // comes.
-        let largest = if guaranteed_bytes < self.entry_bytes as u64 {
-            guaranteed_bytes
+        let largest = if guaranteed_log_space_bytes < self.entry_bytes as u64 {
+            guaranteed_log_space_bytes
         } else {
             below_hard_limit.max(self.limit / 2)
         };
@@ -232,10 +232,10 @@ impl SpaceBudget {
         // leader until half of the margin is used, so that writes admitted just before the refusals
         // began can finish.
         let has_disk_space = usage.used < self.capacity - self.margin() / 2;
-        let is_tight = usage.is_nearly_full() || guaranteed_bytes < IN_FLIGHT_BYTES_MIN as u64;
+        let is_tight = usage.is_nearly_full() || guaranteed_log_space_bytes < IN_FLIGHT_BYTES_MIN as u64;
         let refuses_large_values = below_limit < (self.entry_bytes as u64).min(usage.limit / 4);
         let space = Room {
-            held: if has_disk_space { guaranteed_bytes.min(fits).min(below_hard_limit) } else { 0 },
+            held: if has_disk_space { guaranteed_log_space_bytes.min(fits).min(below_hard_limit) } else { 0 },
             held_max: self.limit.min(reserve::credit(Limits::PRODUCTION.ring_max) as u64),
             free,
             is_tight,
@@ -246,7 +246,7 @@ impl SpaceBudget {
 
     /// Returns how many bytes of new log entries are sure to fit on the disk, without using the
     /// space that is reserved for deletes.
-    fn guaranteed_bytes(&self) -> u64 {
+    fn guaranteed_log_space_bytes(&self) -> u64 {
         if self.has_reserve {
             return reserve::credit(self.reserved_journal_bytes) as u64;
         }
@@ -260,14 +260,14 @@ impl SpaceBudget {
 
     /// Measures the capacity of the disk. `file` is the size of the data file in bytes.
     pub(crate) fn measure_disk(&mut self, file: u64) {
-        let before = self.has_reached_margin();
+        let before = self.has_reached_safety_margin();
         let reserve = if self.has_reserve { 0 } else { reserve::BYTES as u64 };
         self.free = full_disk::free_bytes(&self.path);
         // If the reserve file is missing, subtract the space needed to recreate it. Subtract it
         // only from the free space, because the data file's own pages stay usable.
         self.capacity = self.free.saturating_sub(reserve).saturating_add(file);
         self.unused.measure(file, self.used);
-        if self.has_reached_margin() && !before {
+        if self.has_reached_safety_margin() && !before {
             let path = self.path.display();
             let free = self.capacity.saturating_sub(self.used);
             tracing::warn!(%path, free, "the file system is nearly full: free some space, or delete keys");
@@ -276,11 +276,11 @@ impl SpaceBudget {
 
     /// Returns the safety margin in bytes: the disk space that new writes may not use.
     fn margin(&self) -> u64 {
-        (self.capacity / 10).min(MARGIN_BYTES_MAX)
+        (self.capacity / 10).min(SAFETY_MARGIN_BYTES_MAX)
     }
 
     /// Whether the store has filled the disk up to the safety margin, which new writes may not use.
-    fn has_reached_margin(&self) -> bool {
+    fn has_reached_safety_margin(&self) -> bool {
         self.used >= self.capacity - self.margin()
     }
 
@@ -317,13 +317,13 @@ impl SpaceBudget {
 
     /// The maximum size of the store after a commit of `class`, in bytes. `history` is the size of
     /// the old revisions.
-    pub(crate) fn limit_for_class(&self, class: SpaceClass, history: u64) -> u64 {
+    pub(crate) fn size_limit_for_commit_class(&self, class: SpaceClass, history: u64) -> u64 {
         match class {
             SpaceClass::Values => {
                 let configured = Usage { used: self.used, limit: self.limit }.limit_for_client_data();
                 // Even above the limit, allow a commit that shrinks the store: a commit may contain
                 // both puts and deletes, and the deletes may free more space than the puts use.
-                self.limit_for_values(configured, history).max(self.used.saturating_sub(1))
+                self.size_limit_for_client_data(configured, history).max(self.used.saturating_sub(1))
             }
             SpaceClass::Snapshot | SpaceClass::Entries => self.limit_without_values,
             SpaceClass::Marks => u64::MAX,
@@ -339,37 +339,40 @@ impl SpaceBudget {
     /// Returns the maximum size of the store after a commit that adds client data. `bytes` is the
     /// limit for current data. `history` is the size of the old revisions, which is allowed on top
     /// of that.
-    fn limit_for_values(&self, bytes: u64, history: u64) -> u64 {
+    fn size_limit_for_client_data(&self, bytes: u64, history: u64) -> u64 {
         // Let old revisions add at most half of the configured limit. Commits that add no client
         // data may use twice the limit, so at least half of the limit always remains for those
         // commits.
-        let on_disk =
-            if self.guaranteed_bytes() == 0 { 0 } else { self.capacity - self.margin() / IN_FLIGHT_MARGIN_DIVISOR };
+        let on_disk = if self.guaranteed_log_space_bytes() == 0 {
+            0
+        } else {
+            self.capacity - self.margin() / IN_FLIGHT_MARGIN_DIVISOR
+        };
         (bytes + history.min(self.limit / 2)).min(on_disk)
     }
 
     /// Records how many bytes of the stored snapshot are old revisions of keys.
-    pub(crate) fn set_history(&mut self, bytes: u64) {
+    pub(crate) fn set_history_bytes(&mut self, bytes: u64) {
         self.history = bytes;
     }
 
     /// Records the size of the tables after a commit.
-    pub(crate) fn set_used(&mut self, used: TableSizes) {
+    pub(crate) fn set_table_sizes(&mut self, used: TableSizes) {
         self.used = used.all;
         self.log = used.log;
     }
 
     /// Creates the reserve file, which sets disk space aside for when the disk is full. Does
     /// nothing if the disk has no space for the file.
-    pub(crate) fn create_reserve(&mut self) {
+    pub(crate) fn create_reserve_file(&mut self) {
         self.has_reserve = reserve::create(&self.path).is_ok();
     }
 
     /// Recreates the reserve file, which sets disk space aside, if it is missing. Does nothing
     /// while the disk is so full that the next commit would have to delete the file again.
-    pub(crate) fn recreate_reserve(&mut self) {
+    pub(crate) fn recreate_reserve_file(&mut self) {
         if !self.has_reserve && full_disk::free_bytes(&self.path) >= (reserve::BYTES + 2 * IN_FLIGHT_BYTES_MIN) as u64 {
-            self.create_reserve();
+            self.create_reserve_file();
         }
     }
 
@@ -398,9 +401,9 @@ impl SpaceBudget {
     pub(crate) fn count_commit(&mut self) {
         if !self.has_reserve {
             self.commits_without_reserve += 1;
-            if self.commits_without_reserve >= RESERVE_RETRY_INTERVAL_COMMITS {
+            if self.commits_without_reserve >= RESERVE_FILE_RETRY_INTERVAL_COMMITS {
                 self.commits_without_reserve = 0;
-                self.recreate_reserve();
+                self.recreate_reserve_file();
             }
         }
     }
@@ -456,7 +459,7 @@ impl SpaceBudget {
             // space.
             Some(SpaceShortage::Values) => {
                 let min_free = (SMALL_COMMIT_BYTES as u64).min(self.limit / 40);
-                self.used + min_free <= self.limit_for_values(self.limit, self.history)
+                self.used + min_free <= self.size_limit_for_client_data(self.limit, self.history)
             }
             // There is enough space if the data file has gained enough free pages for the failed
             // commit, or if the disk can hold that commit.

@@ -1,6 +1,6 @@
 //! Estimates how much disk space a store will need, before it is created.
 
-use super::budget::MARGIN_BYTES_MAX;
+use super::budget::SAFETY_MARGIN_BYTES_MAX;
 use super::reserve;
 use crate::storage::journal;
 use crate::storage::lmdb::layout::PAGE_BYTES;
@@ -29,5 +29,5 @@ pub fn bytes_on_disk(bytes: usize) -> RangeInclusive<u64> {
 /// The free disk space that a new store needs in order to hold `bytes` bytes and still accept
 /// writes.
 pub fn required_free_bytes(bytes: u64) -> u64 {
-    bytes + (bytes / 9).min(MARGIN_BYTES_MAX) + (journal::BYTES + reserve::BYTES) as u64
+    bytes + (bytes / 9).min(SAFETY_MARGIN_BYTES_MAX) + (journal::BYTES + reserve::BYTES) as u64
 }
