@@ -274,7 +274,7 @@ impl LevelGate {
             return Ok(answer);
         }
         let state = self.node.confirmed_state(context, consistency).await?;
-        let returned = state.machine.read(&self.auth.store_caller_in_state(context, &state), &read);
+        let returned = state.machine.read(&self.auth.caller_for_state_machine(context, &state), &read);
         Ok((into_read_result(Arc::new(returned))?, state.applied))
     }
 
@@ -358,7 +358,11 @@ impl LevelGate {
         // This node may lag behind the node that opened the session, so catch up with the log and
         // check again.
         let state = Box::pin(self.node.confirmed_state(context, Consistency::Linearizable)).await?;
-        Ok(session.may_be_issued_by(cluster_id_in(&state), &self.auth.users_of(&state.machine.permissions()), &caller))
+        Ok(session.may_be_issued_by(
+            cluster_id_in(&state),
+            &self.auth.user_table_in(&state.machine.permissions()),
+            &caller,
+        ))
     }
 
     /// Refuses a request whose session was issued by another cluster. In this cluster, the same

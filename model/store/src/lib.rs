@@ -627,7 +627,7 @@ impl StateMachine for Mvcc {
             {
                 LEVEL_3
             }
-            Command::Call(call) if call.needs_level_3() => LEVEL_3,
+            Command::Call(call) if call.needs_feature_level_3() => LEVEL_3,
             Command::Call(_) | Command::Maintain(_) => LEVEL,
             Command::Write { .. } | Command::Collect { .. } | Command::RaiseFloor { .. } => 0,
         }

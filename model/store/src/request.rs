@@ -214,7 +214,7 @@ impl Call {
     }
 
     /// Whether the call uses a variant that a node of feature level 2 cannot decode.
-    pub(super) fn needs_level_3(&self) -> bool {
+    pub(super) fn needs_feature_level_3(&self) -> bool {
         use Request::{Alarm, LimitRequests, Roles};
         matches!(self.caller, Caller::Login(..) | Caller::InitialMember)
             || matches!(

@@ -15,7 +15,7 @@ use base64::engine::general_purpose::STANDARD;
 use paxos_model::mvcc::{Access, Caller, Error, Grant, PasswordHash, Required, RoleChange, Users};
 use std::sync::Arc;
 
-type ChangeResult = Result<HeaderResponse, Status>;
+type AuthChangeResult = Result<HeaderResponse, Status>;
 
 pub(super) async fn authenticate(call: &Call, request: AuthenticateRequest) -> Result<AuthenticateResponse, Status> {
     let login = call.service().users.log_in(&call.context(), &request.name, request.password).await?;
@@ -37,15 +37,15 @@ pub(super) async fn status(call: &Call, _: Empty) -> Result<AuthStatusResponse, 
     })
 }
 
-async fn apply_role_change(call: &Call, change: RoleChange) -> ChangeResult {
+async fn apply_role_change(call: &Call, change: RoleChange) -> AuthChangeResult {
     Ok(HeaderResponse { header: call.header(call.service().users.change_roles(&call.context(), change).await?) })
 }
 
-pub(super) async fn enable(call: &Call, _: Empty) -> ChangeResult {
+pub(super) async fn enable(call: &Call, _: Empty) -> AuthChangeResult {
     apply_role_change(call, RoleChange::Enforce(true)).await
 }
 
-pub(super) async fn disable(call: &Call, _: Empty) -> ChangeResult {
+pub(super) async fn disable(call: &Call, _: Empty) -> AuthChangeResult {
     apply_role_change(call, RoleChange::Enforce(false)).await
 }
 
@@ -59,7 +59,7 @@ async fn password_hash(call: &Call, password: String, hashed: &str) -> Result<Pa
     hash.ok_or(Code::InvalidArgument.with_text("hashedPassword is not a base64-encoded bcrypt hash"))
 }
 
-pub(super) async fn add_user(call: &Call, request: AuthUserAddRequest) -> ChangeResult {
+pub(super) async fn add_user(call: &Call, request: AuthUserAddRequest) -> AuthChangeResult {
     let hash = match request.options {
         Some(options) if options.no_password => None,
         _ => Some(password_hash(call, request.password, &request.hashed_password).await?),
@@ -68,34 +68,34 @@ pub(super) async fn add_user(call: &Call, request: AuthUserAddRequest) -> Change
 }
 
 /// Changes a user's password. As in etcd, an empty password disables the user's login.
-pub(super) async fn set_password(call: &Call, request: AuthUserPasswordRequest) -> ChangeResult {
+pub(super) async fn set_password(call: &Call, request: AuthUserPasswordRequest) -> AuthChangeResult {
     let AuthUserPasswordRequest { name, password, hashed_password } = request;
     let is_empty = password.is_empty() && hashed_password.is_empty();
     let hash = if is_empty { None } else { Some(password_hash(call, password, &hashed_password).await?) };
     apply_role_change(call, RoleChange::SetPassword(name.into(), hash)).await
 }
 
-pub(super) async fn remove_user(call: &Call, request: AuthNameRequest) -> ChangeResult {
+pub(super) async fn remove_user(call: &Call, request: AuthNameRequest) -> AuthChangeResult {
     apply_role_change(call, RoleChange::RemoveUser(request.name.into())).await
 }
 
-pub(super) async fn grant_role(call: &Call, request: AuthUserGrantRequest) -> ChangeResult {
+pub(super) async fn grant_role(call: &Call, request: AuthUserGrantRequest) -> AuthChangeResult {
     apply_role_change(call, RoleChange::GiveRole(request.user.into(), request.role.into())).await
 }
 
-pub(super) async fn revoke_role(call: &Call, request: AuthUserRevokeRequest) -> ChangeResult {
+pub(super) async fn revoke_role(call: &Call, request: AuthUserRevokeRequest) -> AuthChangeResult {
     apply_role_change(call, RoleChange::TakeRole(request.name.into(), request.role.into())).await
 }
 
-pub(super) async fn add_role(call: &Call, request: AuthNameRequest) -> ChangeResult {
+pub(super) async fn add_role(call: &Call, request: AuthNameRequest) -> AuthChangeResult {
     apply_role_change(call, RoleChange::AddRole(request.name.into())).await
 }
 
-pub(super) async fn remove_role(call: &Call, request: AuthRoleRequest) -> ChangeResult {
+pub(super) async fn remove_role(call: &Call, request: AuthRoleRequest) -> AuthChangeResult {
     apply_role_change(call, RoleChange::RemoveRole(request.role.into())).await
 }
 
-pub(super) async fn grant_permission(call: &Call, request: AuthRoleGrantRequest) -> ChangeResult {
+pub(super) async fn grant_permission(call: &Call, request: AuthRoleGrantRequest) -> AuthChangeResult {
     let asked = request.perm.ok_or(Code::InvalidArgument.with_text("etcdserver: permission not given"))?;
     let access = Access::ALL
         .get(asked.kind as usize)
@@ -104,12 +104,12 @@ pub(super) async fn grant_permission(call: &Call, request: AuthRoleGrantRequest)
     apply_role_change(call, RoleChange::Grant(request.name.into(), grant)).await
 }
 
-pub(super) async fn revoke_permission(call: &Call, request: AuthRoleRevokeRequest) -> ChangeResult {
+pub(super) async fn revoke_permission(call: &Call, request: AuthRoleRevokeRequest) -> AuthChangeResult {
     apply_role_change(call, RoleChange::Revoke(request.role.into(), key_range(&request.key, &request.range_end))).await
 }
 
 /// Runs `query` on the user table, and returns the resulting user or role names.
-async fn query_names(
+async fn query_user_or_role_names(
     call: &Call,
     query: impl FnOnce(&Users, &Caller) -> Result<Vec<Arc<str>>, Error>,
 ) -> Result<AuthRoleListResponse, Status> {
@@ -118,19 +118,20 @@ async fn query_names(
 }
 
 pub(super) async fn get_user(call: &Call, request: AuthNameRequest) -> Result<AuthRoleListResponse, Status> {
-    query_names(call, |users, caller| users.roles_of(caller, &request.name).map(Vec::from)).await
+    query_user_or_role_names(call, |users, caller| users.roles_of(caller, &request.name).map(Vec::from)).await
 }
 
 pub(super) async fn list_users(call: &Call, _: Empty) -> Result<AuthUserListResponse, Status> {
     let all = |users: &Users| users.all().iter().map(|user| user.name.clone()).collect();
     let found =
-        query_names(call, |users, caller| users.authorize(caller, &Required::Admin).map(|()| all(users))).await?;
+        query_user_or_role_names(call, |users, caller| users.authorize(caller, &Required::Admin).map(|()| all(users)))
+            .await?;
     Ok(AuthUserListResponse { header: found.header, users: found.roles })
 }
 
 pub(super) async fn list_roles(call: &Call, _: Empty) -> Result<AuthRoleListResponse, Status> {
     let all = |users: &Users| users.roles().roles.iter().map(|role| role.name.clone()).collect();
-    query_names(call, |users, caller| users.authorize(caller, &Required::Admin).map(|()| all(users))).await
+    query_user_or_role_names(call, |users, caller| users.authorize(caller, &Required::Admin).map(|()| all(users))).await
 }
 
 pub(super) async fn get_role(call: &Call, request: AuthRoleRequest) -> Result<AuthRoleGetResponse, Status> {

@@ -162,7 +162,7 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
         }
     }
     drop(listeners);
-    permits.until_all_free().await;
+    permits.wait_until_all_released().await;
 }
 
 /// Whenever memory is short, cancels the calls of clients that have stalled. Never returns.

@@ -63,7 +63,7 @@ pub(crate) fn run(client: &Client, task: &ImportTask) -> Result<(), Exit> {
         Err(why) => output::note(&format!("etcd's users and roles are not copied: {why}")),
     }
     if (task.etcd_user.is_some() || task.etcd_cert.is_some()) && !copied.is_ok_and(|count| count > 0) {
-        restore::warn_if_open(client, "you gave credentials for etcd");
+        restore::warn_if_access_control_is_off(client, "you gave credentials for etcd");
     }
     output::print_write_result(&json!({
         "revision": summary.revision,
@@ -82,7 +82,7 @@ fn importable_roles(client: &Client, etcd: &mut EtcdClient) -> Result<Roles, Str
     if roles == Roles::default() {
         return Ok(roles);
     }
-    if restore::is_below_level(client, LEVEL_3) {
+    if restore::is_below_feature_level(client, LEVEL_3) {
         return Err(format!("importing users and roles needs feature level {LEVEL_3}"));
     }
     // In a cluster that has users, the copied users would take effect at once, and any certificate

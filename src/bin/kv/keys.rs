@@ -10,7 +10,7 @@ use serde_json::Value;
 
 /// The maximum number of attempts to list the keys. An attempt fails if the cluster compacts the
 /// revision that is being listed before the last page is read.
-const ATTEMPTS_MAX: u32 = 3;
+const LISTING_ATTEMPTS_MAX: u32 = 3;
 
 pub(crate) fn run(client: &Client, prefix: &str, start: &str, limit: Option<u64>) -> Result<(), Exit> {
     let mut query = Query { limit: limit.unwrap_or(u64::MAX), keys_only: true, ..Query::prefix(prefix) };
@@ -44,7 +44,7 @@ fn fetch_all_keys(client: &Client, query: &Query) -> Result<Vec<Vec<u8>>, Error>
         match pages.next_page() {
             Ok(Some(page)) => keys.extend(page.into_iter().map(|entry| entry.key)),
             Ok(None) => return Ok(keys),
-            Err(HistoryError::Compacted { .. }) if attempt < ATTEMPTS_MAX => {
+            Err(HistoryError::Compacted { .. }) if attempt < LISTING_ATTEMPTS_MAX => {
                 pages = PageReader::new(client, query.clone());
                 keys.clear();
                 attempt += 1;

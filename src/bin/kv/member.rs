@@ -14,7 +14,7 @@ fn is_members_response(body: &Value) -> bool {
     body["members"].is_array()
 }
 
-fn is_change_response(body: &Value) -> bool {
+fn is_membership_change_response(body: &Value) -> bool {
     body["may_fail"].is_object()
 }
 
@@ -24,12 +24,12 @@ pub(crate) fn run(client: &Client, task: MemberSubcommand) -> Result<(), Failure
         MemberSubcommand::Add { address, http, learner, options } => {
             let role = if learner { "learner" } else { "voter" };
             let body = [("rpc", Some(json!(address))), ("http", http.map(Value::from)), ("role", Some(json!(role)))];
-            request_change(client, "POST", "/members", body.into(), &options)
+            request_membership_change(client, "POST", "/members", body.into(), &options)
         }
         MemberSubcommand::Replace { node, address, http, options } => {
             let body =
                 [("rpc", Some(json!(address))), ("http", http.map(Value::from)), ("replaces", Some(json!(node)))];
-            request_change(client, "POST", "/members", body.into(), &options)
+            request_membership_change(client, "POST", "/members", body.into(), &options)
         }
         MemberSubcommand::Promote { node, options } => {
             update_member(client, node, [("role", Some(json!("voter")))].into(), &options)
@@ -44,7 +44,7 @@ pub(crate) fn run(client: &Client, task: MemberSubcommand) -> Result<(), Failure
             &options,
         ),
         MemberSubcommand::Remove { node, options } => {
-            request_change(client, "DELETE", &format!("/members/{node}"), Vec::new(), &options)
+            request_membership_change(client, "DELETE", &format!("/members/{node}"), Vec::new(), &options)
         }
     }
 }
@@ -58,19 +58,19 @@ fn update_member(
     fields: BodyFields,
     options: &MembershipChangeOptions,
 ) -> Result<(), Failure> {
-    request_change(client, "PUT", &format!("/members/{node}"), fields, options)
+    request_membership_change(client, "PUT", &format!("/members/{node}"), fields, options)
 }
 
 /// Requests a membership change, prints the next steps, and with `--wait` waits until the change is
 /// complete.
-fn request_change(
+fn request_membership_change(
     client: &Client,
     method: &'static str,
     path: &str,
     fields: BodyFields,
     options: &MembershipChangeOptions,
 ) -> Result<(), Failure> {
-    let mut request = client.request(method, path, is_change_response);
+    let mut request = client.request(method, path, is_membership_change_response);
     for (name, is_set) in [("dry_run", options.dry_run), ("force", options.force)] {
         if is_set {
             request.add_parameter(&format!("{name}=true"));
@@ -108,13 +108,13 @@ fn request_change(
         }
     }
     if options.wait && !options.dry_run {
-        wait_for_change(client, &changed["node"])?;
+        wait_for_membership_change(client, &changed["node"])?;
     }
     Ok(())
 }
 
 /// Waits until no membership change is in progress, and `node` has reached its target role.
-fn wait_for_change(client: &Client, node: &Value) -> Result<(), Failure> {
+fn wait_for_membership_change(client: &Client, node: &Value) -> Result<(), Failure> {
     let mut has_noted = false;
     loop {
         let answer = client.poll(client.request("GET", "/members?settled=true", is_members_response))?;

@@ -2,7 +2,7 @@
 //! users that the backup needs.
 
 use super::output;
-use super::restore::{fetch_users, is_below_level};
+use super::restore::{fetch_users, is_below_feature_level};
 use super::status::query_every_node;
 use paxos::backup::format2::Line;
 use paxos::model::mvcc::{Account, LEVEL_3, Required, Roles};
@@ -48,7 +48,7 @@ impl RestoreRequirements {
         let statuses: Vec<Value> = query_every_node(client).into_iter().filter_map(|node| node.status.ok()).collect();
         let mut problems: Vec<String> = statuses.iter().filter_map(|status| self.node_space_problem(status)).collect();
         problems.extend(self.shared_space_problem(&statuses).filter(|_| problems.is_empty()));
-        if self.roles != Roles::default() && is_below_level(client, LEVEL_3) {
+        if self.roles != Roles::default() && is_below_feature_level(client, LEVEL_3) {
             problems.push(format!("roles and passwords need feature level {LEVEL_3}: run `kv upgrade finish`"));
         }
         if !self.accounts.is_empty() {

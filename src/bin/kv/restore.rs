@@ -48,7 +48,7 @@ enum RestoreStage {
 
 /// Returns the stage in which a line is restored, and its approximate size in bytes. Returns `None`
 /// for users and roles.
-fn stage_and_size(line: &Line) -> Option<(RestoreStage, usize)> {
+fn restore_stage_and_size(line: &Line) -> Option<(RestoreStage, usize)> {
     let (exists, lease, bytes) = match line {
         Line::Entry(entry) => (!entry.val.is_empty(), 0, entry.key.len() + entry.val.len()),
         Line::Key(key) => (key.record().exists(), key.record().lease, key.record().size()),
@@ -111,7 +111,7 @@ pub(super) fn restore_from_input(
     let mut requirements = RestoreRequirements::default();
     let (head, state) = for_each_line(&mut input, &bad_file, |line| {
         requirements.add(&line);
-        match stage_and_size(&line) {
+        match restore_stage_and_size(&line) {
             Some((stage, _)) => drop(stages.insert(stage)),
             None => users.push(line),
         }
@@ -133,14 +133,14 @@ pub(super) fn restore_from_input(
         }
         EarlierRestoreState::Complete { keys, floor } => {
             if contents.state.as_ref().is_some_and(|state| state.users == Users::Enforced) {
-                warn_if_open(client, "this resumed restore has not written the backup's users");
+                warn_if_access_control_is_off(client, "this resumed restore has not written the backup's users");
             }
             Ok(summary_json(&contents, 0, keys, floor))
         }
     });
     let summary = summary.map_err(|failure| match failure {
-        Failure::Usage(why) => Failure::Usage(why + &users_hint(client, &contents)),
-        Failure::Unknown(why) => Failure::Unknown(why + &users_hint(client, &contents)),
+        Failure::Usage(why) => Failure::Usage(why + &access_control_hint(client, &contents)),
+        Failure::Unknown(why) => Failure::Unknown(why + &access_control_hint(client, &contents)),
         other => other,
     })?;
     warn_if_users_lost(client, contents.state.map(|state| state.users));
@@ -192,10 +192,10 @@ fn summary_json(contents: &BackupContents, restored: u64, present: u64, floor: u
 }
 
 pub(super) fn is_below_level_2(client: &Client) -> bool {
-    is_below_level(client, mvcc::LEVEL)
+    is_below_feature_level(client, mvcc::LEVEL)
 }
 
-pub(super) fn is_below_level(client: &Client, level: u32) -> bool {
+pub(super) fn is_below_feature_level(client: &Client, level: u32) -> bool {
     let status = client.read(client.request("GET", "/status", answer::is_status));
     // The first release has no feature levels.
     status.is_ok_and(|status| status["level"]["present"].as_u64().unwrap_or(0) < level.into())
@@ -210,7 +210,7 @@ pub(super) fn fetch_users(client: &Client) -> Result<Value, Failure> {
 /// Returns a hint about access control to append to a restore error, or an empty string. The hint
 /// says either that the caller is not an administrator, or that the restored data is not protected
 /// yet.
-fn users_hint(client: &Client, contents: &BackupContents) -> String {
+fn access_control_hint(client: &Client, contents: &BackupContents) -> String {
     let is_protected = contents.state.as_ref().is_some_and(|state| matches!(state.users, Users::Enforced));
     match (!contents.users.is_empty()).then(|| fetch_users(client)) {
         Some(Err(Failure::Usage(_))) => {
@@ -238,11 +238,11 @@ fn warn_if_users_lost(client: &Client, users: Option<Users>) {
         }
         None => {}
     }
-    warn_if_open(client, "the backup has no users");
+    warn_if_access_control_is_off(client, "the backup has no users");
 }
 
 /// Warns if the cluster requires no authentication. `cause` says why no users were restored.
-pub(super) fn warn_if_open(client: &Client, cause: &str) {
+pub(super) fn warn_if_access_control_is_off(client: &Client, cause: &str) {
     let remedy = "`node token` makes the first user";
     match fetch_users(client) {
         Ok(users) if users["needs_rights"] == true => {}
@@ -276,7 +276,7 @@ fn for_each_batch_of_stage(
     let mut batch = Vec::new();
     let mut bytes = 0;
     for_each_line(input, changed, |line| {
-        let Some((_, size)) = stage_and_size(&line).filter(|(line_stage, _)| *line_stage == stage) else {
+        let Some((_, size)) = restore_stage_and_size(&line).filter(|(line_stage, _)| *line_stage == stage) else {
             return Ok(());
         };
         if batch.len() >= count_max || !batch.is_empty() && bytes + size > REQUEST_TARGET_BYTES {

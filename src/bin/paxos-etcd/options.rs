@@ -249,7 +249,7 @@ impl<'a> FlagOptions<'a> {
     pub(crate) fn read_tls(&mut self, folder: &Path) -> Result<(), String> {
         let FlagOptions { flags, config, client_urls, peer_urls } = self;
         let serving = &mut config.serving;
-        let self_signed = |subdirectory: &str, urls: &[Url]| security::SelfSignedRequest {
+        let self_signed = |subdirectory: &str, urls: &[Url]| security::SelfSignedCertificateOptions {
             directory: folder.join(subdirectory),
             hosts: Vec::from_iter(urls.iter().map(|url| url.bare_host().to_owned())),
         };

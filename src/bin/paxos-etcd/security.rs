@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 pub(crate) type TlsSettings = Option<(TlsOptions, TlsRules)>;
 
 /// Where to create a self-signed certificate if the operator provides none, and for which hosts.
-pub(crate) struct SelfSignedRequest {
+pub(crate) struct SelfSignedCertificateOptions {
     pub(crate) directory: PathBuf,
     pub(crate) hosts: Vec<String>,
 }
@@ -68,7 +68,10 @@ struct SelfSignedPaths {
     ca: PathBuf,
 }
 
-fn create_self_signed(flags: &Flags, request: SelfSignedRequest) -> Result<SelfSignedPaths, String> {
+fn create_self_signed_certificate(
+    flags: &Flags,
+    request: SelfSignedCertificateOptions,
+) -> Result<SelfSignedPaths, String> {
     let directory = request.directory.as_path();
     let wanted_years = flags.number("self-signed-cert-validity")?;
     let years = wanted_years.clamp(1, 100);
@@ -91,7 +94,7 @@ fn create_self_signed(flags: &Flags, request: SelfSignedRequest) -> Result<SelfS
 }
 
 /// Copies the self-signed certificates to the paths that etcd uses, since scripts read them there.
-pub(crate) fn publish_self_signed(directory: &EtcdDirectory) {
+pub(crate) fn copy_self_signed_certificates_to_etcd_paths(directory: &EtcdDirectory) {
     for side in ["fixtures/client", "fixtures/peer"] {
         let from = directory.member.join(side);
         let to = directory.path.join(side);
@@ -136,7 +139,7 @@ fn certificate_login(flags: &Flags, has_ca: bool) -> CertificateLogin {
 }
 
 /// Returns the system's file of trusted CAs, for use when the CA flag `flag` is absent.
-pub(crate) fn system_cas(flag: &str) -> Result<PathBuf, String> {
+pub(crate) fn system_ca_bundle_path(flag: &str) -> Result<PathBuf, String> {
     // Go's TLS library reads `SSL_CERT_FILE`, so operators of etcd may rely on that variable.
     let chosen = std::env::var_os("SSL_CERT_FILE").filter(|file| !file.is_empty()).map(PathBuf::from);
     if std::env::var_os("SSL_CERT_DIR").is_some_and(|directory| !directory.is_empty()) {
@@ -167,7 +170,7 @@ fn read_tls_flags(
     flags: &Flags,
     names: &TlsFlagNames,
     has_https: bool,
-    self_signed: SelfSignedRequest,
+    self_signed: SelfSignedCertificateOptions,
 ) -> Result<TlsSettings, String> {
     let TlsFlagNames { certificate, key, ca, client_cert_auth, revoked, hosts, common_names, auto_tls, .. } = *names;
     let restrictions = changed_flags(flags, &[client_cert_auth, revoked, hosts, common_names]);
@@ -193,7 +196,7 @@ fn read_tls_flags(
                 format!("--{auto_tls} turns certificate verification off: give --{certificate} and --{key} instead");
             have_no_effect(&[restrictions, other_files], &why)?;
             rules.skips_verification = true;
-            let SelfSignedPaths { certificate, key, ca } = create_self_signed(flags, self_signed)?;
+            let SelfSignedPaths { certificate, key, ca } = create_self_signed_certificate(flags, self_signed)?;
             return Ok(Some((options_of(certificate, key, Some(ca)), rules)));
         }
         _ => return Err(format!("a URL with https:// needs --{certificate} and --{key}, or --{auto_tls} alone")),
@@ -203,7 +206,7 @@ fn read_tls_flags(
         flags.refuse_unless_from_file(format!(
             "--{name} needs --{ca}: without that flag, every CA in the system's trust store would be accepted"
         ))?;
-        options.ca = Some(system_cas(ca)?);
+        options.ca = Some(system_ca_bundle_path(ca)?);
         rules.has_system_cas = true;
     }
     let has_ca = options.ca.is_some();
@@ -216,7 +219,7 @@ fn read_tls_flags(
 pub(crate) fn client_settings(
     flags: &Flags,
     ports: &[Port],
-    self_signed: SelfSignedRequest,
+    self_signed: SelfSignedCertificateOptions,
 ) -> Result<TlsSettings, String> {
     let has_https = ports.iter().any(|port| port.audience != PortAudience::Peers && !port.is_plain);
     let min_version = flags.one_of("tls-min-version", &["TLS1.2", "TLS1.3"])?;
@@ -240,7 +243,7 @@ pub(crate) fn client_settings(
 pub(crate) fn peer_settings(
     flags: &Flags,
     ports: &[Port],
-    self_signed: SelfSignedRequest,
+    self_signed: SelfSignedCertificateOptions,
 ) -> Result<TlsSettings, String> {
     let has_https = ports.iter().any(|port| port.audience == PortAudience::Peers && !port.is_plain);
     let Some((mut options, mut rules)) = read_tls_flags(flags, &PEER_FLAGS, has_https, self_signed)? else {
@@ -248,7 +251,7 @@ pub(crate) fn peer_settings(
     };
     if options.ca.is_none() {
         tracing::warn!("--{} is absent, so peers may have a certificate from any CA of this system", PEER_FLAGS.ca);
-        options.ca = Some(system_cas(PEER_FLAGS.ca)?);
+        options.ca = Some(system_ca_bundle_path(PEER_FLAGS.ca)?);
         rules.has_system_cas = true;
         // Accept a server certificate from a connecting peer. Without a CA flag, etcd does not ask
         // a connecting peer for a certificate, so the peer may have only a certificate from a

@@ -109,7 +109,7 @@ pub(crate) async fn prepare(
     if trial_directory.is_some() {
         options.read_tls(&directory.member)?;
     }
-    security::publish_self_signed(&directory);
+    security::copy_self_signed_certificates_to_etcd_paths(&directory);
     let (config, local_node) = options.for_member(&bootstrap, &directory, has_store)?;
     if let Some(marker) = missing_marker {
         // Create the marker file, which forbids bootstrapping again, only after `check_start` has

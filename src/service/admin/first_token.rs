@@ -92,7 +92,7 @@ pub(crate) async fn run(users: Arc<UserAdmin>) {
     loop {
         // Read on a blocking thread, because the disk may hang.
         let path = file.clone();
-        if let Some(new) = spawn_blocking(move || read_if_present(&path)).await.unwrap_or_default() {
+        if let Some(new) = spawn_blocking(move || read_token_file_if_present(&path)).await.unwrap_or_default() {
             match commit_token(&users, &new).await {
                 Ok(true) => delete_token_file(file.clone(), new).await,
                 Ok(false) => {}
@@ -138,7 +138,7 @@ impl TokenFileContents {
 }
 
 /// Reads the token file. Returns `None` if it is missing or unreadable, and logs the latter case.
-fn read_if_present(file: &Path) -> Option<TokenFileContents> {
+fn read_token_file_if_present(file: &Path) -> Option<TokenFileContents> {
     match read_token_file(file) {
         Ok(new) => Some(new),
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,

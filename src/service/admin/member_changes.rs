@@ -6,7 +6,7 @@
 use super::cluster::Cluster;
 use super::join_command::{ExampleAddresses, guess_client_address, is_loopback, join_command, word};
 use super::members::{ListedMember, MemberState, member_state, to_node_id};
-use super::unfinished::PendingChange;
+use super::unfinished::PendingMembershipChange;
 use crate::service::auth::AuditRecord;
 use crate::service::level::require_settings;
 use crate::service::node::{State, convert_command_type};
@@ -315,7 +315,7 @@ impl Cluster {
         let advice = "if a node has lost its disk, start it on a new directory, and run the `node replace` \
                     commands that it prints. If all nodes are running, members can be changed";
         let before = require_settings(common.settings.clone(), advice)?;
-        let mut unfinished = PendingChange::new(self.clone(), desired.clone(), peer_urls, options.force);
+        let mut unfinished = PendingMembershipChange::new(self.clone(), desired.clone(), peer_urls, options.force);
         // The audit record is created at the first step that changes something.
         let mut audited: Option<AuditRecord> = None;
         let mut has_waited = false;

@@ -83,7 +83,10 @@ impl UserAdmin {
     ) -> Result<(Revision, T), Error> {
         self.gate.authorize(context, &Required::User, Consistency::Linearizable).await?;
         let store = &self.auth.authorized_state(context, &Required::User, Consistency::Linearizable).await?.machine;
-        Ok((store.revision(), inspect(&self.auth.users_of(&store.permissions()), &context.caller.to_store_caller())?))
+        Ok((
+            store.revision(),
+            inspect(&self.auth.user_table_in(&store.permissions()), &context.caller.to_store_caller())?,
+        ))
     }
 
     /// Checks the password of user `name`, and issues a login token. The credentials in `context`
@@ -99,7 +102,7 @@ impl UserAdmin {
     ) -> Result<AtRevision<LoginOutcome>, Error> {
         let state = self.node.confirmed_state(context, Consistency::Linearizable).await?;
         let revision = state.machine.revision();
-        let users = self.auth.users_of(&state.machine.permissions());
+        let users = self.auth.user_table_in(&state.machine.permissions());
         drop(state);
         let holder = users.roles().holder(name);
         let value = if users.user_of(&Caller::Token(hash(&password).into())).is_some_and(|user| *user.name == *name) {

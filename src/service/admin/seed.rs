@@ -24,9 +24,9 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
 /// The timeout for writing one part of the snapshot.
-const PART_TIMEOUT: Duration = Duration::from_secs(30);
+const RESTORE_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum total size of the snapshot's records that are restored with one request, in bytes.
-const PART_BYTES_MAX: usize = 512 << 10;
+const RESTORE_REQUEST_BYTES_MAX: usize = 512 << 10;
 /// How often [`until_accepting_clients`] checks whether the node is stopping, or is barred from
 /// voting and serving (fenced). The function has to poll, because it is not notified of either
 /// event.
@@ -149,7 +149,7 @@ async fn restore_snapshot(cluster: &Cluster, backups: &Backups, file: std::io::R
     let caller = Caller::new(Credentials::InitialMember);
     let context = || Context {
         caller: &caller,
-        deadline: node.deadline_after(PART_TIMEOUT),
+        deadline: node.deadline_after(RESTORE_REQUEST_TIMEOUT),
         waiter: Waiter::FixedDeadline,
         session: None,
     };
@@ -167,7 +167,8 @@ async fn restore_snapshot(cluster: &Cluster, backups: &Backups, file: std::io::R
         result => result.as_ref().map(drop).map_err(ToString::to_string),
     };
     backups.begin_restore(&context(), preamble.revision).await.map_err(|error| error.to_string())?;
-    let bytes_max = node.request_limits().map_or(PART_BYTES_MAX, |limits| limits.bytes.min(PART_BYTES_MAX));
+    let bytes_max =
+        node.request_limits().map_or(RESTORE_REQUEST_BYTES_MAX, |limits| limits.bytes.min(RESTORE_REQUEST_BYTES_MAX));
     for leases in leases.chunks(LEASE_BATCH_MAX) {
         write(Restore::Leases(leases.to_vec())).await?;
     }

@@ -3,7 +3,7 @@
 //! Adding a member takes two log entries: one assigns its node number, and one registers its
 //! address. etcd's tools wait only two seconds, so a caller may give up between the two. Once the
 //! first entry is chosen, a background task therefore completes the change without the caller. The
-//! task stops after [`COMPLETION_TIMEOUT`], or as soon as another request changes the cluster's
+//! task stops after [`BACKGROUND_COMPLETION_TIMEOUT`], or as soon as another request changes the cluster's
 //! settings.
 
 use super::cluster::Cluster;
@@ -22,17 +22,17 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 /// How long the background task tries to complete a membership change after the caller has given
 /// up. The node adds extra time if its network or disks are slow.
-const COMPLETION_TIMEOUT: Duration = Duration::from_secs(30);
+const BACKGROUND_COMPLETION_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause before a failed step is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// A membership change in progress. If it is dropped before [`PendingChange::finish`], a background
+/// A membership change in progress. If it is dropped before [`PendingMembershipChange::finish`], a background
 /// task completes the change.
-pub(super) struct PendingChange(ChangeProgress);
+pub(super) struct PendingMembershipChange(MembershipChangeProgress);
 
 /// The goal of a membership change, and how far the change has come.
 #[derive(Clone)]
-struct ChangeProgress {
+struct MembershipChangeProgress {
     cluster: Cluster,
     desired: Desired,
     peer_urls: Option<String>,
@@ -47,7 +47,7 @@ struct ChangeProgress {
 
 /// Returns whether the operation `act` is the only change to the members and their addresses
 /// between the settings `before` and `after`.
-fn is_sole_change(before: &Settings, act: &Act<Command>, after: &Settings) -> bool {
+fn is_only_membership_change(before: &Settings, act: &Act<Command>, after: &Settings) -> bool {
     let members = &after.latest().members;
     let is_unchanged = |node: &Id| after.registration(*node) == before.registration(*node);
     match act {
@@ -63,9 +63,14 @@ fn is_sole_change(before: &Settings, act: &Act<Command>, after: &Settings) -> bo
     }
 }
 
-impl PendingChange {
-    pub(super) fn new(cluster: Cluster, desired: Desired, peer_urls: Option<String>, is_forced: bool) -> PendingChange {
-        PendingChange(ChangeProgress {
+impl PendingMembershipChange {
+    pub(super) fn new(
+        cluster: Cluster,
+        desired: Desired,
+        peer_urls: Option<String>,
+        is_forced: bool,
+    ) -> PendingMembershipChange {
+        PendingMembershipChange(MembershipChangeProgress {
             cluster,
             desired,
             peer_urls,
@@ -123,19 +128,19 @@ impl PendingChange {
     }
 }
 
-impl Drop for PendingChange {
+impl Drop for PendingMembershipChange {
     fn drop(&mut self) {
         if (self.0.settings_after_last_step.is_some() || self.0.unconfirmed_step.is_some())
             && let Ok(runtime) = Handle::try_current()
         {
-            let deadline = self.0.cluster.node.deadline_after(COMPLETION_TIMEOUT);
+            let deadline = self.0.cluster.node.deadline_after(BACKGROUND_COMPLETION_TIMEOUT);
             let change = self.0.clone();
             runtime.spawn(async move { timeout_at(deadline, change.run_to_completion(deadline)).await });
         }
     }
 }
 
-impl ChangeProgress {
+impl MembershipChangeProgress {
     /// Writes the member's peer URLs to the replicated store, where the member list finds them. The
     /// node's event loop completes the write even if this future is dropped.
     async fn store_peer_urls(&mut self, member: Id) {
@@ -162,7 +167,7 @@ impl ChangeProgress {
             let settings = settings?;
             if let Some((before, act)) = self.unconfirmed_step.take_if(|(before, _)| before.since < settings.since) {
                 self.settings_after_last_step =
-                    Some(is_sole_change(&before, &act, &settings).then(|| settings.clone())?);
+                    Some(is_only_membership_change(&before, &act, &settings).then(|| settings.clone())?);
             }
             let step = match &self.settings_after_last_step {
                 Some(settings_after_last_step) if settings_after_last_step.since < settings.since => return None,

@@ -64,7 +64,7 @@ impl Authorizer {
     /// Returns the caller in the form that the state machine authorizes. First verifies the
     /// caller's login token against the users in `state`, because the token's user may have been
     /// unknown to this node when the request arrived.
-    pub(crate) fn store_caller_in_state(&self, context: &Context<'_>, state: &State) -> Caller {
+    pub(crate) fn caller_for_state_machine(&self, context: &Context<'_>, state: &State) -> Caller {
         self.logins.authenticate_login(&self.node, context.caller, state.machine.users());
         context.caller.to_store_caller()
     }
@@ -180,12 +180,12 @@ impl Authorizer {
     /// Returns the users in this node's applied state, which may be stale.
     pub(crate) fn local_users(&self) -> Option<Arc<Users>> {
         let record = self.node.permissions().borrow().clone()?;
-        Some(self.users_of(&record))
+        Some(self.user_table_in(&record))
     }
 
     /// Returns the user table that is serialized in `record`, even if this node has seen a newer
     /// table.
-    pub(crate) fn users_of(&self, record: &PermissionsRecord) -> Arc<Users> {
+    pub(crate) fn user_table_in(&self, record: &PermissionsRecord) -> Arc<Users> {
         self.cache.as_ref().map_or_else(Arc::default, |cache| cache.users_in_record(record))
     }
 

@@ -78,7 +78,7 @@ impl Legacy {
         let record = self.auth.published_permissions(context).await?;
         let required = Required::Write(KeyRange::one(write.key.clone()));
         self.auth.authorize_against(context, &required, &record)?;
-        let users = self.auth.users_of(&record);
+        let users = self.auth.user_table_in(&record);
         let caller = context.caller.to_store_caller();
         let owner = owner_of(&users, &caller);
         let former_key_hash = match owner {
@@ -308,7 +308,7 @@ impl Legacy {
         }
         let permissions = executor.machine.permissions();
         self.auth.authorize_against(context, &hashed_key.required, &permissions)?;
-        if owner_of(&self.auth.users_of(&permissions), &context.caller.to_store_caller()) != hashed_key.owner {
+        if owner_of(&self.auth.user_table_in(&permissions), &context.caller.to_store_caller()) != hashed_key.owner {
             return Err(Unavailable::Busy
                 .because("the cluster's list of users has just changed; the request was not carried out")
                 .into());

@@ -56,7 +56,7 @@ fn apply_change(change: &UserChange, users: &mut Users, takes_certificates: bool
 impl Legacy {
     /// Returns how long other nodes may keep using their cached copy of the user table after it has
     /// changed.
-    fn propagation_time(&self) -> Duration {
+    fn user_change_propagation_time(&self) -> Duration {
         let is_complete = self.node.common().borrow().is_complete;
         if is_complete && self.node.members.all().len() <= 1 { Duration::ZERO } else { USER_CHANGE_PROPAGATION_TIME }
     }
@@ -87,16 +87,20 @@ impl Legacy {
                 .into());
             }
             let revokes = users.revokes_access_of(&before);
-            let propagation_time = self.propagation_time();
-            if revokes && !propagation_time.is_zero() && Instant::now() + propagation_time > answer_by {
+            let user_change_propagation_time = self.user_change_propagation_time();
+            if revokes
+                && !user_change_propagation_time.is_zero()
+                && Instant::now() + user_change_propagation_time > answer_by
+            {
                 return Err(Rejection::TooLittleTime.because(
                     "revoking a token or a permission takes more than a second, and the request has less time left: \
                      give it a timeout_ms of 2000 or more. Nothing was changed",
                 ).into());
             }
-            match self.node.submit_in_temporary_session(context.deadline, write_users(&users, &entry)).await {
-                Ok(done) if is_written(&done) => {
-                    let propagated_at = Instant::now() + self.propagation_time();
+            match self.node.submit_in_temporary_session(context.deadline, conditional_users_write(&users, &entry)).await
+            {
+                Ok(done) if is_successful_write(&done) => {
+                    let propagated_at = Instant::now() + self.user_change_propagation_time();
                     sleep_until(propagated_at.min(answer_by)).await;
                     let is_pending = revokes && propagated_at > Instant::now();
                     return Ok(UserChangeResult {
@@ -140,8 +144,8 @@ impl Legacy {
             permissions.push(Permission::Admin);
         }
         users.set(&token.name, User { permissions, token: Some(token.hash.to_string()) }).map_err(Error::invalid)?;
-        if !is_written(&fail_if_level_raised(
-            self.node.submit_in_temporary_session(deadline, write_users(&users, &entry)).await?,
+        if !is_successful_write(&fail_if_level_raised(
+            self.node.submit_in_temporary_session(deadline, conditional_users_write(&users, &entry)).await?,
         )?) {
             return Err(
                 Error::read_failed("the token was not added, because the users were changed concurrently").into()
@@ -154,11 +158,11 @@ impl Legacy {
 
 /// Returns a conditional write of `users`, which succeeds only if `entry` is still the current
 /// value.
-fn write_users(users: &Users, entry: &Entry) -> Act<Command> {
+fn conditional_users_write(users: &Users, entry: &Entry) -> Act<Command> {
     let put = Put { key: USERS_KEY.into(), val: users.value().into(), ver: Some(entry.ver + 1) };
     Act::Apply(Command::Write { puts: vec![put], atomic: false })
 }
 
-fn is_written(done: &Done<Reply>) -> bool {
+fn is_successful_write(done: &Done<Reply>) -> bool {
     matches!(done, Done::Applied(Reply::Written(written)) if matches!(written[..], [Written::Applied(_)]))
 }

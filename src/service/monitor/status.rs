@@ -252,7 +252,7 @@ impl Monitor {
                 refuses: self.node.deployment.refused_stores.of_peers(self.node.about.node),
                 refused_by: self.refused_by(),
                 removed: self.node.is_removed(),
-                fenced: self.node.fenced().map(|why| others.appended_to(&why).into()),
+                fenced: self.node.fenced().map(|why| others.append_cluster_summaries(&why).into()),
                 other_clusters: others.nodes(),
                 store_bytes,
                 store_limit_bytes: self.node.health_samples().space().0.limit,

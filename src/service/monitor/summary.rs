@@ -70,7 +70,7 @@ impl Monitor {
     /// needs the role `root`.
     pub(crate) async fn authorize_hash(&self, context: &Context<'_>) -> Result<(), Error> {
         let store = &self.state_for_any_user(context, Consistency::Local).await?.machine;
-        Ok(self.auth.users_of(&store.permissions()).authorize_hash(&context.caller.to_store_caller())?)
+        Ok(self.auth.user_table_in(&store.permissions()).authorize_hash(&context.caller.to_store_caller())?)
     }
 
     /// Returns whether authentication is enabled. Needs no credentials, but refuses an invalid
@@ -83,7 +83,7 @@ impl Monitor {
             }
             Err(error) => return Err(error),
         };
-        let users = self.auth.users_of(&permissions);
+        let users = self.auth.user_table_in(&permissions);
         Ok(AuthStatus { is_enabled: users.are_enforced(), users_version: users.version(), revision })
     }
 }

@@ -189,7 +189,7 @@ impl Store {
         self.gate.check_limits(context, |limits| read.validate_within(limits)).await?;
         let state = self.node.confirmed_state(context, consistency).await?;
         let slot = state.applied;
-        let caller = self.auth.store_caller_in_state(context, &state);
+        let caller = self.auth.caller_for_state_machine(context, &state);
         if matches!(read, Read::Range(_) | Read::Txn(_))
             && let Some(returned) = state.machine.read_bounded(&caller, &read, INLINE_READ_KEYS_MAX)
         {

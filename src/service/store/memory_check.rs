@@ -6,7 +6,7 @@ use super::answers::{INLINE_READ_KEYS_MAX, sorted_bytes_max};
 use super::calls::Store;
 use crate::service::request::{Context, Error, Unavailable};
 use paxos_model::mvcc::{self, KeyRange, Mvcc, Operation, Record, Request, Txn};
-use paxos_runtime::memory::{self, DELETION_BYTES};
+use paxos_runtime::memory::{self, MEMORY_BYTES_PER_DELETED_KEY};
 use paxos_runtime::telemetry::log_throttle;
 
 /// A function that counts the keys in a range.
@@ -14,9 +14,9 @@ type KeyCounter<'a> = &'a dyn Fn(&KeyRange) -> u64;
 
 /// Returns the largest sum of `weight` over the operations that `txn` may execute. Of the success
 /// and failure branches of each (nested) transaction, the one with the larger sum counts.
-fn max_weight(txn: &Txn, weight: &dyn Fn(&Operation) -> u64) -> u64 {
+fn heaviest_branch_weight(txn: &Txn, weight: &dyn Fn(&Operation) -> u64) -> u64 {
     let weight_of = |operation: &Operation| match operation {
-        Operation::Txn(nested) => max_weight(nested, weight),
+        Operation::Txn(nested) => heaviest_branch_weight(nested, weight),
         other => weight(other),
     };
     let sum = |branch: &[Operation]| branch.iter().map(weight_of).fold(0, u64::saturating_add);
@@ -24,15 +24,17 @@ fn max_weight(txn: &Txn, weight: &dyn Fn(&Operation) -> u64) -> u64 {
 }
 
 /// Returns the maximum number of keys that `request` may delete.
-fn deleted_keys(request: &Request, count: KeyCounter<'_>) -> u64 {
+fn deleted_key_count_max(request: &Request, count: KeyCounter<'_>) -> u64 {
     let Request::Txn(txn) = request else { return 0 };
-    max_weight(txn, &|operation| if let Operation::Delete(delete) = operation { count(&delete.keys) } else { 0 })
+    heaviest_branch_weight(txn, &|operation| {
+        if let Operation::Delete(delete) = operation { count(&delete.keys) } else { 0 }
+    })
 }
 
 /// Returns the maximum number of bytes needed to sort the ranges that `request` reads.
 fn sort_bytes(request: &Request, count: KeyCounter<'_>) -> u64 {
     let Request::Txn(txn) = request else { return 0 };
-    let records = max_weight(txn, &|operation| match operation {
+    let records = heaviest_branch_weight(txn, &|operation| match operation {
         Operation::Range(range) if !range.count_only && !range.is_in_key_order() => {
             count(&range.keys).min(range.records_max() as u64)
         }
@@ -61,7 +63,7 @@ impl Store {
         let lacks_headroom = self.node.health_samples().request_constraints().lacks_headroom;
         let sorted_max = sorted_bytes_max(self.node.memory());
         let estimate = move |request: &Request, count: KeyCounter<'_>, as_short_keys: KeyCounter<'_>| {
-            let deleted = if lacks_headroom { deleted_keys(request, as_short_keys) } else { 0 };
+            let deleted = if lacks_headroom { deleted_key_count_max(request, as_short_keys) } else { 0 };
             MemoryEstimate {
                 sorts_too_much: sort_bytes(request, count) > sorted_max,
                 large_deletion: Some(deleted).filter(|keys| *keys > INLINE_READ_KEYS_MAX as u64),
@@ -75,14 +77,20 @@ impl Store {
         }
         let count = move |store: &Mvcc, _: &_| {
             let bytes = |keys: &KeyRange| store.records(keys).map(|it| memory::deletion_bytes(&it.key)).sum::<u64>();
-            (estimate(&request, &|keys| store.count(keys) as u64, &|keys| bytes(keys) / DELETION_BYTES), request)
+            (
+                estimate(&request, &|keys| store.count(keys) as u64, &|keys| {
+                    bytes(keys) / MEMORY_BYTES_PER_DELETED_KEY
+                }),
+                request,
+            )
         };
         let (MemoryEstimate { sorts_too_much, large_deletion }, request) =
             Box::pin(self.scan(context, 0, count)).await?;
         if sorts_too_much {
             return Err(mvcc::Error::ReplyTooLarge(sorted_max).into());
         }
-        let deletable = large_deletion.map_or(0, |_| self.node.memory().allocatable_bytes() / DELETION_BYTES);
+        let deletable =
+            large_deletion.map_or(0, |_| self.node.memory().allocatable_bytes() / MEMORY_BYTES_PER_DELETED_KEY);
         let Some(keys) = large_deletion.filter(|keys| *keys > deletable) else { return Ok(request) };
         let advised = (deletable / 2).max(INLINE_READ_KEYS_MAX as u64);
         let why =

@@ -18,7 +18,7 @@ use tokio::sync::{Notify, watch};
 
 /// If this many keys change at once, as when a snapshot is installed, comparing the two states is
 /// too slow. The comparison then stops, and all waiting requests are woken.
-const DIFF_CHANGES_MAX: usize = 10_000;
+const DIFFED_KEYS_MAX: usize = 10_000;
 
 /// A notification that a key may have changed. It holds the key's record in the new applied state.
 #[derive(Clone)]
@@ -129,7 +129,7 @@ impl KeyWatches {
         let machine = &executor.machine;
         let applied = executor.applied;
         let changes = before.into_iter().flat_map(|before| machine.changes(before));
-        let changes: Vec<(ItemKey, Option<Item>)> = changes.take(DIFF_CHANGES_MAX).collect();
+        let changes: Vec<(ItemKey, Option<Item>)> = changes.take(DIFFED_KEYS_MAX).collect();
         let mut registry = self.registry();
         let mut changed = std::mem::take(&mut registry.new);
         // Wake all watchers in two cases in which the diff may miss a changed key. First, the
@@ -137,7 +137,7 @@ impl KeyWatches {
         // Second, some of the new writes are already compacted, and so may not appear in the diff.
         let floor_rose = changes.iter().any(|(item_key, _)| *item_key == ItemKey::Floor);
         let are_compacted = before.is_some_and(|before| machine.compacted() > before.revision() + 1);
-        if changes.len() == DIFF_CHANGES_MAX || floor_rose || are_compacted {
+        if changes.len() == DIFFED_KEYS_MAX || floor_rose || are_compacted {
             changed.extend(registry.keys.keys().cloned());
         }
         changed.extend(changes.into_iter().filter_map(|change| match change {

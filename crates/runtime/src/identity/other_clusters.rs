@@ -42,7 +42,7 @@ impl fmt::Display for ClusterSummary {
 }
 
 #[derive(Debug, Default)]
-struct RecentSummaries {
+struct RecentClusterSummaries {
     own: Option<ClusterSummary>,
     /// The summary of this node's data, and the time when it was computed.
     data_summary: Option<(Instant, DataSummary)>,
@@ -53,13 +53,13 @@ struct RecentSummaries {
 /// The nodes of other clusters that this node has recently refused, or was refused by.
 #[derive(Debug, Default)]
 pub struct OtherClusters {
-    summaries: Mutex<RecentSummaries>,
+    summaries: Mutex<RecentClusterSummaries>,
     /// Wakes the task that counts this node's keys.
     summary_wanted: Notify,
 }
 
 impl OtherClusters {
-    fn recent(&self) -> MutexGuard<'_, RecentSummaries> {
+    fn recent(&self) -> MutexGuard<'_, RecentClusterSummaries> {
         let mut summaries = self.summaries.lock();
         summaries.others.retain(|(at, _)| at.elapsed() < REFUSAL_TTL);
         summaries
@@ -120,8 +120,8 @@ impl OtherClusters {
 
     /// Returns `message`. If a node of another cluster was seen recently, appends the summaries of
     /// this node and of that node.
-    pub fn appended_to(&self, message: &str) -> String {
-        let RecentSummaries { own, others, .. } = &*self.recent();
+    pub fn append_cluster_summaries(&self, message: &str) -> String {
+        let RecentClusterSummaries { own, others, .. } = &*self.recent();
         match own.as_ref().zip(others.first()) {
             Some((own, (_, other))) => format!("{message}. This node is {own}; the other is {other}"),
             None => message.into(),

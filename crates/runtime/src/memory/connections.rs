@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Semaphore;
 
 /// The approximate memory use of an idle connection, in bytes.
-const CONNECTION_BYTES: usize = 32 << 10;
+const MEMORY_BYTES_PER_CONNECTION: usize = 32 << 10;
 /// However small the memory quota is, it allows at least this many client connections.
 pub const CONNECTIONS_MIN: usize = 1024;
 
@@ -20,12 +20,12 @@ pub struct ConnectionLimit {
     connections_max: usize,
     /// The memory quota, which may lower the limit below `connections_max`. `None` if the limit
     /// does not depend on memory.
-    shared_memory: Option<SharedMemory>,
+    shared_memory: Option<SharedMemoryQuota>,
 }
 
 /// A memory quota, and the number of nodes in this process that share it.
 #[derive(Clone, Copy)]
-struct SharedMemory {
+struct SharedMemoryQuota {
     memory: Gauge,
     nodes: usize,
 }
@@ -39,13 +39,13 @@ impl ConnectionLimit {
     /// Returns a limit of `connections_max` that is lowered if the memory quota is small. The
     /// quota's share for connections is divided among `nodes` nodes.
     pub(crate) fn bounded_by_memory(connections_max: usize, memory: Gauge, nodes: usize) -> ConnectionLimit {
-        ConnectionLimit { connections_max, shared_memory: Some(SharedMemory { memory, nodes }) }
+        ConnectionLimit { connections_max, shared_memory: Some(SharedMemoryQuota { memory, nodes }) }
     }
 
     /// Returns the maximum number of client connections that the current memory quota allows.
     pub fn current(self) -> usize {
-        let Some(SharedMemory { memory, nodes }) = self.shared_memory else { return self.connections_max };
-        let by_memory = memory.share(shares::CONNECTIONS, usize::MAX) / CONNECTION_BYTES / nodes;
+        let Some(SharedMemoryQuota { memory, nodes }) = self.shared_memory else { return self.connections_max };
+        let by_memory = memory.share(shares::CONNECTIONS, usize::MAX) / MEMORY_BYTES_PER_CONNECTION / nodes;
         self.connections_max.min(by_memory.max(CONNECTIONS_MIN))
     }
 }
@@ -79,7 +79,7 @@ impl ConnectionPermits {
     }
 
     /// Resolves when the last connection has ended.
-    pub async fn until_all_free(self) {
+    pub async fn wait_until_all_released(self) {
         let total = self.total.into_inner().unwrap_or_else(PoisonError::into_inner);
         let _ = self
             .free
@@ -109,6 +109,6 @@ mod tests {
         assert_eq!(open.len(), 6);
         assert!(connect(2).is_none());
         drop(open);
-        assert!(permits.until_all_free().now_or_never().is_some());
+        assert!(permits.wait_until_all_released().now_or_never().is_some());
     }
 }

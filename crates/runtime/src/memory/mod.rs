@@ -35,15 +35,15 @@ const LOAD_CHECK_INTERVAL_BYTES: usize = 256 << 10;
 /// How many copies of the largest request may be allocated between two measurements of memory use.
 /// Each request is copied several times (as a request body, a peer message, a stored record and a
 /// database page), and several requests may be in flight.
-pub(crate) const REQUEST_COPIES: u64 = 12;
+pub(crate) const REQUEST_COPIES_IN_MEMORY: u64 = 12;
 /// The bytes of memory that the record of a deleted key occupies until old revisions are compacted.
 /// A long key needs more: see [`deletion_bytes`].
-pub const DELETION_BYTES: u64 = 512;
+pub const MEMORY_BYTES_PER_DELETED_KEY: u64 = 512;
 
 /// Returns the bytes of memory that the record of deleting `key` occupies until old revisions are
 /// compacted.
 pub fn deletion_bytes(key: &[u8]) -> u64 {
-    DELETION_BYTES + paxos_model::mvcc::long_key_bytes(key)
+    MEMORY_BYTES_PER_DELETED_KEY + paxos_model::mvcc::long_key_bytes(key)
 }
 
 /// How close memory use is to the quota. Each variant describes what a node does to save memory at
@@ -222,7 +222,7 @@ impl Gauge {
     /// Records that a request or a message of `bytes` bytes has arrived. More of this size may
     /// already be in flight, and it is too late to refuse those, so [`Gauge::measure`] keeps memory
     /// free for them.
-    pub(crate) fn note_arrival(self, bytes: usize) {
+    pub(crate) fn record_message_size(self, bytes: usize) {
         if bytes as u64 > self.0.largest_recent_bytes.load(Relaxed) {
             self.0.largest_recent_bytes.fetch_max(bytes as u64, Relaxed);
         }
@@ -237,7 +237,7 @@ impl Gauge {
         // Estimate the memory that will be allocated soon: several copies of the largest recent
         // request. These copies can use the last 1/16 of the limit, which is kept free anyway, so
         // count only the excess.
-        let expected = (REQUEST_COPIES * largest_recent_bytes).saturating_sub(limit / 16).min(limit / 3)
+        let expected = (REQUEST_COPIES_IN_MEMORY * largest_recent_bytes).saturating_sub(limit / 16).min(limit / 3)
             + self.0.reserved.load(Relaxed);
         self.0.largest_recent_bytes.fetch_sub(largest_recent_bytes / 128, Relaxed);
         if pressure_of(used().unwrap_or(0) + expected, limit) > Pressure::Low || self.headroom() != Headroom::Enough {
@@ -309,7 +309,7 @@ impl Gauge {
     /// Returns a callback that the loader calls with the size of each record that it reads from
     /// disk. Each time another `LOAD_CHECK_INTERVAL_BYTES` have been read, the callback runs
     /// [`Gauge::check_load`].
-    pub(crate) fn record_load_checker(self) -> impl FnMut(usize) -> Result<(), String> {
+    pub(crate) fn memory_checker_for_loading(self) -> impl FnMut(usize) -> Result<(), String> {
         let mut unmeasured = 0;
         move |bytes| {
             unmeasured = unmeasured % LOAD_CHECK_INTERVAL_BYTES + bytes;

@@ -116,7 +116,7 @@ impl<M: Hosted> NodeHandle<M> {
     /// this message itself: see `shared_loop.rs`.
     pub(crate) fn deliver_envelope(&self, src: Id, envelope: super::Envelope<M>, may_step: bool) -> bool {
         let bytes = sizes::message_memory::<M>(&envelope.0);
-        self.memory.note_arrival(bytes);
+        self.memory.record_message_size(bytes);
         let queued_bytes = self.shared.signals.inbox_bytes.fetch_add(bytes, Ordering::Relaxed);
         if may_step
             && is_quick_message::<M>(&envelope.0)

@@ -7,7 +7,7 @@
 use crate::MessageOf;
 use crate::machine::Hosted;
 use crate::memory::Gauge;
-use crate::memory::{Headroom, INSUFFICIENT_MEMORY_MESSAGE, REQUEST_COPIES};
+use crate::memory::{Headroom, INSUFFICIENT_MEMORY_MESSAGE, REQUEST_COPIES_IN_MEMORY};
 use crate::telemetry::log_throttle;
 use paxos_model::replica::message::{Act, Operation, Payload};
 use std::sync::atomic::AtomicBool;
@@ -60,7 +60,8 @@ impl MemoryGuard {
             // allocated. Otherwise a node whose data barely fits in its memory would start to
             // ignore its peers at the first put.
             Payload::Entries(entries)
-                if self.lacks_memory(false) && !self.memory.can_allocate(REQUEST_COPIES * bytes as u64, 1) =>
+                if self.lacks_memory(false)
+                    && !self.memory.can_allocate(REQUEST_COPIES_IN_MEMORY * bytes as u64, 1) =>
             {
                 let has_values = entries.iter().any(|entry| writes_any_value::<M>(entry.operations()));
                 self.ignoring = has_values.then_some(MemoryShortage { since: now, is_for_chunk: false });

@@ -2,7 +2,7 @@
 //! flags.
 
 use crate::flags::Flags;
-use crate::security::system_cas;
+use crate::security::system_ca_bundle_path;
 use paxos_certificates::tls_errors::describe_io_error;
 use paxos_certificates::{check_pair, pem, provider, root_store};
 use paxos_runtime::options::split;
@@ -44,7 +44,7 @@ impl Connector {
             let verifier = AcceptAnyCertificate(provider().signature_verification_algorithms);
             builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
         } else {
-            let file = path("discovery-cacert").map_or_else(|| system_cas("discovery-cacert"), Ok)?;
+            let file = path("discovery-cacert").map_or_else(|| system_ca_bundle_path("discovery-cacert"), Ok)?;
             builder.with_root_certificates(root_store(&read(&file, pem::certificates)?)?)
         };
         let mut config = match (path("discovery-cert"), path("discovery-key")) {

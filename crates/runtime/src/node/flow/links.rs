@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 const LARGE_MESSAGE_BYTES_MIN: usize = 256;
 /// The minimum number of received bytes over which the bandwidth estimate is averaged. On a busy
 /// link, the average covers about one second of traffic instead.
-const AVERAGED_BYTES_MIN: f64 = (128 << 10) as f64;
+const BANDWIDTH_AVERAGING_BYTES_MIN: f64 = (128 << 10) as f64;
 /// The bandwidth estimate covers at most this many seconds of time spent receiving.
 const BANDWIDTH_AVERAGING_SECONDS: f64 = 1.0;
 /// The lowest bandwidth estimate, in bytes per second. An outage in the middle of a message would
@@ -25,15 +25,15 @@ const BANDWIDTH_AVERAGING_SECONDS: f64 = 1.0;
 const BANDWIDTH_MIN: u64 = 32 << 10;
 /// The time constant of the moving average of a link's utilization: the fraction of time during
 /// which a large message is arriving.
-const UTILIZATION_SECONDS: f64 = 2.0;
+const UTILIZATION_DECAY_SECONDS: f64 = 2.0;
 /// The time constant of a second, faster moving average of a link's utilization, which detects a
 /// queue before it grows long.
-const BURST_SECONDS: f64 = 0.2;
+const BURST_UTILIZATION_DECAY_SECONDS: f64 = 0.2;
 /// Caps the bandwidth estimate at this multiple of the recently observed data rate, plus
-/// `IDLE_WINDOW_BYTES` per round trip. The cap is needed because a connection with little traffic
+/// `IDLE_CONGESTION_WINDOW_BYTES` per round trip. The cap is needed because a connection with little traffic
 /// has a small congestion window, however fast the link is.
-const RATE_GROWTH_MAX: f64 = 4.0;
-const IDLE_WINDOW_BYTES: f64 = (32 << 10) as f64;
+const BANDWIDTH_TO_TRAFFIC_RATIO_MAX: f64 = 4.0;
+const IDLE_CONGESTION_WINDOW_BYTES: f64 = (32 << 10) as f64;
 /// At this utilization or above, a link counts as saturated: its round trips include queueing
 /// delay.
 const SATURATED_UTILIZATION: f64 = 0.6;
@@ -43,7 +43,7 @@ const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
 /// sync takes this long or longer, messages go over TCP. Recovering from a lost datagram takes
 /// about ten times that latency, so requests would miss their deadlines. A lost TCP packet costs
 /// only one round trip.
-const DATAGRAM_ROUND_MAX: Duration = Duration::from_millis(150);
+const DATAGRAM_COMMIT_LATENCY_MAX: Duration = Duration::from_millis(150);
 
 /// The measurements of a node's links, by peer.
 #[derive(Default)]
@@ -95,13 +95,13 @@ struct BandwidthMeter {
     bytes: f64,
     seconds: f64,
     /// The time recently spent receiving large messages, in seconds. It decays exponentially, with
-    /// the time constant [`UTILIZATION_SECONDS`].
+    /// the time constant [`UTILIZATION_DECAY_SECONDS`].
     busy_seconds: f64,
     /// The bytes of large messages that were recently received. The count decays exponentially,
-    /// with the time constant [`UTILIZATION_SECONDS`].
+    /// with the time constant [`UTILIZATION_DECAY_SECONDS`].
     recent_bytes: f64,
     /// The time spent receiving large messages in the very recent past, in seconds. It decays
-    /// faster than `busy_seconds`, with the time constant [`BURST_SECONDS`].
+    /// faster than `busy_seconds`, with the time constant [`BURST_UTILIZATION_DECAY_SECONDS`].
     burst_seconds: f64,
 }
 
@@ -123,7 +123,7 @@ impl BandwidthMeter {
         let recent_bytes = self.recent_bytes + bytes as f64;
         let bytes = self.bytes + bytes as f64;
         let seconds = self.seconds + waited;
-        let averaged = AVERAGED_BYTES_MIN.max(recent_bytes / UTILIZATION_SECONDS);
+        let averaged = BANDWIDTH_AVERAGING_BYTES_MIN.max(recent_bytes / UTILIZATION_DECAY_SECONDS);
         let excess = (bytes / averaged).max(seconds / BANDWIDTH_AVERAGING_SECONDS).max(1.0);
         *self = BandwidthMeter {
             bytes: bytes / excess,
@@ -137,17 +137,18 @@ impl BandwidthMeter {
     /// Lets the moving averages decay for the `elapsed` time.
     fn decay(&mut self, elapsed: Duration) {
         let decay = |seconds: f64| 1.0 + elapsed.as_secs_f64() / seconds;
-        self.busy_seconds /= decay(UTILIZATION_SECONDS);
-        self.recent_bytes /= decay(UTILIZATION_SECONDS);
-        self.burst_seconds /= decay(BURST_SECONDS);
+        self.busy_seconds /= decay(UTILIZATION_DECAY_SECONDS);
+        self.recent_bytes /= decay(UTILIZATION_DECAY_SECONDS);
+        self.burst_seconds /= decay(BURST_UTILIZATION_DECAY_SECONDS);
     }
 
     fn is_saturated(&self) -> bool {
-        (self.busy_seconds / UTILIZATION_SECONDS).max(self.burst_seconds / BURST_SECONDS) >= SATURATED_UTILIZATION
+        (self.busy_seconds / UTILIZATION_DECAY_SECONDS).max(self.burst_seconds / BURST_UTILIZATION_DECAY_SECONDS)
+            >= SATURATED_UTILIZATION
     }
 
     fn utilization(&self) -> u8 {
-        (100.0 * self.busy_seconds / UTILIZATION_SECONDS).min(100.0) as u8
+        (100.0 * self.busy_seconds / UTILIZATION_DECAY_SECONDS).min(100.0) as u8
     }
 }
 
@@ -172,8 +173,8 @@ impl Link {
 
     /// Returns the bandwidth from the peer, in bytes per second.
     pub(super) fn bandwidth_in(&self) -> u64 {
-        let window_limit = RATE_GROWTH_MAX * self.meter.recent_bytes / UTILIZATION_SECONDS
-            + IDLE_WINDOW_BYTES / self.base_round_trip.as_secs_f64();
+        let window_limit = BANDWIDTH_TO_TRAFFIC_RATIO_MAX * self.meter.recent_bytes / UTILIZATION_DECAY_SECONDS
+            + IDLE_CONGESTION_WINDOW_BYTES / self.base_round_trip.as_secs_f64();
         ((self.meter.bytes / self.meter.seconds).min(window_limit) as u64).clamp(BANDWIDTH_MIN, u32::MAX.into())
     }
 
@@ -206,7 +207,7 @@ impl Link {
 
     /// Returns when the probe with the timestamp `stamp` was sent, or `None` if this node sent it
     /// before its last restart.
-    fn sent_at(&self, stamp: u64) -> Option<Instant> {
+    fn probe_send_time(&self, stamp: u64) -> Option<Instant> {
         let (last, at) = self.sent?;
         at.checked_sub(Duration::from_micros(u32::try_from(last.checked_sub(stamp)?).ok()?.into()))
     }
@@ -214,7 +215,7 @@ impl Link {
     fn take_probe(&mut self, probe: Probe, now: Instant) {
         let before = self.received.replace((probe, now));
         let is_new_echo = before.is_none_or(|(before, _)| before.echo != probe.echo);
-        let Some(sent) = self.sent_at(probe.echo).filter(|_| is_new_echo) else { return };
+        let Some(sent) = self.probe_send_time(probe.echo).filter(|_| is_new_echo) else { return };
         self.confirmed_sent_at = Some(sent);
         self.round_trips.rotate_right(1);
         self.round_trips[0] =
@@ -309,7 +310,7 @@ impl Links {
             if !fits {
                 link.large_message_sent_after = link.sent.map(|(_, at)| at + Duration::from_micros(1));
             }
-            let is_fast = |probe: &Probe| probe.load.round.get() < DATAGRAM_ROUND_MAX;
+            let is_fast = |probe: &Probe| probe.load.round.get() < DATAGRAM_COMMIT_LATENCY_MAX;
             fits && link
                 .probe()
                 .is_none_or(|probe| is_fast(probe) && link.large_message_sent_after <= link.confirmed_sent_at)

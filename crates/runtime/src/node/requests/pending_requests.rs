@@ -328,7 +328,7 @@ impl<M: Hosted> PendingRequests<M> {
         queued_at: Option<Instant>,
         bytes: usize,
     ) -> Result<(u64, oneshot::Receiver<ClientAnswer<M>>), Overloaded> {
-        self.memory.note_arrival(bytes);
+        self.memory.record_message_size(bytes);
         let mut table = self.table.lock();
         let queued_bytes_max = QUEUED_BYTES_MAX + if queued_at.is_none() { ADMITTED_BYTES_MAX } else { 0 };
         if table.closed || (table.queued_bytes > 0 && table.queued_bytes + bytes > queued_bytes_max) {

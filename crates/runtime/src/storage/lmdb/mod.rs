@@ -242,7 +242,7 @@ impl<M: Hosted> LmdbStore<M> {
     pub(super) fn load(&mut self) -> Result<Option<StoredOf<M>>, OpenError> {
         let Environment { env, tables } = self.environment()?;
         let txn = env.read_txn().map_err(|error| OpenError::from_lmdb(&self.path, error))?;
-        let loaded = tables.read::<M>(&txn, &mut self.memory.record_load_checker());
+        let loaded = tables.read::<M>(&txn, &mut self.memory.memory_checker_for_loading());
         let error = if self.memory.has_refused_load() { OpenError::Directory } else { OpenError::Damaged };
         let loaded = loaded.map_err(|why| error(self.path.clone(), why))?;
         let (committed, uses_second_pair) = loaded.map(|loaded| (loaded.value, loaded.uses_second_pair)).unzip();
