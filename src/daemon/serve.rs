@@ -36,9 +36,9 @@ use tokio::time::Instant;
 /// `connections_max`. The rest of the process's limit is for client connections.
 const RESERVED_DESCRIPTORS: u64 = 128;
 /// How often the node checks whether it must report a new leader to the service manager.
-const STATUS_INTERVAL: Duration = Duration::from_secs(2);
+const LEADER_REPORT_INTERVAL: Duration = Duration::from_secs(2);
 /// How long to wait for a stopped node of this process to release its ports and its trace files.
-const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
+const RESOURCE_RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Args, Default)]
 pub struct TraceFlags {
@@ -154,7 +154,7 @@ pub async fn run_node_with_signals(
     limit_connections(&mut config, 1)?;
     config.limit_store(1)?;
     let index = local_node.index();
-    origin::refuse_retired(&config.node(index).map_err(|error| error.to_string())?.data)?;
+    origin::refuse_retired_directory(&config.node(index).map_err(|error| error.to_string())?.data)?;
     // Binding may wait a long time for a host name to resolve. The operator can still stop the
     // process: until the node starts serving, a stop signal ends the process immediately.
     let mut sockets = NodeSockets::of_node(&config, index).await?;
@@ -167,7 +167,7 @@ pub async fn run_node_with_signals(
         &config,
         index,
         local_node.number(),
-        check_start(&config, local_node, overrides, false),
+        check_start_preconditions(&config, local_node, overrides, false),
     )
     .await?;
     let setup = Setup::from_options(
@@ -265,7 +265,12 @@ pub async fn run_node_with_signals(
 /// Returns a future that checks the preconditions for starting the node that do not depend on its
 /// data: the limit of open files, the TLS files, and the type of the file system. If `binds` is
 /// true, the future also binds the node's sockets and returns them.
-pub fn check_start(config: &Options, local_node: LocalNode, overrides: SafetyOverrides, binds: bool) -> StartCheck<'_> {
+pub fn check_start_preconditions(
+    config: &Options,
+    local_node: LocalNode,
+    overrides: SafetyOverrides,
+    binds: bool,
+) -> StartCheck<'_> {
     Box::pin(async move {
         let NodeConfig { data, rpc, .. } = &config.nodes[local_node.index()];
         limit_connections(&mut config.clone(), 1)?;
@@ -276,10 +281,10 @@ pub fn check_start(config: &Options, local_node: LocalNode, overrides: SafetyOve
 }
 
 /// Retries `take`, which acquires ports or trace files that a stopped node may still hold, until it
-/// succeeds or [`RELEASE_TIMEOUT`] has passed. Polling is needed because no event signals their
+/// succeeds or [`RESOURCE_RELEASE_TIMEOUT`] has passed. Polling is needed because no event signals their
 /// release.
 async fn retry_until_released<T>(take: impl AsyncFn() -> Result<T, String>) -> Result<T, String> {
-    let end = Instant::now() + RELEASE_TIMEOUT;
+    let end = Instant::now() + RESOURCE_RELEASE_TIMEOUT;
     loop {
         match take().await {
             Err(_) if Instant::now() < end => tokio::time::sleep(Duration::from_millis(10)).await,
@@ -396,7 +401,7 @@ async fn report_leader(number: u64, status: watch::Receiver<Status>) {
             service_manager::notify(&format!("STATUS=node {number} runs; {leadership}"));
             reported = Some(leader);
         }
-        tokio::time::sleep(STATUS_INTERVAL).await;
+        tokio::time::sleep(LEADER_REPORT_INTERVAL).await;
     }
 }
 

@@ -12,7 +12,7 @@ use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::Done;
 use paxos_runtime::machine::readable::{check_item, check_reply};
 use paxos_runtime::machine::{Hosted, RequestConstraints};
-use paxos_runtime::node::kept_log::SLOT_BYTES;
+use paxos_runtime::node::kept_log::BYTES_COUNTED_AS_ONE_SLOT;
 use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
 use std::any::Any;
@@ -24,7 +24,7 @@ use std::sync::{Arc, OnceLock};
 
 /// When the cost of a snapshot is estimated in bytes, each item (an entry of the state machine)
 /// counts as at least this many. Visiting an item takes about as long as copying that many bytes.
-/// The budget of [`SLOT_BYTES`] per log slot thus covers 32 small items.
+/// The budget of [`BYTES_COUNTED_AS_ONE_SLOT`] per log slot thus covers 32 small items.
 const ITEM_COST_BYTES: u64 = 512;
 
 /// A user's state machine, shared by copy-on-write.
@@ -159,12 +159,12 @@ impl<M: Hosted> StateMachine for SharedMachine<M> {
     }
 
     /// Returns whether the state is small enough to be worth a snapshot after the given number of
-    /// log slots. The budget for the snapshot's size is [`SLOT_BYTES`] per slot. The check stops as
+    /// log slots. The budget for the snapshot's size is [`BYTES_COUNTED_AS_ONE_SLOT`] per slot. The check stops as
     /// soon as the budget is exceeded, so it never costs more than such a snapshot.
     fn affords_snapshot(&self, slots: u64) -> bool {
         let spend =
             |budget: u64, (place, item)| budget.checked_sub(ITEM_COST_BYTES.max(encoded_bytes(&(place, item)) as u64));
-        M::IS_BUILT_IN || self.0.items(None).try_fold(slots.saturating_mul(SLOT_BYTES), spend).is_some()
+        M::IS_BUILT_IN || self.0.items(None).try_fold(slots.saturating_mul(BYTES_COUNTED_AS_ONE_SLOT), spend).is_some()
     }
 
     fn check_snapshot(state: &Executor<Self>, before: &Executor<Self>) -> Result<(), String> {

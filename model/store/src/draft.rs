@@ -21,7 +21,7 @@ use std::ops::Bound::{Included, Unbounded};
 /// [`KEYS_MAX`] keys, plus this factor times the number of keys in the store. So deleting any one
 /// range is always allowed, but thousands of range deletions in one request cannot stall the
 /// replica.
-const VISITS_PER_KEY: usize = 4;
+const SCAN_BUDGET_PER_STORED_KEY: usize = 4;
 
 /// The kind of request that a draft evaluates, which determines the limits that apply.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -36,7 +36,7 @@ enum DraftMode {
     Read,
     /// A read whose response leaves the record lists empty. [`super::listing`] fetches the records
     /// later, page by page.
-    LazyRead,
+    PagedRead,
 }
 
 /// The uncommitted writes of one request, layered over the store.
@@ -109,7 +109,7 @@ impl<'a> Draft<'a> {
     /// Creates a draft for a write request that is being applied from the log.
     pub(super) fn for_write(store: &'a Mvcc) -> Draft<'a> {
         let (mode, more_keys) = match store.request_ceiling() {
-            Some(_) => (DraftMode::WriteAnySize, VISITS_PER_KEY * store.keyspace.key_count_upper_bound()),
+            Some(_) => (DraftMode::WriteAnySize, SCAN_BUDGET_PER_STORED_KEY * store.keyspace.key_count_upper_bound()),
             None => (DraftMode::Write, 0),
         };
         let keys_left = (KEYS_MAX + more_keys).into();
@@ -140,8 +140,8 @@ impl<'a> Draft<'a> {
         Draft { mode: DraftMode::Write, keys_left, reply_bytes_max: ANSWER_BYTES_MAX, ..Draft::for_write(store) }
     }
 
-    pub(super) fn for_lazy_read(store: &'a Mvcc) -> Draft<'a> {
-        Draft { mode: DraftMode::LazyRead, ..Draft::for_read(store) }
+    pub(super) fn for_paged_read(store: &'a Mvcc) -> Draft<'a> {
+        Draft { mode: DraftMode::PagedRead, ..Draft::for_read(store) }
     }
 
     /// Converts the `response` of a transaction to a [`Response`]. If its records are too large, or
@@ -202,7 +202,7 @@ impl<'a> Draft<'a> {
         revision.map_or(Ok(()), |revision| self.store.check_revision(revision))?;
         let outline = RangeResponse { revision: self.revision(), ..RangeResponse::default() };
         match (self.mode, self.range_keys_left) {
-            (DraftMode::LazyRead, _) | (_, None) => Ok(outline),
+            (DraftMode::PagedRead, _) | (_, None) => Ok(outline),
             (DraftMode::WriteAnySize, Some(left)) => {
                 let other_keys_left = self.keys_left.replace(left);
                 let found = self.read_range(range, revision).ok();

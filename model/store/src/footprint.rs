@@ -12,21 +12,21 @@ const MEMORY_BYTES_PER_LEASE: u64 = 448;
 /// The memory that the record of one deleted key takes until the history is compacted, in bytes.
 const MEMORY_BYTES_PER_DELETION: u64 = 448;
 /// Deleting a key of up to this many bytes costs [`MEMORY_BYTES_PER_DELETION`] of memory. A longer
-/// key costs more: see [`long_key_bytes`].
+/// key costs more: see [`long_key_deletion_bytes`].
 const SHORT_KEY_BYTES_MAX: usize = 32;
 /// The extra memory that deleting a long key needs, in bytes per key byte beyond
 /// [`SHORT_KEY_BYTES_MAX`]. The factor is this large because the key is copied twice for the next
 /// snapshot, and the copies are held in half-empty pages until they are saved.
-const DELETION_BYTES_PER_KEY_BYTE: u64 = 6;
+const DELETION_MEMORY_PER_KEY_BYTE: u64 = 6;
 /// The memory to keep free for the log and for other requests while one request deletes all keys,
 /// in bytes. Under a small memory quota, the amount is capped at 3/8 of the quota.
 const WORKING_MEMORY_BYTES: u64 = 128 << 20;
 
 /// Returns how many more bytes of memory are needed to delete `key` than to delete a key of at most
 /// 32 bytes.
-pub fn long_key_bytes(key: &[u8]) -> u64 {
+pub fn long_key_deletion_bytes(key: &[u8]) -> u64 {
     StorePoint::LongKey.hit_if(key.len() > SHORT_KEY_BYTES_MAX);
-    DELETION_BYTES_PER_KEY_BYTE * key.len().saturating_sub(SHORT_KEY_BYTES_MAX) as u64
+    DELETION_MEMORY_PER_KEY_BYTE * key.len().saturating_sub(SHORT_KEY_BYTES_MAX) as u64
 }
 
 /// The estimated memory of a set of keys and leases, in bytes.
@@ -43,7 +43,7 @@ impl Footprint {
     /// because the allocator may round allocations up by that much.
     fn add_keys(&mut self, totals: KeyTotals) {
         self.data += totals.bytes + totals.bytes / 4;
-        self.deletion += MEMORY_BYTES_PER_DELETION * totals.keys + totals.long_key_bytes;
+        self.deletion += MEMORY_BYTES_PER_DELETION * totals.keys + totals.long_key_deletion_bytes;
     }
 
     /// Adds the memory of one existing key to the estimate.
@@ -55,20 +55,20 @@ impl Footprint {
     /// bytes. The limit is half of the quota, because a node holds two copies of the store while it
     /// receives a snapshot. The limit is lower if too little memory would remain to delete all keys
     /// at once.
-    pub fn data_max(self, quota: u64) -> u64 {
+    pub fn data_memory_max(self, quota: u64) -> u64 {
         let working = WORKING_MEMORY_BYTES.min(quota.saturating_mul(3) / 8);
         StorePoint::DeletionLimitsData.hit_if((quota - working).saturating_sub(self.deletion) < quota / 2);
         (quota / 2).min((quota - working).saturating_sub(self.deletion))
     }
 
-    /// Whether the keys and leases use all the memory that [`Footprint::data_max`] allows under
+    /// Whether the keys and leases use all the memory that [`Footprint::data_memory_max`] allows under
     /// this memory `quota`.
     pub fn fills_quota(self, quota: u64) -> bool {
-        self.data >= self.data_max(quota)
+        self.data >= self.data_memory_max(quota)
     }
 
     /// Returns the smallest memory quota, in bytes, that holds these keys and leases. It is the
-    /// inverse of [`Footprint::data_max`], apart from rounding.
+    /// inverse of [`Footprint::data_memory_max`], apart from rounding.
     pub fn quota_needed(self) -> u64 {
         let peak = self.data + self.deletion;
         (2 * self.data).max(peak + WORKING_MEMORY_BYTES.min(peak * 3 / 5))
@@ -79,15 +79,15 @@ impl Footprint {
     /// The limit is normally a quarter of the memory `quota`. With a configured history retention
     /// (`has_retention`), it rises to half of the quota minus the current data, if that is more.
     /// The limit is lowered if too little memory would remain to delete all keys.
-    pub fn history_max(self, quota: u64, has_retention: bool) -> u64 {
+    pub fn history_memory_max(self, quota: u64, has_retention: bool) -> u64 {
         let unused = if has_retention { (quota / 2).saturating_sub(self.data) } else { 0 };
         let beside_deletion = quota.saturating_sub(self.data + self.deletion);
         StorePoint::RetentionTakesUnused.hit_if(unused > quota / 4);
-        (quota / 4).max(unused).min(beside_deletion).max(Footprint::history_min(quota))
+        (quota / 4).max(unused).min(beside_deletion).max(Footprint::history_memory_min(quota))
     }
 
     /// Returns the size in bytes to which a node trims the history while it is short of memory.
-    pub fn history_min(quota: u64) -> u64 {
+    pub fn history_memory_min(quota: u64) -> u64 {
         quota / 32
     }
 }

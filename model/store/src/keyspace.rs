@@ -11,7 +11,7 @@
 //! A compaction only raises the oldest readable revision. The records that became unreadable are
 //! freed afterwards, in bounded steps: see [`Keyspace::sweep`].
 
-use super::footprint::long_key_bytes;
+use super::footprint::long_key_deletion_bytes;
 use super::history::{History, RecordVersion, SharedVersion};
 use super::record::{KeyRange, LeaseId, Position, Record, Revision};
 use super::{Bytes, limits};
@@ -105,13 +105,17 @@ pub(super) struct KeyTotals {
     /// The sum of [`record_memory_bytes`] over the keys' current records.
     pub(super) bytes: u64,
     /// The extra memory, in bytes, that deleting the long keys would need: the sum of
-    /// [`long_key_bytes`] over all keys.
-    pub(super) long_key_bytes: u64,
+    /// [`long_key_deletion_bytes`] over all keys.
+    pub(super) long_key_deletion_bytes: u64,
 }
 
 impl KeyTotals {
     pub(super) fn of_record(record: &Record) -> KeyTotals {
-        KeyTotals { keys: 1, bytes: record_memory_bytes(record), long_key_bytes: long_key_bytes(&record.key) }
+        KeyTotals {
+            keys: 1,
+            bytes: record_memory_bytes(record),
+            long_key_deletion_bytes: long_key_deletion_bytes(&record.key),
+        }
     }
 }
 
@@ -341,7 +345,7 @@ impl Keyspace {
             let add = |sum: &mut u64, amount: u64| *sum = sum.wrapping_add_signed(sign * amount as i64);
             add(&mut self.totals.keys, change.keys);
             add(&mut self.totals.bytes, change.bytes);
-            add(&mut self.totals.long_key_bytes, change.long_key_bytes);
+            add(&mut self.totals.long_key_deletion_bytes, change.long_key_deletion_bytes);
         }
     }
 

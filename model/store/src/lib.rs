@@ -76,7 +76,7 @@ pub use command::{Answer, Command, Maintenance, Query, Reply};
 pub use coverage::StorePoint;
 pub use error::Error;
 #[doc(hidden)]
-pub use footprint::{Footprint, long_key_bytes};
+pub use footprint::{Footprint, long_key_deletion_bytes};
 pub use idempotency::{IdempotencyKey, Remembered};
 pub use items::{HeadItem, Item, ItemKey, TableItem};
 #[doc(hidden)]

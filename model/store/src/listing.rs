@@ -240,7 +240,7 @@ impl Mvcc {
     /// any size.
     #[doc(hidden)]
     pub fn read_lazily(&self, caller: &Caller, read: &Read) -> (Returned, Vec<Listing>) {
-        let mut returned = self.answer_with_draft(caller, read, Draft::for_lazy_read(self));
+        let mut returned = self.answer_with_draft(caller, read, Draft::for_paged_read(self));
         let mut listing_builder = self.listing_builder();
         let expanded = match (read, &mut returned.result) {
             (Read::Range(range), Ok(Response::Range(response))) => listing_builder.range(range, response),

@@ -190,7 +190,7 @@ impl Mvcc {
     /// writes that add data are refused.
     #[doc(hidden)]
     pub fn data_bytes_max(state: &Executor<Mvcc>) -> Option<u64> {
-        Mvcc::memory_quota(state).map(|quota| state.machine.footprint().data_max(quota))
+        Mvcc::memory_quota(state).map(|quota| state.machine.footprint().data_memory_max(quota))
     }
 
     /// Whether the cluster's memory quota is full, so that writes that add data must be refused.

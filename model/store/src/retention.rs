@@ -77,12 +77,15 @@ impl Retention {
             Some(store.revision_that_frees(bytes.checked_sub(bytes_to_keep).filter(|excess| *excess > 0)?, last?))
         };
         let by_size = if is_low_on_memory {
-            revision_to_trim(Footprint::history_min(quota), self.revision_at(now_ms.checked_sub(LOW_MEMORY_GRACE_MS)))
+            revision_to_trim(
+                Footprint::history_memory_min(quota),
+                self.revision_at(now_ms.checked_sub(LOW_MEMORY_GRACE_MS)),
+            )
         } else {
             // Never trim the current revision, because the store would then advance to a new, empty
             // revision.
             let last = self.revision_at(now_ms.checked_sub(WATCHER_GRACE_MS)).min(Some(store.revision() - 1));
-            let quota_share = store.footprint().history_max(quota, self.is_by_size_only);
+            let quota_share = store.footprint().history_memory_max(quota, self.is_by_size_only);
             revision_to_trim(if limit == RETAIN_BY_AGE { quota_share } else { limit }, last)
         };
         // Keep the revision that was current `TRIM_AGE_MS` (five minutes) ago readable: trim only

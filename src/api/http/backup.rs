@@ -24,24 +24,24 @@ enum RestoreBody {
     /// part of a restore is sent after the keys.
     Floor(u64),
     /// Begins a restore, and raises the store's revision.
-    Begin(Object<BeginBody>),
+    Begin(Object<BeginRestoreBody>),
     /// Leases to grant. They are sent before the keys that are attached to them.
     Leases(Vec<Object<Lease>>),
     /// Keys and values from a backup in format 2, each with its revisions.
     Records(Vec<Object<Key>>),
     /// Restores the users, and ends the restore.
-    End(Object<EndBody>),
+    End(Object<EndRestoreBody>),
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct BeginBody {
+struct BeginRestoreBody {
     revision: Revision,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct EndBody {
+struct EndRestoreBody {
     users: Vec<Object<User>>,
     enforced: bool,
     #[serde(default)]
@@ -105,7 +105,7 @@ pub(super) async fn restore(service: &Service, request: &HttpRequest, _: &str) -
             return restored_batch_response(service.backups.restore_records(&context, records).await?);
         }
         RestoreBody::Floor(floor) => json!({"floor": service.backups.restore_version_floor(&context, floor).await?}),
-        RestoreBody::Begin(Object(BeginBody { revision })) => {
+        RestoreBody::Begin(Object(BeginRestoreBody { revision })) => {
             json!({"revision": service.backups.begin_restore(&context, revision).await?})
         }
         RestoreBody::Leases(leases) => {
@@ -115,7 +115,7 @@ pub(super) async fn restore(service: &Service, request: &HttpRequest, _: &str) -
                 .await?;
             json!({"leases": leases.len()})
         }
-        RestoreBody::End(Object(EndBody { users, enforced, roles })) => {
+        RestoreBody::End(Object(EndRestoreBody { users, enforced, roles })) => {
             let accounts = users.into_iter().map(|Object(user)| user.into()).collect();
             let roles = roles.map(|Object(roles)| roles.try_into()).transpose();
             let roles = roles.map_err(|why| Error::invalid(format!("the backup {why}")))?.unwrap_or_default();

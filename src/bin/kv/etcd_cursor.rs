@@ -12,7 +12,7 @@ use paxos::model::mvcc::{KeyRange, Record};
 
 /// How much wider the next key range is than the range that a full page of keys has just covered,
 /// in bits of key prefix. Each bit doubles the width.
-const PREFIX_SLACK_BITS: usize = 4;
+const RANGE_WIDENING_BITS_AFTER_FULL_PAGE: usize = 4;
 
 /// The position of the import in etcd's key space.
 pub(super) struct RangeCursor {
@@ -46,7 +46,8 @@ impl RangeCursor {
     /// keys.
     pub(super) fn advance_past(self, page: &[Record], has_more: bool) -> Option<RangeCursor> {
         if let Some((first, last)) = page.first().zip(page.last()).filter(|_| has_more) {
-            let prefix_bits = common_prefix_bits(&first.key, &last.key).saturating_sub(PREFIX_SLACK_BITS);
+            let prefix_bits =
+                common_prefix_bits(&first.key, &last.key).saturating_sub(RANGE_WIDENING_BITS_AFTER_FULL_PAGE);
             return Some(RangeCursor { start: [&last.key[..], &[0]].concat(), prefix_bits, widening_bits: 1 });
         }
         let start = self.range().end.to_vec();

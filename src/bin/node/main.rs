@@ -18,7 +18,7 @@ use paxos::storage::process_limits;
 use paxos::typed::{MILLISECONDS, duration};
 use paxos_runtime::memory;
 use paxos_runtime::options::{Listen, NodeConfig, Options, WATCH_PROGRESS};
-use paxos_runtime::options::{OwnLimits, ServingOptions, TlsRules};
+use paxos_runtime::options::{RequestLimitOverrides, ServingOptions, TlsRules};
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -322,7 +322,7 @@ fn run(cli: Cli) -> Result<(), String> {
     }
     let watch_progress = Duration::from_millis(cli.watch_progress_ms.max(1));
     let memory = memory::Gauge::new(cli.limits.memory_max_mib.map(|mib| mib << 20));
-    let own_limits = OwnLimits { operations: cli.limits.max_txn_ops, bytes: cli.limits.max_request_bytes };
+    let own_limits = RequestLimitOverrides { operations: cli.limits.max_txn_ops, bytes: cli.limits.max_request_bytes };
     let revision_jump = RevisionJump { prefers_14_digits: cli.etcd_revisions, floor: cli.revision_floor.unwrap_or(0) };
     let with_flags = |config: Options| {
         let tls = TlsRules { requires_client_certificate: cli.client_cert_auth, ..TlsRules::default() };

@@ -10,14 +10,14 @@ use super::flags::Flags;
 use paxos::daemon::files;
 use std::path::{Path, PathBuf};
 
-const FLAG_NAME: &str = "bootstrap-once";
+const BOOTSTRAP_ONCE_FLAG: &str = "bootstrap-once";
 const MARKER_TEXT: &str = "This member has started before. While this file exists, it does not bootstrap a cluster.\n";
 
 /// Returns the path that `--bootstrap-once` names, if the flag is given and that marker file does
 /// not exist yet.
-pub(crate) fn path_if_missing(flags: &Flags) -> Result<Option<PathBuf>, String> {
-    let Some(path) = flags.given(FLAG_NAME).map(paxos::typed::path) else { return Ok(None) };
-    let unusable = |why: String| format!("--{FLAG_NAME} {}: {why}", path.display());
+pub(crate) fn missing_marker_path(flags: &Flags) -> Result<Option<PathBuf>, String> {
+    let Some(path) = flags.given(BOOTSTRAP_ONCE_FLAG).map(paxos::typed::path) else { return Ok(None) };
+    let unusable = |why: String| format!("--{BOOTSTRAP_ONCE_FLAG} {}: {why}", path.display());
     if path.try_exists().map_err(|error| unusable(error.to_string()))? {
         return Ok(None);
     }
@@ -32,5 +32,6 @@ pub(crate) fn path_if_missing(flags: &Flags) -> Result<Option<PathBuf>, String> 
 /// Creates the marker file of `--bootstrap-once` and syncs it. Call this before the member can
 /// vote.
 pub(crate) fn create(path: &Path) -> Result<(), String> {
-    files::write(path, MARKER_TEXT.as_bytes()).map_err(|error| format!("--{FLAG_NAME} {}: {error}", path.display()))
+    files::write(path, MARKER_TEXT.as_bytes())
+        .map_err(|error| format!("--{BOOTSTRAP_ONCE_FLAG} {}: {error}", path.display()))
 }

@@ -12,7 +12,7 @@ use paxos::model::mvcc::{
 };
 use paxos::typed::{MILLISECONDS, SECONDS, go_duration};
 use paxos_runtime::memory::Gauge;
-use paxos_runtime::options::{Listen, NodeConfig, Options, OwnLimits, PasswordLogin, ServingOptions};
+use paxos_runtime::options::{Listen, NodeConfig, Options, PasswordLogin, RequestLimitOverrides, ServingOptions};
 use paxos_runtime::storage::ETCD_SUBDIRECTORY;
 use std::path::Path;
 use std::time::Duration;
@@ -217,7 +217,7 @@ impl<'a> FlagOptions<'a> {
         let quota_bytes = set_timeouts_and_quota(flags, &mut config)?;
         let history_retention = parse_history_retention(flags)?;
         let ports = urls::ports(flags)?;
-        config.own_limits = OwnLimits {
+        config.own_limits = RequestLimitOverrides {
             operations: parse_request_limit_flag(flags, "max-txn-ops", RequestLimits::CEILING.operations)?,
             bytes: parse_request_limit_flag(flags, "max-request-bytes", RequestLimits::CEILING.bytes)?,
         };

@@ -10,7 +10,7 @@ use paxos::daemon::directory::{
     NewCluster, PlanInputs, Settings, StorePaths, apply, has_store, inspect, may_retire_old_data_directory,
     retire_old_data_directory,
 };
-use paxos::daemon::serve::{LocalNode, SafetyOverrides, check_start};
+use paxos::daemon::serve::{LocalNode, SafetyOverrides, check_start_preconditions};
 use paxos::daemon::spare_bootstrap;
 use paxos::model::storage::planner::{Outcome, Request, Step};
 use paxos_runtime::memory::Gauge;
@@ -28,7 +28,7 @@ pub(crate) async fn prepare(
     let mut options = FlagOptions::read(flags, memory)?;
     let paths = StorePaths::from(directory.clone());
     let force_new_cluster = flags.is_true("force-new-cluster");
-    let missing_marker = bootstrap_marker::path_if_missing(flags)?;
+    let missing_marker = bootstrap_marker::missing_marker_path(flags)?;
     spare_bootstrap::restore(&paths.store);
     let has_store = has_store(&paths.store);
     let known = read_bootstrap(&paths.store, flags)?;
@@ -93,7 +93,7 @@ pub(crate) async fn prepare(
     };
 
     let (config, local_node) = options.for_member(&bootstrap, &directory, has_store)?;
-    let start = || check_start(&config, local_node, overrides, true);
+    let start = || check_start_preconditions(&config, local_node, overrides, true);
     if plan.result == Outcome::Unchanged {
         retire_old_data_directory(&config, local_node.index(), bootstrap.node, start()).await?;
     }
@@ -112,10 +112,10 @@ pub(crate) async fn prepare(
     security::copy_self_signed_certificates_to_etcd_paths(&directory);
     let (config, local_node) = options.for_member(&bootstrap, &directory, has_store)?;
     if let Some(marker) = missing_marker {
-        // Create the marker file, which forbids bootstrapping again, only after `check_start` has
+        // Create the marker file, which forbids bootstrapping again, only after `check_start_preconditions` has
         // passed. Otherwise a first start that fails because of a port or a certificate could not
         // be repeated.
-        check_start(&config, local_node, overrides, true).await?;
+        check_start_preconditions(&config, local_node, overrides, true).await?;
         bootstrap_marker::create(&marker)?;
     }
     Ok((config, local_node))

@@ -32,7 +32,7 @@ pub fn token(from: &Path, index: Option<usize>, user: &str, prepare: bool) -> Re
         None if from.is_dir() => data_directory(from),
         None => return Err(missing_node_number_error(from)),
     };
-    crate::daemon::directory::origin::refuse_retired(&data)?;
+    crate::daemon::directory::origin::refuse_retired_directory(&data)?;
     let token = if prepare { first_token::prepare(&data, user) } else { first_token::make(&data, user) }?;
     // Print only the token to the standard output, so that a script can capture it.
     print_line(format_args!("{token}"));

@@ -11,7 +11,7 @@
 use crate::daemon::{files, placeholders};
 use crate::etcd_snapshot::{RestoredCluster, wal_files};
 use paxos_model::storage::planner::EtcdFiles;
-use paxos_runtime::options::SeedSnapshot;
+use paxos_runtime::options::BootstrapSnapshot;
 use rustix::fs::{FlockOperation, fcntl_lock};
 use rustix::io::Errno;
 use std::fs::{self, File, TryLockError};
@@ -104,13 +104,13 @@ fn lock(db: &Path, wal: &Path) -> Result<File, String> {
 impl EtcdDirectory {
     /// Returns the path in `member/restore` of the etcd `db` file from which the new cluster loads
     /// its keys, and the files to delete once the keys are loaded.
-    pub fn seed(&self) -> SeedSnapshot {
+    pub fn seed(&self) -> BootstrapSnapshot {
         let restore = self.member.join(RESTORE_DIRECTORY);
         // If release 0.3.0 began this restore, etcd's WAL is still there, and must be deleted once
         // the restore has finished.
         let is_legacy = restore.exists() && self.member.join("snap").is_file();
         let wal = wal_files(&self.wal).into_iter().filter(|_| is_legacy);
-        SeedSnapshot { file: restore.join("db"), leftovers: wal.chain([restore]).collect() }
+        BootstrapSnapshot { file: restore.join("db"), leftovers: wal.chain([restore]).collect() }
     }
 
     /// Locks the etcd `db` file that an earlier start has moved to `member/restore`, and reads the

@@ -58,7 +58,7 @@ impl Origin {
 }
 
 /// Fails if `data` is the old data directory of a node that `node recover` has replaced.
-pub(crate) fn refuse_retired(data: &Path) -> Result<(), String> {
+pub(crate) fn refuse_retired_directory(data: &Path) -> Result<(), String> {
     retired_for(data).map_or(Ok(()), |_| Err(retirement_message(data)))
 }
 

@@ -14,7 +14,7 @@ use crate::service::request::{Caller, Context, Credentials};
 use paxos_model::mvcc::limits::{LEASE_BATCH_MAX, RESTORE_BATCH_MAX};
 use paxos_model::mvcc::{Mvcc, Record, Request, Response, Restore};
 use paxos_runtime::node::Waiter;
-use paxos_runtime::options::SeedSnapshot;
+use paxos_runtime::options::BootstrapSnapshot;
 use paxos_runtime::telemetry::log_throttle;
 use std::fs::{self, File};
 use std::sync::Arc;
@@ -68,7 +68,7 @@ pub(crate) async fn until_accepting_clients(node: &Node) {
 /// leader has finished the restore. Then deletes the files that were kept only for the restore.
 pub(crate) async fn run(cluster: Arc<Cluster>, backups: Arc<Backups>) {
     let node = &cluster.node;
-    let Some(SeedSnapshot { file, leftovers }) = &node.deployment.serving.seed else { return };
+    let Some(BootstrapSnapshot { file, leftovers }) = &node.deployment.serving.seed else { return };
     let mut status = node.status().clone();
     while !try_applied_state(node).await.is_some_and(|state| state.machine.is_seeded()) {
         if status.borrow().role != "leader" || node.request_limits().is_none() {

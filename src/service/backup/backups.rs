@@ -261,7 +261,7 @@ fn backup_parts(
         }
         BackupFormat::Full => {
             require_revisions_in(&store)?;
-            Ok(Parts::in_format_2(cluster, state.applied, store, changeable_settings(state), caller))
+            Ok(Parts::start_format_2(cluster, state.applied, store, changeable_settings(state), caller))
         }
     }
 }

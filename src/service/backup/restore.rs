@@ -158,7 +158,7 @@ impl Backups {
         };
         let names: Vec<String> = accounts.iter().map(describe).collect();
         let what = format!("end, with the users [{}], enforced: {enforced}", names.join(", "));
-        self.submit_restore_request(context, &what, Preamble::final_request(accounts, roles, enforced)).await?;
+        self.submit_restore_request(context, &what, Preamble::final_restore_request(accounts, roles, enforced)).await?;
         Ok(kept)
     }
 

@@ -28,7 +28,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout, timeout_at};
 
 /// How long a request waits for the disk usage, since the disk may hang.
-const DISK_TIMEOUT: Duration = Duration::from_secs(1);
+const DISK_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a status request waits for the node's event loop to provide the state machine's state.
 /// With the grace period that the node adds to each deadline, the total wait is at most one second.
 const APPLIED_STATE_TIMEOUT: Duration = Duration::from_millis(750);
@@ -217,13 +217,15 @@ impl Monitor {
     pub(crate) async fn status(&self, context: &Context<'_>, with_health_samples: bool) -> Result<NodeStatus, Error> {
         // The disk may be slow, so the caller is authorized both before and after waiting for it.
         self.gate.authorize(context, &Required::Health, Consistency::Local).await?;
-        self.auth.authorized_read(context, &Required::Health, self.own_status(with_health_samples).await).await
+        self.auth
+            .authorized_read(context, &Required::Health, self.collect_local_status(with_health_samples).await)
+            .await
     }
 
     /// Collects this node's status in two stages. This call waits for the slow parts, which come
     /// from the disk and the node's event loop. The returned function completes the status without
     /// waiting.
-    pub(super) async fn own_status(&self, with_health_samples: bool) -> impl Fn() -> NodeStatus {
+    pub(super) async fn collect_local_status(&self, with_health_samples: bool) -> impl Fn() -> NodeStatus {
         let probe = OptionFuture::from(with_health_samples.then(|| self.sampler.generate_samples()));
         let data = &self.node.about.data;
         let (store_bytes, file_system, revisions, probed) =
@@ -339,7 +341,7 @@ impl Monitor {
     /// for etcd's metrics.
     pub(crate) async fn metrics(&self, context: &Context<'_>) -> Result<(String, EtcdMetrics), Error> {
         let status = match self.node.deployment.has_open_metrics {
-            true => (self.own_status(false).await)(),
+            true => (self.collect_local_status(false).await)(),
             false => self.status(context, false).await?,
         };
         let keys = if status.has_state_timed_out { None } else { self.count_keys().await };
@@ -447,7 +449,7 @@ impl Monitor {
 pub(super) async fn bytes_on_disk(directory: &Path) -> Option<u64> {
     static PERMIT: Semaphore = Semaphore::const_new(1);
     let directory = directory.to_owned();
-    query_disk_with_timeout(&PERMIT, DISK_TIMEOUT, move || {
+    query_disk_with_timeout(&PERMIT, DISK_QUERY_TIMEOUT, move || {
         let files = std::fs::read_dir(directory).ok()?;
         Some(files.filter_map(|file| file.ok()?.metadata().ok()).map(|file| file.blocks() * 512).sum())
     })
@@ -466,7 +468,7 @@ pub(crate) struct FileSystem {
 async fn file_system(directory: &Path) -> Option<FileSystem> {
     static PERMIT: Semaphore = Semaphore::const_new(1);
     let directory = directory.to_owned();
-    query_disk_with_timeout(&PERMIT, DISK_TIMEOUT, move || {
+    query_disk_with_timeout(&PERMIT, DISK_QUERY_TIMEOUT, move || {
         let host = paxos_runtime::platform::boot_id()?;
         let device = directory.metadata().ok()?.dev();
         let status = rustix::fs::statvfs(&directory).ok()?;

@@ -68,7 +68,7 @@ impl Monitor {
             let status = spawn_blocking(move || diagnosis::ask(|path| peer_client::ask(&address, path, &asker)));
             asked.push((node, member.store, status));
         }
-        let read_status = self.own_status(true).await;
+        let read_status = self.collect_local_status(true).await;
         let status = Ok(encode_status(read_status()));
         let mut answers = vec![Answer { node: Some(self.node.about.node), address, status }];
         for (node, address, status) in asked {

@@ -13,7 +13,9 @@ use paxos_runtime::memory::Gauge;
 use paxos_runtime::memory::Pressure;
 use paxos_runtime::node::health_samples::HealthSamples;
 use paxos_runtime::node::{Common, Status, Timeouts};
-use paxos_runtime::options::{CertificateLogin, Options, OwnLimits, Port, ServingOptions, TlsMode, WATCH_PROGRESS};
+use paxos_runtime::options::{
+    CertificateLogin, Options, Port, RequestLimitOverrides, ServingOptions, TlsMode, WATCH_PROGRESS,
+};
 use paxos_runtime::running::Running;
 use paxos_runtime::tls::Tls;
 use paxos_runtime::transport::pins::Pins;
@@ -78,7 +80,7 @@ pub(crate) struct Deployment {
     pub(crate) progress_interval: Duration,
     /// The limits on the size of a request that this node's own flags set. They override the
     /// cluster's settings.
-    pub(crate) own_limits: OwnLimits,
+    pub(crate) own_limits: RequestLimitOverrides,
 }
 
 /// Describes a node loop that runs on its own, without peer connections, TLS or authorization.
@@ -99,7 +101,7 @@ impl Default for Deployment {
             takes_certificates: false,
             is_exposed: false,
             progress_interval: WATCH_PROGRESS,
-            own_limits: OwnLimits::default(),
+            own_limits: RequestLimitOverrides::default(),
         }
     }
 }

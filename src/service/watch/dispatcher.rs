@@ -62,7 +62,7 @@ async fn until_contact_lost(node: &Node, streams: &RangeWatchers) -> Error {
         let since = Instant::now();
         // Recompute the deadline for each attempt, because the node's timeouts may grow during an
         // election.
-        let deadline = || since + node.timeouts().across_failover(CONFIRM_TIMEOUT);
+        let deadline = || since + node.timeouts().failover_timeout(CONFIRM_TIMEOUT);
         while streams.has_ungrouped_watchers()
             && let Err(error) = node.barrier(deadline(), Consistency::Linearizable).await
         {

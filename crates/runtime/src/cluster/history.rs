@@ -26,7 +26,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 /// The interval at which the node checks whether a compaction is due.
-const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+const COMPACTION_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The minimum time between two [`Maintenance::Sweep`] commands of a node that is out of memory and
 /// has nothing to compact.
 const OUT_OF_MEMORY_SWEEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -42,10 +42,10 @@ const COMPACTION_RETRY_INTERVAL: Duration = Duration::from_secs(300);
 const NEARLY_FULL_GRACE_PERIOD: Duration = Duration::from_secs(1);
 /// After a client has compacted to a revision, the node waits this long before it may compact that
 /// revision too, to free the values that were deleted in it.
-const DELETED_VALUES_DELAY: Duration = Duration::from_secs(5);
+const DELETED_VALUES_COMPACTION_DELAY: Duration = Duration::from_secs(5);
 /// The minimum size, in bytes, of the values deleted in one revision that justifies an extra
-/// compaction to free them. See [`Policy::due_for_deleted_values`].
-const DELETED_BYTES_MIN: u64 = 16 << 20;
+/// compaction to free them. See [`Policy::compaction_for_deleted_values`].
+const DELETED_BYTES_TO_COMPACT_MIN: u64 = 16 << 20;
 
 /// Limits how often a follower with a full disk compacts. Otherwise it would keep the history of
 /// all nodes empty, which would break paged listings and resumed watches.
@@ -77,14 +77,14 @@ impl CompactionThrottle {
 /// The resource that a node is short of. To free this resource, the node may compact revisions that
 /// the operator's retention setting would otherwise keep.
 #[derive(PartialEq)]
-enum Shortage {
+enum ResourceShortage {
     Memory,
     Space,
 }
 
 /// The maintenance command that is due, if any. The second element is set if a lack of memory or of
 /// disk space forces the command.
-type DueCommand = Option<(Maintenance, Option<Shortage>)>;
+type DueMaintenance = Option<(Maintenance, Option<ResourceShortage>)>;
 type AppliedState = Arc<Executor<Mvcc>>;
 
 /// The compaction policy of one node, with the state that it keeps between two evaluations.
@@ -130,7 +130,7 @@ impl Policy {
     /// Returns the compaction that the configured history retention requires, if one is due and
     /// this node leads. Also tells the node's health monitoring the oldest revision that should
     /// stay readable.
-    fn due_for_retention(&mut self, node: &NodeHandle<Mvcc>, store: &Mvcc, now_ms: u64) -> DueCommand {
+    fn compaction_for_retention(&mut self, node: &NodeHandle<Mvcc>, store: &Mvcc, now_ms: u64) -> DueMaintenance {
         store.request_ceiling()?;
         self.ages.observe(now_ms, store.revision());
         let due = self.auto_compaction.as_mut().and_then(|it| it.due(now_ms, store));
@@ -141,7 +141,12 @@ impl Policy {
     }
 
     /// Returns the command that keeps the history within the memory quota, if one is due.
-    async fn due_for_memory(&mut self, node: &NodeHandle<Mvcc>, state: AppliedState, now_ms: u64) -> DueCommand {
+    async fn command_to_free_memory(
+        &mut self,
+        node: &NodeHandle<Mvcc>,
+        state: AppliedState,
+        now_ms: u64,
+    ) -> DueMaintenance {
         let number = state.machine.request_ceiling().and(self.number)?;
         let pressure = node.memory.pressure();
         if pressure >= Pressure::Short || Mvcc::lacks_memory(&state) {
@@ -156,7 +161,8 @@ impl Policy {
         let may_help = !Mvcc::data_has_outgrown_node(&state, number) || node.memory.headroom() != Headroom::Enough;
         let is_short = pressure >= Pressure::Short && may_help;
         let quota = Mvcc::memory_quota(&state).filter(|_| !is_short).unwrap_or(node.memory.quota());
-        let shortage = (is_short || state.machine.history_bytes_max() == RETAIN_BY_AGE).then_some(Shortage::Memory);
+        let shortage =
+            (is_short || state.machine.history_bytes_max() == RETAIN_BY_AGE).then_some(ResourceShortage::Memory);
         // Log entries that were kept for an unreachable member are freed only by a snapshot at a
         // later slot. So a node that is out of memory proposes `Sweep` commands just to advance the
         // log until that snapshot is taken.
@@ -172,7 +178,7 @@ impl Policy {
     /// Returns the compaction that frees disk space, if one is due: when space is low (deleted keys
     /// take space until they are compacted), or when the history takes too much of the store's size
     /// limit.
-    fn due_for_space(&mut self, node: &NodeHandle<Mvcc>, store: &Mvcc, now: Instant) -> DueCommand {
+    fn compaction_for_disk_space(&mut self, node: &NodeHandle<Mvcc>, store: &Mvcc, now: Instant) -> DueMaintenance {
         let (usage, reserve) = node.health_samples().space();
         let is_full = node.status().borrow().full;
         let is_tight = is_full || reserve.is_some_and(|reserve| reserve.is_tight);
@@ -194,20 +200,20 @@ impl Policy {
             (is_tight || store.history_bytes() > self.store_bytes_max.min(usage.limit) / 3).then_some(last)?
         };
         (revision >= store.compacted() || store.needs_sweep())
-            .then_some((Maintenance::Trim(revision), Some(Shortage::Space)))
+            .then_some((Maintenance::Trim(revision), Some(ResourceShortage::Space)))
     }
 
     /// Returns a compaction that frees large deleted values, if one is due. When a client compacts
     /// to revision R, the values that were deleted in R itself stay stored. Compacting R too frees
     /// them.
-    async fn due_for_deleted_values(&mut self, state: AppliedState, now: Instant) -> DueCommand {
+    async fn compaction_for_deleted_values(&mut self, state: AppliedState, now: Instant) -> DueMaintenance {
         let revision = self.is_leader.then(|| state.machine.compacted_by_client())?;
         if self.client_compaction != revision {
             self.client_compaction = revision;
-            self.check_deleted_at = Some(now + DELETED_VALUES_DELAY);
+            self.check_deleted_at = Some(now + DELETED_VALUES_COMPACTION_DELAY);
         }
         self.check_deleted_at.filter(|due| now >= *due && revision == state.machine.compacted())?;
-        let threshold = DELETED_BYTES_MIN.max(state.machine.present_bytes() / 4);
+        let threshold = DELETED_BYTES_TO_COMPACT_MIN.max(state.machine.present_bytes() / 4);
         let bytes = spawn_blocking(move || state.machine.compacted_revision_bytes()).await.unwrap_or(0);
         self.check_deleted_at.take_if(|_| bytes < threshold);
         (bytes >= threshold).then_some((Maintenance::Trim(revision), None))
@@ -225,17 +231,17 @@ pub async fn run(node: &NodeHandle<Mvcc>, mut policy: Policy, limits: Limits) ->
     let mut has_swept = false;
     loop {
         if !has_swept {
-            sleep(CHECK_INTERVAL.min(Samples::check_interval(&limits))).await;
+            sleep(COMPACTION_CHECK_INTERVAL.min(Samples::check_interval(&limits))).await;
         }
         let state = node.applied_states().next().await.ok()?;
         let now = Instant::now();
         let store = &state.machine;
         let now_ms = (now - begun).as_millis() as u64;
         policy.is_leader = node.status().borrow().role == "leader";
-        let mut due = Vec::from_iter(policy.due_for_retention(node, store, now_ms));
-        if due.is_empty() && now >= memory_checked_at + CHECK_INTERVAL {
+        let mut due = Vec::from_iter(policy.compaction_for_retention(node, store, now_ms));
+        if due.is_empty() && now >= memory_checked_at + COMPACTION_CHECK_INTERVAL {
             memory_checked_at = now;
-            due.extend(policy.due_for_memory(node, state.clone(), now_ms).await);
+            due.extend(policy.command_to_free_memory(node, state.clone(), now_ms).await);
         }
         let writes_wait_for_space =
             node.health_samples().space().1.is_some_and(|reserve| reserve.is_tight && reserve.free > 0);
@@ -248,16 +254,16 @@ pub async fn run(node: &NodeHandle<Mvcc>, mut policy: Policy, limits: Limits) ->
                 |serial: &_| policy.is_leader && store.oldest_remembered().is_some_and(|it| it <= *serial);
             let forgotten = serials.value_at_timeout(now, store.last_serial(), &limits).filter(is_remembered);
             due.extend(forgotten.map(|serial| (Maintenance::Forget(serial), None)));
-            due.extend(policy.due_for_deleted_values(state.clone(), now).await);
-            due.extend(if has_swept { None } else { policy.due_for_space(node, store, now) });
+            due.extend(policy.compaction_for_deleted_values(state.clone(), now).await);
+            due.extend(if has_swept { None } else { policy.compaction_for_disk_space(node, store, now) });
         }
         let should_sweep = (has_swept || space_checked_at == now) && policy.is_leader && store.needs_sweep();
         drop(state);
         for (command, shortage) in due {
             let is_applied = submit(node, Act::Apply(command.clone().into())).await.is_some();
             if let (true, Maintenance::Trim(revision), Some(shortage)) = (is_applied, command, shortage) {
-                node.health_samples().record_forced_compaction(revision, shortage == Shortage::Memory);
-                if shortage == Shortage::Space {
+                node.health_samples().record_forced_compaction(revision, shortage == ResourceShortage::Memory);
+                if shortage == ResourceShortage::Space {
                     tracing::info!(revision, "the store is nearly full: compacted the history");
                 }
             }

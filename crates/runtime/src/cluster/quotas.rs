@@ -9,7 +9,7 @@ use crate::memory::Gauge;
 use crate::memory::Headroom;
 use crate::memory::{self, Pressure};
 use crate::node::NodeHandle;
-use crate::options::OwnLimits;
+use crate::options::RequestLimitOverrides;
 use paxos_model::mvcc::{Declaration, LEVEL_3, Maintenance, Mvcc};
 use paxos_model::replica::message::Act;
 use stateright::actor::Id;
@@ -43,7 +43,7 @@ fn largest_lease_bytes(store: &Mvcc, memory: Gauge) -> u64 {
 /// Records this node's memory quota and request size limit in the log, and hands over the
 /// leadership whenever this node is out of memory. `number` is this node's number. Runs until the
 /// task is aborted.
-pub async fn run(node: &NodeHandle<Mvcc>, number: u64, limits: OwnLimits) {
+pub async fn run(node: &NodeHandle<Mvcc>, number: u64, limits: RequestLimitOverrides) {
     tokio::join!(declare_limits(node, number, limits), hand_over_when_out_of_memory(node, number));
 }
 
@@ -80,7 +80,7 @@ async fn hand_over_when_out_of_memory(node: &NodeHandle<Mvcc>, this_node: u64) {
 
 /// Keeps the log's record of this node's memory quota and request size limit up to date. Also
 /// reserves the memory needed to delete the keys of an expiring lease.
-async fn declare_limits(node: &NodeHandle<Mvcc>, number: u64, limits: OwnLimits) -> Option<()> {
+async fn declare_limits(node: &NodeHandle<Mvcc>, number: u64, limits: RequestLimitOverrides) -> Option<()> {
     until_level(node, LEVEL_3).await?;
     loop {
         let state = node.applied_states().next().await.ok()?;

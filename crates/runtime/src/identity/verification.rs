@@ -23,7 +23,7 @@ use stateright::actor::Id;
 
 /// The maximum number of peers whose last handshake is remembered. The limit is needed because a
 /// handshake can claim any unassigned node number.
-const HANDSHAKES_MAX: usize = 128;
+const REMEMBERED_HANDSHAKES_MAX: usize = 128;
 
 /// Why a handshake is refused.
 #[derive(Clone, Debug)]
@@ -93,7 +93,12 @@ impl AddressBook {
 
     /// Checks everything in a `Hello` except its disk ID. `knows_cluster` says whether the peer has
     /// a cluster ID.
-    pub(crate) fn check_names(&self, hello: &Hello, knows_cluster: bool, pins: &Pins) -> Result<(), Rejection> {
+    pub(crate) fn check_hello_except_disk_id(
+        &self,
+        hello: &Hello,
+        knows_cluster: bool,
+        pins: &Pins,
+    ) -> Result<(), Rejection> {
         if hello.protocol != PROTOCOL {
             return Err(Rejection::Protocol(hello.protocol));
         }
@@ -124,7 +129,7 @@ impl AddressBook {
     ) -> Result<(), Refused> {
         let Handshake { hello, versions, advertised, .. } = peer;
         let greeting = peer.greeting();
-        self.check_names(hello, greeting.cluster.is_some(), pins).map_err(Refused::Outright)?;
+        self.check_hello_except_disk_id(hello, greeting.cluster.is_some(), pins).map_err(Refused::Outright)?;
         let checked = pins.apply_with_node_count(self.me.nodes, |identity, view| match verdict {
             None => identity.meet(&greeting, contact, view),
             Some(verdict) => identity.answered((&greeting, verdict), contact, view),
@@ -142,8 +147,8 @@ impl AddressBook {
         pins.predecessors.adopt(&peer.predecessors);
         pins.versions.admit(hello.from, *versions).map_err(Refused::Outright)?;
         let mut state = pins.lock();
-        let has_capacity =
-            state.handshakes.len() < HANDSHAKES_MAX || state.identity.record().pins.contains_key(&greeting.node);
+        let has_capacity = state.handshakes.len() < REMEMBERED_HANDSHAKES_MAX
+            || state.identity.record().pins.contains_key(&greeting.node);
         let before = has_capacity.then(|| state.handshakes.insert(hello.from, (greeting, Ok(())))).flatten();
         drop(state);
         if before.is_some() {
@@ -195,7 +200,7 @@ impl AddressBook {
         let last_handshake = pins.lock().handshakes.get(&hello.from).and_then(|(greeting, verdict)| {
             (greeting.store == hello.store.0).then_some((greeting.cluster.is_some(), *verdict))
         });
-        self.check_names(hello, last_handshake.is_some_and(|(knows_cluster, _)| knows_cluster), pins)?;
+        self.check_hello_except_disk_id(hello, last_handshake.is_some_and(|(knows_cluster, _)| knows_cluster), pins)?;
         let checked = match last_handshake.filter(|_| pins.has_replica()) {
             Some((_, verdict)) => verdict.map_err(Refused::Store),
             None => {

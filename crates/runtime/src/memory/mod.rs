@@ -43,7 +43,7 @@ pub const MEMORY_BYTES_PER_DELETED_KEY: u64 = 512;
 /// Returns the bytes of memory that the record of deleting `key` occupies until old revisions are
 /// compacted.
 pub fn deletion_bytes(key: &[u8]) -> u64 {
-    MEMORY_BYTES_PER_DELETED_KEY + paxos_model::mvcc::long_key_bytes(key)
+    MEMORY_BYTES_PER_DELETED_KEY + paxos_model::mvcc::long_key_deletion_bytes(key)
 }
 
 /// How close memory use is to the quota. Each variant describes what a node does to save memory at

@@ -132,15 +132,15 @@ mod tests {
         let sum = |is_counted: &dyn Fn(&str) -> bool| -> u64 {
             ALL.iter().filter(|(group, _)| is_counted(group)).map(|(_, share)| QUOTA / share.divisor).sum()
         };
-        let data = Footprint::default().data_max(QUOTA);
-        let history = Footprint { data, deletion: 0 }.history_max(QUOTA, true);
+        let data = Footprint::default().data_memory_max(QUOTA);
+        let history = Footprint { data, deletion: 0 }.history_memory_max(QUOTA, true);
         let writes = sum(&|name| name == "writes");
         assert!(
             pressure_of(data + history + writes, QUOTA) < Pressure::Short,
             "writes alone must not force a compaction"
         );
         for (group, _) in ALL {
-            let used = data + Footprint::history_min(QUOTA) + sum(&|name| name == "writes" || name == *group);
+            let used = data + Footprint::history_memory_min(QUOTA) + sum(&|name| name == "writes" || name == *group);
             assert!(pressure_of(used, QUOTA) < Pressure::Exhausted, "values are refused because of {group}");
         }
         assert_eq!(data + history + sum(&|name| name != "per_item"), QUOTA / 64 * 102, "the sum in limits.md");

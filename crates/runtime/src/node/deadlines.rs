@@ -40,7 +40,7 @@ impl Timeouts {
 
     /// Returns the timeout for a request that must survive a failover, counted from the old
     /// leader's last message. The result is at least `floor`.
-    pub fn across_failover(&self, floor: Duration) -> Duration {
+    pub fn failover_timeout(&self, floor: Duration) -> Duration {
         self.extend(floor.max(3 * self.election))
     }
 }

@@ -70,7 +70,7 @@ pub(super) struct EventLoop<M: Hosted> {
     memory_guard: MemoryGuard,
     stale_snapshot: StaleSnapshotDetector,
     log_limiter: LogLimiter,
-    disagreement: differing_state::Disagreement<M>,
+    disagreement: differing_state::StateDisagreement<M>,
     options: Options,
     /// The options as configured, before the memory quota limits them. `None` if no quota applies.
     configured: Option<Options>,

@@ -14,7 +14,7 @@ use paxos_model::replica::{Options, State};
 use std::time::{Duration, Instant};
 
 /// When the node decides whether a snapshot is due, this many bytes of commands count as one slot.
-pub const SLOT_BYTES: u64 = 16 << 10;
+pub const BYTES_COUNTED_AS_ONE_SLOT: u64 = 16 << 10;
 /// The log size, in bytes, from which each byte counts `LONG_LOG_WEIGHT` times in deciding whether
 /// a snapshot is due. Without this weight, a log of inserts would never trigger a snapshot, because
 /// the state grows as fast as the log.
@@ -93,7 +93,7 @@ impl LogLimiter {
     /// several slots.
     fn weighted_log_slots(&self) -> u64 {
         let weight = if self.bytes >= LONG_LOG_BYTES { LONG_LOG_WEIGHT } else { 1 };
-        (self.counted_slot - self.snapshot).max(weight * self.bytes / SLOT_BYTES)
+        (self.counted_slot - self.snapshot).max(weight * self.bytes / BYTES_COUNTED_AS_ONE_SLOT)
     }
 }
 
@@ -108,6 +108,6 @@ mod tests {
                 .weighted_log_slots()
         };
         assert_eq!(weighted_log_slots(0), 10);
-        assert_eq!([23, 24].map(|mib| (weighted_log_slots(mib) * SLOT_BYTES) >> 20), [23, 192]);
+        assert_eq!([23, 24].map(|mib| (weighted_log_slots(mib) * BYTES_COUNTED_AS_ONE_SLOT) >> 20), [23, 192]);
     }
 }

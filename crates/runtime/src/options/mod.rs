@@ -19,8 +19,8 @@ mod transport;
 pub use address::{check as check_address, check_advertised, split};
 pub use node::{Listen, NodeConfig};
 pub use serving::{
-    CertificateFiles, CertificateLogin, OwnLimits, PasswordLogin, Port, PortAudience, SeedSnapshot, ServingOptions,
-    TlsRules,
+    BootstrapSnapshot, CertificateFiles, CertificateLogin, PasswordLogin, Port, PortAudience, RequestLimitOverrides,
+    ServingOptions, TlsRules,
 };
 pub use tls::{TlsMode, TlsOptions};
 pub use transport::Kind;
@@ -229,7 +229,7 @@ options! {
     #[serde(skip)] watch_progress: Duration = WATCH_PROGRESS;
 
     /// This node's request limits, which override the cluster's settings.
-    #[serde(skip)] own_limits: OwnLimits = OwnLimits::default();
+    #[serde(skip)] own_limits: RequestLimitOverrides = RequestLimitOverrides::default();
 
     /// The options that only command-line flags, such as etcd's, can set.
     #[serde(skip)] serving: ServingOptions = ServingOptions::default();

@@ -31,7 +31,7 @@ pub struct ServingOptions {
     /// By how much the revision is raised when a backup is restored through this node.
     pub revision_jump: RevisionJump,
     /// The snapshot from which the cluster was bootstrapped.
-    pub seed: Option<SeedSnapshot>,
+    pub seed: Option<BootstrapSnapshot>,
     /// The ports on which the node listens. If empty, the addresses in its [`Options`] are used.
     pub ports: Vec<Port>,
     /// The local IP address from which the node connects to peers. `None` lets the operating system
@@ -110,7 +110,7 @@ pub enum CertificateLogin {
 
 /// An etcd snapshot that the initial members restore before they serve.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SeedSnapshot {
+pub struct BootstrapSnapshot {
     /// The snapshot file.
     pub file: PathBuf,
     /// The files and folders to remove once the snapshot has been restored.
@@ -236,7 +236,7 @@ pub struct CertificateFiles {
 
 /// The request limits of one node, which override the cluster's settings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct OwnLimits {
+pub struct RequestLimitOverrides {
     /// The maximum number of operations in a transaction. Overrides the cluster setting
     /// `max_txn_ops`.
     pub operations: Option<usize>,
@@ -244,7 +244,7 @@ pub struct OwnLimits {
     pub bytes: Option<usize>,
 }
 
-impl OwnLimits {
+impl RequestLimitOverrides {
     /// Returns the request limits that apply on this node: its overrides where they are set, and
     /// otherwise the cluster's `settings`.
     pub fn effective_limits(self, settings: RequestLimits) -> RequestLimits {

@@ -13,7 +13,7 @@ use super::lmdb::file_names;
 use super::lmdb::layout::{CheckResult, FileReader};
 use super::lmdb::open_check::{verify_commit_headers, verify_file};
 use super::lmdb::schema::{self, JOURNAL_KEY, rest_table_of};
-use super::lmdb::split_table::may_have_rest;
+use super::lmdb::split_table::may_be_split;
 use super::lmdb::transaction::WriterLock;
 use super::lmdb::verify::{verify_free_lists, visit_records_from};
 use super::{OpenError, journal};
@@ -264,8 +264,7 @@ fn check_next_records(
     let begin = file.bytes.get();
     let mut next = None;
     let checked = visit_records_from(file, table, from, &mut |key, mut record| {
-        if let Some(rests) =
-            rests.filter(|_| may_have_rest(&record) && verify_and_strip_checksum(key, &record).is_err())
+        if let Some(rests) = rests.filter(|_| may_be_split(&record) && verify_and_strip_checksum(key, &record).is_err())
         {
             visit_records_from(file, rests, key, &mut |rest_key, rest| {
                 record.extend(rest.iter().filter(|_| rest_key == key));

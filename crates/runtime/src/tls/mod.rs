@@ -231,7 +231,7 @@ impl Tls {
     /// Applies the [`TlsRules`] to the certificate chain of an incoming connection, after the
     /// handshake.
     async fn check_incoming_chain(&self, chain: Vec<CertificateDer<'static>>) -> Result<(), String> {
-        rules::check_names(self.rules(), &chain)?;
+        rules::check_allowed_names_and_hosts(self.rules(), &chain)?;
         if !self.rules().checks_incoming_like_etcd() || chain.is_empty() {
             return Ok(());
         }
@@ -319,7 +319,7 @@ impl Tls {
             .clone();
         let stream = TlsConnector::from(Arc::new(config)).connect(name, secured::PeekedStream::new(stream)).await;
         let stream = MaybeTlsStream::Encrypted(Box::new(stream?.into()));
-        rules::check_names(self.rules(), &stream.certificates().unwrap_or_default())
+        rules::check_allowed_names_and_hosts(self.rules(), &stream.certificates().unwrap_or_default())
             .map(|()| stream)
             .map_err(io::Error::other)
     }

@@ -60,7 +60,7 @@ pub(super) fn is_valid_for_any_host(rules: &TlsRules, chain: &Chain) -> bool {
 }
 
 /// Refuses a certificate that has none of the allowed names or hosts.
-pub(super) fn check_names(rules: &TlsRules, chain: &Chain) -> Result<(), String> {
+pub(super) fn check_allowed_names_and_hosts(rules: &TlsRules, chain: &Chain) -> Result<(), String> {
     let TlsRules { allowed_names, allowed_hosts, .. } = rules;
     let subject = || {
         chain

@@ -531,7 +531,7 @@ async fn accept_handshake(
         }
         _ => true,
     };
-    let mut name_check = book.check_names(hello, peer.advertised.cluster_id != 0, pins);
+    let mut name_check = book.check_hello_except_disk_id(hello, peer.advertised.cluster_id != 0, pins);
     // The log no longer has the host of a removed node, so that node's certificate fails the check
     // above. It must still be told that it was removed.
     let is_removed = !is_certified

@@ -39,7 +39,7 @@ pub struct Snapshot {
 
 /// The digest of a snapshot, and the disk space and memory that restoring it takes.
 #[derive(Default)]
-pub struct SnapshotSize {
+pub struct SnapshotMeasurements {
     /// A hash of the snapshot's contents.
     pub digest: u64,
     /// A lower estimate of the disk space that the restored records need, in bytes.
@@ -53,7 +53,7 @@ pub struct SnapshotSize {
 
 /// The location of one key's latest record in the snapshot, and the key's version in the HTTP API.
 #[derive(Default, PartialEq, Eq)]
-struct KeyInfo {
+struct KeyLocationAndVersion {
     /// The file offset and the length of the key's latest record. `None` if the key is deleted.
     location: Option<(u64, usize)>,
     /// The key's version in this store's HTTP API ([`Record::ver`]), if it differs from etcd's
@@ -64,7 +64,7 @@ struct KeyInfo {
 /// One pass of sorting the snapshot's keys. It collects the smallest keys from `start` on, as many
 /// as fit into the memory budget.
 struct SortPass {
-    keys: BTreeMap<Vec<u8>, KeyInfo>,
+    keys: BTreeMap<Vec<u8>, KeyLocationAndVersion>,
     bytes_left: isize,
     start: Vec<u8>,
     /// The first key that did not fit, at which the next pass starts.
@@ -75,7 +75,7 @@ impl SortPass {
     /// Applies `change` to the entry of `key`, if the key is in the range that this sorting pass
     /// covers. If the memory budget is then exceeded, leaves the last keys in sort order to the
     /// next pass.
-    fn update_key(&mut self, key: Vec<u8>, change: impl FnOnce(&mut KeyInfo)) {
+    fn update_key(&mut self, key: Vec<u8>, change: impl FnOnce(&mut KeyLocationAndVersion)) {
         if key < self.start || self.end.as_ref().is_some_and(|end| key >= *end) {
             return;
         }
@@ -194,7 +194,8 @@ impl Snapshot {
                 }
                 Ok(())
             })?;
-            for (key, found) in sorted.keys.into_iter().filter(|(_, found)| *found != KeyInfo::default()) {
+            for (key, found) in sorted.keys.into_iter().filter(|(_, found)| *found != KeyLocationAndVersion::default())
+            {
                 visit(self.read_record(key, found)?)?;
             }
             next = sorted.end;
@@ -202,7 +203,11 @@ impl Snapshot {
         Ok(())
     }
 
-    fn read_record(&self, key: Vec<u8>, KeyInfo { location, ver }: KeyInfo) -> Result<Record, String> {
+    fn read_record(
+        &self,
+        key: Vec<u8>,
+        KeyLocationAndVersion { location, ver }: KeyLocationAndVersion,
+    ) -> Result<Record, String> {
         let bytes = location.map(|(at, length)| self.file.read_bytes(at, length)).transpose()?.unwrap_or_default();
         let KeyValue { value, create_revision, mod_revision, version, lease, .. } = decode(&bytes, "a record")?;
         // etcd keeps a key even if the key's lease no longer exists. Import such a key without a
@@ -214,9 +219,9 @@ impl Snapshot {
 
     /// Computes the snapshot's digest, and the disk space and memory that restoring it needs. Fails
     /// if a key or a value exceeds these `limits`.
-    pub fn measure(&self, limits: RequestLimits) -> Result<SnapshotSize, String> {
+    pub fn measure(&self, limits: RequestLimits) -> Result<SnapshotMeasurements, String> {
         let mut sum = HashingWriter(Sha256::new());
-        let mut measure = SnapshotSize::default();
+        let mut measure = SnapshotMeasurements::default();
         self.write_backup_within_limits(BufWriter::new(&mut sum), limits, |record| {
             measure.stored_bytes += record.size() as u64;
             measure.disk_bytes += paxos_runtime::storage::bytes_on_disk(record.key.len() + record.value.len()).end();
@@ -224,7 +229,7 @@ impl Snapshot {
                 measure.footprint.add_record(record);
             }
         })?;
-        Ok(SnapshotSize { digest: read_big_endian_u64(&sum.0.finalize())?, ..measure })
+        Ok(SnapshotMeasurements { digest: read_big_endian_u64(&sum.0.finalize())?, ..measure })
     }
 
     /// Converts the snapshot to this store's backup format, and writes it to `output`.
@@ -241,7 +246,7 @@ impl Snapshot {
         mut on_record: impl FnMut(&Record),
     ) -> Result<(), String> {
         let Preamble { accounts, roles, enforced, .. } = self.preamble.clone();
-        let users = Request::Restore(Preamble::final_request(accounts, roles, enforced));
+        let users = Request::Restore(Preamble::final_restore_request(accounts, roles, enforced));
         if users.validate_within(Some(limits)).is_err() {
             return Err(format!(
                 "has {} bytes of users and roles: raise `--max-request-bytes` to at least that size",

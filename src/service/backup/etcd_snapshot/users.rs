@@ -86,7 +86,7 @@ pub(super) fn read_users_and_roles(file: &Reader<File>) -> Result<(Vec<Account>,
 fn try_restore(accounts: Vec<Account>, roles: Roles, enforced: bool) -> Result<(), Error> {
     let mut store = Mvcc::default();
     store.raise_level(Mvcc::highest_level());
-    for part in [Restore::Begin { revision: 0, clock: 0 }, Preamble::final_request(accounts, roles, enforced)] {
+    for part in [Restore::Begin { revision: 0, clock: 0 }, Preamble::final_restore_request(accounts, roles, enforced)] {
         if let Reply::Returned(returned) = store.apply(&Call::new(Caller::Anonymous, Request::Restore(part)).into()) {
             returned.result.clone()?;
         }

@@ -101,12 +101,12 @@ impl From<Account> for User {
 #[doc(hidden)]
 pub struct RolesLine {
     roles: Vec<Role>,
-    holders: Vec<HolderFields>,
+    holders: Vec<RoleHolderFields>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct HolderFields {
+struct RoleHolderFields {
     user: Arc<str>,
     roles: Vec<Arc<str>>,
     no_password: bool,
@@ -115,7 +115,7 @@ struct HolderFields {
 
 impl From<&Roles> for RolesLine {
     fn from(Roles { roles, holders }: &Roles) -> RolesLine {
-        let fields = |it: &RoleHolder| HolderFields {
+        let fields = |it: &RoleHolder| RoleHolderFields {
             user: it.name.clone(),
             roles: it.roles.clone(),
             no_password: it.has_no_password,
@@ -129,7 +129,7 @@ impl TryFrom<RolesLine> for Roles {
     type Error = String;
 
     fn try_from(RolesLine { roles, holders }: RolesLine) -> Result<Roles, String> {
-        let holder = |HolderFields { user, roles, no_password, password_hash }| {
+        let holder = |RoleHolderFields { user, roles, no_password, password_hash }| {
             let password =
                 password_hash.map(|hash| PasswordHash::new(&hash).ok_or("has a password hash that is too long"));
             Ok(RoleHolder {
@@ -180,7 +180,7 @@ pub struct Preamble {
 
 impl Preamble {
     /// Returns the last request of a restore, which restores the users and roles.
-    pub(crate) fn final_request(accounts: Vec<Account>, roles: Roles, enforced: bool) -> Restore {
+    pub(crate) fn final_restore_request(accounts: Vec<Account>, roles: Roles, enforced: bool) -> Restore {
         let secret = random_hex().into();
         if roles == Roles::default() {
             return Restore::Users { accounts, enforced, secret };
@@ -312,7 +312,7 @@ pub enum Line {
 impl Parts {
     /// Starts a backup in format 2 for `caller`, who must be allowed to read all keys. It contains
     /// the users only if the caller is an administrator, even while permissions are not enforced.
-    pub(crate) fn in_format_2(
+    pub(crate) fn start_format_2(
         cluster: &str,
         slot: Slot,
         store: Mvcc,

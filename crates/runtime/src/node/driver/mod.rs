@@ -18,7 +18,7 @@ pub(crate) mod space_credit;
 mod status;
 pub(crate) mod timers;
 
-use super::flow::{FlowControl, is_leaving_leader};
+use super::flow::{FlowControl, is_leader_without_vote};
 use crate::errors::Failure;
 use crate::machine::{Hosted, RequestConstraints};
 use crate::memory::Pressure;
@@ -243,7 +243,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.replica.measure(measured);
         let previous_leader = state.following;
         let applied_before = state.executor.applied;
-        let was_leaving = is_leaving_leader(self.id, &state);
+        let was_leaving = is_leader_without_vote(self.id, &state);
         // Only a full store can require undoing the step, so only then is the state cloned.
         let state_before = self.space.is_full().then(|| state.clone());
         let mut cow = Cow::Owned(state);
@@ -267,7 +267,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         }
         self.retained.release(&state);
         self.to_self.release_early_votes(state.durable.decided);
-        self.flow.iter_mut().for_each(|flow| flow.note_rounds(&state, now));
+        self.flow.iter_mut().for_each(|flow| flow.record_round_starts(&state, now));
         if measured.credit.is_some() {
             self.reports.cache_proposal_sizes(&state);
         }
@@ -288,7 +288,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         // A leader that has just ceased to be a voter must transfer its leadership at once. With
         // fast disks, its removal would complete before the resend timer next fires. The peers
         // would then refuse the transfer, and wait for an election timeout.
-        let must_hand_over = !was_leaving && is_leaving_leader(self.id, &state);
+        let must_hand_over = !was_leaving && is_leader_without_vote(self.id, &state);
         self.state = Some(state);
         self.apply_outputs(out, now);
         self.count_operations(applied_before);

@@ -73,8 +73,14 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// time the replica's resend timer fires.
     pub(super) fn tick_requests(&self, now: Instant) {
         let can_store_entries = !self.space.is_full() && self.pressure != Pressure::Exhausted;
-        let is_receiving = can_store_entries && self.flow.as_ref().is_some_and(|flow| flow.is_receiving(self.state()));
-        self.router.clients().tick(self.timeouts(), &self.router.health_samples.write_queues, is_receiving, now);
+        let is_receiving_entries_or_snapshot = can_store_entries
+            && self.flow.as_ref().is_some_and(|flow| flow.is_receiving_entries_or_snapshot(self.state()));
+        self.router.clients().tick(
+            self.timeouts(),
+            &self.router.health_samples.write_queues,
+            is_receiving_entries_or_snapshot,
+            now,
+        );
     }
 
     /// Asks the cluster to raise the setting `replies_max` (the number of replies that a session
@@ -82,7 +88,8 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// answer goes to no client.
     pub(super) fn raise_replies_max_if_needed(&mut self, now: Instant) {
         let (Some(flow), Some(state)) = (&mut self.flow, &self.state) else { return };
-        let Some(change) = flow.settings_change_needed(state, Duration::from_millis(SETTINGS_CHANGE_TIMEOUT_MS.into()))
+        let Some(change) =
+            flow.change_to_raise_replies_max(state, Duration::from_millis(SETTINGS_CHANGE_TIMEOUT_MS.into()))
         else {
             return;
         };

@@ -49,14 +49,14 @@ use std::time::{Duration, Instant};
 
 /// For how many ticks of the resend timer a node counts as busy after it has sent a message other
 /// than a heartbeat. A busy node probes the speed of its peer links on every tick.
-const BUSY_PROBING_TICKS: u32 = 20;
+const LINK_PROBE_TICKS_AFTER_ACTIVITY: u32 = 20;
 /// The decay factor of the estimated backlog, which is the time needed to transfer the values in
 /// flight. On each tick of the resend timer, the estimate can fall at most to the old estimate
 /// times this factor, minus the tick's duration.
 const BACKLOG_DECAY: f64 = 0.995;
 /// The new value of the setting `replies_max` (the number of replies that a session keeps) that a
 /// node proposes when the default limits its write throughput.
-const RAISED_REPLIES_MAX: u64 = 16 * 1024;
+const RAISED_SESSION_REPLIES_MAX: u64 = 16 * 1024;
 
 /// Adapts a replica's retries, write limits and timeouts to the measured speed of its links and
 /// disk.
@@ -87,7 +87,7 @@ pub(super) struct FlowControl<M: Hosted> {
     admitted: AdmittedWrites,
     /// How many unanswered writes this node needs to keep the cluster busy.
     writes_wanted: usize,
-    /// When this node last asked for a [change of settings](Self::settings_change_needed).
+    /// When this node last asked for a [change of settings](Self::change_to_raise_replies_max).
     change_requested_at: Option<Instant>,
     /// The origin of the timestamps in link probes: a probe carries this value plus the
     /// microseconds since `started_at`. It is random, so that a reply to a probe from before a
@@ -107,7 +107,7 @@ fn replies_max<M: Hosted>(state: &State<M>) -> usize {
 }
 
 /// Whether node `id` still leads, although it is not a voter in the latest configuration.
-pub(super) fn is_leaving_leader<M: Hosted>(id: Id, state: &State<M>) -> bool {
+pub(super) fn is_leader_without_vote<M: Hosted>(id: Id, state: &State<M>) -> bool {
     let settings = state.executor.settings.as_ref();
     matches!(state.role, Role::Leading(_)) && settings.is_some_and(|it| !it.latest().is_voter(id))
 }
@@ -176,19 +176,19 @@ impl<M: Hosted> FlowControl<M> {
     /// limit this node's concurrent writes. Returns it at most once per `timeout`. The default
     /// itself cannot be raised, because that would change how old logs (feature level 0) are
     /// applied.
-    pub(super) fn settings_change_needed(&mut self, state: &State<M>, timeout: Duration) -> Option<Change> {
+    pub(super) fn change_to_raise_replies_max(&mut self, state: &State<M>, timeout: Duration) -> Option<Change> {
         let is_needed = replies_max(state) == WRITES_IN_FLIGHT_MIN
             && self.admitted.writes >= WRITES_IN_FLIGHT_MIN / 2
             && self.capacity.writes_max.min(self.writes_wanted) >= 2 * WRITES_IN_FLIGHT_MIN;
         (is_needed && links::time_since(self.change_requested_at, self.conditions.now) > timeout).then(|| {
             self.change_requested_at = Some(self.conditions.now);
-            Change::RepliesMax(RAISED_REPLIES_MAX)
+            Change::RepliesMax(RAISED_SESSION_REPLIES_MAX)
         })
     }
 
     /// Whether this node is currently receiving log entries or a snapshot, and can reach the leader
     /// directly or through another peer.
-    pub(super) fn is_receiving(&self, state: &State<M>) -> bool {
+    pub(super) fn is_receiving_entries_or_snapshot(&self, state: &State<M>) -> bool {
         let conditions = &self.conditions;
         let is_sending = |peer| {
             links::time_since(conditions.link(peer).last_large_byte_at, conditions.now) <= 2 * conditions.options.resend
@@ -219,7 +219,7 @@ impl<M: Hosted> FlowControl<M> {
     /// Returns what the replica needs in order to propose or forward its waiting requests: the next
     /// hop to the leader, the maximum size of a batch, and the time until the next batch and the
     /// next read confirmation may start.
-    pub(super) fn flush_decisions(&self, state: &State<M>, now: Instant) -> Flow {
+    pub(super) fn flow_for_flush(&self, state: &State<M>, now: Instant) -> Flow {
         let has_free_slot = matches!(&state.role, Role::Leading(leader) if leader.proposals.len() < self.batches_max);
         let next_batch = self.batches.time_until_next_round(now).filter(|_| has_free_slot);
         let next_round = self.read_rounds.time_until_next_round(now);
@@ -236,7 +236,7 @@ impl<M: Hosted> FlowControl<M> {
     /// [`Options::tail`] as it is. On high-latency links several batches are in flight at once, so
     /// the log grows by more slots per second. With the default, a peer would then need a whole
     /// snapshot after a short absence. A value that the operator has set is never overridden.
-    fn longer_log_tail(&self) -> Option<u64> {
+    fn extended_log_tail_length(&self) -> Option<u64> {
         let LinkAndDiskConditions { options: Options { tail, .. }, links, .. } = &self.conditions;
         let longest = links.values().filter(|link| link.is_connected).map(|link| link.base_round_trip).max();
         let factor = overlap::slots_multiplier(longest?);
@@ -245,7 +245,7 @@ impl<M: Hosted> FlowControl<M> {
 
     /// Records when the leader begins a batch, or a round of heartbeats that confirms reads. Call
     /// this after each input that the replica handles.
-    pub(super) fn note_rounds(&mut self, state: &State<M>, now: Instant) {
+    pub(super) fn record_round_starts(&mut self, state: &State<M>, now: Instant) {
         if let Role::Leading(leader) = &state.role {
             self.batches.record_round(leader.next, now);
             self.read_rounds.record_round(leader.round, now);
@@ -264,8 +264,8 @@ impl<M: Hosted> FlowControl<M> {
     ) -> Flow {
         self.refresh_conditions(now);
         self.idle_ticks = self.idle_ticks.wrapping_add(1);
-        self.are_probes_due |=
-            self.idle_ticks < BUSY_PROBING_TICKS || self.idle_ticks.is_multiple_of(IDLE_PROBE_INTERVAL_TICKS);
+        self.are_probes_due |= self.idle_ticks < LINK_PROBE_TICKS_AFTER_ACTIVITY
+            || self.idle_ticks.is_multiple_of(IDLE_PROBE_INTERVAL_TICKS);
         self.route.choose_next_hop(state, &self.conditions);
         let timeouts = self.update_estimates(replica, state, admitted);
         let conditions = &self.conditions;
@@ -276,14 +276,14 @@ impl<M: Hosted> FlowControl<M> {
 
         let mut flow = Flow {
             requests_below: self.route.due_resends(state, conditions, &timeouts, admitted.bytes),
-            ..self.flush_decisions(state, now)
+            ..self.flow_for_flush(state, now)
         };
         flow.awaits_chunk = state.source.is_some_and(|source| {
             let pause = conditions.options.resend + 4 * conditions.round_time(source);
             links::time_since(conditions.link(source).last_large_byte_at, now) < pause
         });
         self.outbound.lock().tick(&mut flow, state, conditions, timeouts.backlog);
-        if is_leaving_leader(conditions.id, state) {
+        if is_leader_without_vote(conditions.id, state) {
             self.begin_handover(None, state, now);
         }
         Flow {
@@ -325,7 +325,7 @@ impl<M: Hosted> FlowControl<M> {
         let to_leader = self.route.next_hop.map_or(Duration::ZERO, |peer| conditions.link(peer).base_round_trip);
         let read_spacing = spacing(base_round_trip.max(to_leader), Duration::ZERO, window);
         self.read_rounds.spacing = read_spacing;
-        self.tail = self.longer_log_tail();
+        self.tail = self.extended_log_tail_length();
         Timeouts { election: self.election.tick(state, members, conditions), round, backlog, bandwidth, read_spacing }
     }
 

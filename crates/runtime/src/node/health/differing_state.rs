@@ -61,9 +61,9 @@ pub(crate) fn check(directory: &Path) -> Result<(), Failure> {
 /// the same content. Holds the slot of that comparison, and the key just before the range. It is
 /// cleared when a quorum agrees on the range, or when this node stops leading.
 #[derive(Default)]
-pub(crate) struct Disagreement<M: Hosted>(Option<(Slot, Option<SnapshotKeyOf<M>>)>);
+pub(crate) struct StateDisagreement<M: Hosted>(Option<(Slot, Option<SnapshotKeyOf<M>>)>);
 
-impl<M: Hosted> Disagreement<M> {
+impl<M: Hosted> StateDisagreement<M> {
     /// Records or clears the disagreement, based on the leader's latest comparison of the nodes'
     /// states. Returns the slot at which the states differed, if a disagreement remains.
     pub(crate) fn update(&mut self, state: &State<M>) -> Option<Slot> {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 /// The longest time for which a node reports that it compacted revisions earlier than the
 /// configured retention allows. The report ends sooner if the revisions would have expired by then
 /// anyway.
-const LOSS_REPORT_TIME_MAX: Duration = Duration::from_secs(86_400);
+const RETENTION_LOSS_REPORT_TIME_MAX: Duration = Duration::from_secs(86_400);
 
 /// A compaction that dropped revisions which the retention should have kept.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,10 +55,10 @@ impl RetentionMonitor {
     }
 
     /// Returns the latest compaction that dropped revisions too early. Returns `None` once those
-    /// revisions would have expired anyway, or after [`LOSS_REPORT_TIME_MAX`].
+    /// revisions would have expired anyway, or after [`RETENTION_LOSS_REPORT_TIME_MAX`].
     pub(crate) fn loss(&self, now: Instant) -> Option<RetentionLoss> {
         self.loss
-            .filter(|(at, loss)| now < *at + LOSS_REPORT_TIME_MAX && self.should_keep(loss.revision))
+            .filter(|(at, loss)| now < *at + RETENTION_LOSS_REPORT_TIME_MAX && self.should_keep(loss.revision))
             .map(|(_, loss)| loss)
     }
 }
@@ -77,7 +77,7 @@ mod tests {
             let mut retention = RetentionMonitor { oldest: oldest_at_trim, loss: None };
             retention.record_forced_compaction(trim, now);
             retention.oldest = Some(oldest_later);
-            assert_eq!([now, now + LOSS_REPORT_TIME_MAX].map(|at| retention.loss(at)), [expected, None]);
+            assert_eq!([now, now + RETENTION_LOSS_REPORT_TIME_MAX].map(|at| retention.loss(at)), [expected, None]);
         }
     }
 }

@@ -6,7 +6,7 @@
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
 use super::file_names::FILE;
-use super::layout::{PAGE_BYTES, empty_file};
+use super::layout::{PAGE_BYTES, empty_data_file_bytes};
 use super::map::{allocate_reader_table, commit_durably, map};
 use super::schema::Tables;
 use crate::storage::directory::{LOCK_FILE, sync};
@@ -94,7 +94,7 @@ fn build_data_file(build_directory: &Path, identity: &Identity, bytes_max: usize
     if rustix::param::page_size() != PAGE_BYTES {
         let mut file =
             private_files::open(fs::File::options().create_new(true).write(true), &build_directory.join(FILE))?;
-        file.write_all(&empty_file())?;
+        file.write_all(&empty_data_file_bytes())?;
     }
     let env = map(build_directory, Some(bytes_max))?;
     let mut txn = env.write_txn()?;

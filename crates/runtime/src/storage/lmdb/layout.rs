@@ -17,7 +17,7 @@ const VERSION: u32 = 1;
 pub(crate) const PAGE_BYTES: usize = 4096;
 pub(crate) const PAGE_HEADER_BYTES: usize = 16;
 const NODE_HEADER_BYTES: usize = 8;
-const META_BYTES: usize = 152;
+const META_PAGE_BODY_BYTES: usize = 152;
 const TREE_HEADER_BYTES: usize = 48;
 /// The byte offset, within a meta page's body, of the field with the number of the last used page.
 /// The next field is the transaction number.
@@ -36,12 +36,12 @@ const PAGE_IS_META: u16 = 8;
 
 // Flags of LMDB's nodes, the key-value pairs in leaf pages.
 /// The node's value is stored on separate overflow pages, not in the leaf page.
-pub(crate) const NODE_ON_OVERFLOW: u16 = 1;
+pub(crate) const NODE_VALUE_ON_OVERFLOW_PAGES: u16 = 1;
 /// The flag of a leaf entry (an LMDB node) whose value is the header of another B-tree.
 pub(crate) const NODE_IS_TREE: u16 = 2;
 
 /// The flag of a tree whose keys are integers. Only the tree of free pages has it.
-const INTEGER_KEYS: u16 = 8;
+const TREE_HAS_INTEGER_KEYS: u16 = 8;
 
 /// The result of a check of the data file. An error says what is wrong with the file.
 pub(crate) type CheckResult<T> = Result<T, String>;
@@ -63,7 +63,7 @@ impl FileReader for File {
 }
 
 /// The content of a data file before its first transaction: two meta pages with empty trees.
-pub(crate) fn empty_file() -> Vec<u8> {
+pub(crate) fn empty_data_file_bytes() -> Vec<u8> {
     let free = PAGE_HEADER_BYTES + 24;
     let tables = PAGE_HEADER_BYTES + 24 + TREE_HEADER_BYTES;
     let mut file = vec![0; 2 * PAGE_BYTES];
@@ -74,7 +74,7 @@ pub(crate) fn empty_file() -> Vec<u8> {
         put(PAGE_HEADER_BYTES, &MAGIC.to_ne_bytes());
         put(PAGE_HEADER_BYTES + 4, &VERSION.to_ne_bytes());
         put(free, &(PAGE_BYTES as u32).to_ne_bytes());
-        put(free + 4, &INTEGER_KEYS.to_ne_bytes());
+        put(free + 4, &TREE_HAS_INTEGER_KEYS.to_ne_bytes());
         for tree in [free, tables] {
             put(tree + TREE_HEADER_BYTES - 8, &NO_PAGE.to_ne_bytes());
         }
@@ -93,7 +93,10 @@ pub(crate) struct MetaPageLocations {
 
 /// Returns where the two meta pages are in `file`.
 pub(crate) fn locate_meta_pages(file: &dyn FileReader) -> CheckResult<MetaPageLocations> {
-    Ok(MetaPageLocations { offsets: [0, MetaPage::page_size(file)? as u64], bytes: PAGE_HEADER_BYTES + META_BYTES })
+    Ok(MetaPageLocations {
+        offsets: [0, MetaPage::page_size(file)? as u64],
+        bytes: PAGE_HEADER_BYTES + META_PAGE_BODY_BYTES,
+    })
 }
 
 /// The meta pages of the last two commits.
@@ -174,7 +177,7 @@ pub(crate) struct MetaPage {
 
 impl MetaPage {
     fn page_size(file: &dyn FileReader) -> CheckResult<usize> {
-        let mut bytes = [0; PAGE_HEADER_BYTES + META_BYTES];
+        let mut bytes = [0; PAGE_HEADER_BYTES + META_PAGE_BODY_BYTES];
         read(file, &mut bytes, 0, 0)?;
         let size = u32_at(&bytes, PAGE_HEADER_BYTES + 24) as usize;
         if !size.is_power_of_two() || !(512..=1 << 15).contains(&size) {
@@ -188,7 +191,7 @@ impl MetaPage {
             Some(size) => size,
             None => MetaPage::page_size(file)?,
         };
-        let mut bytes = [0; PAGE_HEADER_BYTES + META_BYTES];
+        let mut bytes = [0; PAGE_HEADER_BYTES + META_PAGE_BODY_BYTES];
         read(file, &mut bytes, page, page * page_size as u64)?;
         let (header, meta) = bytes.split_at(PAGE_HEADER_BYTES);
         if u64_at(header, 0) != page || u16_at(header, 10) != PAGE_IS_META {
@@ -209,7 +212,7 @@ impl MetaPage {
         let free = TreeHeader::read(&meta[24..72])?;
         let tables = TreeHeader::read(&meta[72..120])?;
         let free_pad = free.pad as usize;
-        if free_pad != page_size || tables.pad != 0 || free.flags != INTEGER_KEYS || tables.flags != 0 {
+        if free_pad != page_size || tables.pad != 0 || free.flags != TREE_HAS_INTEGER_KEYS || tables.flags != 0 {
             return Err(format!(
                 "meta page {page} has unexpected flags or page size fields (page size {free_pad}, expected {page_size})"
             ));
@@ -270,7 +273,7 @@ impl<'p> Page<'p> {
             let length = u32_at(node, 0) as usize;
             let inline_bytes = match (kind, flags) {
                 (PAGE_IS_BRANCH, _) => 0,
-                (_, NODE_ON_OVERFLOW) => 8,
+                (_, NODE_VALUE_ON_OVERFLOW_PAGES) => 8,
                 _ => length,
             };
             let key_end = NODE_HEADER_BYTES + usize::from(u16_at(node, 6));

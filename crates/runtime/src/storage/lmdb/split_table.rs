@@ -35,7 +35,7 @@ fn bytes_on_last_page(bytes: usize) -> Option<usize> {
 
 /// Whether `record` may be the first part of a split record, whose end is stored in the second
 /// table. Such a first part always fills its last page exactly.
-pub(crate) fn may_have_rest(record: &[u8]) -> bool {
+pub(crate) fn may_be_split(record: &[u8]) -> bool {
     bytes_on_last_page(record.len()) == Some(0)
 }
 
@@ -93,7 +93,7 @@ impl SplitTable {
         let rests = self.rests;
         let reassemble = move |(key, record): (&'t [u8], &'t [u8])| {
             let rest = match rests {
-                Some(rests) if may_have_rest(record) => rests.get(txn, key)?,
+                Some(rests) if may_be_split(record) => rests.get(txn, key)?,
                 _ => None,
             };
             Ok((key, rest.map_or(Cow::Borrowed(record), |rest| [record, rest].concat().into())))

@@ -22,9 +22,9 @@
 //! The checksums of all other records are verified later, when the replica's state is loaded.
 
 use super::layout::{
-    CheckResult, FileReader, LAST_PAGE_FIELD_OFFSET, MetaPage, MetaPages, NO_PAGE, NODE_IS_TREE, NODE_ON_OVERFLOW,
-    PAGE_HEADER_BYTES, PAGE_IS_BRANCH, PAGE_IS_LEAF, PAGE_IS_OVERFLOW, Page, TreeHeader, meta_pages, read, u16_at,
-    u32_at, u64_at,
+    CheckResult, FileReader, LAST_PAGE_FIELD_OFFSET, MetaPage, MetaPages, NO_PAGE, NODE_IS_TREE,
+    NODE_VALUE_ON_OVERFLOW_PAGES, PAGE_HEADER_BYTES, PAGE_IS_BRANCH, PAGE_IS_LEAF, PAGE_IS_OVERFLOW, Page, TreeHeader,
+    meta_pages, read, u16_at, u32_at, u64_at,
 };
 use super::schema::META_TABLE;
 use std::cmp::Ordering;
@@ -402,7 +402,7 @@ impl<'f> TreeWalk<'f> {
             let value = match node.flags {
                 0 => LeafValue::Inline(node.data),
                 NODE_IS_TREE => LeafValue::Tree(TreeHeader::read(node.data)?),
-                NODE_ON_OVERFLOW => {
+                NODE_VALUE_ON_OVERFLOW_PAGES => {
                     let page = u64_at(node.data, 0);
                     let length = node.length;
                     counted.overflows += self.mark_overflow_pages_used(page, length, number)?;

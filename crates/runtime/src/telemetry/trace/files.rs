@@ -11,10 +11,10 @@ use std::path::{Path, PathBuf};
 
 /// The approximate number of files that a trace consists of once it has reached its total size
 /// limit.
-const TARGET_FILE_COUNT: u64 = 16;
+const TARGET_TRACE_FILE_COUNT: u64 = 16;
 /// A file is not rotated for its size until it has at least this many bytes. A restart of the
 /// replica begins a new file at any size.
-const FILE_BYTES_MIN: u64 = 1 << 20;
+const ROTATION_BYTES_MIN: u64 = 1 << 20;
 
 /// A trace file that is no longer written.
 #[derive(Debug)]
@@ -110,7 +110,7 @@ impl TraceFiles {
         let mut total: u64 = self.closed_files.iter().map(|closed| closed.length).sum();
         // Never delete the most recent file, because the new file's header names it as its
         // predecessor.
-        while total + self.bytes_max / TARGET_FILE_COUNT > self.bytes_max && self.closed_files.len() > 1 {
+        while total + self.bytes_max / TARGET_TRACE_FILE_COUNT > self.bytes_max && self.closed_files.len() > 1 {
             let ClosedFile { path, length } = self.closed_files.remove(0);
             // Tracing continues even if the file is already gone or cannot be deleted.
             let _ = fs::remove_file(path);
@@ -141,10 +141,11 @@ impl TraceFiles {
     }
 
     /// Sets the size at which the current file is rotated. After its first line, the file may grow
-    /// by its share of the trace's total size limit, but at least by `FILE_BYTES_MIN` and at least
+    /// by its share of the trace's total size limit, but at least by `ROTATION_BYTES_MIN` and at least
     /// by the length of that first line.
     pub(super) fn set_size_limit(&mut self, first_line_bytes: u64) {
-        self.full_at = first_line_bytes + first_line_bytes.max(self.bytes_max / TARGET_FILE_COUNT).max(FILE_BYTES_MIN);
+        self.full_at =
+            first_line_bytes + first_line_bytes.max(self.bytes_max / TARGET_TRACE_FILE_COUNT).max(ROTATION_BYTES_MIN);
     }
 
     /// Returns whether the current file has reached its size limit.

@@ -93,7 +93,7 @@ fn history_shares() -> Check {
             if let Some(trim) = retention.due(1000, &store, quota, false) {
                 trimmed.apply(&trim.into());
             }
-            let share = store.footprint().history_max(quota, has_retention).min(store.history_bytes());
+            let share = store.footprint().history_memory_max(quota, has_retention).min(store.history_bytes());
             let left = trimmed.history_bytes();
             // A record has less than 200 bytes.
             ensure!(

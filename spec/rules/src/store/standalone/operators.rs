@@ -137,14 +137,19 @@ fn quotas() -> Check {
     ] {
         let it = Footprint { data: data << 20, deletion: deletion << 20 };
         let quota = quota << 20;
-        let found = [it.data_max(quota), it.quota_needed(), it.history_max(quota, false), it.history_max(quota, true)];
+        let found = [
+            it.data_memory_max(quota),
+            it.quota_needed(),
+            it.history_memory_max(quota, false),
+            it.history_memory_max(quota, true),
+        ];
         same!(found, wanted.map(|mib: u64| mib << 20), "the data's limit, its quota and the history's limits: {it:?}");
     }
 
     for sizes in crate::scopes::sequences::lists(&[0, 64, 128, 300, 512, 700, 1024].map(|mib: u64| mib << 20), 3) {
         let it = Footprint { data: sizes[0], deletion: sizes[1] };
         let quota = sizes[2];
-        let [plain, retained] = [false, true].map(|has_retention| it.history_max(quota, has_retention));
+        let [plain, retained] = [false, true].map(|has_retention| it.history_memory_max(quota, has_retention));
         let left = quota.saturating_sub(it.data + it.deletion).max(quota / 32);
         same!([quota / 32, plain, retained, left].is_sorted(), true, "whether history fits beside {it:?} in {quota}");
     }

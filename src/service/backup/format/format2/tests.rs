@@ -54,7 +54,7 @@ fn sample_store() -> Mvcc {
 }
 
 fn backup(store: &Mvcc, caller: &Caller) -> Vec<u8> {
-    Parts::in_format_2("c", 9, store.clone(), [("window".into(), 8)].into(), Some(caller)).flatten().collect()
+    Parts::start_format_2("c", 9, store.clone(), [("window".into(), 8)].into(), Some(caller)).flatten().collect()
 }
 
 fn read(bytes: &[u8]) -> Result<(Option<State>, Vec<Line>), String> {
