@@ -21,7 +21,7 @@ pub fn parse<Cli: Parser>() -> Cli {
     let arguments: Vec<OsString> = std::env::args_os().collect();
     let matches = with_home_expansion(Cli::command()).try_get_matches_from(&arguments);
     matches.and_then(|matches| Cli::from_arg_matches(&matches)).unwrap_or_else(|error| {
-        if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) && may_be_data::<Cli>(&arguments) {
+        if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) && help_option_may_be_data::<Cli>(&arguments) {
             // The message does not show the argument, since it may be a secret.
             let why = "an argument looks like a request for help or for the version, but may be data; nothing was done\n\n  \
                        tip: put data that begins with '-' after '--', or join it to its option with '='\n  \
@@ -46,7 +46,7 @@ fn with_home_expansion(command: Command) -> Command {
 
 /// Finds the first argument that begins like a help or version option, and returns whether it may
 /// have been meant as data instead, such as the password `-hunter2`.
-fn may_be_data<Cli: Parser>(arguments: &[OsString]) -> bool {
+fn help_option_may_be_data<Cli: Parser>(arguments: &[OsString]) -> bool {
     let asks_for_help =
         |word: &OsString| HELP_OPTIONS.iter().any(|option| word.as_encoded_bytes().starts_with(option.as_bytes()));
     let Some(at) = (1..arguments.len()).find(|at| asks_for_help(&arguments[*at])) else { return false };

@@ -51,8 +51,8 @@ mod watch;
 #[doc(hidden)]
 pub use admin::root_password::hash_password_in_file as hash_of_password_file;
 pub(crate) use admin::{
-    ChangeOptions, ClusterSettings, ListedMember, LoginOutcome, MemberChangeReport, MemberLabels, MemberState,
-    NewMember, PreparedChange, TokenAction, UpdatedUser,
+    ClusterSettings, ListedMember, LoginOutcome, MemberChangeReport, MemberLabels, MemberState,
+    MembershipChangeOptions, NewMember, PreparedMembershipChange, TokenAction, UpdatedUser,
 };
 pub use admin::{first_token, join_command};
 pub use assembly::Service;

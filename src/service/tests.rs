@@ -74,7 +74,7 @@ async fn raise_level(service: &Service, level: u32) {
 /// `None` if it succeeded. The readiness check is left out, because it needs no token.
 async fn errors_of_all_operations(service: &Service, context: &Context<'_>) -> Vec<(&'static str, Option<Error>)> {
     let key = Key::new("k").expect("a key");
-    let how = ChangeOptions::default();
+    let how = MembershipChangeOptions::default();
     let local = Consistency::Local;
     let write = Write {
         key: key.clone(),

@@ -43,9 +43,9 @@ use tokio::time::timeout;
 use tracing::Instrument;
 
 /// The minimum time that a stopping leader waits for another node to take over.
-const HAND_OVER_TIMEOUT: Duration = Duration::from_millis(200);
+const LEADERSHIP_TRANSFER_TIMEOUT: Duration = Duration::from_millis(200);
 /// How long the node loop may take to finish its last commit and to close the store.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+const STORE_CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The capacity of each input queue of the node loop: peer messages and client requests.
 const INPUT_QUEUE_CAPACITY: usize = 16 * 1024;
 
@@ -357,7 +357,7 @@ impl<M: Hosted> Running<M> {
             let retry_time = 2 * Duration::from_millis(resend_ms as u64) + 3 * round_trips.max().unwrap_or_default();
             // Cap the wait, because a longer wait would delay clients more than an ordinary
             // election does.
-            let wait_max = HAND_OVER_TIMEOUT + timeouts.extend(retry_time).min(2 * timeouts.election);
+            let wait_max = LEADERSHIP_TRANSFER_TIMEOUT + timeouts.extend(retry_time).min(2 * timeouts.election);
             let _ = timeout(wait_max, status.wait_for(has_successor)).await;
         }
     }
@@ -375,7 +375,7 @@ impl<M: Hosted> Running<M> {
     pub async fn close(self) {
         self.peer_thread.close().await;
         for task in self.background {
-            let _ = timeout(CLOSE_TIMEOUT, task).await;
+            let _ = timeout(STORE_CLOSE_TIMEOUT, task).await;
         }
     }
 
@@ -390,7 +390,7 @@ impl<M: Hosted> Running<M> {
     pub async fn shut_down(&mut self) -> Result<(), Failure> {
         self.hand_over().await;
         self.end();
-        let close_timeout = self.node.timeouts().extend(CLOSE_TIMEOUT);
+        let close_timeout = self.node.timeouts().extend(STORE_CLOSE_TIMEOUT);
         match timeout(close_timeout, self.wait_for_result()).await {
             Ok(ended) => ended,
             Err(_) => Err(format!(

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 /// The maximum number of labels (members' names and URL lists) that the cluster stores. Beyond this
 /// number, the oldest labels are dropped. A running member publishes its dropped labels again.
-const LABELS_MAX: usize = 256;
+const MEMBER_LABELS_MAX: usize = 256;
 /// The maximum length of a label's text, in bytes. A longer label is ignored.
 pub const LABEL_BYTES_MAX: usize = 2048;
 
@@ -54,6 +54,6 @@ impl Mvcc {
             stored.retain(|old| (old.node, old.kind) != (label.node, label.kind));
             stored.push(label.clone());
         }
-        stored.drain(..stored.len().saturating_sub(LABELS_MAX));
+        stored.drain(..stored.len().saturating_sub(MEMBER_LABELS_MAX));
     }
 }

@@ -75,7 +75,7 @@ impl Write {
     /// Returns the key's version ([`Record::ver`]) after this write. `present` is the key's current
     /// record. Returns `None` if the new version would not be higher than the current one, or would
     /// exceed [`VERSION_MAX`].
-    pub(super) fn ver_after(&self, present: &Record) -> Option<u64> {
+    pub(super) fn resulting_version(&self, present: &Record) -> Option<u64> {
         match self.ver {
             Some(ver) => (ver > present.ver && ver <= VERSION_MAX).then_some(ver),
             None => (present.ver < VERSION_MAX || self.value.is_empty()).then(|| next_ver(present)),
@@ -91,7 +91,7 @@ impl Mvcc {
         {
             return Ok(Response::ConditionFailed(present));
         }
-        let Some(ver) = write.ver_after(&present) else { return Ok(Response::Conflict(present)) };
+        let Some(ver) = write.resulting_version(&present) else { return Ok(Response::Conflict(present)) };
         let revision = self.revision() + 1;
         if write.value.is_empty() && !present.exists() {
             // Deleting an absent key only raises the key's version (`ver`). The delete creates no

@@ -71,7 +71,7 @@ pub trait Ghost<A: Subject>: Sized + Send + Sync + 'static {
     /// which actor took the step: an index into the alternative actors of [`Self::variants`], or
     /// `None` for the node's own actor.
     #[doc(hidden)]
-    fn breaks_as(&self, variant: Option<usize>, step: &StepView<'_, A>) -> u32 {
+    fn rules_broken_by_variant(&self, variant: Option<usize>, step: &StepView<'_, A>) -> u32 {
         self.breaks(step)
     }
 

@@ -190,7 +190,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     /// message must be quiet, that is, leave its receiver unchanged and break no rule. It must also
     /// leave the recorded history unchanged.
     #[inline]
-    fn is_dead(&self, state: &State, message: u32, closure: &mut InternedNumbers) -> bool {
+    fn is_dead_message(&self, state: &State, message: u32, closure: &mut InternedNumbers) -> bool {
         closure.clear();
         closure.push(message);
         let mut done = 0;
@@ -241,14 +241,14 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
                 DeliveryKind::Ignored(effect)
                     if self.observe(state.ghost, effect) == Observation::unchanged(state.ghost) => {}
                 DeliveryKind::Ignored(_) => kept.push(*message),
-                DeliveryKind::Unknown if !self.is_dead(state, *message, &mut closure) => kept.push(*message),
+                DeliveryKind::Unknown if !self.is_dead_message(state, *message, &mut closure) => kept.push(*message),
                 DeliveryKind::Unknown => {
                     for member in &closure {
                         if self.record_dead(state.locals[self.destination(*member)], *member) {
                             broken |= properties::DEAD_STAYS_DEAD_BIT;
                         }
                     }
-                    self.cache_ignored(local, *message);
+                    self.cache_message_as_ignored(local, *message);
                 }
             }
         }
@@ -262,7 +262,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     /// Caches nothing if the node replies to the message: whether the message can be dropped then
     /// depends on the other messages in flight, which differ from state to state.
     #[inline]
-    fn cache_ignored(&self, local: u32, message: u32) {
+    fn cache_message_as_ignored(&self, local: u32, message: u32) {
         if let (number, Some(outputs)) = self.delivery(local, message)
             && outputs.is_empty()
             && !self.record_dead(local, message)

@@ -126,7 +126,12 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
             first: local.is_none(),
         };
         let effect = self.ghost.effect(&view).map(|effect| self.effects.intern(effect));
-        LocalStep { effect, breaks: self.ghost.breaks_as(variant, &view), cost: self.ghost.cost(&view), ..step }
+        LocalStep {
+            effect,
+            breaks: self.ghost.rules_broken_by_variant(variant, &view),
+            cost: self.ghost.cost(&view),
+            ..step
+        }
     }
 
     /// Records a handler's outputs in `step`, and applies its timer commands to `timers`. Returns

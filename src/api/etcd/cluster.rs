@@ -5,7 +5,9 @@ use super::messages::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse, MemberRequest,
 };
 use super::status::{Code, MEMBER_NOT_FOUND, Status};
-use crate::service::{ChangeOptions, Consistency, Desired, ListedMember, MemberState, NewMember, PreparedChange};
+use crate::service::{
+    Consistency, Desired, ListedMember, MemberState, MembershipChangeOptions, NewMember, PreparedMembershipChange,
+};
 use paxos_model::mvcc::LABEL_BYTES_MAX;
 use paxos_model::replica::configuration::Role;
 use paxos_runtime::options::check_address;
@@ -23,7 +25,7 @@ pub(super) async fn members(call: &Call, consistency: Consistency) -> Result<Vec
     Ok(members)
 }
 
-fn find_member(prepared: &PreparedChange, id: u64) -> Result<&ListedMember, Status> {
+fn find_member(prepared: &PreparedMembershipChange, id: u64) -> Result<&ListedMember, Status> {
     prepared
         .members
         .iter()
@@ -89,7 +91,7 @@ fn peer_address(urls: &[String]) -> Result<String, Status> {
 }
 
 /// Fails if a member other than `node` already has the peer address `rpc` (`host:port`).
-fn check_address_unused(prepared: &PreparedChange, rpc: &str, node: Option<u64>) -> Result<(), Status> {
+fn check_address_unused(prepared: &PreparedMembershipChange, rpc: &str, node: Option<u64>) -> Result<(), Status> {
     let mut known = prepared.members.iter().filter(|member| member.member_state != MemberState::Leaving);
     if known.any(|member| member.addresses.rpc == rpc && Some(member.node) != node) {
         return Err(Code::FailedPrecondition.with_text("etcdserver: Peer URLs already exists"));
@@ -106,7 +108,8 @@ pub(super) async fn add(call: &Call, request: MemberAddRequest) -> Result<Member
     let rpc = peer_address(&request.peer_urls)?;
     let new =
         NewMember { rpc: rpc.clone(), http: None, role: request.is_learner.then_some(Role::Learner), replaces: None };
-    let mut prepared = call.service().cluster.prepare_to_add(&call.context(), new, ChangeOptions::default()).await?;
+    let mut prepared =
+        call.service().cluster.prepare_to_add(&call.context(), new, MembershipChangeOptions::default()).await?;
     check_address_unused(&prepared, &rpc, None)?;
     prepared.peer_urls = Some(request.peer_urls.join(","));
     let added = call.service().cluster.execute_change(&call.context(), prepared).await?;
@@ -120,7 +123,8 @@ pub(super) async fn add(call: &Call, request: MemberAddRequest) -> Result<Member
 
 pub(super) async fn remove(call: &Call, request: MemberRequest) -> Result<MemberListResponse, Status> {
     let desired = Desired::Gone(to_node_id(request.id));
-    let prepared = call.service().cluster.prepare_change(&call.context(), desired, ChangeOptions::default()).await?;
+    let prepared =
+        call.service().cluster.prepare_change(&call.context(), desired, MembershipChangeOptions::default()).await?;
     find_member(&prepared, request.id)?;
     call.service().cluster.execute_change(&call.context(), prepared).await?;
     Ok(membership_change_response(call).await)
@@ -131,7 +135,7 @@ pub(super) async fn update(call: &Call, request: MemberRequest) -> Result<Member
     let desired = Desired::At { node: to_node_id(request.id), rpc: Some(rpc.clone()), http: None };
     // With etcd, operators change a member's address first, and only then restart the member at the
     // new address. So when imitating etcd, skip the check that the member answers there.
-    let how = ChangeOptions { force: call.service().is_like_etcd(), ..ChangeOptions::default() };
+    let how = MembershipChangeOptions { force: call.service().is_like_etcd(), ..MembershipChangeOptions::default() };
     let mut prepared = call.service().cluster.prepare_change(&call.context(), desired, how).await?;
     check_address_unused(&prepared, &rpc, Some(find_member(&prepared, request.id)?.node))?;
     prepared.peer_urls = Some(request.peer_urls.join(","));
@@ -141,7 +145,8 @@ pub(super) async fn update(call: &Call, request: MemberRequest) -> Result<Member
 
 pub(super) async fn promote(call: &Call, request: MemberRequest) -> Result<MemberListResponse, Status> {
     let desired = Desired::Votes(to_node_id(request.id));
-    let prepared = call.service().cluster.prepare_change(&call.context(), desired, ChangeOptions::default()).await?;
+    let prepared =
+        call.service().cluster.prepare_change(&call.context(), desired, MembershipChangeOptions::default()).await?;
     let member = find_member(&prepared, request.id)?;
     if member.member_state == MemberState::Voter {
         return Err(Code::FailedPrecondition.with_text("etcdserver: can only promote a learner member"));

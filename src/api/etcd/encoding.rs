@@ -165,7 +165,7 @@ pub(super) fn matches_field_name(key: &str, name: &str) -> bool {
         || !key.contains('_') && key.len() < name.len() && name.split_once('_').is_some_and(|it| key == camel(it))
 }
 
-fn must_be_error(what: &str) -> String {
+fn expected_value_message(what: &str) -> String {
     format!("must be {what}")
 }
 
@@ -177,7 +177,7 @@ fn parse_integer<T: TryFrom<i128>>(value: &Value) -> Result<T, String> {
     let parse = |text: String| text.parse().ok().or_else(|| text.parse().ok().filter(exact).map(|it| it as i128));
     text.and_then(parse)
         .and_then(|number| T::try_from(number).ok())
-        .ok_or_else(|| must_be_error("an integer within the range of the field's type"))
+        .ok_or_else(|| expected_value_message("an integer within the range of the field's type"))
 }
 
 /// Parses the value of the field `name`.
@@ -187,7 +187,7 @@ fn parse_integer<T: TryFrom<i128>>(value: &Value) -> Result<T, String> {
 pub(super) fn read_field<T: Field>(name: &str, value: Value, names: EnumNames) -> Result<T, String> {
     let is_padded = |text: &str| text.len() == 16 && text.trim_start_matches('-').starts_with('0');
     if matches!(name, "ID" | "lease") && value.as_str().is_some_and(is_padded) {
-        return Err(must_be_error("a decimal number without leading zeros"));
+        return Err(expected_value_message("a decimal number without leading zeros"));
     }
     T::from_json(value, names)
 }
@@ -222,7 +222,7 @@ impl Field for i32 {
         match value.as_str() {
             Some(name) => match names.iter().position(|known| *known == name) {
                 Some(number) => Ok(number as i32),
-                None => Err(must_be_error(&format!("one of {}", names.join(", ")))),
+                None => Err(expected_value_message(&format!("one of {}", names.join(", ")))),
             },
             None => parse_integer(&value),
         }
@@ -235,7 +235,7 @@ impl Field for bool {
     }
 
     fn from_json(value: Value, _: EnumNames) -> Result<Self, String> {
-        value.as_bool().ok_or_else(|| must_be_error("true or false"))
+        value.as_bool().ok_or_else(|| expected_value_message("true or false"))
     }
 }
 
@@ -245,7 +245,7 @@ impl Field for String {
     }
 
     fn from_json(value: Value, _: EnumNames) -> Result<Self, String> {
-        if let Value::String(text) = value { Ok(text) } else { Err(must_be_error("a string")) }
+        if let Value::String(text) = value { Ok(text) } else { Err(expected_value_message("a string")) }
     }
 }
 
@@ -264,7 +264,7 @@ impl Field for Bytes {
         }
         let text = text.trim_end_matches('=');
         let decoded = STANDARD_NO_PAD.decode(text).or_else(|_| URL_SAFE_NO_PAD.decode(text));
-        decoded.map(Bytes::from).map_err(|_| must_be_error("base64"))
+        decoded.map(Bytes::from).map_err(|_| expected_value_message("base64"))
     }
 }
 
@@ -307,7 +307,7 @@ impl<T: Field> Field for Vec<T> {
     }
 
     fn from_json(value: Value, names: EnumNames) -> Result<Self, String> {
-        let Value::Array(values) = value else { return Err(must_be_error("a list")) };
+        let Value::Array(values) = value else { return Err(expected_value_message("a list")) };
         // As in etcd, unknown enum names in a list are ignored.
         let is_known = |value: &Value| names.is_empty() || value.as_str().is_none_or(|name| names.contains(&name));
         values.into_iter().filter(is_known).map(|value| T::from_json(value, names)).collect()

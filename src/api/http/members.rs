@@ -3,7 +3,7 @@
 use super::errors::{ErrorCode, HttpError};
 use super::request::HttpRequest;
 use super::response::{HandlerResult, HttpResponse, json_response};
-use crate::service::{ChangeOptions, ListedMember, MemberChangeReport, MemberState, NewMember, Service};
+use crate::service::{ListedMember, MemberChangeReport, MemberState, MembershipChangeOptions, NewMember, Service};
 use paxos_model::replica::configuration::Role;
 use paxos_model::replica::registration::Promotion;
 use paxos_runtime::util::strict_json::{Object, present};
@@ -139,7 +139,7 @@ fn parse_node(text: &str) -> Result<u64, HttpError> {
 }
 
 /// Parses the parameters `dry_run` and `force` of a membership change.
-fn parse_change_options(request: &HttpRequest) -> Result<ChangeOptions, HttpError> {
+fn parse_change_options(request: &HttpRequest) -> Result<MembershipChangeOptions, HttpError> {
     request.reject_unknown_parameters(&["dry_run", "force"])?;
-    Ok(ChangeOptions { dry_run: request.bool_parameter("dry_run")?, force: request.bool_parameter("force")? })
+    Ok(MembershipChangeOptions { dry_run: request.bool_parameter("dry_run")?, force: request.bool_parameter("force")? })
 }

@@ -53,7 +53,7 @@ const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// client connects, the oldest of these connections that has no request in progress is closed.
 const OVER_LIMIT_CONNECTIONS_MAX: usize = 64;
 /// Maximum lifetime of a connection beyond `connections_max`.
-const OVER_LIMIT_LIFETIME: Duration = Duration::from_secs(10);
+const OVER_LIMIT_CONNECTION_LIFETIME: Duration = Duration::from_secs(10);
 /// How long a new connection waits for an evicted connection to close, in order to take its place
 /// within `connections_max`.
 const EVICTION_TIMEOUT: Duration = Duration::from_secs(1);
@@ -154,7 +154,7 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
                 let _over_limit = over_limit;
                 accepted.registration.exclude_from_eviction();
                 metrics::counter!("paxos_http_connections_refused_total").increment(1);
-                let _ = timeout(OVER_LIMIT_LIFETIME, accepted.serve(Some(connections_max), api)).await;
+                let _ = timeout(OVER_LIMIT_CONNECTION_LIFETIME, accepted.serve(Some(connections_max), api)).await;
             });
             over_limit_tasks.push_back((activity, task));
         } else {

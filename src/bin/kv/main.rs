@@ -144,12 +144,12 @@ fn run(store: &Store, command: KvSubcommand) -> Result<(), Exit> {
 }
 
 /// Builds a request for one key, with the value encoded as base64 in the request and in the answer.
-fn binary_request(client: &Client, method: &'static str, key: &str) -> Request {
+fn base64_key_request(client: &Client, method: &'static str, key: &str) -> Request {
     let path = format!("/kvstore/?key={}&encoding=base64", encode(&to_base64(key.as_bytes())));
     client.request(method, &path, answer::is_entry)
 }
 
-/// Converts the answer to a [`binary_request`] into the entry that is printed.
+/// Converts the answer to a [`base64_key_request`] into the entry that is printed.
 fn decode_binary_entry(key: &str, mut entry: Value) -> Value {
     let val = entry.as_object_mut().and_then(|fields| fields.remove("val")).unwrap_or_default();
     entry["key"] = key.into();
@@ -169,7 +169,7 @@ fn get(client: &Client, key: &str, local: bool, raw: bool) -> Result<(), Failure
     // text.
     let mut entry = read(client.key_request("GET", key), &["not_text"])?;
     if !answer::is_entry(&entry) {
-        entry = decode_binary_entry(key, read(binary_request(client, "GET", key), &[])?);
+        entry = decode_binary_entry(key, read(base64_key_request(client, "GET", key), &[])?);
     }
     if raw {
         let text = || entry["val"].as_str().unwrap_or_default().into();
@@ -193,7 +193,8 @@ fn put(
         Some(file) => value::read_text(file)?,
         None => val.unwrap_or_default(),
     };
-    let mut request = if options.binary { binary_request(client, "PUT", key) } else { client.key_request("PUT", key) };
+    let mut request =
+        if options.binary { base64_key_request(client, "PUT", key) } else { client.key_request("PUT", key) };
     if let Some(ttl) = options.ttl {
         request.add_parameter(&format!("ttl={ttl}"));
     }

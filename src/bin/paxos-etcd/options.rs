@@ -79,7 +79,7 @@ fn set_timeouts_and_quota(flags: &Flags, config: &mut Options) -> Result<Option<
 
 /// etcd's default interval between the progress notifications of a watch. A shorter interval would
 /// disturb the many etcd clients that treat every watch response as a change.
-const ETCD_WATCH_PROGRESS: Duration = Duration::from_secs(600);
+const ETCD_WATCH_PROGRESS_INTERVAL: Duration = Duration::from_secs(600);
 
 fn parse_watch_progress_interval(flags: &Flags) -> Result<Option<Duration>, String> {
     let names = ["watch-progress-notify-interval", "experimental-watch-progress-notify-interval"];
@@ -139,7 +139,7 @@ fn read_root_password_hash(flags: &Flags, cost: Option<u32>) -> Result<Option<Pa
 }
 
 /// Returns the `host:port` of the first URL in the comma-separated list `urls`.
-fn first_address(urls: &str) -> Result<String, String> {
+fn address_of_first_url(urls: &str) -> Result<String, String> {
     Ok(Url::parse("initial-cluster", urls.split(',').next().unwrap_or_default())?.address)
 }
 
@@ -164,7 +164,8 @@ fn member_labels(name: &str, client_urls: &[Url], bootstrap: &Bootstrap) -> Vec<
 fn initial_member_configs(flags: &Flags, bootstrap: &Bootstrap, own: &NodeConfig) -> Result<Vec<NodeConfig>, String> {
     let current_members = urls::initial_cluster(flags)?;
     let config_of_member = |(node, (name, urls)): (u64, &(String, String))| {
-        let rpc = current_members.get(name).map_or_else(|| first_address(urls), |urls| Ok(urls[0].address.clone()))?;
+        let rpc =
+            current_members.get(name).map_or_else(|| address_of_first_url(urls), |urls| Ok(urls[0].address.clone()))?;
         // Another member's client port is unknown until that member has started.
         let store = format!("{}:0", paxos_runtime::options::split(&rpc).map_or("", |(host, _)| host));
         let other = NodeConfig { data: format!("the data of node {node}").into(), rpc, store, transport: None };
@@ -222,7 +223,7 @@ impl<'a> FlagOptions<'a> {
             bytes: parse_request_limit_flag(flags, "max-request-bytes", RequestLimits::CEILING.bytes)?,
         };
         config.watch_progress =
-            parse_watch_progress_interval(flags)?.unwrap_or(ETCD_WATCH_PROGRESS).max(Duration::from_millis(1));
+            parse_watch_progress_interval(flags)?.unwrap_or(ETCD_WATCH_PROGRESS_INTERVAL).max(Duration::from_millis(1));
         let peer_urls = urls::parse_flag(flags, "initial-advertise-peer-urls")?;
         let mut serving =
             ServingOptions { is_like_etcd: true, ports, history_retention, quota_bytes, ..ServingOptions::default() };
@@ -284,7 +285,7 @@ impl<'a> FlagOptions<'a> {
 
     /// Completes the configuration for the member that `bootstrap` describes. Also returns which
     /// node of that configuration this member is.
-    pub(crate) fn for_member(
+    pub(crate) fn complete_for_member(
         &self,
         bootstrap: &Bootstrap,
         directory: &EtcdDirectory,
@@ -333,7 +334,7 @@ impl<'a> FlagOptions<'a> {
             .filter(|(_, (name, _))| is_outdated(name))
             .map(|(node, _)| node)
             .collect();
-        let rpc = if has_moved { peer_urls[0].address.clone() } else { first_address(&bootstrap.peer_urls)? };
+        let rpc = if has_moved { peer_urls[0].address.clone() } else { address_of_first_url(&bootstrap.peer_urls)? };
         if !serving.listens_for_peers() && (bootstrap.initial_members.len() > 1 || bootstrap.cluster_id != 0) {
             return Err("--listen-peer-urls has only Unix sockets, but this member has peers, which need TCP".into());
         }

@@ -30,7 +30,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep_until, timeout};
 
 /// The connection timeout when probing whether something already listens at a new node's address.
-const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+const ADDRESS_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long the result of a [`QuorumCheck`] stays valid. If a membership change had to wait longer
 /// than this for an earlier change, it checks the quorum again.
 const QUORUM_CHECK_AGE_MAX: Duration = Duration::from_secs(2);
@@ -49,7 +49,7 @@ pub(crate) struct NewMember {
 
 /// Options of a membership change.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct ChangeOptions {
+pub(crate) struct MembershipChangeOptions {
     /// If true, only reports the effect that the change would have.
     pub(crate) dry_run: bool,
     /// If true, makes the change even if too few voters respond, or an address seems wrong.
@@ -83,13 +83,13 @@ pub(crate) struct MemberChangeReport {
 }
 
 /// A membership change that is authorized, but has not begun.
-pub(crate) struct PreparedChange {
+pub(crate) struct PreparedMembershipChange {
     /// The cluster's members at the time when the change was authorized.
     pub(crate) members: Vec<ListedMember>,
     /// The member's peer URLs as the operator gave them, separated by commas.
     pub(crate) peer_urls: Option<String>,
     desired: Desired,
-    options: ChangeOptions,
+    options: MembershipChangeOptions,
     /// The slot up to which this node had applied the log when the caller was authorized by a
     /// linearizable read. Later steps use states that are at least this new.
     authorized_at_slot: Slot,
@@ -136,7 +136,7 @@ impl Cluster {
         &self,
         context: &Context<'_>,
         new: NewMember,
-        options: ChangeOptions,
+        options: MembershipChangeOptions,
     ) -> Result<MemberChangeReport, Error> {
         self.execute_change(context, self.prepare_to_add(context, new, options).await?).await
     }
@@ -146,8 +146,8 @@ impl Cluster {
         &self,
         context: &Context<'_>,
         new: NewMember,
-        options: ChangeOptions,
-    ) -> Result<PreparedChange, Error> {
+        options: MembershipChangeOptions,
+    ) -> Result<PreparedMembershipChange, Error> {
         self.gate.authorize(context, &Required::Admin, Consistency::Linearizable).await?;
         if !self.node.deployment.serving.listens_for_peers() {
             return Err(Error::invalid(
@@ -204,7 +204,7 @@ impl Cluster {
         context: &Context<'_>,
         node: u64,
         role: Role,
-        options: ChangeOptions,
+        options: MembershipChangeOptions,
     ) -> Result<MemberChangeReport, Error> {
         let desired = match role {
             Role::Voter => Desired::Votes(to_node_id(node)),
@@ -221,7 +221,7 @@ impl Cluster {
         node: u64,
         rpc: Option<String>,
         http: Option<String>,
-        options: ChangeOptions,
+        options: MembershipChangeOptions,
     ) -> Result<MemberChangeReport, Error> {
         self.change_members(context, Desired::At { node: to_node_id(node), rpc, http }, options).await
     }
@@ -230,7 +230,7 @@ impl Cluster {
         &self,
         context: &Context<'_>,
         node: u64,
-        options: ChangeOptions,
+        options: MembershipChangeOptions,
     ) -> Result<MemberChangeReport, Error> {
         self.change_members(context, Desired::Gone(to_node_id(node)), options).await
     }
@@ -239,7 +239,7 @@ impl Cluster {
         &self,
         context: &Context<'_>,
         desired: Desired,
-        options: ChangeOptions,
+        options: MembershipChangeOptions,
     ) -> Result<MemberChangeReport, Error> {
         self.execute_change(context, self.prepare_change(context, desired, options).await?).await
     }
@@ -251,8 +251,8 @@ impl Cluster {
         &self,
         context: &Context<'_>,
         desired: Desired,
-        options: ChangeOptions,
-    ) -> Result<PreparedChange, Error> {
+        options: MembershipChangeOptions,
+    ) -> Result<PreparedMembershipChange, Error> {
         self.gate.authorize(context, &Required::Admin, Consistency::Linearizable).await?;
         if let Desired::At { rpc, http, .. } = &desired {
             for (field, address) in [("rpc", rpc), ("http", http)] {
@@ -282,7 +282,7 @@ impl Cluster {
             ));
         }
         let common = Common::from_state(&state);
-        Ok(PreparedChange {
+        Ok(PreparedMembershipChange {
             members: self.listed_members(&common),
             peer_urls: None,
             desired,
@@ -305,10 +305,17 @@ impl Cluster {
     pub(crate) async fn execute_change(
         &self,
         context: &Context<'_>,
-        prepared: PreparedChange,
+        prepared: PreparedMembershipChange,
     ) -> Result<MemberChangeReport, Error> {
-        let PreparedChange { peer_urls, desired, options, authorized_at_slot, mut common, mut quorum_check, .. } =
-            prepared;
+        let PreparedMembershipChange {
+            peer_urls,
+            desired,
+            options,
+            authorized_at_slot,
+            mut common,
+            mut quorum_check,
+            ..
+        } = prepared;
         // The members of a cluster at feature level 0 cannot be changed, and the error for that
         // recommends an upgrade. But an upgrade needs every node, so it is impossible after a node
         // has lost its disk. `advice` is the part of the error that covers this case.
@@ -328,14 +335,15 @@ impl Cluster {
                 Step::Wait => {
                     has_waited = true;
                     tokio::select! {
-                        done = self.until_change_is_complete(context, &desired) => done?,
-                        Some(node) = self.until_removal_is_safe_to_report(context, &desired, &before, settings) => Some(node),
+                        done = self.wait_until_change_is_complete(context, &desired) => done?,
+                        Some(node) = self.wait_until_removal_is_safe_to_report(context, &desired, &before, settings) => Some(node),
                     }
                 }
                 Step::Act(act) => {
                     let act = convert_command_type(act).ok_or_else(|| Error::unexpected(&desired))?;
                     let checked = async {
-                        has_waited |= self.check_step(&desired, settings, &act, options, quorum_check.take()).await?;
+                        has_waited |=
+                            self.check_membership_step(&desired, settings, &act, options, quorum_check.take()).await?;
                         // The caller's permission may have been revoked during the wait.
                         if std::mem::take(&mut has_waited) {
                             self.auth.authorize_by_quorum(context, &Required::Admin).await?;
@@ -365,7 +373,11 @@ impl Cluster {
 
     /// Waits until the latest membership change is complete. Returns this node's ID if the
     /// `desired` change has removed this node.
-    async fn until_change_is_complete(&self, context: &Context<'_>, desired: &Desired) -> Result<Option<Id>, Error> {
+    async fn wait_until_change_is_complete(
+        &self,
+        context: &Context<'_>,
+        desired: &Desired,
+    ) -> Result<Option<Id>, Error> {
         let mut changes = self.node.common().clone();
         let mut status = self.node.status().clone();
         let complete = async {
@@ -396,7 +408,7 @@ impl Cluster {
     ///
     /// This exists because removing the leader takes an election, which can outlast the short
     /// timeouts of etcd's tools. The removal completes even after the caller has got its response.
-    async fn until_removal_is_safe_to_report(
+    async fn wait_until_removal_is_safe_to_report(
         &self,
         context: &Context<'_>,
         desired: &Desired,
@@ -405,7 +417,7 @@ impl Cluster {
     ) -> Option<Id> {
         let (&Desired::Gone(node), Waiter::Sliding(_)) = (desired, context.waiter) else { return None };
         (before.latest().members.contains_key(&node) && !current.latest().members.contains_key(&node)).then_some(())?;
-        sleep_until(context.latest_deadline().checked_sub(PROBE_TIMEOUT + self.node.timeouts().round)?).await;
+        sleep_until(context.latest_deadline().checked_sub(ADDRESS_PROBE_TIMEOUT + self.node.timeouts().round)?).await;
         let peers = self.node.health_samples().read().peers.into_iter().filter(|peer| peer.link.is_some());
         let others =
             peers.map(|peer| peer.node).chain([self.node.about.node]).map(to_node_id).filter(|other| *other != node);
@@ -418,12 +430,12 @@ impl Cluster {
     ///
     /// A step that does not change the set of voters needs no quorum check. The linearizable read
     /// that authorized the caller has already shown that a quorum responds.
-    async fn check_step(
+    async fn check_membership_step(
         &self,
         desired: &Desired,
         settings: &Settings,
         act: &Act<Command>,
-        ChangeOptions { dry_run, force }: ChangeOptions,
+        MembershipChangeOptions { dry_run, force }: MembershipChangeOptions,
         quorum_check: Option<QuorumCheck>,
     ) -> Result<bool, Error> {
         // A dry run does not connect to the new address.
@@ -472,7 +484,7 @@ impl Cluster {
             // The binary `paxos-etcd` skips this check. A proxy may legitimately listen at the new
             // member's address, and etcd's tools have no option to override a refusal.
             (Desired::Add { rpc, .. }, Act::ChangeMembers { .. }) if !self.node.deployment.serving.is_like_etcd => {
-                match timeout(PROBE_TIMEOUT + self.node.timeouts().round, TcpStream::connect(rpc)).await {
+                match timeout(ADDRESS_PROBE_TIMEOUT + self.node.timeouts().round, TcpStream::connect(rpc)).await {
                     Ok(Ok(_)) => refuse(format!(
                         "something listens at {rpc} already, although the new node has not been started yet"
                     )),
@@ -494,14 +506,14 @@ impl Cluster {
             may_fail: CountBeforeAndAfter { before: may_fail(voters_before), after: may_fail(voters_after) },
             not_voting_yet: desired.not_voting_yet(done.map_or(before, |(_, settings)| settings)),
             node: done.map(|(node, _)| usize::from(node) as u64),
-            command: added.and_then(|(node, settings)| self.command_to_start(node, settings)),
+            command: added.and_then(|(node, settings)| self.start_command_for_new_node(node, settings)),
             is_like_etcd: self.node.deployment.serving.is_like_etcd,
         }
     }
 
     /// Returns the command that starts a new node, or `None` if the node has already run and
     /// registered its disk ID.
-    fn command_to_start(&self, node: Id, settings: &Settings) -> Option<String> {
+    fn start_command_for_new_node(&self, node: Id, settings: &Settings) -> Option<String> {
         let registration = settings.registration(node).filter(|registration| registration.store.is_empty())?;
         let number = usize::from(node) as u64;
         let rpc = &registration.rpc;

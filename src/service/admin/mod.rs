@@ -12,7 +12,7 @@ mod unfinished;
 mod users;
 
 pub(crate) use cluster::{Cluster, ClusterSettings};
-pub(crate) use member_changes::{ChangeOptions, MemberChangeReport, NewMember, PreparedChange};
+pub(crate) use member_changes::{MemberChangeReport, MembershipChangeOptions, NewMember, PreparedMembershipChange};
 pub(crate) use members::{ListedMember, MemberLabels, MemberState};
 pub(crate) use roles::LoginOutcome;
 pub(crate) use users::{TokenAction, UpdatedUser, UserAdmin};

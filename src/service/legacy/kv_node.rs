@@ -5,7 +5,7 @@
 //! `Kv` behaves like an `Mvcc` whose feature level (protocol version) stays below 2. All
 //! conversions of requests, answers and states between the two are in this module.
 
-use crate::service::node::{Link, MachineHandle, QueuedAnswer, State, convert_command_type, states_of};
+use crate::service::node::{Link, MachineHandle, QueuedAnswer, State, applied_state_stream, convert_command_type};
 use futures_util::future::{BoxFuture, Either};
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, StreamExt};
@@ -57,7 +57,7 @@ impl MachineHandle for KvNode {
         let convert = move |state| {
             Arc::new(converted.lock().unwrap_or_else(PoisonError::into_inner).convert(Arc::unwrap_or_clone(state)))
         };
-        states_of(&self.handle).map(convert).boxed()
+        applied_state_stream(&self.handle).map(convert).boxed()
     }
 
     /// Does nothing, because `Kv` has no leases to expire and no history to compact.

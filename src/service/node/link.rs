@@ -117,7 +117,7 @@ impl From<NodeHandle<Mvcc>> for Link {
 }
 
 /// Subscribes to the applied states of `handle`, and returns them as a stream.
-pub(crate) fn states_of<M: Hosted>(handle: &NodeHandle<M>) -> BoxStream<'static, Arc<Executor<M>>> {
+pub(crate) fn applied_state_stream<M: Hosted>(handle: &NodeHandle<M>) -> BoxStream<'static, Arc<Executor<M>>> {
     unfold(handle.applied_states(), |mut states| async move { Some((states.next().await.ok()?, states)) }).boxed()
 }
 
@@ -133,7 +133,7 @@ impl MachineHandle for NodeHandle<Mvcc> {
     }
 
     fn states(&self) -> BoxStream<'static, State> {
-        states_of(self)
+        applied_state_stream(self)
     }
 
     fn maintenance(&self, timers: Timers, config: &Options, number: u64) -> BoxFuture<'static, ()> {

@@ -70,7 +70,7 @@ impl Listeners {
     /// Waits for the next connection over TCP. Only one task may wait at a time.
     pub async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
         let turn = self.first.fetch_add(1, Ordering::Relaxed);
-        poll_fn(|cx| poll_in_turn(turn, self.sockets.len(), |at| self.sockets[at].poll_accept(cx))).await
+        poll_fn(|cx| poll_round_robin(turn, self.sockets.len(), |at| self.sockets[at].poll_accept(cx))).await
     }
 
     /// Waits for the next connection of a client, over TCP or a Unix socket.
@@ -96,12 +96,12 @@ impl Listeners {
                 })
             }
         };
-        poll_fn(|cx| poll_in_turn(turn, self.sockets.len() + self.unix_sockets.len(), |at| poll(at, cx))).await
+        poll_fn(|cx| poll_round_robin(turn, self.sockets.len() + self.unix_sockets.len(), |at| poll(at, cx))).await
     }
 }
 
 /// Polls `count` sockets until one is ready, starting with the socket at index `turn % count`.
-fn poll_in_turn<T>(turn: usize, count: usize, poll: impl FnMut(usize) -> Poll<T>) -> Poll<T> {
+fn poll_round_robin<T>(turn: usize, count: usize, poll: impl FnMut(usize) -> Poll<T>) -> Poll<T> {
     let first = turn % count.max(1);
     (first..count).chain(0..first).map(poll).find(Poll::is_ready).unwrap_or(Poll::Pending)
 }

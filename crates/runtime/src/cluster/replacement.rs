@@ -24,10 +24,10 @@ use tokio::time::sleep;
 
 /// The timeout, in milliseconds, of the linearizable read that this node makes before it accepts a
 /// peer's replacement disk.
-const BARRIER_TIMEOUT_MS: u32 = 2000;
+const READ_BARRIER_TIMEOUT_MS: u32 = 2000;
 /// The maximum number of steps (waits and log writes) in one attempt to accept a peer's replacement
 /// disk. If they do not suffice, the next attempt begins when that peer connects again.
-const ADMISSION_STEPS_MAX: usize = 16;
+const DISK_ADMISSION_STEPS_MAX: usize = 16;
 /// While this node is accepting a peer's replacement disk, it may have to wait for a membership
 /// change to complete. This is the interval at which it checks.
 const MEMBER_CHANGE_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -40,7 +40,7 @@ pub(crate) async fn run<M: Hosted>(pins: Arc<Pins>, node: NodeHandle<M>) {
         let waiting = pins.newcomers().borrow().clone();
         for (peer, store) in waiting {
             if let Some(barrier) = read_index(&node).await {
-                admit(peer, store, barrier, &pins, &node).await;
+                admit_replacement_disk(peer, store, barrier, &pins, &node).await;
             } else {
                 let why = format_args!(
                     "node {peer} was replaced and is back, and must wait until this node reaches a majority of the \
@@ -53,15 +53,21 @@ pub(crate) async fn run<M: Hosted>(pins: Arc<Pins>, node: NodeHandle<M>) {
             identity.owes_vote(view) || identity.record().pins.keys().any(|peer| identity.owes_save(*peer, view))
         });
         if owes_write {
-            fill_two_slots(&node).await;
+            force_save_with_two_writes(&node).await;
         }
     }
 }
 
 /// Takes the steps that admit `peer` with its new disk ID `store`. `barrier` is the read index of a
 /// linearizable read that has just succeeded.
-async fn admit<M: Hosted>(peer: u64, store: StoreId, barrier: Slot, pins: &Pins, node: &NodeHandle<M>) {
-    for _ in 0..ADMISSION_STEPS_MAX {
+async fn admit_replacement_disk<M: Hosted>(
+    peer: u64,
+    store: StoreId,
+    barrier: Slot,
+    pins: &Pins,
+    node: &NodeHandle<M>,
+) {
+    for _ in 0..DISK_ADMISSION_STEPS_MAX {
         // Stop if the peer has meanwhile lost this disk too, and has connected with another disk
         // ID.
         if pins.newcomers().borrow().get(&peer) != Some(&store) {
@@ -69,7 +75,7 @@ async fn admit<M: Hosted>(peer: u64, store: StoreId, barrier: Slot, pins: &Pins,
         }
         match pins.apply(|identity, view| identity.replace(Id::from(peer as usize), store.0, barrier, view)) {
             Step::Wait => sleep(MEMBER_CHANGE_POLL_INTERVAL).await,
-            Step::Save => fill_two_slots(node).await,
+            Step::Save => force_save_with_two_writes(node).await,
             Step::Submit(act) => drop(submit_in_own_session(node, act).await),
             _ => return,
         }
@@ -79,7 +85,7 @@ async fn admit<M: Hosted>(peer: u64, store: StoreId, barrier: Slot, pins: &Pins,
 /// Makes this node save its progress to disk, by writing two log entries that have no lasting
 /// effect. When the node saves its vote for the second entry, it also saves that the first is
 /// decided.
-async fn fill_two_slots<M: Hosted>(node: &NodeHandle<M>) {
+async fn force_save_with_two_writes<M: Hosted>(node: &NodeHandle<M>) {
     if let Some(Done::Opened(session)) = submit(node, Act::OpenSession).await {
         submit(node, Act::ExpireSession(session)).await;
     }
@@ -87,7 +93,8 @@ async fn fill_two_slots<M: Hosted>(node: &NodeHandle<M>) {
 
 /// Returns the read index of a linearizable read that begins now, or `None` if the read fails.
 async fn read_index<M: Hosted>(node: &NodeHandle<M>) -> Option<Slot> {
-    let barrier = node.queue_barrier(Consistency::Linearizable, node.timeouts().extend_ms(BARRIER_TIMEOUT_MS)).ok()?;
+    let barrier =
+        node.queue_barrier(Consistency::Linearizable, node.timeouts().extend_ms(READ_BARRIER_TIMEOUT_MS)).ok()?;
     node.ring();
     barrier.await.ok()
 }

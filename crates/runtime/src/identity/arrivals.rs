@@ -13,9 +13,9 @@ use tokio::sync::Notify;
 /// One notification for each peer. It fires when this node has accepted a connection from that
 /// peer.
 #[derive(Debug, Default)]
-pub(crate) struct Arrivals(Mutex<BTreeMap<u64, Arc<Notify>>>);
+pub(crate) struct PeerConnectionSignals(Mutex<BTreeMap<u64, Arc<Notify>>>);
 
-impl Arrivals {
+impl PeerConnectionSignals {
     /// Returns the notification that fires when `peer` connects to this node. If no task is waiting
     /// at that moment, the next task that waits is woken immediately.
     pub(crate) fn signal_for(&self, peer: u64) -> Arc<Notify> {

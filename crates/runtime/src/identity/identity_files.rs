@@ -30,13 +30,13 @@ const PEERS_FILE_REMEDY: &str = "This file records how many nodes the cluster ha
 /// A special disk ID in `peers.json`. It means that the peer lost its disk, and that its new disk
 /// is not accepted yet ([`Holder::Expected`]). The first release does not know this meaning, but
 /// refuses the peer too, because no real disk has this ID.
-const EXPECTED_DISK_ID: StoreId = StoreId(0);
+const AWAITING_REPLACEMENT_DISK_ID: StoreId = StoreId(0);
 /// A special disk ID in `peers.json`. It means that this node accepts the peer whatever disk ID the
 /// peer presents ([`Holder::Any`]).
 const ANY_DISK_ID: StoreId = StoreId(u128::MAX);
 
 fn disk_id_in_peers_file(holder: Holder) -> StoreId {
-    holder.store().map_or(if holder == Holder::Any { ANY_DISK_ID } else { EXPECTED_DISK_ID }, StoreId)
+    holder.store().map_or(if holder == Holder::Any { ANY_DISK_ID } else { AWAITING_REPLACEMENT_DISK_ID }, StoreId)
 }
 
 fn checksum(content: &impl Serialize) -> String {
@@ -120,7 +120,7 @@ pub(crate) fn find_damage(read: impl Fn(&str) -> io::Result<Vec<u8>>) -> Option<
         Some(format!("{name}: {why}"))
     };
     check(FILE, |bytes| PeersFile::read(bytes).err())
-        .or_else(|| check(RECORD_FILE, |bytes| RecordFile::read(bytes).err()))
+        .or_else(|| check(RECORD_FILE, |bytes| IdentityJsonFile::read(bytes).err()))
 }
 
 impl Default for IdentityContent {
@@ -139,14 +139,14 @@ impl Default for IdentityContent {
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct RecordFile {
+struct IdentityJsonFile {
     content: IdentityContent,
     checksum: String,
 }
 
-impl RecordFile {
+impl IdentityJsonFile {
     fn read(bytes: &[u8]) -> Result<IdentityContent, String> {
-        let Object(RecordFile { content, checksum }) =
+        let Object(IdentityJsonFile { content, checksum }) =
             serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
         verify_checksum(&checksum, &content).map(|()| content)
     }
@@ -204,7 +204,7 @@ impl IdentityFiles {
         let mut content = self.read_record()?.unwrap_or_default();
         for (node, store) in &self.peers.stores {
             let holder = match *store {
-                EXPECTED_DISK_ID => Holder::Expected,
+                AWAITING_REPLACEMENT_DISK_ID => Holder::Expected,
                 ANY_DISK_ID => Holder::Any,
                 StoreId(store) => Holder::Met(store),
             };
@@ -218,7 +218,7 @@ impl IdentityFiles {
 
     /// Returns the cluster size that `peers.json` records. The size is 0 if this node was not an
     /// initial member, but joined an existing cluster.
-    pub(crate) fn read_nodes(&self) -> Result<u64, String> {
+    pub(crate) fn read_recorded_cluster_size(&self) -> Result<u64, String> {
         let file = self.directory.join(FILE);
         let path = file.display();
         let bytes = fs::read(&file).map_err(|error| format!("{path} cannot be read: {error}"))?;
@@ -234,7 +234,7 @@ impl IdentityFiles {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             read => read.map_err(|error| Failure::from_read_error(&path, &error, Failure::NeedsReplacement))?,
         };
-        RecordFile::read(&bytes).map(Some).map_err(|why| {
+        IdentityJsonFile::read(&bytes).map(Some).map_err(|why| {
             Failure::NeedsReplacement(format!(
                 "{path} is damaged: {why}. This file records whether this node may vote. Restore an exact copy of \
                  the file, or replace this node as one that lost its disk"
@@ -253,7 +253,7 @@ impl IdentityFiles {
     }
 
     pub(crate) fn write_record(&self, content: &IdentityContent) -> io::Result<()> {
-        self.write_file(RECORD_FILE, &RecordFile { checksum: checksum(content), content: content.clone() })
+        self.write_file(RECORD_FILE, &IdentityJsonFile { checksum: checksum(content), content: content.clone() })
     }
 
     /// Writes `peers.json` and `identity.json` for a new store, which knows no peer disk IDs.

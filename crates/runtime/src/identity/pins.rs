@@ -9,7 +9,7 @@ use super::identity_files::{IdentityContent, IdentityFiles, binary_version};
 use super::predecessors::PredecessorFile;
 use super::refused_stores::RefusedStores;
 use crate::errors::Failure;
-use crate::identity::arrivals::Arrivals;
+use crate::identity::arrivals::PeerConnectionSignals;
 use crate::identity::roster::Roster;
 use crate::node::Admission;
 use crate::node::deadlines::TimeoutSource;
@@ -145,7 +145,7 @@ pub struct Pins {
     pub versions: Arc<PeerVersions>,
     pub(crate) predecessors: PredecessorFile,
     /// Signals that a peer has connected.
-    pub(crate) arrivals: Arrivals,
+    pub(crate) arrivals: PeerConnectionSignals,
     /// The peers and their addresses.
     #[doc(hidden)]
     pub roster: Roster,
@@ -197,7 +197,7 @@ pub fn was_ever_started(directory: &Path) -> Result<bool, String> {
 /// a configuration file.
 #[doc(hidden)]
 pub fn joined_existing_cluster(directory: &Path) -> Result<bool, String> {
-    Ok(IdentityFiles::new(directory).read_nodes()? == 0)
+    Ok(IdentityFiles::new(directory).read_recorded_cluster_size()? == 0)
 }
 
 impl Pins {
@@ -238,7 +238,7 @@ impl Pins {
             refused: Arc::default(),
             versions: Arc::default(),
             predecessors: directory.map(PredecessorFile::open).unwrap_or_default(),
-            arrivals: Arrivals::default(),
+            arrivals: PeerConnectionSignals::default(),
             roster: Roster::default(),
             tls: None,
             source: None,

@@ -27,17 +27,17 @@ use x509_cert::name::Name;
 /// How long a new CA is valid, in days.
 const CA_VALIDITY_DAYS: u32 = 3650;
 /// Certificates are backdated by this much, since some hosts' clocks are off by days.
-const BACKDATE_BY: Duration = Duration::from_secs(30 * 24 * 3600);
+const CERTIFICATE_BACKDATING_PERIOD: Duration = Duration::from_secs(30 * 24 * 3600);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// The file with the certificates of the trusted CAs.
 const CA_FILE: &str = "ca.pem";
 const CA_KEY_FILE: &str = "ca.key";
 /// The file with the revocation lists.
-const REVOKED_FILE: &str = "revoked.pem";
+const REVOCATION_LIST_FILE: &str = "revoked.pem";
 /// The last line of a certificate in PEM format.
 const CERTIFICATE_END: &str = "-----END CERTIFICATE-----";
 /// The archive of replaced certificates, which are kept so that they can still be revoked.
-const REPLACED_FILE: &str = "replaced.pem";
+const REPLACED_CERTIFICATES_FILE: &str = "replaced.pem";
 
 /// The node or user for which a certificate is to be issued.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -135,7 +135,7 @@ impl Authority {
     /// Creates an empty revocation list if there is none, so that nodes can be configured with it
     /// before anything is revoked.
     fn ensure_revocation_list(self) -> Result<Authority, String> {
-        if !self.directory.join(REVOKED_FILE).exists() {
+        if !self.directory.join(REVOCATION_LIST_FILE).exists() {
             self.write_revocation_list(&[], "")?;
         }
         Ok(self)
@@ -261,13 +261,13 @@ impl Authority {
             }
         };
         params.extended_key_usages.push(ExtendedKeyUsagePurpose::ClientAuth);
-        params.not_before = (days_from_now(0) - BACKDATE_BY).into();
+        params.not_before = (days_from_now(0) - CERTIFICATE_BACKDATING_PERIOD).into();
         params.not_after = days_from_now(days).into();
         let (certificate, key) = self.issue(&name, params)?;
         self.verify(&certificate)
             .map_err(|why| ca_error(format!("a certificate from this CA for {wanted} would be refused: {why}")))?;
         if file.exists() {
-            self.archive_replaced(&file)?;
+            self.archive_replaced_certificate(&file)?;
         }
         self.save(&name, &certificate, &key).map(Some)
     }
@@ -280,21 +280,23 @@ impl Authority {
 
     /// Archives a replaced certificate, without its key, so that it can still be revoked. Expired
     /// certificates are discarded.
-    fn archive_replaced(&self, file: &Path) -> Result<(), String> {
-        let replaced = self.read_replaced()? + &pem::read_pem(file)?;
+    fn archive_replaced_certificate(&self, file: &Path) -> Result<(), String> {
+        let replaced = self.read_replaced_certificates()? + &pem::read_pem(file)?;
         let mut kept = String::new();
         for text in replaced.split_inclusive(CERTIFICATE_END).filter(|text| text.contains(CERTIFICATE_END)) {
-            if !has_expired(&parse_first_certificate(text).map_err(|why| format!("{REPLACED_FILE}: {why}"))?) {
+            if !has_expired(
+                &parse_first_certificate(text).map_err(|why| format!("{REPLACED_CERTIFICATES_FILE}: {why}"))?,
+            ) {
                 kept += text.trim_start();
                 kept.push('\n');
             }
         }
-        write_file(&self.directory, REPLACED_FILE, &kept)
+        write_file(&self.directory, REPLACED_CERTIFICATES_FILE, &kept)
     }
 
     /// Returns the archive of replaced certificates, in PEM format.
-    fn read_replaced(&self) -> Result<String, String> {
-        let file = self.directory.join(REPLACED_FILE);
+    fn read_replaced_certificates(&self) -> Result<String, String> {
+        let file = self.directory.join(REPLACED_CERTIFICATES_FILE);
         match fs::metadata(&file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
             // The file is empty if all archived certificates have expired.
@@ -350,8 +352,11 @@ impl Authority {
         }
         let mut serials = vec![certificate.serial_number().as_bytes().to_vec()];
         let mut other_lists = String::new();
-        for replaced in self.read_replaced()?.split_inclusive(CERTIFICATE_END).filter(|text| !text.trim().is_empty()) {
-            let replaced = parse_first_certificate(replaced).map_err(|why| format!("{REPLACED_FILE}: {why}"))?;
+        for replaced in
+            self.read_replaced_certificates()?.split_inclusive(CERTIFICATE_END).filter(|text| !text.trim().is_empty())
+        {
+            let replaced =
+                parse_first_certificate(replaced).map_err(|why| format!("{REPLACED_CERTIFICATES_FILE}: {why}"))?;
             let replaced = replaced.tbs_certificate();
             if (replaced.subject(), replaced.issuer()) == (certificate.subject(), &issuer) {
                 serials.push(replaced.serial_number().as_bytes().to_vec());
@@ -363,12 +368,12 @@ impl Authority {
         serials.sort();
         serials.dedup();
         self.write_revocation_list(&serials, other_lists.trim_start())?;
-        Ok(self.directory.join(REVOKED_FILE))
+        Ok(self.directory.join(REVOCATION_LIST_FILE))
     }
 
     /// Reads the revocation lists of all CAs from `revoked.pem`.
     fn read_revocation_lists(&self) -> Result<Vec<RevocationList>, String> {
-        let file = self.directory.join(REVOKED_FILE);
+        let file = self.directory.join(REVOCATION_LIST_FILE);
         RevocationList::parse_all(&pem::read_pem(&file)?).map_err(|why| format!("{}: {why}", file.display()))
     }
 
@@ -395,8 +400,8 @@ impl Authority {
         let own_list = self
             .issuer
             .sign_revocation_list(&params)
-            .map_err(|error| format!("cannot sign {REVOKED_FILE}: {error}"))?;
-        write_file(&self.directory, REVOKED_FILE, &(own_list + other_lists))
+            .map_err(|error| format!("cannot sign {REVOCATION_LIST_FILE}: {error}"))?;
+        write_file(&self.directory, REVOCATION_LIST_FILE, &(own_list + other_lists))
     }
 }
 
@@ -435,7 +440,7 @@ fn authority_params(name: &str) -> CertificateParams {
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    params.not_before = (days_from_now(0) - BACKDATE_BY).into();
+    params.not_before = (days_from_now(0) - CERTIFICATE_BACKDATING_PERIOD).into();
     params.not_after = days_from_now(CA_VALIDITY_DAYS).into();
     params
 }

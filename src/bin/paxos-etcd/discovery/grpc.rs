@@ -38,7 +38,7 @@ pub(super) enum Failure {
     Permanent(String),
 }
 
-fn transient(error: impl ToString) -> Failure {
+fn transient_failure(error: impl ToString) -> Failure {
     Failure::Transient(error.to_string())
 }
 
@@ -119,23 +119,24 @@ impl<'a> Connection<'a> {
         trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
         impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
         let dial = async {
-            let stream = TcpStream::connect(&endpoint.address).await.map_err(transient)?;
+            let stream = TcpStream::connect(&endpoint.address).await.map_err(transient_failure)?;
             let socket: Box<dyn Socket> = match &endpoint.tls {
                 Some(tls) => Box::new(tls.connect(stream).await.map_err(Failure::Transient)?),
                 None => Box::new(stream),
             };
-            h2::client::handshake(socket).await.map_err(transient)
+            h2::client::handshake(socket).await.map_err(transient_failure)
         };
         let dialed = timeout(settings.dial_timeout, dial).await;
-        let (requests, io) = dialed
-            .map_err(|_| transient("cannot connect to the discovery endpoint within --discovery-dial-timeout"))??;
+        let (requests, io) = dialed.map_err(|_| {
+            transient_failure("cannot connect to the discovery endpoint within --discovery-dial-timeout")
+        })??;
         let mut driver = JoinSet::new();
         // Ignore the result: if the connection fails, the pending call reports the error.
         driver.spawn(async { _ = io.await });
         let request_timeout = settings.request_timeout;
         let mut connection = Connection { endpoint, request_timeout, requests, token: None, _driver: driver };
         if let Some(login) = &settings.login {
-            connection.token = match connection.unary::<AuthenticateResponse>("Auth/Authenticate", login).await {
+            connection.token = match connection.call_unary::<AuthenticateResponse>("Auth/Authenticate", login).await {
                 Ok(response) => Some(response.token),
                 Err(Failure::Transient(why)) if why.ends_with("authentication is not enabled") => None,
                 Err(failure) => return Err(failure),
@@ -145,15 +146,15 @@ impl<'a> Connection<'a> {
     }
 
     pub(super) async fn get(&mut self, key: &str) -> Result<RangeResponse, Failure> {
-        self.unary("KV/Range", &RangeRequest { key: key.into(), ..RangeRequest::default() }).await
+        self.call_unary("KV/Range", &RangeRequest { key: key.into(), ..RangeRequest::default() }).await
     }
 
     pub(super) async fn get_prefix(&mut self, prefix: &str) -> Result<RangeResponse, Failure> {
-        self.unary("KV/Range", &RangeRequest::for_prefix(prefix)).await
+        self.call_unary("KV/Range", &RangeRequest::for_prefix(prefix)).await
     }
 
     pub(super) async fn put(&mut self, key: &str, value: &str) -> Result<(), Failure> {
-        self.unary("KV/Put", &PutRequest { key: key.into(), value: value.into() }).await
+        self.call_unary("KV/Put", &PutRequest { key: key.into(), value: value.into() }).await
     }
 
     /// Waits until a key below `prefix` has changed after `revision`, but at most [`WATCH_TIMEOUT`].
@@ -165,7 +166,8 @@ impl<'a> Connection<'a> {
             start_revision: revision.saturating_add(1),
         };
         let watch = async {
-            let mut call = self.begin("Watch/Watch", &WatchRequest { create_request: Some(create) }, false).await?;
+            let mut call =
+                self.begin_call("Watch/Watch", &WatchRequest { create_request: Some(create) }, false).await?;
             // The first response only confirms the watch.
             call.receive::<()>().await?;
             call.receive::<()>().await
@@ -173,14 +175,17 @@ impl<'a> Connection<'a> {
         timeout(WATCH_TIMEOUT, watch).await.unwrap_or(Ok(()))
     }
 
-    async fn unary<R: Message + Default>(&mut self, method: &str, request: &impl Message) -> Result<R, Failure> {
+    async fn call_unary<R: Message + Default>(&mut self, method: &str, request: &impl Message) -> Result<R, Failure> {
         let time_limit = self.request_timeout;
-        let response = timeout(time_limit, async { self.begin(method, request, true).await?.receive().await }).await;
-        response.map_err(|_| transient("the discovery endpoint sent no answer within --discovery-request-timeout"))?
+        let response =
+            timeout(time_limit, async { self.begin_call(method, request, true).await?.receive().await }).await;
+        response.map_err(|_| {
+            transient_failure("the discovery endpoint sent no answer within --discovery-request-timeout")
+        })?
     }
 
     /// Sends the first `message` of a call, and waits for the headers of the response.
-    async fn begin(&mut self, method: &str, message: &impl Message, is_last: bool) -> Result<Call, Failure> {
+    async fn begin_call(&mut self, method: &str, message: &impl Message, is_last: bool) -> Result<Call, Failure> {
         let scheme = if self.endpoint.tls.is_some() { "https" } else { "http" };
         let mut request = Request::post(format!("{scheme}://{}/etcdserverpb.{method}", self.endpoint.address))
             .header("content-type", "application/grpc")
@@ -193,13 +198,16 @@ impl<'a> Connection<'a> {
         body.put_u32(message.encoded_len() as u32);
         body.extend(message.encode_to_vec());
 
-        let mut requests = self.requests.clone().ready().await.map_err(transient)?;
+        let mut requests = self.requests.clone().ready().await.map_err(transient_failure)?;
         let (response, mut sender) =
-            requests.send_request(request.body(()).map_err(transient)?, false).map_err(transient)?;
-        sender.send_data(body.freeze(), is_last).map_err(transient)?;
-        let (head, receiver) = response.await.map_err(transient)?.into_parts();
+            requests.send_request(request.body(()).map_err(transient_failure)?, false).map_err(transient_failure)?;
+        sender.send_data(body.freeze(), is_last).map_err(transient_failure)?;
+        let (head, receiver) = response.await.map_err(transient_failure)?.into_parts();
         if !head.status.is_success() {
-            return Err(transient(format!("the discovery endpoint answers with the HTTP status {}", head.status)));
+            return Err(transient_failure(format!(
+                "the discovery endpoint answers with the HTTP status {}",
+                head.status
+            )));
         }
         check_status(&head.headers)?;
         Ok(Call { receiver, received: BytesMut::new(), _sender: sender })
@@ -227,14 +235,14 @@ impl Call {
                 }
                 if self.received.len() >= MESSAGE_PREFIX_BYTES + length {
                     self.received.advance(MESSAGE_PREFIX_BYTES);
-                    return R::decode(self.received.split_to(length).freeze()).map_err(transient);
+                    return R::decode(self.received.split_to(length).freeze()).map_err(transient_failure);
                 }
             }
-            let Some(chunk) = self.receiver.data().await.transpose().map_err(transient)? else {
-                check_status(&self.receiver.trailers().await.map_err(transient)?.unwrap_or_default())?;
-                return Err(transient("the discovery endpoint ended the gRPC call without sending a response"));
+            let Some(chunk) = self.receiver.data().await.transpose().map_err(transient_failure)? else {
+                check_status(&self.receiver.trailers().await.map_err(transient_failure)?.unwrap_or_default())?;
+                return Err(transient_failure("the discovery endpoint ended the gRPC call without sending a response"));
             };
-            self.receiver.flow_control().release_capacity(chunk.len()).map_err(transient)?;
+            self.receiver.flow_control().release_capacity(chunk.len()).map_err(transient_failure)?;
             self.received.extend(chunk);
         }
     }

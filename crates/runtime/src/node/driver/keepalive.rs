@@ -86,7 +86,7 @@ mod tests {
             before,
         );
         let later = before + pause;
-        let due = |at| outbound.lock().keepalive_repeats(pause..keepalive.heartbeat_repeat_time(), at).into_vec();
+        let due = |at| outbound.lock().keepalives_to_resend(pause..keepalive.heartbeat_repeat_time(), at).into_vec();
         assert_eq!(due(later), [], "the loop sleeps");
         keepalive.begin_iteration(1);
         assert_eq!(due(later), [], "the iteration has just begun");

@@ -12,7 +12,7 @@ use std::time::Instant;
 
 /// Log entries that the snapshot already covers are kept for lagging peers, up to the size of the
 /// state. If the state is smaller than this many bytes, this value is the limit instead.
-const TAIL_BYTES_MIN: usize = 4 << 20;
+const RETAINED_LOG_BYTES_MIN: usize = 4 << 20;
 
 impl<M: Hosted> ReplicaDriver<M> {
     /// Measures the conditions (network links, memory and disk space) that limit what the replica
@@ -21,7 +21,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         // Log entries that the snapshot already covers are kept, so that a lagging peer can fetch
         // them instead of a snapshot. Keeping more bytes of them than the state has would save
         // nothing.
-        let tail_bytes = state.executor.machine.state_bytes().map(|bytes| TAIL_BYTES_MIN.max(bytes as usize));
+        let tail_bytes = state.executor.machine.state_bytes().map(|bytes| RETAINED_LOG_BYTES_MIN.max(bytes as usize));
         let mut measured = Measurements {
             is_full: self.space.is_full(),
             saves_decisions: self.space.space_credit.compacts,

@@ -635,7 +635,7 @@ impl<M: Hosted> ReplicaDriver<M> {
     pub fn next_wake(&self) -> Option<Instant> {
         let timer = if self.is_stalled() { None } else { self.timers.next_expiry() };
         let probe = self.space.next_probe().filter(|_| !self.awaits_disk);
-        let heartbeat = self.router.outbound.lock().held_until();
+        let heartbeat = self.router.outbound.lock().held_heartbeat_deadline();
         [timer, probe, heartbeat, self.router.clients().next_due()].into_iter().flatten().min()
     }
 

@@ -7,7 +7,7 @@
 //! | before a step | `tick`, `receive` | what the replica sends again, and how many chunks |
 //! | after a step | `admits` | which of its messages are useless to a peer now |
 //! | after their commit | `release` | which heartbeats and acknowledgements wait, or are left out |
-//! | during long work | `keepalive_repeats` | which heartbeats and acknowledgements are repeated |
+//! | during long work | `keepalives_to_resend` | which heartbeats and acknowledgements are repeated |
 //!
 //! None of this affects safety, because the protocol is model-checked with a network that may lose,
 //! delay and duplicate any message. The assertions state the conditions on which progress depends.
@@ -36,7 +36,7 @@ use std::time::{Duration, Instant};
 const HEARTBEAT_HOLD_TIME: Duration = Duration::from_millis(2);
 /// For this long after a peer has forwarded a request, the leader informs that peer of decisions as
 /// early as possible, because one of the peer's clients may be waiting.
-const RECENT_FORWARD_TIME: Duration = Duration::from_secs(1);
+const FORWARDED_REQUEST_RECENCY_WINDOW: Duration = Duration::from_secs(1);
 
 type Receivers = SmallVec<[Id; 4]>;
 /// Messages, each with its receivers. The messages for one request fit without a heap allocation.
@@ -238,7 +238,7 @@ impl<M: Hosted> Outbound<M> {
             Message::Accepted { ballot, .. } if dst != ballot.node => {
                 let link = conditions.link(dst);
                 let idle = time_since(peer.forwarded_write_at, conditions.now);
-                let helps = link.base_round_trip >= LONG_ROUND_TRIP || idle < RECENT_FORWARD_TIME;
+                let helps = link.base_round_trip >= LONG_ROUND_TRIP || idle < FORWARDED_REQUEST_RECENCY_WINDOW;
                 return helps && link.probe().is_some() && peer.accepts_proposals();
             }
             Message::Promise { ballot, votes, .. } if !votes.is_empty() => match &mut peer.promise {
@@ -276,7 +276,7 @@ impl<M: Hosted> Outbound<M> {
     /// Returns the heartbeats and acknowledgements to repeat while the node is busy with long work
     /// (see `keepalive.rs`). For each peer that is the last such message, if its age is within
     /// `ages`.
-    pub(crate) fn keepalive_repeats(&mut self, ages: Range<Duration>, now: Instant) -> Addressed<M> {
+    pub(crate) fn keepalives_to_resend(&mut self, ages: Range<Duration>, now: Instant) -> Addressed<M> {
         let last = self.peers.iter().filter_map(|(peer, it)| Some((*peer, it.last_heartbeat_or_ack.as_ref()?)));
         let due = last.filter(|(_, (.., at))| ages.contains(&(now - *at)));
         self.pace(due.map(|(peer, (_, message, _))| (smallvec![peer], message.clone())).collect(), now)
@@ -301,7 +301,10 @@ impl<M: Hosted> Outbound<M> {
                         .is_some_and(|last| last.ballot == ballot && last.round == round && last.decided < decided);
                     may_wait = only_announces_decision
                         && self.is_busy
-                        && self.peers.values().all(|peer| time_since(peer.forwarded_at, now) >= RECENT_FORWARD_TIME);
+                        && self
+                            .peers
+                            .values()
+                            .all(|peer| time_since(peer.forwarded_at, now) >= FORWARDED_REQUEST_RECENCY_WINDOW);
                 }
                 Message::HeartbeatAck { ballot, round } => to.retain(|peer| {
                     let last = &mut self.peers.entry(*peer).or_default().last_ack;
@@ -330,7 +333,7 @@ impl<M: Hosted> Outbound<M> {
     }
 
     /// Returns when the held heartbeat must be sent, if there is one.
-    pub(crate) fn held_until(&self) -> Option<Instant> {
+    pub(crate) fn held_heartbeat_deadline(&self) -> Option<Instant> {
         self.held_heartbeat.as_ref().map(|(_, until)| *until)
     }
 }

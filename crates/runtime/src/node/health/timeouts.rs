@@ -15,12 +15,12 @@ const ROUNDS_PER_REQUEST: u32 = 10;
 /// ([`Timeouts::round`]) takes. A write takes up to five rounds, so this allows 10,000 writes per
 /// second. The resulting limit is clamped between `WRITES_IN_FLIGHT_MIN` and
 /// `WRITES_IN_FLIGHT_MAX`.
-const WRITES_PER_ROUND_SECOND: f64 = 50_000.0;
+const WRITES_IN_FLIGHT_PER_SECOND_OF_ROUND_TIME: f64 = 50_000.0;
 pub(crate) const WRITES_IN_FLIGHT_MIN: usize = 1024;
 const WRITES_IN_FLIGHT_MAX: usize = 14 * 1024;
 /// A request's deadline is extended only if the values in flight need at least this long to
 /// transfer. A shorter backlog cannot be why the request is late.
-const BACKLOG_FOR_EXTENSION_MIN: Duration = Duration::from_secs(1);
+const DEADLINE_EXTENSION_BACKLOG_MIN: Duration = Duration::from_secs(1);
 
 /// The node's current estimates of how long elections, consensus rounds and transfers take.
 /// Timeouts are derived from these estimates.
@@ -67,14 +67,14 @@ impl Timeouts {
     /// to grant none. Extra time is needed if the request was queued behind large values that this
     /// node did not know about when it set the deadline.
     pub fn extension(&self) -> Option<Duration> {
-        (self.backlog >= BACKLOG_FOR_EXTENSION_MIN)
+        (self.backlog >= DEADLINE_EXTENSION_BACKLOG_MIN)
             .then(|| self.request(0).min(Duration::from_millis(TIMEOUT_MS_MAX.into())))
     }
 
     /// Returns the limit on this node's concurrent writes. The limit is just high enough to keep
     /// the cluster busy, since further writes would only delay urgent requests.
     pub fn writes_in_flight_max(&self) -> usize {
-        ((self.round.as_secs_f64() * WRITES_PER_ROUND_SECOND) as usize)
+        ((self.round.as_secs_f64() * WRITES_IN_FLIGHT_PER_SECOND_OF_ROUND_TIME) as usize)
             .clamp(WRITES_IN_FLIGHT_MIN, WRITES_IN_FLIGHT_MAX)
     }
 }

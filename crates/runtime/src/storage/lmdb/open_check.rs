@@ -33,7 +33,7 @@ pub(crate) fn verify_commit_headers(
     path: &Path,
     file: &dyn FileReader,
 ) -> Result<(Identity, CommitSummary), OpenError> {
-    check_commits(path, verify::commit_headers(file))
+    check_commits(path, verify::read_commit_summaries(file))
 }
 
 fn check_commits(path: &Path, commits: CheckResult<LastCommits>) -> Result<(Identity, CommitSummary), OpenError> {

@@ -31,7 +31,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 /// The maximum depth of a B-tree. No tree with 64-bit page numbers can be deeper.
-const DEPTH_MAX: u16 = 32;
+const BTREE_DEPTH_MAX: u16 = 32;
 
 /// The metadata of one commit, as read from the data file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,7 +63,7 @@ pub(crate) fn verify(file: &dyn FileReader) -> CheckResult<LastCommits> {
 
 /// Returns the summaries of the last two commits. Unlike [`verify`], verifies only each commit's
 /// list of tables and its table named `meta`.
-pub(crate) fn commit_headers(file: &dyn FileReader) -> CheckResult<LastCommits> {
+pub(crate) fn read_commit_summaries(file: &dyn FileReader) -> CheckResult<LastCommits> {
     let pages = meta_pages(file)?;
     let summarize = |meta: &MetaPage| TreeWalk::new(file, meta)?.verify_commit(meta, false);
     let newest = summarize(&pages.newest);
@@ -296,10 +296,10 @@ impl<'f> TreeWalk<'f> {
         let walked = match (tree.root, tree.depth) {
             (NO_PAGE, 0) => Ok(()),
             (NO_PAGE, _) | (_, 0) => Err("the tree has a root page but depth 0, or a depth but no root page".into()),
-            (root, depth) if depth <= DEPTH_MAX => self
+            (root, depth) if depth <= BTREE_DEPTH_MAX => self
                 .walk_page(root, depth, KeyBounds { low: None, high: None }, order, &mut counted, visit)
                 .map_err(|why| format!("{why} (in the tree whose root is page {root})")),
-            (_, depth) => Err(format!("the recorded depth {depth} exceeds the maximum of {DEPTH_MAX}")),
+            (_, depth) => Err(format!("the recorded depth {depth} exceeds the maximum of {BTREE_DEPTH_MAX}")),
         };
         walked.map_err(|why| format!("tree {name}: {why}"))?;
         if counted == *tree || !self.from.is_empty() {
@@ -311,7 +311,7 @@ impl<'f> TreeWalk<'f> {
 
     /// Marks `count` consecutive pages as used, starting at `page`. Fails if they are outside the
     /// file.
-    fn mark_used(&mut self, page: u64, count: u64) -> CheckResult<()> {
+    fn mark_pages_used(&mut self, page: u64, count: u64) -> CheckResult<()> {
         let end = page.checked_add(count).ok_or("a page number is too large")?;
         if page < 2 || end > self.last_page + 1 {
             return Err(format!("page {page} is not between page 2 and the last page, {}", self.last_page));
@@ -339,7 +339,7 @@ impl<'f> TreeWalk<'f> {
     /// tree's count of overflow pages confirms the count in the page header.
     fn mark_overflow_pages_used(&mut self, first: u64, length: usize, leaf: u64) -> CheckResult<u64> {
         let needed = (PAGE_HEADER_BYTES + length).div_ceil(self.page_size) as u64;
-        self.mark_used(first, needed)?;
+        self.mark_pages_used(first, needed)?;
         let mut header = [0; PAGE_HEADER_BYTES];
         read(self.file, &mut header, first, first * self.page_size as u64)?;
         let count = u64::from(u32_at(&header, 12));
@@ -349,7 +349,7 @@ impl<'f> TreeWalk<'f> {
             ));
         }
         if count > needed {
-            self.mark_used(first + needed, count - needed)?;
+            self.mark_pages_used(first + needed, count - needed)?;
         }
         Ok(count)
     }
@@ -365,7 +365,7 @@ impl<'f> TreeWalk<'f> {
         counted: &mut TreeHeader,
         visit: LeafVisitor<'_>,
     ) -> CheckResult<()> {
-        self.mark_used(number, 1)?;
+        self.mark_pages_used(number, 1)?;
         let mut bytes = vec![0; self.page_size];
         read(self.file, &mut bytes, number, number * self.page_size as u64)?;
         let page = Page::parse(&bytes, number, if depth == 1 { PAGE_IS_LEAF } else { PAGE_IS_BRANCH })?;

@@ -108,7 +108,7 @@ impl<S: StateMachine> Executor<S> {
                 let position_in_log = SessionId { slot, position };
                 let verdict = match operation {
                     Operation::Open { node, incarnation } => {
-                        self.open_for_node(position_in_log, (*node, *incarnation), configuration)
+                        self.open_node_session(position_in_log, (*node, *incarnation), configuration)
                     }
                     Operation::InSession { id, by_node, acknowledged_below, act } => {
                         if self.sessions.get(&id.session).is_some_and(|session| session.owner.is_some() == *by_node) {
@@ -136,7 +136,7 @@ impl<S: StateMachine> Executor<S> {
     pub fn has_answer(&self, key: &OperationKey) -> bool {
         match key {
             OperationKey::Open { node, incarnation } => {
-                self.session_of(*node).is_some_and(|(_, opened_by)| opened_by >= *incarnation)
+                self.session_of_node(*node).is_some_and(|(_, opened_by)| opened_by >= *incarnation)
             }
             OperationKey::InSession(id, by_node) => self.answer(id, *by_node).is_some(),
         }
@@ -144,7 +144,7 @@ impl<S: StateMachine> Executor<S> {
 
     /// Returns the session that `node` has opened for its own writes, and the number of the node's
     /// run (incarnation) that opened it.
-    pub(crate) fn session_of(&self, node: stateright::actor::Id) -> Option<(SessionId, u64)> {
+    pub(crate) fn session_of_node(&self, node: stateright::actor::Id) -> Option<(SessionId, u64)> {
         self.sessions.iter().find_map(|(id, session)| match session.owner {
             Some((owner, opened_by)) if owner == node => Some((*id, opened_by)),
             _ => None,
@@ -154,13 +154,13 @@ impl<S: StateMachine> Executor<S> {
     /// Opens a session for a node's own writes. `owner` is the node's ID and the number of its
     /// current run (incarnation). A session from an earlier run of that node ends. Nothing is
     /// opened if this run or a later one already has a session.
-    fn open_for_node(
+    fn open_node_session(
         &mut self,
         position_in_log: SessionId,
         owner: (stateright::actor::Id, u64),
         configuration: &Configuration,
     ) -> Verdict<S> {
-        match self.session_of(owner.0) {
+        match self.session_of_node(owner.0) {
             Some((id, opened_by)) if opened_by == owner.1 => {
                 CoveragePoint::SessionOpenedAgain.hit();
                 return Verdict::Done(Done::Opened(id));

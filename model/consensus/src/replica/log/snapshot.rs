@@ -369,7 +369,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Without a window, the chunk is sent again after pauses that double, up to
     /// [`RESEND_PAUSE_TICKS_MAX`] resend ticks.
     pub(crate) fn send_snapshot_chunk(&mut self, dst: Id, arriving: Option<Arrived<S::Place>>) {
-        let latest = self.snapshot_for(dst);
+        let latest = self.snapshot_to_send(dst);
         let has_latest = arriving.as_ref().is_some_and(|arrived| arrived.slot == latest.applied);
         let ongoing = self.state.serving.get(&dst).and_then(|transfer| match &transfer.sent {
             Sent::Parts(snapshot, _) if has_latest && snapshot.applied != latest.applied => None,
@@ -535,7 +535,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         let executor = &self.state.executor;
         let gateway = &self.state.gateway;
         let mut results = Vec::new();
-        if let (Some((session, incarnation)), NodeSession::Opening) = (executor.session_of(self.id), gateway.session)
+        if let (Some((session, incarnation)), NodeSession::Opening) =
+            (executor.session_of_node(self.id), gateway.session)
             && gateway.incarnation == Some(incarnation)
         {
             CoveragePoint::OpeningPassedOver.hit();

@@ -53,7 +53,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Returns the state to send in a new snapshot transfer to `dst`. That is normally the latest
     /// snapshot. But a node that joined later needs the replicated settings, so it is sent the
     /// current applied state if the snapshot does not contain them yet.
-    pub(crate) fn snapshot_for(&self, dst: Id) -> &Executor<S> {
+    pub(crate) fn snapshot_to_send(&self, dst: Id) -> &Executor<S> {
         let snapshot = &self.state.durable.snapshot;
         let has_settings = snapshot.applied > 0 && snapshot.settings.is_some();
         if !has_settings && self.joined_after_bootstrap(dst) { &self.state.executor } else { snapshot }

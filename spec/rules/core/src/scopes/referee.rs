@@ -352,11 +352,11 @@ impl<M: Specified> Ghost<ParticipantOf<M>> for Referee<M> {
     }
 
     fn breaks(&self, step: &StepView<'_, ParticipantOf<M>>) -> u32 {
-        self.breaks_as(None, step)
+        self.rules_broken_by_variant(None, step)
     }
 
     #[inline(never)]
-    fn breaks_as(&self, variant: Option<usize>, step: &StepView<'_, ParticipantOf<M>>) -> u32 {
+    fn rules_broken_by_variant(&self, variant: Option<usize>, step: &StepView<'_, ParticipantOf<M>>) -> u32 {
         if step.first {
             return 0;
         }

@@ -128,7 +128,7 @@ fn strangers(cluster: &Cluster<'_>) -> Result<(), Broken> {
 
 /// A node that joins begins with a snapshot that has the settings.
 fn joiners(cluster: &Cluster<'_>) -> Result<(), Broken> {
-    let snapshot_for = |node: &Probe<'_>, dst| {
+    let snapshot_to_send = |node: &Probe<'_>, dst| {
         let sends = node.clone().deliver(dst, Message::Fetch { from: 0, arriving: None });
         sends.iter().find_map(|(_, message)| if let Message::Part { slot, .. } = message { Some(*slot) } else { None })
     };
@@ -136,15 +136,15 @@ fn joiners(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let mut node = cluster.start(0, plain, "node 0 has a snapshot of level 0, and its file does not list node 4");
     let raise = Entry::Batch([operation(1, Act::RaiseLevel(cluster.settings.clone().into()))].into());
     node.deliver(1, Message::Decided { from: 1, entries: vec![raise] });
-    node.expect("the snapshots for nodes 3 and 4", [3, 4].map(|dst| snapshot_for(&node, dst)), [Some(1), Some(2)])?;
+    node.expect("the snapshots for nodes 3 and 4", [3, 4].map(|dst| snapshot_to_send(&node, dst)), [Some(1), Some(2)])?;
 
     let empty = Executor { settings: Some(cluster.settings.clone().into()), ..Executor::default() };
     let node = cluster.start(0, empty, "node 0 was recovered before it had decided a slot");
-    node.expect("the snapshot for node 4", snapshot_for(&node, 4), None)?;
+    node.expect("the snapshot for node 4", snapshot_to_send(&node, 4), None)?;
 
     let mut node = Probe::start(cluster.tally, &cluster.joining, 4, Executor::default(), "node 4 has no file");
     node.deliver(1, Message::Prepare { ballot: ballot(1) });
     node.expect("its promise", node.ballot(), ballot(1))?;
     node.deliver(1, Message::Decided { from: 0, entries: vec![Entry::Noop] });
-    node.expect("the snapshot for node 3", snapshot_for(&node, 3), None)
+    node.expect("the snapshot for node 3", snapshot_to_send(&node, 3), None)
 }
