@@ -189,7 +189,7 @@ pub async fn run_node_with_signals(
             let client_cert_auth = config.serving.tls.requires_client_certificate;
             LastStartOptions::new(file.filter(|_| must_record_file), config.details(index).listen, client_cert_auth)
                 .record(&config.nodes[index].data);
-            spare_bootstrap::save_copy(&config.nodes[index].data);
+            spare_bootstrap::update_spare_copy(&config.nodes[index].data);
             if requires_init {
                 pins.require_init();
             }

@@ -21,7 +21,7 @@ fn write_unless_equal(path: &Path, bytes: &[u8]) -> bool {
 
 /// Updates the spare copy of `bootstrap.json` in `data`, if that file exists. Call this after the
 /// store in `data` has been opened successfully.
-pub(crate) fn save_copy(data: &Path) {
+pub(crate) fn update_spare_copy(data: &Path) {
     if let Ok(bytes) = fs::read(data.join(BOOTSTRAP_FILE)) {
         write_unless_equal(&data.join(SPARE_BOOTSTRAP_FILE), &[&bytes[..], &checksum(&bytes)].concat());
     }

@@ -25,7 +25,7 @@ const REMOVAL_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a starting member waits for its name and client URLs to appear in the member list
 /// before it serves anyway. They may never appear, because a full store may refuse the write that
 /// publishes them.
-const LABEL_PUBLISH_TIMEOUT: Duration = Duration::from_secs(5);
+const MEMBER_ATTRIBUTES_PUBLISH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The stage that a member has reached in its lifecycle.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -38,7 +38,7 @@ pub(crate) enum LifecyclePhase {
 
 /// Waits until a linearizable read succeeds, any restore of a backup or an etcd snapshot is
 /// complete, and the member list shows this member's name and client URLs.
-async fn until_serving(node: &Arc<Node>) {
+async fn wait_until_serving(node: &Arc<Node>) {
     seed::until_accepting_clients(node).await;
     let mut status = node.status().clone();
     let mut first_read = None;
@@ -53,7 +53,7 @@ async fn until_serving(node: &Arc<Node>) {
             && (state.machine.is_seeded() || node.deployment.serving.seed.is_none())
             && (own_labels.iter().all(|it| state.machine.label(it.node, it.kind).is_some_and(|text| *text == it.text))
                 || first_read.get_or_insert_with(Instant::now).elapsed()
-                    > node.timeouts().extend(LABEL_PUBLISH_TIMEOUT))
+                    > node.timeouts().extend(MEMBER_ATTRIBUTES_PUBLISH_TIMEOUT))
         {
             return;
         }
@@ -91,7 +91,7 @@ impl Service {
     pub(crate) async fn follow_lifecycle(self, phase: watch::Sender<LifecyclePhase>) {
         let node = &self.node;
         let start = async {
-            until_serving(node).await;
+            wait_until_serving(node).await;
             // Scripts written for etcd take the following log line as proof that this node is a
             // member. So log it only once the node serves, and not whenever a peer connects.
             if node.members.all().len() > 1 {

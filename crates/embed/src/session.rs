@@ -18,7 +18,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// node extends this time if it has measured slow disks or links.
 const STORE_FULL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long to keep waiting for a response after the request's deadline.
-const RESPONSE_GRACE: Duration = Duration::from_millis(500);
+const RESPONSE_GRACE_PERIOD: Duration = Duration::from_millis(500);
 
 const STORE_FULL_MESSAGE: &str = "the disk of this node is full, or a majority lacks disk space or memory. \
     If the disks have space, delete data or raise `store_max_mib`";
@@ -67,9 +67,11 @@ impl<M: Hosted> Handle<M> {
             let left = deadline.saturating_duration_since(Instant::now());
             let left_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX);
             let answer = match node.queue_for(default_timeout.waiter(), true, request.clone(), left_ms.max(1)) {
-                Ok(answer) => {
-                    default_timeout.waiter().wait(answer, deadline + RESPONSE_GRACE, || node.timeouts()).await.ok_or(())
-                }
+                Ok(answer) => default_timeout
+                    .waiter()
+                    .wait(answer, deadline + RESPONSE_GRACE_PERIOD, || node.timeouts())
+                    .await
+                    .ok_or(()),
                 Err(_) if node.has_ended() => {
                     let why = self.ended_message();
                     return Err(if may_have_executed { Error::Unknown(why) } else { Error::NotDone(why) });

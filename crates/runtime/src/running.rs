@@ -218,7 +218,8 @@ impl<M: Hosted> Running<M> {
         let pins = Arc::new(pins);
         let transport_kind = own.transport.unwrap_or(config.transport);
         let peer_thread = PeerThread::start()?;
-        let datagrams = datagrams.into_iter().map(|socket| peer_thread.adopt(&socket)).collect::<Result<Vec<_>, _>>();
+        let datagrams =
+            datagrams.into_iter().map(|socket| peer_thread.register_socket(&socket)).collect::<Result<Vec<_>, _>>();
         let datagrams = datagrams.map_err(|error| format!("cannot listen for UDP datagrams from peers: {error}"))?;
         let peer_runtime = peer_thread.runtime.clone();
         let entered = peer_runtime.enter();

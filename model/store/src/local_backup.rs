@@ -9,11 +9,11 @@ use std::time::Duration;
 
 /// How long a node that is not connected to a quorum waits for a leader before it serves a backup
 /// of its possibly stale state. This is shorter than the default deadline of a request.
-pub const LEADER_WAIT: Duration = Duration::from_secs(4);
+pub const LEADER_WAIT_WITHOUT_QUORUM: Duration = Duration::from_secs(4);
 /// How long a node that is connected to a quorum waits for a leader before it serves a backup of
 /// its possibly stale state. The wait is long because an election is slow on slow links. It is
 /// finite because an election never ends if the voters' disks hang.
-pub const ELECTION_WAIT: Duration = Duration::from_secs(30);
+pub const LEADER_WAIT_WITH_QUORUM: Duration = Duration::from_secs(30);
 
 /// The conditions at a node that determine whether it serves a local backup.
 #[derive(Clone, Copy, Debug)]
@@ -45,7 +45,7 @@ pub enum LocalBackupDecision {
 impl LocalBackupConditions {
     /// Decides what to do with a request under these conditions.
     pub fn decide(self) -> LocalBackupDecision {
-        let wait = if self.reaches_quorum { ELECTION_WAIT } else { LEADER_WAIT };
+        let wait = if self.reaches_quorum { LEADER_WAIT_WITH_QUORUM } else { LEADER_WAIT_WITHOUT_QUORUM };
         if self.is_excluded {
             LocalBackupDecision::Refuse
         } else if self.has_caught_up || self.leaderless >= wait {

@@ -245,7 +245,7 @@ impl Users {
     /// Returns the permissions of the role `name`. The caller must have that role or be an
     /// administrator.
     pub fn grants_of(&self, caller: &Caller, name: &str) -> Result<&[Grant], Error> {
-        if !self.holder_of(caller).is_some_and(|holder| holder.has_role(name)) {
+        if !self.role_holder_of(caller).is_some_and(|holder| holder.has_role(name)) {
             self.authorize(caller, &Required::Admin)?;
         }
         self.roles.role(name).map(|role| &role.grants[..]).ok_or(Error::Roles(RoleError::NoSuchRole))

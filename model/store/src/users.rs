@@ -15,10 +15,10 @@ use std::sync::Arc;
 /// The maximum length of a user name, a token hash or the cluster's secret, in bytes.
 const NAME_BYTES_MAX: usize = 64;
 /// The maximum number of tokens per user. A user has two during a rotation.
-const TOKENS_MAX: usize = 2;
+const TOKENS_PER_USER_MAX: usize = 2;
 /// The maximum number of nodes for which the store remembers the last administrator token created
 /// there with `node token`: see [`FirstToken`].
-const FIRST_TOKENS_MAX: usize = 1024;
+const REMEMBERED_ADMIN_TOKENS_MAX: usize = 1024;
 
 /// A user's name, permissions and tokens, as given by an administrator or a backup.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -144,7 +144,7 @@ impl Account {
 
     fn is_within_limits(&self) -> bool {
         self.permissions.len() <= PERMISSIONS_MAX
-            && self.tokens.len() <= TOKENS_MAX
+            && self.tokens.len() <= TOKENS_PER_USER_MAX
             && self.tokens.iter().all(|hash| hash.len() <= NAME_BYTES_MAX)
     }
 }
@@ -199,7 +199,7 @@ impl Users {
         Users { roles, ..self }
     }
 
-    pub(super) fn holder_of(&self, caller: &Caller) -> Option<&RoleHolder> {
+    pub(super) fn role_holder_of(&self, caller: &Caller) -> Option<&RoleHolder> {
         self.user_of(caller).and_then(|user| self.roles.holder(&user.name))
     }
 
@@ -324,7 +324,7 @@ impl Users {
             return Err(Error::InvalidUser);
         }
         self.first_tokens.retain(|(node, _)| *node != token.node);
-        self.first_tokens.drain(..(self.first_tokens.len() + 1).saturating_sub(FIRST_TOKENS_MAX));
+        self.first_tokens.drain(..(self.first_tokens.len() + 1).saturating_sub(REMEMBERED_ADMIN_TOKENS_MAX));
         self.first_tokens.push((token.node, token.number.clone()));
         let mut permissions = self.user_named(&token.name).map_or_else(Vec::new, |user| user.permissions.clone());
         if !permissions.contains(&Permission::Admin) {
@@ -420,7 +420,7 @@ struct LegacyUser {
 /// number.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct LegacySerials {
+struct LegacyUserSerialNumbers {
     last: u64,
     by_name: BTreeMap<Arc<str>, u64>,
     former: Vec<(Arc<str>, Option<Arc<str>>)>,
@@ -429,7 +429,7 @@ struct LegacySerials {
 impl LegacyUsers {
     fn into_users(mut self, version: u64) -> Users {
         let serials = self.first_tokens.remove(&u64::MAX).and_then(|text| serde_json::from_str(&text).ok());
-        let LegacySerials { last: mut last_serial, by_name, former } = serials.unwrap_or_default();
+        let LegacyUserSerialNumbers { last: mut last_serial, by_name, former } = serials.unwrap_or_default();
         let mut user = |name: Arc<str>, permissions, token: Option<Arc<str>>, owner| {
             last_serial = last_serial.saturating_add(1);
             User { account: Account { name, permissions, tokens: Vec::from_iter(token) }, serial: last_serial, owner }

@@ -79,7 +79,7 @@ pub fn search(bounds: Bounds, options: &Options) -> Outcome {
     } else if time_left() == Some(Duration::ZERO) {
         Verdict::OutOfTime
     } else {
-        check_witnesses(&checker)
+        check_sometimes_properties(&checker)
     };
     outcome(&checker, verdict)
 }
@@ -103,14 +103,14 @@ pub fn search_with_clients(bounds: linearizable::Bounds, options: &Options) -> O
             Verdict::Violated { steps, reason: "no sequential order of the operations explains these answers".into() }
         }
         None if options.time_limit.is_some_and(|limit| began.elapsed() >= limit) => Verdict::OutOfTime,
-        None => check_witnesses(&checker),
+        None => check_sometimes_properties(&checker),
     };
     outcome(&checker, verdict)
 }
 
 /// Returns the verdict of a search that found no violation: it passes only if each `Sometimes`
 /// property holds in at least one state.
-fn check_witnesses<M: Model<State: Clone + PartialEq, Action: Clone + PartialEq>>(
+fn check_sometimes_properties<M: Model<State: Clone + PartialEq, Action: Clone + PartialEq>>(
     checker: &impl Checker<M>,
 ) -> Verdict {
     let found = checker.discoveries();

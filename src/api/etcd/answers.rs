@@ -65,7 +65,7 @@ impl<'a> FieldWriter<'a> {
 
     /// Encodes `message`, and returns a writer that adds further fields to it. `message` must have
     /// at least one non-empty field.
-    fn extending(message: &impl Message, format: WireFormat, to: &'a mut Body) -> FieldWriter<'a> {
+    fn append_to_message(message: &impl Message, format: WireFormat, to: &'a mut Body) -> FieldWriter<'a> {
         to.append(format.encode(message));
         if format == WireFormat::Json {
             // Remove the closing brace.
@@ -425,7 +425,7 @@ impl EncodeResponse for LeaseWithKeys {
     async fn encode(self, format: WireFormat) -> Body {
         let mut body = Body::default();
         let keys = measure_list(InMemoryPages::from(self.keys)).await;
-        let mut fields = FieldWriter::extending(&self.response, format, &mut body);
+        let mut fields = FieldWriter::append_to_message(&self.response, format, &mut body);
         fields.write_lazy_list(field(5, "keys"), keys);
         fields.end();
         body
@@ -474,7 +474,7 @@ impl<P: Paged<Item = Event>> Events<P> {
         // This runs once for each watcher, so allocate the full buffer up front.
         let shared = if let Events::Shared(bytes) = self { bytes.len() } else { 0 };
         let mut body = Body::from(Vec::with_capacity(WATCH_RESPONSE_OVERHEAD_BYTES + shared));
-        let mut fields = FieldWriter::extending(head, format, &mut body);
+        let mut fields = FieldWriter::append_to_message(head, format, &mut body);
         match self {
             Events::Shared(bytes) => fields.write_repeated(EVENTS_FIELD, |to| to.tail.extend_from_slice(bytes)),
             Events::Lazy(events, length) => {

@@ -195,7 +195,7 @@ impl Call {
 
     /// Records the request's size and the time it was queued, on which its default deadline
     /// depends.
-    pub(super) fn note_request(&self, bytes: usize, waited: Duration) {
+    pub(super) fn record_request_size_and_wait(&self, bytes: usize, waited: Duration) {
         self.deadline_inputs.request_bytes.store(bytes, Relaxed);
         self.deadline_inputs.waited_ms.store(waited.as_millis() as u64, Relaxed);
     }

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 /// [`TokenAction`].
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum RequestedToken {
+enum RequestedTokenAction {
     #[default]
     Keep,
     New,
@@ -31,7 +31,7 @@ struct SetUserBody {
     #[serde(rename = "rights", default, deserialize_with = "present")]
     permissions: Option<Vec<Permission>>,
     #[serde(default)]
-    token: RequestedToken,
+    token: RequestedTokenAction,
 }
 
 /// The body of a `PUT /users`.
@@ -101,18 +101,20 @@ pub(super) async fn set(service: &Service, request: &HttpRequest, name: &str) ->
     let name = decode(name, ErrorCode::BadParameter, "the name")?;
     let expected_shape = r#"{"rights": ["read:orders/"]}, optionally with "token": "new", "none", "add" or "drop_old""#;
     let Object(SetUserBody { permissions, token }) = request.parse_json(expected_shape)?;
-    if permissions.is_none() && !matches!(token, RequestedToken::New | RequestedToken::Add | RequestedToken::DropOld) {
+    if permissions.is_none()
+        && !matches!(token, RequestedTokenAction::New | RequestedTokenAction::Add | RequestedTokenAction::DropOld)
+    {
         return Err(HttpError::new(
             ErrorCode::BadBody,
             format!("the body must be {expected_shape}: missing field `rights`"),
         ));
     }
     let token = match token {
-        RequestedToken::Keep => TokenAction::Keep,
-        RequestedToken::New => TokenAction::New,
-        RequestedToken::Add => TokenAction::Add,
-        RequestedToken::DropOld => TokenAction::DropOld,
-        RequestedToken::None => TokenAction::None,
+        RequestedTokenAction::Keep => TokenAction::Keep,
+        RequestedTokenAction::New => TokenAction::New,
+        RequestedTokenAction::Add => TokenAction::Add,
+        RequestedTokenAction::DropOld => TokenAction::DropOld,
+        RequestedTokenAction::None => TokenAction::None,
     };
     let UpdatedUser { account, token, progress } =
         service.users.set_user(&request.context(), &name, permissions, token).await?;

@@ -48,8 +48,8 @@ impl MachineHandle for KvNode {
         request: RequestOf<Mvcc>,
         timeout_ms: u32,
     ) -> Result<QueuedAnswer, Overloaded> {
-        let answer = self.handle.queue_for(waiter, is_alone, request_for_kv(request).ok_or(Overloaded)?, timeout_ms)?;
-        Ok(Either::Right(answer.map(|answer| answer.map(converted_answer)).boxed()))
+        let answer = self.handle.queue_for(waiter, is_alone, request_to_kv(request).ok_or(Overloaded)?, timeout_ms)?;
+        Ok(Either::Right(answer.map(|answer| answer.map(answer_to_mvcc)).boxed()))
     }
 
     fn states(&self) -> BoxStream<'static, State> {
@@ -66,10 +66,10 @@ impl MachineHandle for KvNode {
     }
 }
 
-fn converted_answer(answer: ClientAnswer<Kv>) -> ClientAnswer<Mvcc> {
+fn answer_to_mvcc(answer: ClientAnswer<Kv>) -> ClientAnswer<Mvcc> {
     match answer {
         ClientAnswer::Outcome(outcome) => ClientAnswer::Outcome(match outcome {
-            Outcome::Done(done) => Outcome::Done(convert_done(done)),
+            Outcome::Done(done) => Outcome::Done(operation_result_to_mvcc(done)),
             Outcome::Answer { applied, answer } => Outcome::Answer { applied, answer: answer.into() },
             Outcome::Refused(refusal) => Outcome::Refused(refusal),
             Outcome::Unknown(uncertainty) => Outcome::Unknown(uncertainty),
@@ -86,7 +86,11 @@ impl SessionCache {
         }
         for (id, session) in sessions.iter().filter(|(id, session)| self.original.sessions.get(*id) != Some(*session)) {
             let Session { owner, used, acknowledged_below, .. } = *session;
-            let done = session.done.iter().map(|(sequence, done)| (*sequence, convert_done(done.clone()))).collect();
+            let done = session
+                .done
+                .iter()
+                .map(|(sequence, done)| (*sequence, operation_result_to_mvcc(done.clone())))
+                .collect();
             self.converted.sessions.insert(*id, Session { owner, used, acknowledged_below, done });
         }
         self.original.sessions = sessions;
@@ -94,7 +98,7 @@ impl SessionCache {
     }
 }
 
-fn convert_done(done: Done<paxos_model::kv::Reply>) -> Done<mvcc::Reply> {
+fn operation_result_to_mvcc(done: Done<paxos_model::kv::Reply>) -> Done<mvcc::Reply> {
     match done {
         Done::Applied(reply) => Done::Applied(reply.into()),
         Done::Opened(session) => Done::Opened(session),
@@ -105,7 +109,7 @@ fn convert_done(done: Done<paxos_model::kv::Reply>) -> Done<mvcc::Reply> {
 
 /// Converts a request for `Mvcc` to the equivalent request for `Kv`. Returns `None` if the request
 /// needs feature level 2.
-fn request_for_kv(request: RequestOf<Mvcc>) -> Option<RequestOf<Kv>> {
+fn request_to_kv(request: RequestOf<Mvcc>) -> Option<RequestOf<Kv>> {
     Some(match request {
         Request::Write { session, act } => {
             let act = match act {

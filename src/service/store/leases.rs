@@ -11,19 +11,19 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// How long a request waits for this node's lease timers to catch up with those of its peers.
-const TIMER_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
+const LEASE_TIMER_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long lease renewals are collected into one batch, for each member of the cluster. The total
-/// is capped at [`BATCH_TIME_MAX`]. It grows with the cluster's size, because each member proposes
+/// is capped at [`RENEWAL_BATCH_TIME_MAX`]. It grows with the cluster's size, because each member proposes
 /// its own batches, and each batch causes a disk sync on every member.
-const BATCH_TIME_PER_MEMBER: Duration = Duration::from_millis(100);
+const RENEWAL_BATCH_TIME_PER_MEMBER: Duration = Duration::from_millis(100);
 /// The longest time for which lease renewals are collected into one batch. etcd's Go client resends
 /// a renewal if it gets no response within this time.
-const BATCH_TIME_MAX: Duration = Duration::from_millis(500);
+const RENEWAL_BATCH_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// The range from which a node picks random lease IDs. Sequential IDs from the state machine would
 /// start again in a rebuilt cluster, where a client of the old cluster could then renew another
 /// client's lease. The IDs have at most 14 digits, so even Lua's JSON encoder preserves them.
-const RANDOM_LEASE_IDS: Range<LeaseId> = 1 << 41..100_000_000_000_000;
+const RANDOM_LEASE_ID_RANGE: Range<LeaseId> = 1 << 41..100_000_000_000_000;
 
 /// A lease as one node sees it.
 pub(crate) struct LeaseState {
@@ -47,7 +47,9 @@ impl Store {
         let request = Request::Grant { id, ttl };
         let returned = if id == 0 {
             self.gate.preauthorize(context, Consistency::Linearizable, || request.required()).await?;
-            self.gate.grant(context, ttl, idempotency_key.as_ref(), || rand::random_range(RANDOM_LEASE_IDS)).await?
+            self.gate
+                .grant(context, ttl, idempotency_key.as_ref(), || rand::random_range(RANDOM_LEASE_ID_RANGE))
+                .await?
         } else {
             self.call(context, request, idempotency_key).await?
         };
@@ -71,7 +73,11 @@ impl Store {
         let members = self.node.members.all().len();
         let now = Instant::now();
         let delay_max = (ttl / 10).min(deadline.saturating_duration_since(now) / 4);
-        self.renewals.join(id, delay_max.min(BATCH_TIME_PER_MEMBER * members as u32).min(BATCH_TIME_MAX), now)
+        self.renewals.join(
+            id,
+            delay_max.min(RENEWAL_BATCH_TIME_PER_MEMBER * members as u32).min(RENEWAL_BATCH_TIME_MAX),
+            now,
+        )
     }
 
     /// Renews leases. Returns the TTL of each, or `None` if there is no such lease.
@@ -115,7 +121,7 @@ impl Store {
             // the lease again. Use at most half of the time until the deadline, so that the second
             // read can finish.
             let half = context.deadline.saturating_duration_since(Instant::now()) / 2;
-            let wait = self.node.timeouts().extend(TIMER_CATCH_UP_TIMEOUT).min(half);
+            let wait = self.node.timeouts().extend(LEASE_TIMER_CATCH_UP_TIMEOUT).min(half);
             if self.gate.wait_for_lease_timers(&self.lease_timers, Instant::now() + wait).await {
                 returned = read().await?.0;
             }
@@ -134,7 +140,8 @@ impl Store {
     /// rolling restart must wait for this on each node, or it would end with no node that knows
     /// the ages.
     pub(crate) async fn has_learned_lease_ages(&self, deadline: Instant) -> bool {
-        let give_up_at = *self.lease_ages_deadline.get_or_init(|| self.node.deadline_after(TIMER_CATCH_UP_TIMEOUT));
+        let give_up_at =
+            *self.lease_ages_deadline.get_or_init(|| self.node.deadline_after(LEASE_TIMER_CATCH_UP_TIMEOUT));
         if Instant::now() >= give_up_at {
             return true;
         }

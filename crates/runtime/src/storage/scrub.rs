@@ -27,13 +27,13 @@ use std::time::Duration;
 
 /// The scrubber's maximum read rate.
 const READ_BYTES_PER_SECOND: f64 = (8 << 20) as f64;
-/// After each checkpoint, the scrubber slows down by this factor for [`SLOWDOWN_DURATION`]. A node that
+/// After each checkpoint, the scrubber slows down by this factor for [`CHECKPOINT_SLOWDOWN_DURATION`]. A node that
 /// writes checkpoints all the time needs the disk's bandwidth.
-const SLOWDOWN_FACTOR: u32 = 4;
-const SLOWDOWN_DURATION: Duration = Duration::from_secs(1);
+const CHECKPOINT_SLOWDOWN_FACTOR: u32 = 4;
+const CHECKPOINT_SLOWDOWN_DURATION: Duration = Duration::from_secs(1);
 /// For rate limiting, every read counts as at least this many bytes. This limits the scrubber to
 /// 512 reads per second.
-const READ_BYTES_MIN: usize = 16 << 10;
+const COUNTED_BYTES_PER_READ_MIN: usize = 16 << 10;
 /// The scrubber checks this many bytes of LMDB's file in one batch, and then pauses.
 const BATCH_BYTES: usize = 512 << 10;
 /// The size of one read of the journal. It is small, because a direct read blocks appends to the
@@ -41,10 +41,10 @@ const BATCH_BYTES: usize = 512 << 10;
 const JOURNAL_READ_BYTES: usize = 64 << 10;
 /// The delay before a journal sector that looks damaged is read again. A sector may look damaged
 /// while it is being written, but a write takes less time than this.
-const REREAD_DELAY: Duration = Duration::from_millis(100);
+const DAMAGED_SECTOR_REREAD_DELAY: Duration = Duration::from_millis(100);
 
 /// A callback that sleeps for the given time. It returns false if the scrub must stop.
-pub(crate) type Pause<'a> = &'a dyn Fn(Duration) -> bool;
+pub(crate) type PauseCallback<'a> = &'a dyn Fn(Duration) -> bool;
 
 /// Why a scrub pass ended early.
 #[derive(Debug, PartialEq, Eq)]
@@ -66,7 +66,7 @@ pub struct Scrub {
 struct ThrottledFile<'a> {
     file: DirectFile,
     bytes: Cell<usize>,
-    pause: Pause<'a>,
+    pause: PauseCallback<'a>,
 }
 
 impl ThrottledFile<'_> {
@@ -83,7 +83,7 @@ impl ThrottledFile<'_> {
 
 impl FileReader for ThrottledFile<'_> {
     fn read_bytes(&self, bytes: &mut [u8], at: u64) -> io::Result<()> {
-        self.bytes.set(self.bytes.get() + bytes.len().max(READ_BYTES_MIN));
+        self.bytes.set(self.bytes.get() + bytes.len().max(COUNTED_BYTES_PER_READ_MIN));
         self.file.read_bytes(bytes, at)
     }
 
@@ -114,14 +114,18 @@ impl FileReader for SingleCommitReader<'_> {
 
 impl Scrub {
     /// Checks LMDB's data file and the journal once.
-    pub(crate) fn pass(&self, pause: Pause<'_>) -> Result<(), ScrubError> {
+    pub(crate) fn pass(&self, pause: PauseCallback<'_>) -> Result<(), ScrubError> {
         let commit = *self.writer.lock();
         let last_seen_commit = Cell::new(commit);
         let slowdown_left = Cell::new(Duration::ZERO);
         let pause = &|time: Duration| {
             let newest = *self.writer.lock();
-            let left = if last_seen_commit.replace(newest) == newest { slowdown_left.get() } else { SLOWDOWN_DURATION };
-            let time = if left.is_zero() { time } else { time * SLOWDOWN_FACTOR };
+            let left = if last_seen_commit.replace(newest) == newest {
+                slowdown_left.get()
+            } else {
+                CHECKPOINT_SLOWDOWN_DURATION
+            };
+            let time = if left.is_zero() { time } else { time * CHECKPOINT_SLOWDOWN_FACTOR };
             slowdown_left.set(left.saturating_sub(time));
             pause(time)
         };
@@ -184,7 +188,7 @@ impl Scrub {
         file.read_bytes(&mut bytes, 0).map(|()| bytes)
     }
 
-    fn open<'a>(&self, name: &str, pause: Pause<'a>) -> Result<ThrottledFile<'a>, ScrubError> {
+    fn open<'a>(&self, name: &str, pause: PauseCallback<'a>) -> Result<ThrottledFile<'a>, ScrubError> {
         match DirectFile::open(&self.path.join(name)) {
             Ok(file) => Ok(ThrottledFile { file, bytes: Cell::new(0), pause }),
             Err(error) if error.kind() == ErrorKind::NotFound => {
@@ -224,7 +228,7 @@ impl Scrub {
     fn read_journal(
         &self,
         sectors: usize,
-        pause: Pause<'_>,
+        pause: PauseCallback<'_>,
         is_valid_sector: &dyn Fn(usize, &[u8]) -> bool,
     ) -> Result<Vec<u8>, ScrubError> {
         let file = self.open(journal::FILE, pause)?;
@@ -243,7 +247,9 @@ impl Scrub {
                 Some((format!("the checksum of sector {at} does not match"), sector.to_vec()))
             };
             let found = find_damage();
-            if let Some((why, _)) = found.filter(|found| pause(REREAD_DELAY) && find_damage().as_ref() == Some(found)) {
+            if let Some((why, _)) =
+                found.filter(|found| pause(DAMAGED_SECTOR_REREAD_DELAY) && find_damage().as_ref() == Some(found))
+            {
                 return Err(ScrubError::Damaged(format!("{}: {why}", journal::FILE)));
             }
             file.throttle()?;

@@ -49,7 +49,7 @@ impl PeerThread {
     }
 
     /// Returns a duplicate of `socket` that is registered with this thread's runtime.
-    pub(crate) fn adopt(&self, socket: &UdpSocket) -> io::Result<Arc<UdpSocket>> {
+    pub(crate) fn register_socket(&self, socket: &UdpSocket) -> io::Result<Arc<UdpSocket>> {
         let _entered = self.runtime.enter();
         UdpSocket::from_std(socket.as_fd().try_clone_to_owned()?.into()).map(Arc::new)
     }

@@ -3,7 +3,7 @@
 
 #![allow(clippy::disallowed_types, reason = "this module reads files")]
 
-use super::messages::{WalEntry, WalPair, decode};
+use super::messages::{WalEntry, WalMetadataOrSnapshotMarker, decode};
 use super::wal::{ENTRY_RECORD, METADATA_RECORD, RestoredCluster, SNAPSHOT_RECORD, for_each_wal_record, wal_files};
 use crate::service::backup::bbolt::Reader;
 use paxos_model::mvcc::EtcdDirectory;
@@ -89,7 +89,9 @@ fn read_wal(segments: &[PathBuf], cluster: &mut RestoredCluster, found: &mut Etc
     for segment in &segments[first..] {
         for_each_wal_record(BufReader::new(File::open(segment).ok()?), |kind, data| {
             match kind {
-                METADATA_RECORD => WalPair { first: cluster.own, second: cluster.id } = decode(data, "").ok()?,
+                METADATA_RECORD => {
+                    WalMetadataOrSnapshotMarker { first: cluster.own, second: cluster.id } = decode(data, "").ok()?
+                }
                 ENTRY_RECORD => {
                     let WalEntry { first: kind, third: index, data, .. } = decode(data, "").ok()?;
                     let writes = kind != 0 || !is_read_only(&data);
@@ -101,7 +103,7 @@ fn read_wal(segments: &[PathBuf], cluster: &mut RestoredCluster, found: &mut Etc
                 SNAPSHOT_RECORD => {
                     // If a snapshot's index is above that of the last WAL entry, the snapshot came
                     // from a leader. It may contain writes, so count it as one.
-                    let index = decode::<WalPair>(data, "").ok()?.first;
+                    let index = decode::<WalMetadataOrSnapshotMarker>(data, "").ok()?.first;
                     if index > found.last {
                         found.last_write = index;
                         found.last = index;

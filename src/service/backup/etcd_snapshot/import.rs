@@ -5,7 +5,7 @@
 
 #![allow(clippy::disallowed_types, reason = "this module reads files")]
 
-use super::messages::{self, KeyOnly, KeyValue, decode};
+use super::messages::{self, KeyValue, KeyWithoutValue, decode};
 use super::users::{check_users, read_users_and_roles};
 use super::{COMPACTION_KEYS, ChangeCounters, EXTRA_BUCKET, ExtraState};
 use crate::service::backup::bbolt::Reader;
@@ -183,7 +183,7 @@ impl Snapshot {
                 SortPass { keys: BTreeMap::new(), bytes_left: self.sort_memory_bytes_max as isize, start, end: None };
             self.file.for_each_entry("key", &mut |revision, value, at| {
                 let location = revision.get(17..).is_none_or(|mark| mark != b"t").then_some((at, value.len()));
-                let KeyOnly { key } = decode(value, "a record")?;
+                let KeyWithoutValue { key } = decode(value, "a record")?;
                 (!value.is_empty()).then(|| sorted.update_key(key, |found| found.location = location));
                 Ok(())
             })?;

@@ -20,7 +20,7 @@ pub(super) struct KeyValue {
 
 /// The key of a [`KeyValue`]. Decoding only the key avoids copying the value.
 #[derive(Message)]
-pub(super) struct KeyOnly {
+pub(super) struct KeyWithoutValue {
     #[prost(bytes = "vec", tag = 1)]
     pub(super) key: Vec<u8>,
 }
@@ -74,7 +74,7 @@ pub(super) struct Permission {
 /// metadata, `first` is the member ID and `second` the cluster ID. In a snapshot marker, they are
 /// the index and the term.
 #[derive(Message)]
-pub(super) struct WalPair {
+pub(super) struct WalMetadataOrSnapshotMarker {
     #[prost(uint64, tag = 1)]
     pub(super) first: u64,
     #[prost(uint64, tag = 2)]

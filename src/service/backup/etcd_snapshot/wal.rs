@@ -1,7 +1,7 @@
 //! Reads the records of etcd's write-ahead log (WAL), and recognises a WAL that `etcdutl snapshot
 //! restore` has written.
 
-use super::messages::{WalEntry, WalPair, WalRecord, decode};
+use super::messages::{WalEntry, WalMetadataOrSnapshotMarker, WalRecord, decode};
 use paxos_model::mvcc::EtcdWal;
 use serde::{Deserialize, Serialize};
 use std::io::{BufRead, Read};
@@ -107,7 +107,9 @@ impl RestoredCluster {
         let mut found = EtcdWal::default();
         for_each_wal_record(wal, |kind, data| {
             match kind {
-                METADATA_RECORD => WalPair { first: cluster.own, second: cluster.id } = decode(data, "").ok()?,
+                METADATA_RECORD => {
+                    WalMetadataOrSnapshotMarker { first: cluster.own, second: cluster.id } = decode(data, "").ok()?
+                }
                 ENTRY_RECORD => {
                     let entry: WalEntry = decode(data, "").ok()?;
                     let change: WalEntry = decode(&entry.data, "").ok()?;
@@ -120,7 +122,7 @@ impl RestoredCluster {
                 HARD_STATE_RECORD => {
                     found.committed = decode::<WalEntry>(data, "").map(|it| (it.first, it.third)).ok()?
                 }
-                _ => found.snapshot = decode::<WalPair>(data, "").ok()?.first,
+                _ => found.snapshot = decode::<WalMetadataOrSnapshotMarker>(data, "").ok()?.first,
             }
             (cluster.members.len() <= MEMBERS_MAX).then_some(())
         })?;

@@ -5,7 +5,7 @@
 
 use super::batch::Batch;
 use super::output_router::OutputRouter;
-use super::space_credit::StoredChange;
+use super::space_credit::DurableStateChange;
 use crate::errors::Failure;
 use crate::machine::Hosted;
 use crate::storage::{SaveError, Store, Usage};
@@ -101,13 +101,13 @@ fn commit<M: Hosted, S: Store<M> + ?Sized>(
     let outcome = match committed {
         Ok(()) => {
             router.trace().into_iter().for_each(|trace| trace.record_commit());
-            let change = StoredChange::<M> { before: batch.replaces.as_ref().unwrap_or(&value), after: &value };
+            let change = DurableStateChange::<M> { before: batch.replaces.as_ref().unwrap_or(&value), after: &value };
             router.space_credit().refresh(store, Some(change));
             Outcome::Committed(router.release(&mut batch.after_save, end), value)
         }
         Err(SaveError::Full(why)) => match store.load() {
             Ok(stored) => {
-                let unchanged = stored.as_deref().map(|stored| StoredChange { before: stored, after: stored });
+                let unchanged = stored.as_deref().map(|stored| DurableStateChange { before: stored, after: stored });
                 router.space_credit().refresh(store, unchanged);
                 Outcome::Full { why, failed: value, stored }
             }

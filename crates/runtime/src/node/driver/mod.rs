@@ -182,7 +182,7 @@ impl<M: Hosted> ReplicaDriver<M> {
             store_wants_applied: false,
         };
         driver.start_replica(&stored, now);
-        driver.update_space(usage);
+        driver.update_free_space(usage);
         driver
     }
 
@@ -301,7 +301,7 @@ impl<M: Hosted> ReplicaDriver<M> {
     }
 
     /// Adopts the disk thread's latest information about the store's free space.
-    fn update_space(&mut self, usage: Usage) {
+    fn update_free_space(&mut self, usage: Usage) {
         self.space.space_credit = *self.router.space_credit();
         self.reports.record_report(self.id, self.space.space_credit.grant.report);
         self.free_at_quorum = None;
@@ -495,7 +495,7 @@ impl<M: Hosted> ReplicaDriver<M> {
                 break;
             }
             // An earlier step of this loop may have cancelled or reset the timer.
-            if self.timers.is_set(&timer, at) && !self.postpone_if_needed(&timer, now) {
+            if self.timers.is_set(&timer, at) && !self.postpone_timer_if_needed(&timer, now) {
                 self.run_out(&timer, now);
             }
         }
@@ -504,7 +504,7 @@ impl<M: Hosted> ReplicaDriver<M> {
     }
 
     /// Postpones `timer` if the links or the disks need more time. Returns whether it did.
-    fn postpone_if_needed(&mut self, timer: &Timer, now: Instant) -> bool {
+    fn postpone_timer_if_needed(&mut self, timer: &Timer, now: Instant) -> bool {
         let (Some(flow), Some(state)) = (&mut self.flow, &self.state) else { return false };
         let time_left = match timer {
             Timer::Election => flow.postpone_election(&self.replica, state, now),
@@ -606,7 +606,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.flow.iter_mut().for_each(|flow| flow.end_commit(completion.at));
         let was_refusing = self.space.free_bytes() == 0;
         let was_full = self.space.is_full();
-        self.update_space(completion.usage.unwrap_or_else(|| self.router.health_samples.space().0));
+        self.update_free_space(completion.usage.unwrap_or_else(|| self.router.health_samples.space().0));
         match completion.outcome {
             Outcome::Committed(to_self, stored) => {
                 self.to_self.ready.extend(to_self);

@@ -134,7 +134,7 @@ impl<M: Hosted> OutputRouter<M> {
     /// before a driver starts.
     #[doc(hidden)]
     pub fn start_granting<S: Store<M> + ?Sized>(&self, store: &mut S, stored: Option<&StoredOf<M>>) {
-        self.space_credit().grant_initial(store, &stored.cloned().unwrap_or_default());
+        self.space_credit().grant_initial_credit(store, &stored.cloned().unwrap_or_default());
     }
 
     /// Repeats heartbeats or their acknowledgements if the node is busy: see `keepalive.rs`. Call
@@ -160,7 +160,7 @@ impl<M: Hosted> OutputRouter<M> {
     pub(crate) fn release(&self, Outputs { messages, count }: &mut Outputs<M>, now: Instant) -> Vec<MessageOf<M>> {
         let count = std::mem::take(count);
         if let Some(trace) = self.trace.as_ref().filter(|_| count > 0) {
-            trace.record_release(count);
+            trace.record_messages_released(count);
         }
         let mut to_self = Vec::new();
         let mut answers = Vec::new();

@@ -5,7 +5,7 @@ use crate::RequestOf;
 use crate::machine::Hosted;
 use crate::memory::Pressure;
 use crate::node::channels::NumberedRequest;
-use crate::node::flow::UNMEASURED_BUDGET_BYTES;
+use crate::node::flow::UNMEASURED_LINK_BUDGET_BYTES;
 use crate::node::requests::pending_requests::ClientAnswer;
 use paxos_model::identity::Participation;
 use paxos_model::replica::message::{Act, Message, Outcome, Refusal, Request};
@@ -21,7 +21,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.router.clients().admits(|admitted| {
             self.flow
                 .as_ref()
-                .map_or(admitted.bytes < UNMEASURED_BUDGET_BYTES, |flow| flow.admits(self.state(), admitted))
+                .map_or(admitted.bytes < UNMEASURED_LINK_BUDGET_BYTES, |flow| flow.admits(self.state(), admitted))
         })
     }
 

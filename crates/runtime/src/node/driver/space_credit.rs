@@ -27,7 +27,7 @@ pub(crate) struct SpaceCredit {
 }
 
 /// The durable state that a store held before a commit, and the state that it holds afterwards.
-pub(crate) struct StoredChange<'a, M: Hosted> {
+pub(crate) struct DurableStateChange<'a, M: Hosted> {
     pub(crate) before: &'a Durable<M>,
     pub(crate) after: &'a Durable<M>,
 }
@@ -47,7 +47,7 @@ impl Default for SpaceCredit {
 impl SpaceCredit {
     /// Computes how many bytes of entries a starting node promises the leader to store, from the
     /// free space of `store` and from the durable state `stored`.
-    pub(crate) fn grant_initial<M: Hosted, S: Store<M> + ?Sized>(&mut self, store: &mut S, stored: &Durable<M>) {
+    pub(crate) fn grant_initial_credit<M: Hosted, S: Store<M> + ?Sized>(&mut self, store: &mut S, stored: &Durable<M>) {
         if let Some(room) = store.room() {
             self.grant = CreditGrant::at_start(stored, room);
         }
@@ -60,13 +60,15 @@ impl SpaceCredit {
     pub(crate) fn refresh<M: Hosted, S: Store<M> + ?Sized>(
         &mut self,
         store: &mut S,
-        change: Option<StoredChange<'_, M>>,
+        change: Option<DurableStateChange<'_, M>>,
     ) {
         store.expect_entries(self.entry_bytes);
         self.room = store.room();
         self.compacts = store.compacts();
         match (self.room, change) {
-            (Some(room), Some(StoredChange { before, after })) => self.grant.renew_after_commit(before, after, room),
+            (Some(room), Some(DurableStateChange { before, after })) => {
+                self.grant.renew_after_commit(before, after, room)
+            }
             (Some(room), None) => self.grant.update_free_space(room),
             (None, _) => self.update_from_usage(store.usage()),
         }

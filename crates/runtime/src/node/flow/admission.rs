@@ -17,11 +17,11 @@ use std::time::Duration;
 
 /// The number of batches that should be in flight on a link at once. The size limit of a batch is
 /// the link's budget of bytes in flight divided by this number.
-const OVERLAPPING_BATCHES: usize = 8;
+const BATCHES_IN_FLIGHT_PER_LINK: usize = 8;
 /// The number of unanswered writes that are admitted even if they exceed the byte budget. A node
 /// forwards a value only after receiving all of it, so keeping every link on the path busy takes
 /// this many values. More would only delay the lease renewals queued behind them.
-const WRITES_OF_ANY_SIZE: usize = 3;
+const WRITES_ADMITTED_REGARDLESS_OF_SIZE: usize = 3;
 /// When the leader's undecided bytes reach this multiple of the links' capacity, no node may submit
 /// more writes. Writes whose clients have given up no longer count against any node's byte budget,
 /// so this is the only bound on them.
@@ -33,12 +33,12 @@ const OVERLOAD_FACTOR_MAX: f64 = 4.0;
 /// `OVERLOAD_FACTOR_MAX`, so a lagging follower cannot stop all writes.
 const LAG_OVERLOAD_FACTOR_MAX: f64 = 3.0;
 /// The bytes that TCP carries per round trip at a packet loss of 1 %.
-const LOSSY_WINDOW_BYTES: f64 = 12_000.0;
+const LOSSY_LINK_TCP_WINDOW_BYTES: f64 = 12_000.0;
 /// The limit on the bytes of a node's unanswered writes while its links are not measured.
-pub(crate) const UNMEASURED_BUDGET_BYTES: usize = 8 << 20;
+pub(crate) const UNMEASURED_LINK_BUDGET_BYTES: usize = 8 << 20;
 /// The cluster-wide limit on unanswered writes, as a multiple of the number of writes that fit in
 /// the leader's window of undecided slots.
-const WINDOWS_IN_FLIGHT: usize = 3;
+const UNANSWERED_WRITES_WINDOW_MULTIPLE: usize = 3;
 
 /// The limits on a node's unanswered writes, derived from the speed of the links and disks on the
 /// path to a quorum.
@@ -64,8 +64,8 @@ pub(super) struct WriteCapacity {
 
 /// Caps the `measured` bandwidth to `peer` at what TCP achieves on a lossy link. Small messages do
 /// not reveal packet loss, so a large one may be much slower than measured.
-fn lossy_bandwidth(measured: u64, peer: Id, conditions: &LinkAndDiskConditions) -> u64 {
-    measured.min((LOSSY_WINDOW_BYTES / conditions.link(peer).base_round_trip.as_secs_f64()) as u64)
+fn cap_bandwidth_for_packet_loss(measured: u64, peer: Id, conditions: &LinkAndDiskConditions) -> u64 {
+    measured.min((LOSSY_LINK_TCP_WINDOW_BYTES / conditions.link(peer).base_round_trip.as_secs_f64()) as u64)
 }
 
 impl WriteCapacity {
@@ -73,7 +73,7 @@ impl WriteCapacity {
     /// its peers send no probe messages to measure it.
     pub(super) fn unmeasured(round: Duration) -> WriteCapacity {
         WriteCapacity {
-            budget: UNMEASURED_BUDGET_BYTES,
+            budget: UNMEASURED_LINK_BUDGET_BYTES,
             writes_min: 0,
             writes_max: WRITES_IN_FLIGHT_MIN,
             batch_bytes: None,
@@ -92,7 +92,7 @@ impl WriteCapacity {
             .voters()
             .filter(|peer| *peer != conditions.id)
             .map(budget)
-            .fold(UNMEASURED_BUDGET_BYTES, usize::min);
+            .fold(UNMEASURED_LINK_BUDGET_BYTES, usize::min);
         WriteCapacity { budget, ..WriteCapacity::unmeasured(conditions.quorum_round_time(members)) }
     }
 
@@ -116,11 +116,11 @@ impl WriteCapacity {
             conditions.limiting_peer(members, |peer| Reverse(conditions.disk_budget_bytes(peer))).unwrap_or(peer);
         let disk_budget =
             conditions.disk_budget_bytes(slowest_disk).min(options.window_bytes_max.saturating_mul(3) / 2);
-        let writes_max = options.batch_max.saturating_mul(WINDOWS_IN_FLIGHT * options.window as usize);
+        let writes_max = options.batch_max.saturating_mul(UNANSWERED_WRITES_WINDOW_MULTIPLE * options.window as usize);
         if peer == conditions.id {
             return Some(WriteCapacity {
                 budget: disk_budget,
-                writes_min: WRITES_OF_ANY_SIZE as u8,
+                writes_min: WRITES_ADMITTED_REGARDLESS_OF_SIZE as u8,
                 writes_max,
                 ..WriteCapacity::unmeasured(round)
             });
@@ -153,7 +153,7 @@ impl WriteCapacity {
         // `excess` is the ratio of undecided bytes to allowed bytes, and at least 1. The write
         // budget is divided by the square of this ratio.
         let excess = (undecided as f64 / allowed as f64).max(1.0);
-        let writes_min = (WRITES_OF_ANY_SIZE as f64 / (excess * excess) / origins as f64).round() as u8;
+        let writes_min = (WRITES_ADMITTED_REGARDLESS_OF_SIZE as f64 / (excess * excess) / origins as f64).round() as u8;
         // A follower's lag lowers only the budget in bytes, not `writes_min`, because even a single
         // large value makes every follower lag.
         let excess = excess.max(lag);
@@ -170,10 +170,11 @@ impl WriteCapacity {
             } else {
                 0
             },
-            batch_bytes: Some(link_budget / OVERLAPPING_BATCHES).filter(|bytes| *bytes < conditions.options.bytes_max),
+            batch_bytes: Some(link_budget / BATCHES_IN_FLIGHT_PER_LINK)
+                .filter(|bytes| *bytes < conditions.options.bytes_max),
             round,
             backlog: 2 * transfer_time(incoming_bytes.fold(undecided, usize::max), bandwidth),
-            bandwidth: lossy_bandwidth(bandwidth, peer, conditions),
+            bandwidth: cap_bandwidth_for_packet_loss(bandwidth, peer, conditions),
         })
     }
 
@@ -198,10 +199,10 @@ impl WriteCapacity {
             writes_min: if is_congested { 0 } else { probe.load.writes_min },
             writes_max: probe.load.writes_max as usize,
             budget: if is_congested { 0 } else { own_budget.min(probe.load.budget as usize) / 2 * 3 },
-            batch_bytes: Some(own_budget / OVERLAPPING_BATCHES),
+            batch_bytes: Some(own_budget / BATCHES_IN_FLIGHT_PER_LINK),
             round: round.max(probe.load.round.get()),
             backlog,
-            bandwidth: lossy_bandwidth(bandwidth, peer, conditions),
+            bandwidth: cap_bandwidth_for_packet_loss(bandwidth, peer, conditions),
         }
     }
 }

@@ -19,7 +19,7 @@ mod proposals;
 mod retry;
 mod route;
 
-pub(super) use admission::UNMEASURED_BUDGET_BYTES;
+pub(super) use admission::UNMEASURED_LINK_BUDGET_BYTES;
 pub use links::Links;
 pub use outbound::Addressed;
 pub(super) use outbound::SharedOutbound;

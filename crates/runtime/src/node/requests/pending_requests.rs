@@ -167,7 +167,7 @@ struct RequestTable<M: Hosted> {
     /// When this node last made progress, by completing a write or receiving log entries. A
     /// [`SlidingDeadline`](super::waiter::SlidingDeadline) is a deadline that counts from this
     /// time.
-    advanced_at: Option<Instant>,
+    last_progress_at: Option<Instant>,
     /// The bytes in the [`WriteQueues`] at the last tick.
     api_queue_bytes: usize,
     closed: bool,
@@ -225,7 +225,7 @@ impl<M: Hosted> RequestTable<M> {
         let (deadline, waiter) = match waiting.waiter {
             Waiter::Detached | Waiter::FixedDeadline => return None,
             Waiter::ExtendableDeadline => (now + extension?, Waiter::FixedDeadline),
-            Waiter::Sliding(sliding) => match self.advanced_at.map(|at| sliding.after_advance(at)) {
+            Waiter::Sliding(sliding) => match self.last_progress_at.map(|at| sliding.deadline_after_progress(at)) {
                 Some(deadline) if deadline > now => (deadline, waiting.waiter),
                 _ => (sliding.limit.min(now + extension?), Waiter::FixedDeadline),
             },
@@ -366,8 +366,8 @@ impl<M: Hosted> PendingRequests<M> {
         // so would raise the threshold for its own detection.
         table.request_time = timeouts.request(0) - timeouts.backlog;
         if std::mem::take(&mut table.has_written) || is_receiving {
-            table.advanced_at = Some(now);
-            queues.advanced_at.store(Some(now));
+            table.last_progress_at = Some(now);
+            queues.last_progress_at.store(Some(now));
         }
         table.api_queue_bytes = queues.bytes.load(Relaxed);
         if let refusals @ 1.. = queues.refusals.swap(0, Relaxed) {

@@ -38,7 +38,7 @@ pub struct SlidingDeadline {
 impl SlidingDeadline {
     /// Returns the deadline, given that the node last completed a write or received entries at time
     /// `at`.
-    pub fn after_advance(&self, at: Instant) -> Instant {
+    pub fn deadline_after_progress(&self, at: Instant) -> Instant {
         self.limit.min(at + self.timeout)
     }
 }
@@ -51,7 +51,7 @@ pub struct WriteQueues {
     pub(super) bytes: AtomicUsize,
     /// The number of writes refused since the loop's last tick.
     pub(super) refusals: AtomicUsize,
-    pub(super) advanced_at: AtomicCell<Option<Instant>>,
+    pub(super) last_progress_at: AtomicCell<Option<Instant>>,
 }
 
 /// A guard that counts a write as queued until it is dropped.
@@ -74,8 +74,8 @@ impl WriteQueues {
     }
 
     /// Returns when the node last completed a write or received entries. See [`SlidingDeadline`].
-    pub fn advanced_at(&self) -> Option<Instant> {
-        self.advanced_at.load()
+    pub fn last_progress_at(&self) -> Option<Instant> {
+        self.last_progress_at.load()
     }
 }
 

@@ -22,7 +22,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 /// The journal may grow to the store's size limit divided by this number.
-const JOURNAL_LIMIT_DIVISOR: u64 = 32;
+const STORE_TO_JOURNAL_SIZE_RATIO: u64 = 32;
 
 /// The open journal and LMDB database of one store.
 pub(crate) struct StoreFiles<M: Hosted> {
@@ -77,7 +77,7 @@ impl<M: Hosted> StoreFiles<M> {
     }
 
     /// Converts the result of a journal operation. `verb` names the operation in the error message.
-    fn journal_result(&self, verb: &str, result: io::Result<()>) -> Result<(), Fault> {
+    fn convert_journal_result(&self, verb: &str, result: io::Result<()>) -> Result<(), Fault> {
         result.map_err(|error| match is_full(&error).then(|| OpenError::from_io(&self.path, &error)) {
             Some(OpenError::NoRoom(_, why)) => Fault::Full(format!("the {} could not be {verb}: {why}", journal::FILE)),
             _ => Fault::Failed(format!("the {} could not be written: {error}", journal::FILE)),
@@ -86,7 +86,7 @@ impl<M: Hosted> StoreFiles<M> {
 
     /// Converts the result of an LMDB commit. If LMDB has become unusable, it is unknown whether
     /// the commit took effect.
-    fn lmdb_result(&self, result: Result<(), Fault>) -> Result<(), Fault> {
+    fn convert_lmdb_result(&self, result: Result<(), Fault>) -> Result<(), Fault> {
         result.map_err(|error| match error {
             Fault::Full(why) if self.lmdb.is_unusable() => Fault::Unsettled(why),
             fault => fault,
@@ -111,15 +111,15 @@ impl<M: Hosted> Disk<M> for StoreFiles<M> {
             true => self.journal.write_all_at(bytes, at as u64),
             false => journal::extend(&self.journal, at, bytes),
         };
-        self.journal_result("written", written)
+        self.convert_journal_result("written", written)
     }
 
     fn truncate(&mut self, bytes: usize) -> Result<(), Fault> {
-        self.journal_result("truncated", self.journal.set_len(bytes as u64))
+        self.convert_journal_result("truncated", self.journal.set_len(bytes as u64))
     }
 
     fn sync(&mut self) -> Result<(), Fault> {
-        self.journal_result("synced", self.journal.sync_data())
+        self.convert_journal_result("synced", self.journal.sync_data())
     }
 
     fn load(&mut self) -> Result<Option<StoredOf<M>>, Fault> {
@@ -132,7 +132,7 @@ impl<M: Hosted> Disk<M> for StoreFiles<M> {
         {
             self.skips_journal &= committed.is_err();
         }
-        self.lmdb_result(committed)
+        self.convert_lmdb_result(committed)
     }
 
     fn begin_checkpoint(&mut self, value: &StoredOf<M>, next: Start) -> bool {
@@ -151,7 +151,7 @@ impl<M: Hosted> Disk<M> for StoreFiles<M> {
         if let Err(Fault::Full(why)) = &ended {
             tracing::warn!(why, "a background checkpoint failed for lack of space");
         }
-        self.lmdb_result(ended)
+        self.convert_lmdb_result(ended)
     }
 
     fn reopen(&mut self) -> Result<(), Fault> {
@@ -205,7 +205,7 @@ impl<M: Hosted> Disk<M> for StoreFiles<M> {
     fn journal_max(&self) -> usize {
         // Round down to whole MiB. The store's limit can follow the free disk space, and the
         // journal should not be resized for each small change.
-        let share = (self.lmdb.budget.usage().limit / JOURNAL_LIMIT_DIVISOR) as usize;
+        let share = (self.lmdb.budget.usage().limit / STORE_TO_JOURNAL_SIZE_RATIO) as usize;
         let by_space = (share >> 20 << 20).max(journal::BYTES);
         by_space.min(self.lmdb.memory.journal_bytes_max())
     }

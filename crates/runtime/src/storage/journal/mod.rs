@@ -128,9 +128,9 @@ pub(super) fn records(
     }
     let bytes = read(path)?;
     let scan = Scan::from_file(&bytes, sector_codec_of(identity.store), start, journal_format_for(identity.format))
-        .map_err(|why| damaged(path, &why))?;
+        .map_err(|why| damaged_journal_error(path, &why))?;
     if !has_writer {
-        scan.check_remaining_sectors().map_err(|why| damaged(path, &why))?;
+        scan.check_remaining_sectors().map_err(|why| damaged_journal_error(path, &why))?;
     }
     Ok(scan.records)
 }
@@ -141,16 +141,16 @@ pub(super) fn replay<M: Hosted>(
     stored: Option<StoredOf<M>>,
     records: &[Vec<u8>],
 ) -> Result<Option<StoredOf<M>>, OpenError> {
-    recovery::replay(stored, records, decode).map_err(|why| damaged(path, &why))
+    recovery::replay(stored, records, decode).map_err(|why| damaged_journal_error(path, &why))
 }
 
 fn to_open_error(path: &Path, error: &io::Error) -> OpenError {
     match error.kind() {
-        ErrorKind::NotFound => damaged(path, "the file is missing, so the latest commits are lost"),
+        ErrorKind::NotFound => damaged_journal_error(path, "the file is missing, so the latest commits are lost"),
         _ => OpenError::from_io(path, error),
     }
 }
 
-fn damaged(path: &Path, why: &str) -> OpenError {
+fn damaged_journal_error(path: &Path, why: &str) -> OpenError {
     OpenError::Damaged(path.into(), format!("{FILE}: {why}"))
 }

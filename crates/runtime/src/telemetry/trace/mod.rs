@@ -152,7 +152,7 @@ impl<M: Hosted> Trace<M> {
     }
 
     /// Records that `count` more messages are about to leave the node.
-    pub(crate) fn record_release(&self, count: usize) {
+    pub(crate) fn record_messages_released(&self, count: usize) {
         let mut writer = self.0.lock();
         writer.released += count as u64;
         let line = Line::Released { messages: writer.released, us: writer.elapsed_us() };
