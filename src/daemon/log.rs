@@ -74,7 +74,7 @@ pub fn start(level: &str, json: bool) -> Result<(), String> {
             .parse::<LevelFilter>()
             .map_err(|_| failed(&"the level must be off, error, warn, info, debug or trace"))?;
     }
-    let filter = EnvFilter::try_new(with_moved_modules(&with_current_module_names(&directives)))
+    let filter = EnvFilter::try_new(add_directives_for_moved_modules(&with_current_module_names(&directives)))
         .map_err(|error| failed(&error))?;
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
@@ -110,7 +110,7 @@ fn with_current_module_names(directives: &str) -> String {
 /// Extends the log filter `directives` so that a directive for a module's old path also applies to
 /// its current path in [`MOVED_RUNTIME_MODULES`]. If several directives match a module, the most specific one sets
 /// its level.
-fn with_moved_modules(directives: &str) -> String {
+fn add_directives_for_moved_modules(directives: &str) -> String {
     let levels = directives.split(',').filter_map(|directive| {
         let directive = directive.trim().strip_prefix("paxos_runtime::")?;
         Some(directive.split_once('=').unwrap_or((directive, "trace")))
@@ -138,7 +138,8 @@ mod tests {
             with_current_module_names("paxos_node::serve=off"),
             "paxos_node::serve=off,paxos::daemon::serve=off"
         );
-        let filter = with_moved_modules("paxos_runtime::transport::pins=debug,paxos_runtime::transport=off");
+        let filter =
+            add_directives_for_moved_modules("paxos_runtime::transport::pins=debug,paxos_runtime::transport=off");
         assert!(filter.contains("identity::pins=debug") && filter.contains("identity::identity_files=off"), "{filter}");
         let moved = MOVED_RUNTIME_MODULES.iter().map(|(_, new)| format!("paxos_runtime::{new}"));
         for name in RENAMED_MODULES.iter().flat_map(|(_, names)| *names).map(ToString::to_string).chain(moved) {

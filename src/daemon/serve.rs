@@ -253,7 +253,8 @@ pub async fn run_node_with_signals(
             local_node.number(),
             start(&config, local_node, store, pins, retry_until_released(bind).await?, metrics.clone(), None)?,
         )];
-        let Some(record) = run_until_stopped(&mut fenced, &mut signals, |_| {}, repair.until_granted()).await? else {
+        let Some(record) = run_until_stopped(&mut fenced, &mut signals, |_| {}, repair.wait_for_repair_grant()).await?
+        else {
             return Ok(());
         };
         repair.save_new_identity(record)?;

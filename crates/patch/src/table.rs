@@ -178,7 +178,10 @@ impl Edit {
         if head == old.len() && head == new.len() {
             return Err(failed("`replace` changes no code"));
         }
-        Ok((bytes_between(old, head, tail), &self.replace[bytes_between(&new, head, tail)]))
+        Ok((
+            byte_range_without_outer_tokens(old, head, tail),
+            &self.replace[byte_range_without_outer_tokens(&new, head, tail)],
+        ))
     }
 }
 
@@ -202,7 +205,7 @@ fn apply_edits(root: &Path, file: &Path, edits: &[&Edit]) -> Result<Change, Stri
 }
 
 /// Returns the byte range between the first `head` tokens and the last `tail` tokens.
-fn bytes_between(tokens: &[Token<'_>], head: usize, tail: usize) -> Range<usize> {
+fn byte_range_without_outer_tokens(tokens: &[Token<'_>], head: usize, tail: usize) -> Range<usize> {
     let (Some(first), Some(last)) = (tokens.first(), tokens.last()) else { return 0..0 };
     let start = tokens[..head].last().map_or(first.start, Token::end);
     start..tokens[tokens.len() - tail..].first().map_or(last.end(), |token| token.start)

@@ -268,9 +268,14 @@ impl<M: Hosted> Running<M> {
             spawn(maintenance::run(node.clone(), config.limits())),
         ];
         if !stays_out {
-            let follow_log =
-                transport::follow_log(book.clone(), pins.clone(), queues, node.clone(), serving.named_peers);
-            background.push(peer_runtime.spawn(follow_log));
+            let follow_cluster_settings = transport::follow_cluster_settings(
+                book.clone(),
+                pins.clone(),
+                queues,
+                node.clone(),
+                serving.named_peers,
+            );
+            background.push(peer_runtime.spawn(follow_cluster_settings));
             background.push(peer_runtime.spawn(tcp::listen(listeners, book.clone(), pins.clone(), node.clone())));
         }
         background.extend(tls.iter().chain(&peer_tls).map(|tls| spawn(tls::reload_on_change(tls.clone()))));

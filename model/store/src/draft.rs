@@ -180,7 +180,7 @@ impl<'a> Draft<'a> {
         revision: Option<Revision>,
     ) -> impl Iterator<Item = Result<Record, Error>> + 's {
         let visit = || self.keys_left.set(self.keys_left.get().saturating_sub(1));
-        let stored = self.store.keyspace.scan_until(keys, self.last_visible_position(revision), visit);
+        let stored = self.store.keyspace.scan_at_position(keys, self.last_visible_position(revision), visit);
         let uncommitted = self.written.range::<Bytes, _>((Included(&keys.key), Unbounded));
         let uncommitted = uncommitted.take_while(move |(key, _)| revision.is_none() && keys.contains(key));
         merge_by_key(stored, uncommitted.map(|(_, index)| self.records[*index].clone())).filter_map(|record| {

@@ -166,7 +166,7 @@ pub(super) fn merge_by_key(
 }
 
 impl Keyspace {
-    fn base_record(&self, key: &[u8]) -> Option<Record> {
+    fn legacy_record(&self, key: &[u8]) -> Option<Record> {
         self.base.entries().get_key_value(&BytesKey(key)).map(|(key, entry)| record_from_legacy_entry(key, entry))
     }
 
@@ -181,8 +181,8 @@ impl Keyspace {
                     // If the key has a record in `latest`, it was deleted and its tombstone has
                     // since been removed. Its old entry in the legacy store (`base`) must not
                     // reappear.
-                    let base_record = self.base_record(key).filter(|_| !self.latest.contains_key(key));
-                    base_record.unwrap_or_else(|| Record {
+                    let legacy_record = self.legacy_record(key).filter(|_| !self.latest.contains_key(key));
+                    legacy_record.unwrap_or_else(|| Record {
                         key: key.clone(),
                         ver: self.base.floor(),
                         ..Record::default()
@@ -223,7 +223,7 @@ impl Keyspace {
         visit: impl Fn(),
     ) -> Record {
         let found = self.older_records(position).inspect(|_| visit()).find(|older| older.position() <= until);
-        let found = found.map(|older| older.record.clone()).or_else(|| self.base_record(key));
+        let found = found.map(|older| older.record.clone()).or_else(|| self.legacy_record(key));
         found.unwrap_or_else(|| Record { key: key.clone(), ..Record::default() })
     }
 
@@ -247,13 +247,13 @@ impl Keyspace {
     /// Returns the record that each key in `range` had at `revision`. The result may include keys
     /// that did not exist at that revision, so callers filter it with [`Record::exists`].
     pub(super) fn scan<'a>(&'a self, range: &'a KeyRange, revision: Revision) -> impl Iterator<Item = Record> + 'a {
-        self.scan_until(range, Position::last_of(revision), || ())
+        self.scan_at_position(range, Position::last_of(revision), || ())
     }
 
     /// Returns the record that each key in `range` had at the history position `until`, which may
     /// lie within a revision. Like [`Keyspace::scan`], it may include keys that did not exist then.
     /// Calls `visit` for each superseded record that it examines.
-    pub(super) fn scan_until<'a>(
+    pub(super) fn scan_at_position<'a>(
         &'a self,
         range: &'a KeyRange,
         until: Position,
@@ -261,16 +261,16 @@ impl Keyspace {
     ) -> impl Iterator<Item = Record> + 'a {
         let as_of = move |latest| self.record_as_of(latest, until, visit);
         let single_key =
-            range.is_one().then(|| self.latest.get(&range.key).map(as_of).or_else(|| self.base_record(&range.key)));
+            range.is_one().then(|| self.latest.get(&range.key).map(as_of).or_else(|| self.legacy_record(&range.key)));
         let key_range = single_key.is_none().then(|| {
             let written = self.latest.range::<_, Bytes>((Included(&range.key), Unbounded));
             let written = written.take_while(|(key, _)| range.contains(key)).map(move |(_, latest)| as_of(latest));
-            merge_by_key(self.base_records(range), written)
+            merge_by_key(self.legacy_records(range), written)
         });
         single_key.flatten().into_iter().chain(key_range.into_iter().flatten())
     }
 
-    fn base_records<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = Record> + 'a {
+    fn legacy_records<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = Record> + 'a {
         let base = self.base.entries().range((Included(BytesKey(&range.key)), Bound::<BytesKey<'_>>::Unbounded));
         base.take_while(|(key, _)| range.contains(key.as_bytes()))
             .map(|(key, entry)| record_from_legacy_entry(key, entry))
@@ -281,8 +281,8 @@ impl Keyspace {
     /// page.
     pub(super) fn count(&self, range: &KeyRange, until: Position) -> usize {
         let has_indexed_keys = || self.latest.get_next(&range.key).is_some_and(|(key, _)| range.contains(key));
-        if range.is_one() || !has_indexed_keys() || self.base_records(range).next().is_some() {
-            return self.scan_until(range, until, || ()).filter(Record::exists).count();
+        if range.is_one() || !has_indexed_keys() || self.legacy_records(range).next().is_some() {
+            return self.scan_at_position(range, until, || ()).filter(Record::exists).count();
         }
         let end = if *range.end == [0] { Unbounded } else { Excluded(&range.end) };
         let existed = |entry: &LatestRecord| {
@@ -323,7 +323,7 @@ impl Keyspace {
             }
             let replaced = match self.insert(Position { revision: record.mod_revision, index }, record) {
                 Some(replaced) => replaced.record.exists().then(|| record_memory_bytes(&replaced.record)),
-                None => self.base_record(&key).filter(Record::exists).map(|replaced| record_memory_bytes(&replaced)),
+                None => self.legacy_record(&key).filter(Record::exists).map(|replaced| record_memory_bytes(&replaced)),
             };
             self.counters.history_bytes += replaced.unwrap_or(0);
             self.set_tombstone(&key, (!exists).then_some(ver));
@@ -413,8 +413,8 @@ impl Keyspace {
     /// Records that `key` was deleted at version `ver` ([`Record::ver`]). If `ver` is `None`,
     /// removes the key's tombstone instead.
     pub(super) fn set_tombstone(&mut self, key: &Bytes, ver: Option<u64>) {
-        if self.base.tombstones() > 0 && self.base_record(key).is_some_and(|record| !record.exists()) {
-            self.remove_from_base(key);
+        if self.base.tombstones() > 0 && self.legacy_record(key).is_some_and(|record| !record.exists()) {
+            self.remove_legacy_entry(key);
         }
         // Look the key up first, because `remove` copies tree nodes even if the key is absent.
         if let Some(before) = self.deleted.get(key).copied() {
@@ -431,7 +431,7 @@ impl Keyspace {
         self.tombstones_by_ver.insert((ver, key));
     }
 
-    fn remove_from_base(&mut self, key: &Bytes) {
+    fn remove_legacy_entry(&mut self, key: &Bytes) {
         if let Some(key) = key.as_text() {
             self.base.remove(key);
         }
@@ -447,8 +447,8 @@ impl Keyspace {
     /// `keep` remain. See [`paxos_consensus::kv::Command::Collect`].
     pub(super) fn collect_tombstones(&mut self, keep: u64) {
         while self.tombstones() as u64 > keep {
-            let base_record = self.base.lowest_tombstone().map(|(ver, key)| (ver, key.into()));
-            let lowest = base_record.into_iter().chain(self.tombstones_by_ver.get_min().cloned()).min();
+            let legacy_record = self.base.lowest_tombstone().map(|(ver, key)| (ver, key.into()));
+            let lowest = legacy_record.into_iter().chain(self.tombstones_by_ver.get_min().cloned()).min();
             let Some((ver, key)) = lowest.filter(|(ver, _)| *ver <= FLOOR_MAX) else { return };
             self.set_tombstone(&key, None);
             self.base.raise_floor(ver);
@@ -465,7 +465,7 @@ impl Keyspace {
     /// Returns the next record that [`Keyspace::sweep`] should process to free old history, if any.
     /// Normally only records below the compacted revision qualify. While the history exceeds its
     /// size limit, every record below the current revision qualifies.
-    pub(super) fn next_to_sweep(&self) -> Option<SharedVersion> {
+    pub(super) fn next_record_to_sweep(&self) -> Option<SharedVersion> {
         let HistoryCounters { revision, compacted, swept, history_bytes, history_bytes_max, .. } = self.counters;
         let exempt_bytes = self.exempt_write.filter(|write| write.revision >= compacted).map_or(0, |write| write.bytes);
         let end = if history_bytes.saturating_sub(exempt_bytes) > history_bytes_max { revision } else { compacted };
@@ -482,7 +482,7 @@ impl Keyspace {
     /// the key's current value, or the previous value of an event that can still be watched.
     pub(super) fn sweep(&mut self, budget: usize) {
         for _ in 0..budget {
-            let Some(version) = self.next_to_sweep() else { return };
+            let Some(version) = self.next_record_to_sweep() else { return };
             let position = version.position();
             let record = &version.record;
             self.compact(position.revision + 1);
@@ -500,7 +500,7 @@ impl Keyspace {
         let mut freed = 0;
         let mut next = self.history.since(self.counters.swept).take_while(|version| version.position().revision < last);
         let enough = next.find(|version| {
-            freed += self.bytes_freed_by(version);
+            freed += self.bytes_freed_by_sweeping(version);
             freed >= bytes
         });
         enough.map_or(last, |version| version.position().revision)
@@ -508,10 +508,10 @@ impl Keyspace {
 
     /// Returns the number of bytes that [`Keyspace::sweep`] frees when it visits the record
     /// `version`.
-    fn bytes_freed_by(&self, version: &SharedVersion) -> u64 {
+    fn bytes_freed_by_sweeping(&self, version: &SharedVersion) -> u64 {
         let record = &version.record;
         let older = self.older_records(version.position()).next().map(|older| older.record.clone());
-        let replaced = older.or_else(|| self.base_record(&record.key)).filter(Record::exists);
+        let replaced = older.or_else(|| self.legacy_record(&record.key)).filter(Record::exists);
         replaced.as_ref().map_or(0, record_memory_bytes) + if record.exists() { 0 } else { record_memory_bytes(record) }
     }
 
@@ -519,7 +519,7 @@ impl Keyspace {
         StorePoint::CompactedRevisionCounted.hit();
         let first = Position { revision: self.counters.compacted, index: 0 };
         let versions = self.history.since(first).take_while(|version| version.position().revision == first.revision);
-        versions.map(|version| self.bytes_freed_by(version)).sum()
+        versions.map(|version| self.bytes_freed_by_sweeping(version)).sum()
     }
 
     /// Frees the records of a key that are older than the record `version`.
@@ -528,19 +528,23 @@ impl Keyspace {
     /// have an outdated link to its predecessor. Each record is looked up only once, because this
     /// function runs for every write once the history is at its size limit.
     fn free_older_records(&mut self, mut version: SharedVersion) {
-        while let Some(older) = self.free_if(version.previous, |older| version.is_successor_of(older)) {
+        while let Some(older) = self.free_record_if(version.previous, |older| version.is_successor_of(older)) {
             version = older;
         }
         let key = &version.record.key;
-        if let Some(hidden) = self.base_record(key) {
+        if let Some(hidden) = self.legacy_record(key) {
             self.counters.history_bytes = self.counters.history_bytes.saturating_sub(record_memory_bytes(&hidden));
-            self.remove_from_base(key);
+            self.remove_legacy_entry(key);
         }
     }
 
     /// Frees the record at `position` if it satisfies `predicate`, and returns it. The record must
     /// not be the current value of its key.
-    fn free_if(&mut self, position: Position, predicate: impl FnOnce(&RecordVersion) -> bool) -> Option<SharedVersion> {
+    fn free_record_if(
+        &mut self,
+        position: Position,
+        predicate: impl FnOnce(&RecordVersion) -> bool,
+    ) -> Option<SharedVersion> {
         let freed = self.history.remove_if(position, predicate)?;
         self.counters.history_bytes = self.counters.history_bytes.saturating_sub(record_memory_bytes(&freed.record));
         Some(freed)
@@ -549,7 +553,7 @@ impl Keyspace {
     /// Frees the record at `position`. If it was the latest record of `key`, also removes `key`
     /// from the index `latest`.
     fn free_and_unindex(&mut self, key: &Bytes, position: Position) {
-        self.free_if(position, |_| true);
+        self.free_record_if(position, |_| true);
         if self.latest.get(key).is_some_and(|latest| latest.version.position() == position) {
             self.latest.remove(key);
         }
@@ -573,7 +577,7 @@ impl Keyspace {
             self.move_to_lease(key, latest.lease, 0);
             self.free_and_unindex(key, position);
         }
-        self.remove_from_base(key);
+        self.remove_legacy_entry(key);
         self.set_tombstone(key, (!record.exists()).then_some(record.ver));
         if record.exists() {
             let last =

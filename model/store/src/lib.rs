@@ -260,7 +260,7 @@ impl Mvcc {
 
     /// Whether compacted records remain that a [`Maintenance::Sweep`] would free.
     pub fn needs_sweep(&self) -> bool {
-        self.keyspace.next_to_sweep().is_some()
+        self.keyspace.next_record_to_sweep().is_some()
     }
 
     /// Returns the version ([`Record::ver`]) that is reported for a key that never existed, or

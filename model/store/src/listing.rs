@@ -66,7 +66,7 @@ impl Listing {
         if let Some(pending_scan) = self.pending_scan.take_if(|pending_scan| !pending_scan.range.is_in_key_order()) {
             let found = pending_scan
                 .keyspace
-                .scan_until(&pending_scan.range.keys, pending_scan.until, || ())
+                .scan_at_position(&pending_scan.range.keys, pending_scan.until, || ())
                 .filter(Record::exists);
             *self = pending_scan.range.build_response(0, found.map(Ok), None).unwrap_or_default().records.into();
         }
@@ -97,7 +97,7 @@ impl PendingScan {
         let visited = Cell::new(0);
         let mut page = Vec::new();
         let visit = || visited.set(visited.get() + 1);
-        let mut found = self.keyspace.scan_until(&keys, self.until, visit);
+        let mut found = self.keyspace.scan_at_position(&keys, self.until, visit);
         let mut record = found.next()?;
         loop {
             visit();
@@ -169,7 +169,7 @@ impl ListingBuilder<'_> {
             (true, _) => 0,
             (false, false) => count,
             (false, true) => {
-                let found = keyspace.scan_until(&range.keys, until, || ());
+                let found = keyspace.scan_at_position(&range.keys, until, || ());
                 found
                     .filter(|record| record.exists() && range.passes_filters(record))
                     .take(limit.saturating_add(1))
@@ -195,7 +195,7 @@ impl ListingBuilder<'_> {
                 (Operation::Put(put), OperationResponse::Put { revision, previous }) => {
                     let keys = KeyRange::one(put.key.clone());
                     let until = self.last_visible_position(*revision, true);
-                    let before = put.previous.then(|| self.store.keyspace.scan_until(&keys, until, || ()).next());
+                    let before = put.previous.then(|| self.store.keyspace.scan_at_position(&keys, until, || ()).next());
                     *previous = before.flatten().filter(Record::exists).map(Box::new);
                     self.writes += 1;
                 }

@@ -107,7 +107,7 @@ impl Users {
 
     /// Returns the entry that holds the roles and the password of the user `name`, and creates the
     /// entry if the user has none. Fails if there is no such user.
-    fn holder_mut(&mut self, name: &Arc<str>) -> Result<&mut RoleHolder, Error> {
+    fn role_holder_mut(&mut self, name: &Arc<str>) -> Result<&mut RoleHolder, Error> {
         self.user_named(name).ok_or(Error::NoSuchUser)?;
         let holders = &mut Arc::make_mut(&mut self.roles).holders;
         let at = holders.binary_search_by(|holder| holder.name.cmp(name)).unwrap_or_else(|at| {
@@ -119,18 +119,18 @@ impl Users {
 
     fn set_password(&mut self, name: &Arc<str>, password: Option<&PasswordHash>) -> Result<(), Error> {
         let serial = self.next_serial();
-        let holder = self.holder_mut(name)?;
+        let holder = self.role_holder_mut(name)?;
         holder.password = password.filter(|_| !holder.has_no_password).cloned();
         holder.serial = serial;
         Ok(())
     }
 
-    fn add_holder(&mut self, account: Account, has_no_password: bool) -> Result<(), Error> {
+    fn add_user_with_role_entry(&mut self, account: Account, has_no_password: bool) -> Result<(), Error> {
         let name = account.name.clone();
         check_name(&name, RoleError::EmptyUser)?;
         refuse_if(self.user_named(&name).is_some(), RoleError::UserExists)?;
         self.insert(account)?;
-        self.holder_mut(&name).map(|holder| holder.has_no_password = has_no_password)
+        self.role_holder_mut(&name).map(|holder| holder.has_no_password = has_no_password)
     }
 
     pub(super) fn change_roles(&mut self, change: &RoleChange) -> Result<(), Error> {
@@ -138,7 +138,7 @@ impl Users {
         match change {
             RoleChange::AddUser(name, password) => {
                 let account = Account { name: name.clone(), permissions: Vec::new(), tokens: Vec::new() };
-                self.add_holder(account, password.is_none())?;
+                self.add_user_with_role_entry(account, password.is_none())?;
                 self.set_password(name, password.as_ref())?;
             }
             RoleChange::RemoveUser(name) => {
@@ -148,7 +148,7 @@ impl Users {
             RoleChange::SetPassword(name, password) => self.set_password(name, password.as_ref())?,
             RoleChange::GiveRole(user, role) => {
                 let exists = **role == *ROOT || self.roles.role(role).is_some();
-                let roles = &mut self.holder_mut(user)?.roles;
+                let roles = &mut self.role_holder_mut(user)?.roles;
                 refuse_if(!exists, RoleError::NoSuchRole)?;
                 if let Err(at) = roles.binary_search(role) {
                     roles.insert(at, role.clone());
@@ -156,7 +156,7 @@ impl Users {
             }
             RoleChange::TakeRole(user, role) => {
                 refuse_if(is_protected_root(user) && user == role, RoleError::Invalid)?;
-                let holder = self.holder_mut(user)?;
+                let holder = self.role_holder_mut(user)?;
                 refuse_if(!holder.has_role(role), RoleError::RoleNotGranted)?;
                 holder.roles.retain(|own| own != role);
             }
@@ -224,7 +224,7 @@ impl Users {
             else {
                 continue;
             };
-            self.add_holder(account.clone(), holder.has_no_password)?;
+            self.add_user_with_role_entry(account.clone(), holder.has_no_password)?;
             self.set_password(&holder.name, holder.password.as_ref())?;
             for role in &holder.roles {
                 self.change_roles(&RoleChange::GiveRole(holder.name.clone(), role.clone()))?;

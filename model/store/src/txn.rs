@@ -275,7 +275,7 @@ impl Txn {
         if steps > limits.total_operations_max() {
             return Err(Error::TooManyOperations);
         }
-        self.validate_steps(limits.operations)?;
+        self.validate_compares_and_operations(limits.operations)?;
         for operations in [&self.success, &self.failure] {
             // Most requests are a single put, which needs no check for duplicate keys.
             if !matches!(operations[..], [Operation::Put(_)]) {
@@ -287,7 +287,7 @@ impl Txn {
 
     /// Checks the keys and flags of all compares and operations. Also fails if the list of
     /// compares, or either branch, is longer than the limit `allowed`.
-    fn validate_steps(&self, allowed: usize) -> Result<(), Error> {
+    fn validate_compares_and_operations(&self, allowed: usize) -> Result<(), Error> {
         let longest = self.compares.len().max(self.success.len()).max(self.failure.len());
         let left = allowed.checked_sub(longest).ok_or(Error::TooManyOperations)?;
         self.compares.iter().try_for_each(|compare| check_key(&compare.keys.key))?;
@@ -299,7 +299,7 @@ impl Txn {
                 _ => Ok(()),
             }),
             Operation::Delete(delete) => check_key(&delete.keys.key),
-            Operation::Txn(nested) => nested.validate_steps(left),
+            Operation::Txn(nested) => nested.validate_compares_and_operations(left),
         })
     }
 }

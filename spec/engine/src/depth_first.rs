@@ -27,7 +27,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread::{self, JoinHandle};
 
 /// A depth-first search that is running or has ended.
-pub(crate) struct DepthFirst<A: Subject, G: Ghost<A>> {
+pub(crate) struct DepthFirstChecker<A: Subject, G: Ghost<A>> {
     search: Arc<Search<A, G>>,
     threads: Vec<JoinHandle<()>>,
 }
@@ -92,7 +92,7 @@ impl<A: Subject, G: Ghost<A>> Drop for EndSearchGuard<'_, A, G> {
     }
 }
 
-impl<A: Subject, G: Ghost<A>> DepthFirst<A, G> {
+impl<A: Subject, G: Ghost<A>> DepthFirstChecker<A, G> {
     /// Starts a depth-first search of `system` on `threads` threads.
     pub(crate) fn spawn(system: System<A, G>, threads: usize) -> Self {
         let search = Arc::new(Search {
@@ -111,16 +111,16 @@ impl<A: Subject, G: Ghost<A>> DepthFirst<A, G> {
             thread::spawn(move || search.run_worker(is_first))
         };
         let threads = (0..threads).map(|thread| begin(thread == 0)).collect();
-        DepthFirst { search, threads }
+        DepthFirstChecker { search, threads }
     }
 }
 
 /// The number of recent random runs on which a progress estimate is based.
-const SAMPLED_RUNS: usize = 32;
+const RUNS_PER_PROGRESS_ESTIMATE: usize = 32;
 /// The maximum number of states that a progress estimate takes from one random run.
-const STATES_PER_SAMPLE: usize = 100;
+const STATES_PER_RANDOM_RUN_MAX: usize = 100;
 
-impl<A: Subject, G: Ghost<A>> DepthFirst<A, G> {
+impl<A: Subject, G: Ghost<A>> DepthFirstChecker<A, G> {
     /// Returns a function that estimates the fraction of all states that the search has reached.
     /// Each call performs one more random run, and counts how many of its states the search already
     /// knows. The function returns `None` until there are enough samples.
@@ -131,18 +131,18 @@ impl<A: Subject, G: Ghost<A>> DepthFirst<A, G> {
         move || {
             // Ignore a panic of the rule checker (the `Ghost`) during this random run. The search
             // itself reports such a panic.
-            let run = || random_run(&search.system, 0, number).take(STATES_PER_SAMPLE).collect::<Vec<_>>();
+            let run = || random_run(&search.system, 0, number).take(STATES_PER_RANDOM_RUN_MAX).collect::<Vec<_>>();
             let states = catch_unwind(AssertUnwindSafe(run)).ok()?;
             number += 1;
             let known = states.iter().filter(|(_, state)| search.reached.contains(&fingerprint(state))).count();
             runs.push_back((known, states.len()));
             // Drop old samples, since they reflect the search's progress at an earlier time.
-            if runs.len() > SAMPLED_RUNS {
+            if runs.len() > RUNS_PER_PROGRESS_ESTIMATE {
                 runs.pop_front();
             }
             let known: usize = runs.iter().map(|(known, _)| *known).sum();
             let sampled: usize = runs.iter().map(|(_, sampled)| *sampled).sum();
-            (runs.len() == SAMPLED_RUNS && sampled > 0).then(|| known as f64 / sampled as f64)
+            (runs.len() == RUNS_PER_PROGRESS_ESTIMATE && sampled > 0).then(|| known as f64 / sampled as f64)
         }
     }
 }
@@ -270,7 +270,7 @@ fn fingerprint(state: &State) -> u64 {
     HASHER.hash_one(state)
 }
 
-impl<A: Subject, G: Ghost<A>> Checker<System<A, G>> for DepthFirst<A, G> {
+impl<A: Subject, G: Ghost<A>> Checker<System<A, G>> for DepthFirstChecker<A, G> {
     fn model(&self) -> &System<A, G> {
         &self.search.system
     }

@@ -352,7 +352,7 @@ impl Call {
             }
         };
         if self.needs_leader && !self.service().leader.knows_leader() {
-            if self.service().leader.has_known_leader() {
+            if self.service().leader.has_ever_known_leader() {
                 return Err(NO_LEADER);
             }
             // This node has not known any leader since it started, so wait for one instead of

@@ -123,7 +123,7 @@ impl FilteredEvents {
             all.extend(page);
             yield_now().await;
         }
-        self.events.replace_pages(all);
+        self.events.replace_unread_events(all);
         Some(reservation)
     }
 }

@@ -87,7 +87,7 @@ pub(super) async fn add(service: &Service, request: &HttpRequest, _: &str) -> Ha
 /// `PUT /members/N`: changes the role or the addresses of node N.
 pub(super) async fn change(service: &Service, request: &HttpRequest, node: &str) -> HandlerResult {
     let options = parse_change_options(request)?;
-    let node = parse_node(node)?;
+    let node = parse_node_number(node)?;
     let context = request.context();
     let Object(ChangeMemberBody { role, rpc, http }) =
         request.parse_json(r#"{"role": "voter" or "learner"}, or {"rpc": "HOST:PORT"}"#)?;
@@ -106,7 +106,7 @@ pub(super) async fn change(service: &Service, request: &HttpRequest, node: &str)
 /// `DELETE /members/N`: removes node N from the cluster.
 pub(super) async fn remove(service: &Service, request: &HttpRequest, node: &str) -> HandlerResult {
     let options = parse_change_options(request)?;
-    let node = parse_node(node)?;
+    let node = parse_node_number(node)?;
     Ok(change_report_response(service.cluster.remove_member(&request.context(), node, options).await?))
 }
 
@@ -134,7 +134,7 @@ fn change_report_response(
 }
 
 /// Parses the node number in a path.
-fn parse_node(text: &str) -> Result<u64, HttpError> {
+fn parse_node_number(text: &str) -> Result<u64, HttpError> {
     text.parse().map_err(|_| HttpError::new(ErrorCode::BadParameter, format!("{text:?} is not a node number")))
 }
 

@@ -26,7 +26,7 @@ const KEEPALIVE_PROBES_MAX: u32 = 3;
 
 /// Sets the options of a client's socket. Errors are ignored, since some systems lack some of the
 /// options.
-fn set_options(socket: &TcpStream, memory: Gauge) {
+fn set_socket_options(socket: &TcpStream, memory: Gauge) {
     let _ = socket.set_nodelay(true);
     let _ = sockopt::set_socket_keepalive(socket, true);
     let _ = sockopt::set_tcp_keepidle(socket, KEEPALIVE_IDLE_TIME);
@@ -63,7 +63,7 @@ pub(in crate::api) struct ClientSocket {
 impl ClientSocket {
     pub(super) fn new(socket: ClientStream, activity: Arc<ConnectionActivity>) -> ClientSocket {
         if let ClientStream::Tcp(socket) = &socket {
-            set_options(socket, activity.stalls.share.pools.memory);
+            set_socket_options(socket, activity.stalls.share.pools.memory);
         }
         ClientSocket { socket, host_check: UnresponsiveHostCheck::default(), activity, is_write_blocked: false }
     }

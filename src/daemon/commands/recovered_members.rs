@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 /// The number of days for which the certificate of an added node is valid. The command `node certs`
 /// uses the same period.
-const VALIDITY_DAYS: u32 = 365;
+const CERTIFICATE_VALIDITY_DAYS: u32 = 365;
 /// The maximum number of nodes that one recovery adds.
 const ADDED_NODES_MAX: usize = 8;
 
@@ -86,7 +86,7 @@ pub fn create_certificates(
         for (node, addresses) in added {
             authority.certify(
                 &Wanted::Node(*node, addresses.iter().map(|it| host(it).into()).collect()),
-                VALIDITY_DAYS,
+                CERTIFICATE_VALIDITY_DAYS,
                 false,
             )?;
         }

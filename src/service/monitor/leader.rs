@@ -34,7 +34,7 @@ impl LeaderTracker {
     }
 
     /// Returns whether this node has known a leader at any time since it started.
-    pub(crate) fn has_known_leader(&self) -> bool {
+    pub(crate) fn has_ever_known_leader(&self) -> bool {
         self.term.load(Relaxed) > 0
     }
 

@@ -14,10 +14,10 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 /// How long a status request waits for the test syncs that measure the latency of an idle disk.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+const LATENCY_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Counts client requests, and collects the health measurements that the node reports in `/status`.
-pub(super) struct Sampler {
+pub(super) struct HealthSampler {
     node: Arc<Node>,
     auth: Arc<Authorizer>,
     requests: AtomicU64,
@@ -27,10 +27,10 @@ pub(super) struct Sampler {
     past_and_current_members: Mutex<BTreeSet<u64>>,
 }
 
-impl Sampler {
-    pub(super) fn new(node: Arc<Node>, auth: Arc<Authorizer>) -> Sampler {
+impl HealthSampler {
+    pub(super) fn new(node: Arc<Node>, auth: Arc<Authorizer>) -> HealthSampler {
         let [requests, failed, microseconds] = Default::default();
-        Sampler { node, auth, requests, failed, microseconds, past_and_current_members: Mutex::default() }
+        HealthSampler { node, auth, requests, failed, microseconds, past_and_current_members: Mutex::default() }
     }
 
     pub(super) fn count_request(&self, outcome: &str, time: Duration) {
@@ -43,14 +43,15 @@ impl Sampler {
 
     /// Makes sure that an idle node has fresh latencies to report: syncs a test file to the disk
     /// and, if the node is the leader, starts a round of heartbeats.
-    pub(super) async fn generate_samples(&self) {
+    pub(super) async fn probe_disk_and_peers(&self) {
         if self.node.status().borrow().role == "leader" {
-            self.node.start_read_barrier(self.node.deadline_after(PROBE_TIMEOUT));
+            self.node.start_read_barrier(self.node.deadline_after(LATENCY_PROBE_TIMEOUT));
         }
         let health_samples = self.node.health_samples().clone();
         let about = self.node.about.clone();
         // Ignore a timeout. If the disk probe hangs, the health samples report it as a slow sync.
-        let _ = timeout(PROBE_TIMEOUT, spawn_blocking(move || health_samples.probe_disk_if_idle(&about.data))).await;
+        let _ = timeout(LATENCY_PROBE_TIMEOUT, spawn_blocking(move || health_samples.probe_disk_if_idle(&about.data)))
+            .await;
     }
 
     pub(super) fn set_link_gauges(&self, members: impl Iterator<Item = u64>) {

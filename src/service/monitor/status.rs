@@ -3,7 +3,7 @@
 use super::database_size::{DatabaseSize, RecordSizeCache};
 use super::diagnosis::Diagnosis;
 use super::diagnosis::status::{Memory, ReportedHealth};
-use super::sampler::Sampler;
+use super::sampler::HealthSampler;
 use crate::service::auth::Authorizer;
 use crate::service::level::LevelGate;
 use crate::service::node::{About, Node};
@@ -124,7 +124,7 @@ pub(crate) struct Monitor {
     pub(super) store: Arc<Store>,
     watches: Watches,
     metrics: PrometheusHandle,
-    sampler: Sampler,
+    sampler: HealthSampler,
     pub(super) record_size_cache: RecordSizeCache,
     /// The most recent diagnosis of the cluster. The lock is held while the members are queried, so
     /// that concurrent callers share one diagnosis.
@@ -147,7 +147,7 @@ impl Monitor {
         watches: Watches,
         metrics: PrometheusHandle,
     ) -> Monitor {
-        let sampler = Sampler::new(node.clone(), auth.clone());
+        let sampler = HealthSampler::new(node.clone(), auth.clone());
         Monitor {
             record_size_cache: RecordSizeCache::default(),
             node,
@@ -226,7 +226,7 @@ impl Monitor {
     /// from the disk and the node's event loop. The returned function completes the status without
     /// waiting.
     pub(super) async fn collect_local_status(&self, with_health_samples: bool) -> impl Fn() -> NodeStatus {
-        let probe = OptionFuture::from(with_health_samples.then(|| self.sampler.generate_samples()));
+        let probe = OptionFuture::from(with_health_samples.then(|| self.sampler.probe_disk_and_peers()));
         let data = &self.node.about.data;
         let (store_bytes, file_system, revisions, probed) =
             tokio::join!(bytes_on_disk(data), file_system(data), self.store_stats(), probe);

@@ -30,7 +30,7 @@ pub(super) async fn dispatch(node: Arc<Node>, streams: Arc<RangeWatchers>) {
             tokio::select! {
                 _ = has_watchers.changed() => {}
                 () = forward_applied_states(&node, &streams) => {}
-                why = until_contact_lost(&node, &streams) => streams.end_all(&why, node.check_serving().is_err()),
+                why = until_contact_lost(&node, &streams) => streams.end_all_watches(&why, node.check_serving().is_err()),
             }
         } else {
             let _ = has_watchers.changed().await;

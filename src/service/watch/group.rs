@@ -115,7 +115,7 @@ impl WatchGroup {
     pub(crate) async fn next(&mut self) -> (Vec<u64>, Result<Events, Error>) {
         loop {
             consume_budget().await;
-            self.last_polled = self.notifier.next_after(self.last_polled).await;
+            self.last_polled = self.notifier.next_notified_watcher_after(self.last_polled).await;
             let Some(watcher) = self.watchers.get_mut(&self.last_polled) else { continue };
             let (events, poll) = match watcher.resume().and_then(|poll| Ok((watcher.run(&poll)?, poll))) {
                 Ok((events, _)) if events.batch.events.is_empty() => continue,
@@ -127,7 +127,7 @@ impl WatchGroup {
             // applied state, which the other watches would keep in memory while the client stalls.
             while numbers.len() < WATCHES_PER_SHARED_POLL_MAX
                 && events.batch.rest.is_none()
-                && let Some(number) = self.notifier.notified_after(self.last_polled)
+                && let Some(number) = self.notifier.peek_notified_watcher_after(self.last_polled)
                 && self.watchers.get_mut(&number).is_some_and(|watcher| watcher.try_share_poll(&poll, &events.batch))
             {
                 self.last_polled = number;

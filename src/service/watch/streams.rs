@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep_until};
 
 /// The target size of a batch of events. A batch that has reached this size ends after the last
 /// event of the current revision.
-const BATCH_BYTES: usize = 32 << 10;
+const EVENT_BATCH_TARGET_BYTES: usize = 32 << 10;
 
 /// The events that one poll of a watch returns. The events of a very large revision stay in the
 /// store, and are read page by page.
@@ -59,7 +59,7 @@ impl Events {
     /// Replaces the events that have not been read yet with the complete list `all`. No more pages
     /// need to be read from the store, so this also releases the store state that was kept for that
     /// purpose.
-    pub(crate) fn replace_pages(&mut self, all: Vec<Event>) {
+    pub(crate) fn replace_unread_events(&mut self, all: Vec<Event>) {
         self.batch.events = all;
         self.batch.rest = None;
         self.state = None;
@@ -72,7 +72,7 @@ impl Events {
         let last = rest.map_or(events.last()?.record.mod_revision, |rest| rest.revision);
         let count = Some(events.partition_point(|it| it.record.mod_revision < last)).filter(|count| *count > 0)?;
         let mut earlier = self.clone();
-        earlier.replace_pages(self.batch.events.drain(..count).collect());
+        earlier.replace_unread_events(self.batch.events.drain(..count).collect());
         earlier.batch.cursor.next = last;
         earlier.batch.progress = None;
         Some(earlier)
@@ -115,13 +115,13 @@ impl Notifier {
 
     /// Returns the lowest watcher number above `last` that has a pending notification. The
     /// notification stays pending.
-    pub(super) fn notified_after(&self, last: u64) -> Option<u64> {
+    pub(super) fn peek_notified_watcher_after(&self, last: u64) -> Option<u64> {
         self.notified.lock().unwrap_or_else(PoisonError::into_inner).range(last + 1..).next().copied()
     }
 
     /// Waits until a watcher is notified, clears the notification and returns its number. Picks the
     /// next number after `last` and wraps around, so that no watcher starves.
-    pub(super) async fn next_after(&self, last: u64) -> u64 {
+    pub(super) async fn next_notified_watcher_after(&self, last: u64) -> u64 {
         loop {
             {
                 let mut notified = self.notified.lock().unwrap_or_else(PoisonError::into_inner);
@@ -241,7 +241,7 @@ impl RangeWatchers {
 
     /// Ends all watches that do not belong to a `WatchGroup`, with the error `why`. If
     /// `ends_groups` is true, also ends the watches in groups.
-    pub(super) fn end_all(&self, why: &Error, ends_groups: bool) {
+    pub(super) fn end_all_watches(&self, why: &Error, ends_groups: bool) {
         let WatcherRegistry { watchers, ungrouped, .. } = &mut *self.registry();
         for (number, entry) in watchers.iter_mut().filter(|(number, _)| ends_groups || ungrouped.contains(number)) {
             entry.ended.get_or_insert_with(|| why.clone());
@@ -313,7 +313,7 @@ impl Watcher {
             }
             consume_budget().await;
             tokio::select! {
-                _ = self.notifier.next_after(0) => {}
+                _ = self.notifier.next_notified_watcher_after(0) => {}
                 () = sleep_until(until) => {}
                 _ = stop.changed() => {}
             }
@@ -337,8 +337,8 @@ impl Watcher {
     /// `poll` comes from [`Watcher::resume`]. The watcher is notified when there may be more
     /// events.
     pub(super) fn run(&mut self, poll: &Poll) -> Result<Events, Error> {
-        let batch = poll.run(BATCH_BYTES)?;
-        self.advance_past(poll, &batch);
+        let batch = poll.run(EVENT_BATCH_TARGET_BYTES)?;
+        self.advance_cursor_past_batch(poll, &batch);
         Ok(Events { state: batch.rest.map(|_| poll.state.clone()), revision: poll.state.machine.revision(), batch })
     }
 
@@ -350,14 +350,14 @@ impl Watcher {
             self.cursor.keys == poll.cursor.keys && self.resume().is_ok_and(|own| own.may_reuse_result_of(poll));
         if is_same {
             self.notifier.notified.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.number);
-            self.advance_past(poll, batch);
+            self.advance_cursor_past_batch(poll, batch);
         }
         is_same
     }
 
     /// Advances the cursor past the events in `batch`, which `poll` has returned. If more events or
     /// an error may already be waiting, notifies the watcher so that it polls again.
-    fn advance_past(&mut self, poll: &Poll, batch: &Batch) {
+    fn advance_cursor_past_batch(&mut self, poll: &Poll, batch: &Batch) {
         self.cursor.next = batch.cursor.next;
         if !self.streams.wait(self.number, poll, &self.cursor) {
             self.notifier.notify(self.number);
@@ -404,7 +404,7 @@ mod tests {
         });
         streams.advance(state_after(&["a", "c"]));
         assert_eq!(
-            [&notifier_a, &notifier_b].map(|notifier| notifier.next_after(0).now_or_never().is_some()),
+            [&notifier_a, &notifier_b].map(|notifier| notifier.next_notified_watcher_after(0).now_or_never().is_some()),
             [true, false]
         );
         streams.remove(a);

@@ -110,7 +110,7 @@ impl Repair {
 
     /// Waits until the peers have granted the repair by registering this node's new disk ID.
     /// Returns the identity record for the new, empty store.
-    pub async fn until_granted(&mut self) -> Record {
+    pub async fn wait_for_repair_grant(&mut self) -> Record {
         let record = self.granted.wait_for(Option::is_some).await.ok().and_then(|record| record.clone());
         match record {
             Some(record) => record,

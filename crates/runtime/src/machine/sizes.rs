@@ -14,17 +14,17 @@ use paxos_model::replica::settings::Change;
 use stateright::actor::Id;
 
 /// The memory that a request, operation or message takes in addition to its keys and values.
-pub(crate) const OVERHEAD_BYTES: usize = 128;
+pub(crate) const MEMORY_OVERHEAD_BYTES: usize = 128;
 /// The unit, in bytes, in which the message decoder counts the elements of sequences. The decoder
 /// limits their number in one message, and counts a large element once for each such unit of memory
 /// that it takes.
-pub(crate) const ELEMENT_BYTES: usize = 80;
+pub(crate) const BYTES_PER_DECODED_ELEMENT: usize = 80;
 
 /// Estimates the memory that `request` takes, in bytes.
 pub(crate) fn request_memory<M: Hosted>(request: &RequestOf<M>) -> usize {
     match request {
         Request::Write { act, .. } => act_memory::<M>(act),
-        Request::Read(_) | Request::LocalRead(_) => OVERHEAD_BYTES,
+        Request::Read(_) | Request::LocalRead(_) => MEMORY_OVERHEAD_BYTES,
     }
 }
 
@@ -35,13 +35,13 @@ pub(crate) fn message_memory<M: Hosted>(message: &MessageOf<M>) -> usize {
         Payload::Operations(operations) => operations_memory::<M>(operations),
         Payload::Entries(entries) => entries.iter().map(entry_memory::<M>).sum(),
         Payload::Votes(votes) => {
-            OVERHEAD_BYTES + votes.iter().map(|vote| entry_memory::<M>(&vote.entry)).sum::<usize>()
+            MEMORY_OVERHEAD_BYTES + votes.iter().map(|vote| entry_memory::<M>(&vote.entry)).sum::<usize>()
         }
         Payload::Chunk(_, pieces) => {
             let bytes = |(key, item): &(_, _)| Executor::<M>::piece_bytes(key, item);
-            OVERHEAD_BYTES + pieces.iter().map(bytes).sum::<usize>()
+            MEMORY_OVERHEAD_BYTES + pieces.iter().map(bytes).sum::<usize>()
         }
-        _ => OVERHEAD_BYTES,
+        _ => MEMORY_OVERHEAD_BYTES,
     }
 }
 
@@ -52,21 +52,21 @@ fn entry_memory<M: Hosted>(entry: &Entry<M::Command>) -> usize {
 fn operations_memory<M: Hosted>(operations: &[Operation<M::Command>]) -> usize {
     let bytes = |operation: &_| match operation {
         Operation::InSession { act, .. } => act_memory::<M>(act),
-        Operation::Open { .. } => OVERHEAD_BYTES,
+        Operation::Open { .. } => MEMORY_OVERHEAD_BYTES,
     };
-    OVERHEAD_BYTES + operations.iter().map(bytes).sum::<usize>()
+    MEMORY_OVERHEAD_BYTES + operations.iter().map(bytes).sum::<usize>()
 }
 
 fn act_memory<M: Hosted>(act: &Act<M::Command>) -> usize {
     match act {
-        Act::Apply(command) => OVERHEAD_BYTES + M::memory(command),
-        Act::ChangeSettings(changes) => OVERHEAD_BYTES + changes.len() * size_of::<Change>(),
-        Act::ChangeMembers { members, .. } => OVERHEAD_BYTES + members.len() * size_of::<(Id, Role)>(),
+        Act::Apply(command) => MEMORY_OVERHEAD_BYTES + M::memory(command),
+        Act::ChangeSettings(changes) => MEMORY_OVERHEAD_BYTES + changes.len() * size_of::<Change>(),
+        Act::ChangeMembers { members, .. } => MEMORY_OVERHEAD_BYTES + members.len() * size_of::<(Id, Role)>(),
         Act::Register { registration, .. } => {
             let Registration { rpc, http, store, promotion: _ } = &**registration;
-            OVERHEAD_BYTES + rpc.len() + http.len() + store.len()
+            MEMORY_OVERHEAD_BYTES + rpc.len() + http.len() + store.len()
         }
-        Act::OpenSession | Act::ExpireSession(_) | Act::ExpireUnused(_) | Act::RaiseLevel(_) => OVERHEAD_BYTES,
+        Act::OpenSession | Act::ExpireSession(_) | Act::ExpireUnused(_) | Act::RaiseLevel(_) => MEMORY_OVERHEAD_BYTES,
     }
 }
 

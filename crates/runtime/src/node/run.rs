@@ -56,7 +56,7 @@ pub(crate) fn launch<M: Hosted, E: From<Failure> + Send + 'static>(
 ) -> Result<LaunchedNode<M, E>, String> {
     settings.options.validate()?;
     store.allow_compaction(Configurations::new(settings.configuration.clone()));
-    let stored = stored.or_else(|| Some(store.identity().first_value_of()));
+    let stored = stored.or_else(|| Some(store.identity().initial_durable_state()));
     let usage = store.usage();
     let router = Arc::new(OutputRouter::with_memory(settings.id, peers, trace, memory));
     router.start_granting(&mut *store, stored.as_ref());
@@ -134,7 +134,7 @@ fn run_disk<M: Hosted>(
         let mut completion = if syncs { router.health_samples.time_commit(run) } else { run() };
         idle_at = now() + STORE_IDLE_DELAY;
         if let Outcome::Full { stored, .. } = &mut completion.outcome {
-            stored.get_or_insert_with(|| store.identity().first_value_of());
+            stored.get_or_insert_with(|| store.identity().initial_durable_state());
         }
         let has_work = !matches!(&completion.outcome, Outcome::Committed(to_self, _) if to_self.is_empty());
         if matches!(completion.outcome, Outcome::Committed(..))

@@ -11,7 +11,7 @@
 //! A node closes the connection when it receives a tag that it does not know. So a variant is sent
 //! only to peers that have advertised support for it in their handshake.
 
-use crate::machine::sizes::ELEMENT_BYTES;
+use crate::machine::sizes::BYTES_PER_DECODED_ELEMENT;
 use crate::machine::{Hosted, append_encoded};
 use crate::node::flow::probe::Probe;
 use paxos_model::encoding::{self, Bounds};
@@ -93,7 +93,8 @@ impl<M: Hosted> SideFrame<M> {
 /// Decodes a follower's request to renew leases, or the leader's answer, in bounded memory. Rejects
 /// a request with a command that followers may not hand to the leader in this way.
 fn decode_delegation<M: Hosted>(payload: &[u8]) -> Option<Delegation<M::Command, M::Reply>> {
-    let bounds = Bounds { elements: DELEGATION_BYTES_MAX, element_bytes: ELEMENT_BYTES, nesting: M::NESTING_MAX };
+    let bounds =
+        Bounds { elements: DELEGATION_BYTES_MAX, element_bytes: BYTES_PER_DECODED_ELEMENT, nesting: M::NESTING_MAX };
     let mut deserializer = postcard::Deserializer::from_bytes(payload);
     let delegation: Delegation<M::Command, M::Reply> = encoding::deserialize(&mut deserializer, bounds).ok()?;
     let is_allowed = match &delegation {

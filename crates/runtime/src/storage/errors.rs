@@ -118,14 +118,14 @@ impl OpenError {
 
 /// Describes the unsupported disk format `found` for an error message, and says what to do.
 fn describe_unsupported_format(found: u32) -> String {
-    let draft = found % identity::DRAFT_FACTOR;
-    let release_format = found / identity::DRAFT_FACTOR;
+    let draft = found % identity::DRAFT_FORMAT_MULTIPLIER;
+    let release_format = found / identity::DRAFT_FORMAT_MULTIPLIER;
     let newest_supported = identity::FORMAT;
     if identity::is_known_format(found) {
         format!(
             "format {found}, for a feature level that this program's state machine does not support: run the program that wrote it"
         )
-    } else if found > identity::DRAFT_FACTOR {
+    } else if found > identity::DRAFT_FORMAT_MULTIPLIER {
         format!(
             "draft {draft} of format {release_format}, which no release reads: run the version that wrote it, and move its data \
              by a backup"

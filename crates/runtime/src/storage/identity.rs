@@ -23,9 +23,9 @@ use std::fmt;
 /// - Format 9 can hold data of feature level 4. Its layout is that of format 8.
 pub const FORMAT: u32 = 9;
 /// The factor in the version number of a disk format that is still in development. Each draft of
-/// such a format is numbered `format * DRAFT_FACTOR + draft`. For example, 8007 was draft 7 of
+/// such a format is numbered `format * DRAFT_FORMAT_MULTIPLIER + draft`. For example, 8007 was draft 7 of
 /// format 8.
-pub(super) const DRAFT_FACTOR: u32 = 1000;
+pub(super) const DRAFT_FORMAT_MULTIPLIER: u32 = 1000;
 /// Disk format 5, which only unreleased versions wrote. It encodes the cluster's settings
 /// differently from the released formats, so it is refused.
 pub(super) const FORMAT_UNRELEASED: u32 = 5;
@@ -34,7 +34,7 @@ pub(super) const FORMAT_UNRELEASED: u32 = 5;
 pub const FORMAT_AT_LEVEL_0: u32 = 4;
 
 /// The disk format that is needed to store data of feature level `level`.
-pub(super) const fn format_at(level: u32) -> u32 {
+pub(super) const fn format_for_feature_level(level: u32) -> u32 {
     match level {
         0 => FORMAT_AT_LEVEL_0,
         1 => 6,
@@ -45,21 +45,21 @@ pub(super) const fn format_at(level: u32) -> u32 {
 }
 
 const _: () = {
-    let format = format_at(NEWEST_LEVEL);
-    let draft = if format > DRAFT_FACTOR { format % DRAFT_FACTOR } else { 0 };
+    let format = format_for_feature_level(NEWEST_LEVEL);
+    let draft = if format > DRAFT_FORMAT_MULTIPLIER { format % DRAFT_FORMAT_MULTIPLIER } else { 0 };
     assert!(
-        format > format_at(NEWEST_LEVEL - 1),
-        "`format_at` should give the newest feature level a higher disk format than the previous level"
+        format > format_for_feature_level(NEWEST_LEVEL - 1),
+        "`format_for_feature_level` should give the newest feature level a higher disk format than the previous level"
     );
     assert!(
         draft == DRAFT,
-        "the draft number in the newest feature level's disk format (see `format_at`) should equal `DRAFT`"
+        "the draft number in the newest feature level's disk format (see `format_for_feature_level`) should equal `DRAFT`"
     );
 };
 
 /// Whether this binary knows the layout of the disk format `format`.
 pub(super) fn is_known_format(format: u32) -> bool {
-    format <= FORMAT || format == format_at(NEWEST_LEVEL)
+    format <= FORMAT || format == format_for_feature_level(NEWEST_LEVEL)
 }
 
 /// The disk ID: a random number that a store gets when it is created. If a node's disk is wiped or
@@ -119,11 +119,11 @@ impl Identity {
     /// Returns the durable state with which a replica starts if it has never saved anything in this
     /// store.
     pub fn first_value(&self) -> Stored {
-        self.first_value_of()
+        self.initial_durable_state()
     }
 
     /// Like [`Identity::first_value`], for any state machine.
-    pub(crate) fn first_value_of<M: Hosted>(&self) -> StoredOf<M> {
+    pub(crate) fn initial_durable_state<M: Hosted>(&self) -> StoredOf<M> {
         StoredOf::new(Durable::of_new_store(self.store.0 as u64))
     }
 }

@@ -8,7 +8,7 @@
 
 use super::joining;
 use super::peers::dial::{DialFailure, DialTarget, PeerConnection, adjust_stall_timeout, dial};
-use super::peers::peer_queue::{PeerQueueEnd, PeerQueues};
+use super::peers::peer_queue::{PeerQueueReceiver, PeerQueues};
 use crate::addresses::{HostName, Listeners};
 pub use crate::compat::start::connect_tcp as connect;
 use crate::identity::address_book::AddressBook;
@@ -80,7 +80,13 @@ pub(crate) fn queues(book: &Arc<AddressBook>, pins: &Arc<Pins>, memory: Gauge) -
 
 /// Connects to one peer, and sends what is queued for it. Connects again whenever the connection
 /// breaks. Ends when the queue is closed.
-async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: Arc<AddressBook>, pins: Arc<Pins>) {
+async fn send_to(
+    node: u64,
+    mut address: String,
+    mut queue: PeerQueueReceiver,
+    book: Arc<AddressBook>,
+    pins: Arc<Pins>,
+) {
     let mut name = HostName::new(address.clone());
     let mut pause = BACKOFF_MIN;
     let mut answer_timeout = ANSWER_TIMEOUT;
@@ -134,7 +140,7 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
                 };
                 links.disconnected(id(node));
                 queue.connected_address.store(None);
-                drop(queue.take_back());
+                drop(queue.take_back_connection());
                 match ended {
                     Ok(()) => return,
                     Err(error) => {
@@ -172,7 +178,7 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
         // backoff, so that a peer that keeps reconnecting cannot cause a busy loop.
         sleep(BACKOFF_MIN).await;
         let _ = timeout(pause - BACKOFF_MIN, arrived.notified()).await;
-        queue.discard();
+        queue.discard_queued_messages();
         pause = (pause * 2).min(BACKOFF_MAX);
     }
 }
@@ -183,16 +189,16 @@ async fn send_to(node: u64, mut address: String, mut queue: PeerQueueEnd, book: 
 async fn write_queued(
     stream: MaybeTlsStream<TcpStream>,
     seal: Seal,
-    queue: &mut PeerQueueEnd,
+    queue: &mut PeerQueueReceiver,
     reads_urgent: bool,
 ) -> io::Result<()> {
-    let mut urgent = queue.open_urgent(reads_urgent);
+    let mut urgent = queue.open_urgent_queue(reads_urgent);
     let (mut from_peer, to_peer) = stream.into_halves();
     let mut writing_half = Some(to_peer);
     let mut buffer = Vec::new();
     let sent_bytes = metrics::counter!("paxos_peer_sent_bytes_total", group::labels(&[]));
     loop {
-        queue.lend(&mut writing_half, seal);
+        queue.lend_connection(&mut writing_half, seal);
         let mut first_urgent = None;
         let received = tokio::select! {
             Some(frame) = urgent.recv() => {
@@ -205,7 +211,7 @@ async fn write_queued(
             closed = from_peer.next() => return Err(closed.err().unwrap_or(io::ErrorKind::InvalidData.into())),
         };
         buffer.clear();
-        if let Some((lent, mut rest)) = queue.take_back() {
+        if let Some((lent, mut rest)) = queue.take_back_connection() {
             writing_half = Some(lent);
             buffer.append(&mut rest);
         }

@@ -1,7 +1,7 @@
 //! Sends and receives messages between peers over UDP. Each datagram holds a [`Hello`], which
 //! identifies the sender and the recipient, followed by one message.
 
-use super::peers::peer_queue::{PeerQueueEnd, PeerQueues};
+use super::peers::peer_queue::{PeerQueueReceiver, PeerQueues};
 use crate::addresses::HostName;
 pub use crate::compat::start::connect_udp as connect;
 use crate::identity::address_book::AddressBook;
@@ -30,9 +30,9 @@ const SENT_DATAGRAM_BYTES_MAX: usize = 1200;
 const RECEIVED_DATAGRAM_BYTES_MAX: usize = 65_507;
 /// The interval between DNS lookups of a peer's host name. The lookups stop once a TCP connection
 /// shows which of the peer's addresses works.
-const LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
+const DNS_LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the messages to a peer wait, at most, for a DNS lookup of the peer's host name.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
+const DNS_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause after receiving a datagram has failed.
 const RECEIVE_RETRY_DELAY: Duration = Duration::from_millis(20);
 /// The largest `Hello` in a datagram, in bytes. The cluster's name takes up to 64 bytes, and the
@@ -82,7 +82,7 @@ pub(crate) fn queues(book: &Arc<AddressBook>, sockets: UdpSockets, memory: Gauge
 }
 
 /// Sends what is queued for one peer, until the queue is closed.
-async fn send_to(address: String, mut queue: PeerQueueEnd, hello: Hello, sockets: UdpSockets) {
+async fn send_to(address: String, mut queue: PeerQueueReceiver, hello: Hello, sockets: UdpSockets) {
     let hello = postcard::to_stdvec(&hello).expect("serializing a `Hello` into a vector should never fail");
     let mut name = HostName::new(address.clone());
     let sent_bytes = metrics::counter!("paxos_peer_sent_bytes_total", group::labels(&[]));
@@ -92,8 +92,8 @@ async fn send_to(address: String, mut queue: PeerQueueEnd, hello: Hello, sockets
     while let Some(message) = queue.receiver.recv().await {
         queue.mark_dequeued(&message);
         let connected_address = queue.connected_address.load();
-        if connected_address.is_none() && looked_up.is_none_or(|at| at.elapsed() > LOOKUP_INTERVAL) {
-            first = name.addresses(LOOKUP_TIMEOUT).await.ok().and_then(|found| found.first().copied());
+        if connected_address.is_none() && looked_up.is_none_or(|at| at.elapsed() > DNS_LOOKUP_INTERVAL) {
+            first = name.addresses(DNS_LOOKUP_TIMEOUT).await.ok().and_then(|found| found.first().copied());
             looked_up = Some(Instant::now());
         }
         let mut framed = Vec::with_capacity(HEADER + hello.len() + message.len());

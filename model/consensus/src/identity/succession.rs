@@ -18,7 +18,7 @@ use stateright::actor::Id;
 /// cluster whose data was recovered. A handshake carries the whole list.
 const PREDECESSORS_MAX: usize = 8;
 /// The first feature level at which a cluster assigns revisions.
-const LEVEL_OF_REVISIONS: u32 = 2;
+const FIRST_FEATURE_LEVEL_WITH_REVISIONS: u32 = 2;
 
 /// An earlier cluster that `node recover` has replaced with a new one, using the data of one
 /// surviving node.
@@ -104,5 +104,5 @@ pub fn retires_survivor(address: &str, before: &[String]) -> bool {
 /// This is forbidden at the levels that have revisions. The cluster would continue from the
 /// surviving node's revision, and so reuse the revisions of the lost writes.
 pub fn may_accept_lost_writes(level: u32) -> bool {
-    level < LEVEL_OF_REVISIONS
+    level < FIRST_FEATURE_LEVEL_WITH_REVISIONS
 }

@@ -68,7 +68,7 @@ pub(super) fn group_nodes_by_cluster(overview: &ClusterOverview) -> Vec<Cluster<
             None => clusters.push(Cluster { answered: Vec::new(), nodes: vec![heard.clone()] }),
         }
     }
-    clusters.sort_by_key(|it| Reverse((it.serves(), it.answered.len())));
+    clusters.sort_by_key(|it| Reverse((it.can_serve_clients(), it.answered.len())));
     clusters
 }
 
@@ -81,13 +81,13 @@ pub(super) fn addresses<'a>(clusters: impl IntoIterator<Item = &'a Cluster<'a>>)
 }
 
 impl Cluster<'_> {
-    pub(super) fn serves(&self) -> bool {
-        self.answered.iter().any(|it| it.serves())
+    pub(super) fn can_serve_clients(&self) -> bool {
+        self.answered.iter().any(|it| it.can_serve_clients())
     }
 
     pub(super) fn describe(&self) -> String {
         let name = self.answered.first().map_or(String::new(), |it| format!(" {:?}", it.cluster));
-        let state = match self.serves() {
+        let state = match self.can_serve_clients() {
             true => "serves",
             false if self.answered.is_empty() => "did not respond, and was only seen by peers",
             false => "does not serve",
@@ -128,7 +128,7 @@ impl Cluster<'_> {
         let Some(best) = self.answered.first() else {
             return steps + ", and run `kv doctor` with the endpoints of the cluster that you keep.";
         };
-        let Some(serving) = self.answered.iter().find(|it| it.serves()) else {
+        let Some(serving) = self.answered.iter().find(|it| it.can_serve_clients()) else {
             for fenced in self.answered.iter().filter(|it| it.can_unfence()) {
                 steps += &format!("; at {} {}", fenced.setup().rpc, fenced.setup().unfence());
             }

@@ -368,7 +368,7 @@ impl FindingCollector<'_> {
         let nodes: Vec<u64> =
             rest.iter().flat_map(|other| first.members_displaced_by(other)).map(|(node, _)| node).collect();
         let (kind, title) = match nodes.is_empty() {
-            _ if !first.serves() || second.serves() => (TWO_CLUSTERS, title),
+            _ if !first.can_serve_clients() || second.can_serve_clients() => (TWO_CLUSTERS, title),
             true => (FOREIGN_NODE, format!("a node of another cluster runs at {}", clusters::addresses(rest))),
             false => (
                 TWO_CLUSTERS,
@@ -437,8 +437,10 @@ impl FindingCollector<'_> {
     fn check_fenced_nodes(&mut self) {
         let overview = self.overview;
         let mut seen = BTreeSet::new();
-        let url =
-            overview.statuses().find(|it| it.serves()).map_or(MEMBER_URL_PLACEHOLDER.into(), |it| word(&it.url()));
+        let url = overview
+            .statuses()
+            .find(|it| it.can_serve_clients())
+            .map_or(MEMBER_URL_PLACEHOLDER.into(), |it| word(&it.url()));
         let fenced = overview.voters().flat_map(|it| &it.status).filter(|it| it.fenced.is_some()).count();
         for (_, status) in overview.answered.iter().filter(|(_, it)| !it.removed && !it.memory.stays_out) {
             let rpc = status.setup().rpc;
@@ -449,8 +451,8 @@ impl FindingCollector<'_> {
             let why = why.replace(MEMBER_URL_PLACEHOLDER, &url);
             // A member whose disk was wiped may report a wrong node number, so look it up by its
             // address.
-            let mut members = overview.statuses().filter(|it| it.serves()).flat_map(|it| &it.members);
-            let works = |node: &u64| overview.statuses().any(|it| it.node == *node && it.serves());
+            let mut members = overview.statuses().filter(|it| it.can_serve_clients()).flat_map(|it| &it.members);
+            let works = |node: &u64| overview.statuses().any(|it| it.node == *node && it.can_serve_clients());
             let node = members.find(|it| it.rpc == rpc && !works(&it.node)).map(|it| it.node);
             let is_member = overview.statuses().any(|it| it.node == status.node && it.setup().rpc == rpc);
             match node.or((is_member || overview.leader.is_none()).then_some(status.node)) {

@@ -121,7 +121,7 @@ impl ClusterOverview {
         let cluster_size =
             |peer: &Status| all().filter(|it| it.cluster_id == peer.cluster_id && it.cluster == peer.cluster).count();
         let cluster_serves = |peer: &Status| {
-            all().any(|it| it.serves() && it.cluster_id == peer.cluster_id && it.cluster == peer.cluster)
+            all().any(|it| it.can_serve_clients() && it.cluster_id == peer.cluster_id && it.cluster == peer.cluster)
         };
         // Take the member list from the most up-to-date node of the largest cluster that has a
         // leader.

@@ -148,7 +148,7 @@ impl Status {
 
     /// Returns whether the node can serve clients: it knows a leader, and has been neither removed
     /// from the cluster nor barred from taking part (fenced).
-    pub(super) fn serves(&self) -> bool {
+    pub(super) fn can_serve_clients(&self) -> bool {
         self.is_active() && self.leader.is_some()
     }
 

@@ -10,7 +10,7 @@ use crate::machine::Hosted;
 use crate::memory::Gauge;
 use crate::node::flow::{Addressed, Links, SharedOutbound};
 use crate::node::health::health_samples::HealthSamples;
-use crate::node::health::round_trips::RoundTrips;
+use crate::node::health::round_trips::RoundTripTracker;
 use crate::node::requests::pending_requests::{ClientAnswer, PendingRequests};
 use crate::storage::Store;
 use crate::telemetry::group;
@@ -87,7 +87,7 @@ pub struct OutputRouter<M: Hosted = Kv> {
     pub(crate) memory: Gauge,
     clients: Arc<PendingRequests<M>>,
     trace: Option<Trace<M>>,
-    pub(crate) round_trips: RoundTrips,
+    pub(crate) round_trips: RoundTripTracker,
     pub(crate) keepalive: Keepalive,
     pub(crate) health_samples: Arc<HealthSamples>,
     space_credit: Mutex<SpaceCredit>,
@@ -98,7 +98,7 @@ impl<M: Hosted> OutputRouter<M> {
     pub(crate) fn with_memory(id: Id, peers: Arc<dyn Peers<M>>, trace: Option<Trace<M>>, memory: Gauge) -> Self {
         let health_samples = Arc::<HealthSamples>::default();
         let clients = Arc::new(PendingRequests::new(memory));
-        let round_trips = RoundTrips::new(id, health_samples.clone());
+        let round_trips = RoundTripTracker::new(id, health_samples.clone());
         let (outbound, keepalive, space_credit) = Default::default();
         let commit_seconds = metrics::histogram!("paxos_commit_seconds", group::labels(&[]));
         OutputRouter {

@@ -14,11 +14,11 @@ use paxos_model::replica::message::{Act, Entry, Message, Operation, Payload, Req
 /// The maximum number of operations in an input, and of pending log entries or requests, at which
 /// the receiving thread still handles the input itself. With more, it is faster to queue the input
 /// for the replica's own thread.
-const QUICK_ITEMS_MAX: usize = 2;
+const QUICK_PATH_OPERATIONS_MAX: usize = 2;
 
 fn are_quick_operations<M: Hosted>(operations: &[Operation<M::Command>]) -> bool {
     let is_quick = |it: &_| matches!(it, Operation::InSession { act: Act::Apply(it), .. } if M::is_quick(it));
-    (1..=QUICK_ITEMS_MAX).contains(&operations.len()) && operations.iter().all(is_quick)
+    (1..=QUICK_PATH_OPERATIONS_MAX).contains(&operations.len()) && operations.iter().all(is_quick)
 }
 
 pub(in crate::node) fn is_quick_request<M: Hosted>(request: &RequestOf<M>) -> bool {
@@ -44,7 +44,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         let is_quick = |entry: &Entry<_>| are_quick_operations::<M>(entry.operations());
         let is_steady = match &state.role {
             Role::Leading(it) => {
-                it.proposals.len() <= QUICK_ITEMS_MAX && it.proposals.values().all(|it| is_quick(&it.entry))
+                it.proposals.len() <= QUICK_PATH_OPERATIONS_MAX && it.proposals.values().all(|it| is_quick(&it.entry))
             }
             _ => state.following.is_some() && state.durable.arriving.is_none(),
         };
@@ -52,16 +52,16 @@ impl<M: Hosted> ReplicaDriver<M> {
         // Snapshots are slow: taking one frees all log entries that it covers, and committing it
         // frees the old snapshot.
         let snapshot_interval = state.executor.snapshot_every(&self.replica.options);
-        let is_between_snapshots = unapplied.start % snapshot_interval + 1 + (QUICK_ITEMS_MAX as u64)
+        let is_between_snapshots = unapplied.start % snapshot_interval + 1 + (QUICK_PATH_OPERATIONS_MAX as u64)
             < snapshot_interval
             && self.stored.snapshot.applied == state.durable.snapshot.applied;
         M::HAS_QUICK_QUERIES
             && is_between_snapshots
             && is_steady
-            && state.gateway.writes.len() + state.gateway.reads.len() <= QUICK_ITEMS_MAX
-            && unapplied
-                .enumerate()
-                .all(|(count, slot)| count < QUICK_ITEMS_MAX && state.durable.log.get(&slot).is_some_and(is_quick))
+            && state.gateway.writes.len() + state.gateway.reads.len() <= QUICK_PATH_OPERATIONS_MAX
+            && unapplied.enumerate().all(|(count, slot)| {
+                count < QUICK_PATH_OPERATIONS_MAX && state.durable.log.get(&slot).is_some_and(is_quick)
+            })
             && !(self.space.is_full() || self.is_stalled() || state.differs.is_some())
             && self.admits()
     }

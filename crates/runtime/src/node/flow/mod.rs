@@ -239,7 +239,7 @@ impl<M: Hosted> FlowControl<M> {
     fn extended_log_tail_length(&self) -> Option<u64> {
         let LinkAndDiskConditions { options: Options { tail, .. }, links, .. } = &self.conditions;
         let longest = links.values().filter(|link| link.is_connected).map(|link| link.base_round_trip).max();
-        let factor = overlap::slots_multiplier(longest?);
+        let factor = overlap::slot_usage_multiplier(longest?);
         (factor > 1 && *tail == Options::default().tail).then(|| tail * factor)
     }
 

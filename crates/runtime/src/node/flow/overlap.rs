@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 /// A link counts as long if its round trip takes at least this time. A shorter round trip is mostly
 /// processing time at the two nodes.
 pub(super) const LONG_ROUND_TRIP: Duration = Duration::from_millis(1);
-const SPACING_MIN: Duration = Duration::from_micros(250);
+const ROUND_SPACING_MIN: Duration = Duration::from_micros(250);
 
 /// Returns the duration of a disk sync (`sync`) plus a pause of one eighth of that duration. The
 /// node needs such pauses between syncs, because it can send no message while a commit is running.
@@ -31,7 +31,7 @@ pub(super) fn spacing(round_trip: Duration, sync: Duration, window: u64) -> Opti
     // Use only three quarters of the rounds that may be in flight. The rest is a reserve for late
     // answers, and for batches that are sent early because they are full.
     let even_spacing = (round_trip + sync).div_f64(window as f64 * 0.75);
-    let spacing = even_spacing.max(sync_time_with_pause(sync)).max(SPACING_MIN);
+    let spacing = even_spacing.max(sync_time_with_pause(sync)).max(ROUND_SPACING_MIN);
     (round_trip >= spacing.max(LONG_ROUND_TRIP)).then_some(spacing)
 }
 
@@ -48,7 +48,7 @@ pub(super) fn batches_max(round_trip: Duration, sync: Duration, spacing: Option<
 /// Estimates how many times more log slots the leader uses if it proposes batches without waiting
 /// for the previous one to be decided. The batches are then smaller, and each takes a slot.
 /// `round_trip` is the round-trip time of the link.
-pub(super) fn slots_multiplier(round_trip: Duration) -> u64 {
+pub(super) fn slot_usage_multiplier(round_trip: Duration) -> u64 {
     (round_trip.div_duration_f64(2 * LONG_ROUND_TRIP) as u64).clamp(1, WINDOW_MAX * 3 / 4)
 }
 
@@ -92,7 +92,7 @@ mod tests {
             (
                 spacing.map(|it| it.as_millis()),
                 batches_max(round_trip, sync, spacing).min(32),
-                slots_multiplier(round_trip),
+                slot_usage_multiplier(round_trip),
             )
         };
         assert_eq!([(200, 100), (2000, 10_000)].map(pacing), [(None, 32, 1); 2]);

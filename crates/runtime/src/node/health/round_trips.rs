@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 const MEASUREMENT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Times round trips to the peers. At most one proposal per peer is timed at once.
-pub(crate) struct RoundTrips {
+pub(crate) struct RoundTripTracker {
     node: Id,
     health_samples: Arc<HealthSamples>,
     peers: Mutex<BTreeMap<Id, PeerMeasurement>>,
@@ -37,9 +37,9 @@ struct PeerMeasurement {
     seconds: Option<Histogram>,
 }
 
-impl RoundTrips {
+impl RoundTripTracker {
     pub(crate) fn new(node: Id, health_samples: Arc<HealthSamples>) -> Self {
-        RoundTrips { node, health_samples, peers: Mutex::default() }
+        RoundTripTracker { node, health_samples, peers: Mutex::default() }
     }
 
     /// Starts a measurement if `message`, which is being sent to `peer`, is a proposal or a
@@ -101,7 +101,7 @@ mod tests {
 
     #[test]
     fn only_the_vote_for_the_measured_proposal_ends_the_measurement() {
-        let trips = RoundTrips::new(Id::from(0), Arc::default());
+        let trips = RoundTripTracker::new(Id::from(0), Arc::default());
         let peer = Id::from(1);
         let ballot = Ballot { round: 1, node: Id::from(0) };
         let awaited = || trips.peers.lock()[&peer].awaited.map(|(_, slot, _)| slot);

@@ -63,7 +63,7 @@ pub struct QueuedWrite<'a> {
 impl WriteQueues {
     /// Counts a write of `bytes` bytes as queued.
     pub fn enter(&self, bytes: usize) -> QueuedWrite<'_> {
-        let bytes = bytes + crate::machine::sizes::OVERHEAD_BYTES;
+        let bytes = bytes + crate::machine::sizes::MEMORY_OVERHEAD_BYTES;
         self.bytes.fetch_add(bytes, Relaxed);
         QueuedWrite { queues: self, bytes }
     }

@@ -6,7 +6,7 @@
 use super::gradual;
 use crate::StoredOf;
 use crate::machine::Hosted;
-use crate::storage::identity::format_at;
+use crate::storage::identity::format_for_feature_level;
 use crate::storage::lmdb::LmdbStore;
 use crate::storage::lmdb::schema::highest_level_of_entries;
 use crate::storage::space::full_disk::is_full;
@@ -179,7 +179,7 @@ impl<M: Hosted> Disk<M> for StoreFiles<M> {
         if self.skips_journal {
             return None;
         }
-        (self.lmdb.format() >= format_at(highest_level_of_entries::<M>(delta.entries())))
+        (self.lmdb.format() >= format_for_feature_level(highest_level_of_entries::<M>(delta.entries())))
             .then(|| journal::encode(delta))
     }
 

@@ -26,7 +26,7 @@ pub(crate) mod upgrade;
 pub(crate) mod verify;
 
 use super::directory::{self, Lock};
-use super::identity::{FORMAT, FORMAT_AT_LEVEL_0, Identity, format_at};
+use super::identity::{FORMAT, FORMAT_AT_LEVEL_0, Identity, format_for_feature_level};
 use super::space::budget::{SpaceBudget, SpaceShortage};
 use super::space::reserve::{SMALL_COMMIT_BYTES, retry_without_reserve};
 use super::{OpenError, SpaceClass};
@@ -231,10 +231,11 @@ impl<M: Hosted> LmdbStore<M> {
     /// only when necessary, so that earlier releases can open the store for as long as possible.
     pub(super) fn format_with(&self, value: &Durable<M>) -> u32 {
         match self.identity.format {
-            format if format >= format_at(M::highest_level()) => format,
-            format => {
-                format.max(format_at(highest_level_in_commit(&self.committed.clone().unwrap_or_default(), value)))
-            }
+            format if format >= format_for_feature_level(M::highest_level()) => format,
+            format => format.max(format_for_feature_level(highest_level_in_commit(
+                &self.committed.clone().unwrap_or_default(),
+                value,
+            ))),
         }
     }
 

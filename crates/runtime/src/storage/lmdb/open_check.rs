@@ -10,7 +10,7 @@ use super::schema::{self, IDENTITY_KEY, JOURNAL_KEY, MARKS_KEY, SETTINGS_KEY, ST
 use super::verify::{self, CommitSummary, LastCommits, UnnumberedCommit};
 use crate::machine::Hosted;
 use crate::storage::OpenError;
-use crate::storage::identity::{FORMAT_UNRELEASED, Identity, format_at, is_known_format};
+use crate::storage::identity::{FORMAT_UNRELEASED, Identity, format_for_feature_level, is_known_format};
 use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -56,7 +56,7 @@ fn check_commits(path: &Path, commits: CheckResult<LastCommits>) -> Result<(Iden
 ///
 /// If the meta pages did not change, the damage is real, because LMDB never overwrites the pages of
 /// the two commits that they point to.
-pub(crate) fn verify_concurrently(path: &Path) -> Result<Option<(Identity, u64)>, OpenError> {
+pub(crate) fn verify_despite_concurrent_writer(path: &Path) -> Result<Option<(Identity, u64)>, OpenError> {
     let read_meta_pages = || read_meta_pages(&fs::File::open(path.join(FILE)).ok()?).ok();
     let before = read_meta_pages();
     match verify(path) {
@@ -158,7 +158,9 @@ impl Identity {
     /// support.
     pub(crate) fn check_format<M: Hosted>(&self, path: &Path) -> Result<(), OpenError> {
         match self.format {
-            found if found > format_at(M::highest_level()) => Err(OpenError::Newer { path: path.into(), found }),
+            found if found > format_for_feature_level(M::highest_level()) => {
+                Err(OpenError::Newer { path: path.into(), found })
+            }
             _ => Ok(()),
         }
     }

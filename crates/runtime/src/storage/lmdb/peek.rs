@@ -2,7 +2,7 @@
 
 use super::file_names::FILE;
 use super::map::{allocate_reader_table, map_concurrently, map_locked};
-use super::open_check::{decode_identity, find_unnumbered_commit, verify_concurrently};
+use super::open_check::{decode_identity, find_unnumbered_commit, verify_despite_concurrent_writer};
 use super::schema::{self, Tables};
 use crate::StoredOf;
 use crate::machine::Hosted;
@@ -35,11 +35,11 @@ pub(crate) fn peek<M: Hosted, T>(
     lock: Option<&Lock>,
     mut read_journal: impl FnMut(&Identity, Start, bool) -> Result<T, OpenError>,
 ) -> Result<PeekedStore<M, T>, OpenError> {
-    const ATTEMPTS_MAX: u32 = 100;
+    const READ_ATTEMPTS_MAX: u32 = 100;
     if !path.join(FILE).is_file() {
         return Err(OpenError::Directory(path.into(), "the directory contains no database file".into()));
     }
-    match verify_concurrently(path) {
+    match verify_despite_concurrent_writer(path) {
         Ok(verified) => verified.map_or(Ok(()), |(identity, _)| identity.check_format::<M>(path))?,
         // Verification also fails if the last commit was written except for its transaction number.
         // That is not damage: LMDB ignores such a commit, and reads the previous one.
@@ -53,8 +53,8 @@ pub(crate) fn peek<M: Hosted, T>(
         Err(error) if error.kind() == ErrorKind::ReadOnlyFilesystem => {}
         allocated => allocated.map_err(|error| OpenError::from_io(path, &error))?,
     }
-    for _ in 0..ATTEMPTS_MAX {
-        if let Some(read) = read_once(path, lock, &mut read_journal)? {
+    for _ in 0..READ_ATTEMPTS_MAX {
+        if let Some(read) = try_read_store(path, lock, &mut read_journal)? {
             return Ok(read);
         }
     }
@@ -64,7 +64,7 @@ pub(crate) fn peek<M: Hosted, T>(
 /// Makes one attempt to read the store in `path`. Returns `None` if reading the journal failed
 /// while another process had the store open for writing. That process may have overwritten the
 /// records, so the caller tries again.
-fn read_once<M: Hosted, T>(
+fn try_read_store<M: Hosted, T>(
     path: &Path,
     lock: Option<&Lock>,
     read_journal: &mut impl FnMut(&Identity, Start, bool) -> Result<T, OpenError>,

@@ -6,7 +6,7 @@ use super::{open, value};
 use crate::Stored;
 use crate::storage::Store;
 use crate::storage::disk;
-use crate::storage::identity::{FORMAT_AT_LEVEL_0, format_at};
+use crate::storage::identity::{FORMAT_AT_LEVEL_0, format_for_feature_level};
 use paxos_model::replica::Options;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::message::{Act, Entry, Operation, OperationId, SessionId};
@@ -46,11 +46,11 @@ fn an_entry_that_raises_the_level_raises_the_format_before_it_is_stored() {
     // format in LMDB.
     value.log.insert(4, raise_level_entry());
     value.accepted.insert(4, value.promised);
-    assert_eq!(format_after_commit(path, &Arc::new(value.clone())), format_at(1));
+    assert_eq!(format_after_commit(path, &Arc::new(value.clone())), format_for_feature_level(1));
     // The format is never lowered.
     value.log.remove(&4);
     value.accepted.remove(&4);
-    assert_eq!(format_after_commit(path, &Arc::new(value)), format_at(1));
+    assert_eq!(format_after_commit(path, &Arc::new(value)), format_for_feature_level(1));
 }
 
 #[test]
@@ -67,6 +67,6 @@ fn settings_are_kept_with_a_snapshot_and_with_one_that_is_arriving() {
     replica.snapshot(0);
     for value in [arriving, replica.value] {
         let directory = tempfile::tempdir().unwrap();
-        assert_eq!(format_after_commit(directory.path(), &Arc::new(value)), format_at(1));
+        assert_eq!(format_after_commit(directory.path(), &Arc::new(value)), format_for_feature_level(1));
     }
 }

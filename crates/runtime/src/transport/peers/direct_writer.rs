@@ -45,7 +45,7 @@ impl StreamOwner {
     /// Takes the connection back for the queue task. Returns it with any bytes that a sending
     /// thread left unwritten, which must be sent first. Returns `None` if the task already has the
     /// connection.
-    pub(crate) fn take_back(&mut self) -> Option<(WritingHalf, Vec<u8>)> {
+    pub(crate) fn take_back_connection(&mut self) -> Option<(WritingHalf, Vec<u8>)> {
         match std::mem::take(self) {
             StreamOwner::Task => None,
             StreamOwner::Senders(stream, ..) => Some((stream, Vec::new())),
@@ -116,8 +116,8 @@ mod tests {
             matches!(writer.lock().write([&message].into_iter(), &Counter::noop()), Written::Nothing),
             "it is the task's turn"
         );
-        let (mut to_peer, rest) = writer.lock().take_back().expect("it was lent");
-        assert!(writer.lock().take_back().is_none());
+        let (mut to_peer, rest) = writer.lock().take_back_connection().expect("it was lent");
+        assert!(writer.lock().take_back_connection().is_none());
         let writing = async move { to_peer.write_all(&rest).await };
         let mut arrived = Vec::new();
         let (written, read) = tokio::join!(writing, peer.read_to_end(&mut arrived));

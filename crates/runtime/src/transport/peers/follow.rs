@@ -17,11 +17,11 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at};
 /// How long a node with an empty store waits for peers to connect, before it bootstraps a cluster
 /// without `node init`. The node may be a member of an existing cluster that has lost its disk. The
 /// other members then connect once a second, so the node learns of that cluster within this time.
-const STARTUP_WAIT: Duration = Duration::from_secs(2);
+const STARTUP_WAIT_FOR_PEERS: Duration = Duration::from_secs(2);
 /// How long a paused node must get no connection from another cluster before it resumes. A node
 /// pauses if such connections suggest that it has bootstrapped a second cluster by mistake. The
 /// time is long enough for a handshake over a slow link.
-const QUIET_TIME_TO_RESUME: Duration = Duration::from_secs(4);
+const OTHER_CLUSTER_SILENCE_BEFORE_RESUME: Duration = Duration::from_secs(4);
 /// How often the node updates its identity record from the replica's state, and saves it, while the
 /// cluster settings stay the same.
 const IDENTITY_UPDATE_INTERVAL: Duration = Duration::from_millis(250);
@@ -29,7 +29,7 @@ const IDENTITY_UPDATE_INTERVAL: Duration = Duration::from_millis(250);
 /// Watches the cluster settings that `node` has applied. When they change, updates the peers' send
 /// queues, their recorded disk IDs and the feature level that peers must support. Runs until the
 /// task is aborted.
-pub(crate) async fn follow_log<M: Hosted>(
+pub(crate) async fn follow_cluster_settings<M: Hosted>(
     book: Arc<AddressBook>,
     pins: Arc<Pins>,
     queues: [PeerQueues; 2],
@@ -38,7 +38,7 @@ pub(crate) async fn follow_log<M: Hosted>(
 ) {
     let mut log = node.common();
     let Ok(stored) = log.wait_for(|log| *log != Common::default()).await.map(|log| log.clone()) else { return };
-    init_dialing(&book, addresses_by_number(node, &named_peers).await.unwrap_or_default(), &pins, &stored);
+    init_dialing(&book, addresses_by_node_number(node, &named_peers).await.unwrap_or_default(), &pins, &stored);
     let mut has_cluster_id = stored.settings.is_some();
     let mut known = pins.roster.known.subscribe();
     loop {
@@ -68,7 +68,7 @@ pub(crate) async fn follow_log<M: Hosted>(
 }
 
 /// Converts `named`, which holds addresses by member name, to addresses by node number.
-async fn addresses_by_number<M: Hosted>(node: NodeHandle<M>, named: &[(String, String)]) -> Option<Addresses> {
+async fn addresses_by_node_number<M: Hosted>(node: NodeHandle<M>, named: &[(String, String)]) -> Option<Addresses> {
     named.first()?;
     let state = node.applied().await.ok()?;
     let address = |node| {
@@ -117,7 +117,7 @@ fn init_dialing(book: &AddressBook, named: Addresses, pins: &Pins, stored: &Comm
 
 /// Ends the period at startup in which a node with a new address waits for a peer to dial it. Logs
 /// a warning if the node must keep waiting.
-fn end_wait_for_dial(pins: &Pins) {
+fn end_wait_for_incoming_peer(pins: &Pins) {
     let known = &pins.roster.known;
     known.send_if_modified(|known| known.dialing.listened());
     if known.borrow().dialing.awaits_dial() {
@@ -131,8 +131,8 @@ fn end_wait_for_dial(pins: &Pins) {
 }
 
 /// Keeps this node's identity record up to date: periodically updates the record from the replica's
-/// state, and saves any changes. Also drives the identity's two timers, [`STARTUP_WAIT`] and
-/// [`QUIET_TIME_TO_RESUME`]. Runs until the task is aborted.
+/// state, and saves any changes. Also drives the identity's two timers, [`STARTUP_WAIT_FOR_PEERS`] and
+/// [`OTHER_CLUSTER_SILENCE_BEFORE_RESUME`]. Runs until the task is aborted.
 pub(crate) async fn maintain_identity(pins: Arc<Pins>) {
     pins.roster.until_started().await;
     // Count intervals instead of reading the clock, so that time in which the process is suspended
@@ -145,13 +145,13 @@ pub(crate) async fn maintain_identity(pins: Arc<Pins>) {
             () = pins.save_requested.notified() => {}
             _ = intervals.tick() => {
                 listened = listened.saturating_add(IDENTITY_UPDATE_INTERVAL);
-                if listened.as_millis().is_multiple_of(QUIET_TIME_TO_RESUME.as_millis()) {
+                if listened.as_millis().is_multiple_of(OTHER_CLUSTER_SILENCE_BEFORE_RESUME.as_millis()) {
                     pins.apply(|identity, view| identity.end_pause_unless_renewed(view));
                 }
-                if listened == STARTUP_WAIT {
+                if listened == STARTUP_WAIT_FOR_PEERS {
                     let _ended = pins.initial_handshakes.write().await;
                     pins.apply(|identity, _| identity.listened());
-                    end_wait_for_dial(&pins);
+                    end_wait_for_incoming_peer(&pins);
                 }
             }
         }

@@ -83,7 +83,7 @@ type ConnectedAddress = Arc<AtomicCell<Option<SocketAddr>>>;
 
 /// A function that starts the task which connects to a peer and sends the queued messages. Its
 /// arguments are the peer's number, the peer's address, and the receiving end of the queue.
-type StartTask = dyn Fn(u64, String, PeerQueueEnd) + Send + Sync;
+type StartSenderTask = dyn Fn(u64, String, PeerQueueReceiver) + Send + Sync;
 
 /// The queues to all peers, for one transport. Clones share the queues.
 #[derive(Clone)]
@@ -93,7 +93,7 @@ pub struct PeerQueues {
     node: u64,
     /// The address and the queue of each peer.
     queues: Arc<RwLock<BTreeMap<Id, (String, PeerQueue)>>>,
-    start_task: Arc<StartTask>,
+    start_task: Arc<StartSenderTask>,
     pub(crate) links: Arc<Links>,
 }
 
@@ -103,7 +103,7 @@ impl PeerQueues {
     pub(crate) fn new(
         book: &AddressBook,
         memory: Gauge,
-        start_task: impl Fn(u64, String, PeerQueueEnd) + Send + Sync + 'static,
+        start_task: impl Fn(u64, String, PeerQueueReceiver) + Send + Sync + 'static,
     ) -> PeerQueues {
         let node = book.me.from;
         let queues = PeerQueues {
@@ -176,7 +176,7 @@ impl PeerQueues {
 
 /// The receiving end of the queue to one peer. It belongs to the task that sends the queued
 /// messages.
-pub(crate) struct PeerQueueEnd {
+pub(crate) struct PeerQueueReceiver {
     pub(crate) receiver: mpsc::Receiver<Encoded>,
     writer: Arc<DirectWriter>,
     queued: Arc<QueuedBytes>,
@@ -196,14 +196,14 @@ const URGENT_FRAMES_MAX: usize = 8 * 1024;
 const URGENT_BYTES_BUDGET: usize = 1 << 20;
 
 impl PeerQueue {
-    fn new(node: u64, peer: u64, links: Arc<Links>, memory: Gauge) -> (PeerQueue, PeerQueueEnd) {
+    fn new(node: u64, peer: u64, links: Arc<Links>, memory: Gauge) -> (PeerQueue, PeerQueueReceiver) {
         let (sender, receiver) = mpsc::channel(QUEUED_MESSAGES_MAX);
         let gauge = crate::telemetry::metrics::peer_queue_bytes_gauge(node, peer);
         let queued = Arc::new(QueuedBytes { bytes: 0.into(), gauge });
         let writer = Arc::new(DirectWriter::default());
         let connected_address = ConnectedAddress::default();
         let urgent = UrgentQueue::default();
-        let end = PeerQueueEnd { receiver, writer, queued, connected_address, urgent, links };
+        let end = PeerQueueReceiver { receiver, writer, queued, connected_address, urgent, links };
         let queued = end.queued.clone();
         let writer = end.writer.clone();
         let connected_address = end.connected_address.clone();
@@ -243,10 +243,10 @@ fn log_queue_full(dst: Id, bytes: usize) {
     dropped("queue_full", format_args!("the queue to node {dst:?} is full: {limit}"));
 }
 
-impl PeerQueueEnd {
+impl PeerQueueReceiver {
     /// Opens, for a new connection, the queue of frames that overtake ordinary messages. The queue
     /// stays empty unless the peer supports such frames (`is_supported`).
-    pub(crate) fn open_urgent(&self, is_supported: bool) -> mpsc::Receiver<Encoded> {
+    pub(crate) fn open_urgent_queue(&self, is_supported: bool) -> mpsc::Receiver<Encoded> {
         let (sender, receiver) = mpsc::channel(URGENT_FRAMES_MAX);
         *self.urgent.lock() = is_supported.then_some(sender);
         receiver
@@ -254,7 +254,7 @@ impl PeerQueueEnd {
 
     /// If nothing is queued, lends `stream` to the threads that send messages, so that they can
     /// write to it directly.
-    pub(crate) fn lend(&self, stream: &mut Option<WritingHalf>, seal: Seal) {
+    pub(crate) fn lend_connection(&self, stream: &mut Option<WritingHalf>, seal: Seal) {
         // While this lock is held, no other thread can queue a message.
         let mut owner = self.writer.lock();
         if self.receiver.is_empty()
@@ -267,8 +267,8 @@ impl PeerQueueEnd {
     /// Ends direct writes by other threads, and gives the connection back to the queue task.
     /// Returns the connection with any bytes that those threads left unwritten, which must be sent
     /// first. Returns `None` if the connection was not lent to them.
-    pub(crate) fn take_back(&self) -> Option<(WritingHalf, Vec<u8>)> {
-        self.writer.lock().take_back()
+    pub(crate) fn take_back_connection(&self) -> Option<(WritingHalf, Vec<u8>)> {
+        self.writer.lock().take_back_connection()
     }
 
     /// Subtracts the size of `message`, which was taken from the queue, from the total of queued
@@ -279,7 +279,7 @@ impl PeerQueueEnd {
 
     /// Drops all queued messages, since the peer could not be reached. Dropping them is safe,
     /// because the replica resends any message that is still needed.
-    pub(crate) fn discard(&mut self) {
+    pub(crate) fn discard_queued_messages(&mut self) {
         while let Ok(message) = self.receiver.try_recv() {
             self.mark_dequeued(&message);
             // An empty message was only there to wake the queue task.

@@ -8,7 +8,7 @@ use crate::Msg;
 use crate::machine::Hosted;
 use crate::machine::mvcc::COMMAND_BYTES_MAX;
 use crate::machine::sizes;
-use crate::machine::sizes::ELEMENT_BYTES;
+use crate::machine::sizes::BYTES_PER_DECODED_ELEMENT;
 use crate::node::Envelope;
 use crate::storage::identity::StoreId;
 use paxos_model::encoding::{self, Bounds};
@@ -109,7 +109,7 @@ pub fn with_report(encoded: &[u8], report: &Report) -> Vec<u8> {
 #[doc(hidden)]
 pub fn decode_envelope<M: Hosted>(bytes: &[u8]) -> Option<Envelope<M>> {
     let bounds = match M::IS_BUILT_IN {
-        true => Bounds { elements: ELEMENTS_MAX, element_bytes: ELEMENT_BYTES, nesting: M::NESTING_MAX },
+        true => Bounds { elements: ELEMENTS_MAX, element_bytes: BYTES_PER_DECODED_ELEMENT, nesting: M::NESTING_MAX },
         false => Bounds::for_encoded_length(bytes.len(), ELEMENTS_MAX, M::NESTING_MAX),
     };
     let mut bytes = postcard::Deserializer::from_bytes(bytes);

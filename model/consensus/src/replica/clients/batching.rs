@@ -84,9 +84,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             if count < gathered {
                 CoveragePoint::BatchFullOfBytes.hit();
             }
-            let Some(count) = self.count_within_credit(count, credit) else {
+            let Some(count) = self.count_operations_within_reserved_space(count, credit) else {
                 LaterPoint::ValueLacksCredit.hit();
-                self.ask_for_credit();
+                self.request_space_reports();
                 break;
             };
             if count > 1 {

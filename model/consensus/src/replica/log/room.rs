@@ -263,7 +263,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Returns how many of the first `count` queued operations fit into `credit`, the bytes of disk
     /// space that a quorum has reserved. Operations always fit as long as none of them adds data.
     /// Returns `None` if not even the first operation fits.
-    pub(crate) fn count_within_credit(&self, count: usize, credit: Option<u64>) -> Option<usize> {
+    pub(crate) fn count_operations_within_reserved_space(&self, count: usize, credit: Option<u64>) -> Option<usize> {
         let (Role::Leading(leader), Some(credit)) = (&self.state.role, credit) else { return Some(count) };
         // Fast path: a batch of several operations never exceeds `bytes_max` bytes, so it fits if
         // at least that much space is reserved.
@@ -287,7 +287,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// then proposes a no-op. If the votes for the no-op still report too little space, the leader
     /// drops the queued writes that add data, so that deletes do not wait behind them. The nodes
     /// that took those writes from clients resend them until their deadlines pass.
-    pub(crate) fn ask_for_credit(&mut self) {
+    pub(crate) fn request_space_reports(&mut self) {
         let Durable { log, decided, .. } = &*self.state.durable;
         // The leader requests new space reports by proposing a no-op. So if the last decided entry
         // is a no-op, the voters have just reported. If a snapshot has already replaced that entry,
