@@ -11,7 +11,7 @@
 //!   shortage: see `listener/stalls.rs`.
 
 use paxos_runtime::memory::Gauge;
-use paxos_runtime::memory::shares::{self, ALL_PERMITS, permits_for};
+use paxos_runtime::memory::shares::{self, MEMORY_BUDGET_PERMITS, permits_for_bytes};
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
@@ -84,7 +84,7 @@ struct UploadQueue {
 
 impl UploadQueue {
     fn new() -> UploadQueue {
-        UploadQueue { memory: Semaphore::new(ALL_PERMITS), demoted_waiter_slot: Semaphore::new(1) }
+        UploadQueue { memory: Semaphore::new(MEMORY_BUDGET_PERMITS), demoted_waiter_slot: Semaphore::new(1) }
     }
 }
 
@@ -103,7 +103,7 @@ impl MemoryPools {
             upload_waits_started: 0.into(),
             slow_upload_aborted: Notify::new(),
             unsent_bytes: 0.into(),
-            large_window_memory: Semaphore::new(ALL_PERMITS),
+            large_window_memory: Semaphore::new(MEMORY_BUDGET_PERMITS),
         })
     }
 
@@ -121,7 +121,7 @@ impl MemoryPools {
     /// Returns how many permits a connection has to take from the semaphore `large_window_memory`
     /// in order to use an HTTP/2 receive window of `bytes` bytes.
     pub(super) fn permits_for_window(&self, bytes: u32) -> u32 {
-        permits_for(bytes as usize, self.reservable_bytes() / 2)
+        permits_for_bytes(bytes as usize, self.reservable_bytes() / 2)
     }
 
     /// Reserves `bytes` of the send buffer space that all connections share. Returns false if too
@@ -203,7 +203,7 @@ impl ConnectionShare {
             largest_upload_bytes: 0.into(),
             read_permits: Semaphore::new(ALL_CALL_PERMITS),
             write_permits: Semaphore::new(ALL_CALL_PERMITS),
-            uploads: Arc::new(Semaphore::new(ALL_PERMITS)),
+            uploads: Arc::new(Semaphore::new(MEMORY_BUDGET_PERMITS)),
         }
     }
 }
@@ -301,14 +301,14 @@ impl ConnectionShare {
         let own = self
             .uploads
             .clone()
-            .acquire_many_owned(permits_for(bytes, self.pools.large_upload_budget_bytes() / 2))
+            .acquire_many_owned(permits_for_bytes(bytes, self.pools.large_upload_budget_bytes() / 2))
             .await;
         let pools: &'static MemoryPools = self.pools;
         let (queue, count) = match bytes {
             ..=MEDIUM_REQUEST_BYTES_MAX => {
-                (&pools.medium_uploads, permits_for(bytes, pools.memory.share(shares::MEDIUM_UPLOADS, 128 << 20)))
+                (&pools.medium_uploads, permits_for_bytes(bytes, pools.memory.share(shares::MEDIUM_UPLOADS, 128 << 20)))
             }
-            _ => (&pools.large_uploads, permits_for(bytes, pools.large_upload_budget_bytes())),
+            _ => (&pools.large_uploads, permits_for_bytes(bytes, pools.large_upload_budget_bytes())),
         };
         let all = match queue.memory.try_acquire_many(count) {
             Ok(permit) => Some(permit),

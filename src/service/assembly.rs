@@ -208,7 +208,7 @@ impl Service {
             compacted: store.compacted(),
             revision: store.revision(),
             history_bytes: store.history_bytes(),
-            key_bytes: store.present_bytes(),
+            key_bytes: store.current_keys_disk_bytes(),
         })
     }
 

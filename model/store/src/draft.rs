@@ -108,7 +108,7 @@ pub(super) fn next_ver(present: &Record) -> u64 {
 impl<'a> Draft<'a> {
     /// Creates a draft for a write request that is being applied from the log.
     pub(super) fn for_write(store: &'a Mvcc) -> Draft<'a> {
-        let (mode, more_keys) = match store.request_ceiling() {
+        let (mode, more_keys) = match store.hard_request_limits() {
             Some(_) => (DraftMode::WriteAnySize, SCAN_BUDGET_PER_STORED_KEY * store.keyspace.key_count_upper_bound()),
             None => (DraftMode::Write, 0),
         };

@@ -61,7 +61,7 @@ impl Mvcc {
     /// keys that the request has already attached to it.
     pub(super) fn check_lease_capacity(&self, id: LeaseId, added: isize) -> Result<(), Error> {
         self.lease(id).ok_or(Error::LeaseNotFound)?;
-        if self.request_ceiling().is_some()
+        if self.hard_request_limits().is_some()
             || self.keyspace.leased_keys(id).len().saturating_add_signed(added) < KEYS_MAX
         {
             Ok(())

@@ -371,7 +371,7 @@ impl Mvcc {
         let allowed = allowed.and_then(|()| self.check_no_unfinished_restore());
         let reads_keys = matches!(read, Read::Get(_) | Read::Range(_) | Read::Txn(_));
         let allowed = allowed.and_then(|()| if reads_keys { self.check_alarm(AlarmKind::Corrupt) } else { Ok(()) });
-        let valid = allowed.and_then(|()| read.validate_within(self.request_ceiling()));
+        let valid = allowed.and_then(|()| read.validate_within(self.hard_request_limits()));
         self.make_reply(valid.and_then(|()| match read {
             Read::Get(key) => Ok(Response::Record(self.get(key))),
             Read::Range(range) => draft.range(range).map(Response::Range),
@@ -396,7 +396,7 @@ impl Mvcc {
         let allowed = self.check_level().and_then(|()| self.check_seed_caller(caller, request));
         let allowed = allowed.and_then(|()| self.authorize_all(caller, &required));
         let allowed = allowed.and_then(|()| self.check_allowed_during_restore(request));
-        let valid = allowed.and_then(|()| request.validate_within(self.request_ceiling()));
+        let valid = allowed.and_then(|()| request.validate_within(self.hard_request_limits()));
         let earlier_attempt = valid.and_then(|()| match idempotency_key {
             Some(key) => self.find_earlier_attempt(caller, key, request),
             None => Ok(None),

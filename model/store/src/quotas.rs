@@ -86,7 +86,7 @@ impl Mvcc {
     /// the nodes are configured to accept. Returns `None` below feature level 3: see
     /// [`super::Request::validate_within`].
     #[doc(hidden)]
-    pub fn request_ceiling(&self) -> Option<RequestLimits> {
+    pub fn hard_request_limits(&self) -> Option<RequestLimits> {
         (self.head.level >= LEVEL_3).then_some(RequestLimits::CEILING)
     }
 
@@ -94,7 +94,7 @@ impl Mvcc {
     /// Returns `None` below feature level 3.
     #[doc(hidden)]
     pub fn request_limits(&self) -> Option<RequestLimits> {
-        self.request_ceiling().and(Some(self.quotas.requests))
+        self.hard_request_limits().and(Some(self.quotas.requests))
     }
 
     /// Returns the size of the largest request that any node accepts, in bytes.
@@ -135,7 +135,7 @@ impl Mvcc {
 
     /// Returns the approximate disk space that the current keys need, in bytes.
     #[doc(hidden)]
-    pub fn present_bytes(&self) -> u64 {
+    pub fn current_keys_disk_bytes(&self) -> u64 {
         self.keyspace.totals.bytes
     }
 

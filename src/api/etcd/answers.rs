@@ -301,9 +301,8 @@ fn take_record_lists(
 ) {
     match response {
         OperationResponse::Range(mvcc::RangeResponse { records, .. })
-        | OperationResponse::Delete { previous: records, .. } => {
-            lists.push(MeasuredList { items: deferred_records.next_or(std::mem::take(records)), length: 0 })
-        }
+        | OperationResponse::Delete { previous: records, .. } => lists
+            .push(MeasuredList { items: deferred_records.next_deferred_or_inline(std::mem::take(records)), length: 0 }),
         OperationResponse::Txn(txn) => {
             txn.responses.iter_mut().for_each(|it| take_record_lists(it, deferred_records, lists))
         }

@@ -27,7 +27,7 @@ const LEADER_FIELD_MISSING_MESSAGE: Status = Code::Unknown.with_text("\"leader\"
 /// read later, they come from `deferred_records`. Otherwise they are the records in `listed`. Use
 /// this only for ranges with few records.
 fn collect_records(deferred_records: &mut DeferredRecords, listed: Vec<Record>) -> Vec<Record> {
-    let mut records = deferred_records.next_or(listed);
+    let mut records = deferred_records.next_deferred_or_inline(listed);
     std::iter::from_fn(|| records.next_page()).flatten().collect()
 }
 

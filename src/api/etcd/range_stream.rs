@@ -131,7 +131,7 @@ pub(super) async fn range_stream(call: &Call, inbox: &mut RequestReceiver, outbo
             Code::Internal.with_text("the state machine answered a range request with a response of the wrong type")
         );
     };
-    let records = deferred_records.next_or(range.records);
+    let records = deferred_records.next_deferred_or_inline(range.records);
     let bytes = body::total_bytes(&records, record_field_len).await;
     let parts = RangeSplitter {
         unread: records,

@@ -137,8 +137,10 @@ async fn release_memory_when_needed(
     share: Arc<ConnectionShare>,
 ) -> Option<()> {
     let started_at = Instant::now();
-    until_version_compacted(&service, || response.strong_count() == 0 || pinned_resource.is_awaited(service.memory()))
-        .await;
+    until_version_compacted(&service, || {
+        response.strong_count() == 0 || pinned_resource.is_needed_by_other_request(service.memory())
+    })
+    .await;
     loop {
         {
             let response = response.upgrade()?;
@@ -150,7 +152,11 @@ async fn release_memory_when_needed(
             if unread.reservation.is_some() {
                 break;
             }
-            let timeout = if pinned_resource.is_awaited(service.memory()) { CHECK_INTERVAL } else { READ_TIMEOUT };
+            let timeout = if pinned_resource.is_needed_by_other_request(service.memory()) {
+                CHECK_INTERVAL
+            } else {
+                READ_TIMEOUT
+            };
             if idle_time >= timeout {
                 return unread.rest.take().map(drop);
             }

@@ -3,7 +3,7 @@
 use super::conditions;
 use super::encoding::Encoding;
 use super::errors::{ErrorCode, HttpError};
-use super::records::{check_text, saturating_i64, write_field, write_keys};
+use super::records::{check_encodable, saturating_i64, write_field, write_keys};
 use super::request::HttpRequest;
 use super::response::{self, HandlerResult, HttpResponse};
 use crate::api::body::Body;
@@ -76,7 +76,7 @@ pub(super) async fn get(service: &Service, request: &HttpRequest, rest: &str) ->
     } else if condition.none_of.is_some_and(|versions| versions.include(&record)) {
         Ok(with_optional_revision(revision, response::not_modified(record.ver)))
     } else {
-        check_text(encoding, [&record.key, &record.value])?;
+        check_encodable(encoding, [&record.key, &record.value])?;
         let response = JsonEntry { record: &record, encoding, shows_lease: false }.response(200);
         Ok(with_optional_revision(revision, response::with_cluster_id(response, service.monitor.cluster_id())))
     }

@@ -3,7 +3,7 @@
 use super::encoding::Encoding;
 use super::errors::{ErrorCode, HttpError};
 use super::keys::idempotency_key;
-use super::records::{json_at_revision, response_at_revision, saturating_i64, write_keys};
+use super::records::{json_response_with_revision, saturating_i64, streamed_response_with_revision, write_keys};
 use super::request::HttpRequest;
 use super::response::HandlerResult;
 use crate::api::body::Body;
@@ -42,7 +42,7 @@ pub(super) async fn grant(service: &Service, request: &HttpRequest, _: &str) -> 
     let context = request.context_in_session()?;
     let granted = service.store.grant_lease(&context, id, saturating_i64(ttl), idempotency_key(request)?).await?;
     let (id, ttl) = granted.value;
-    Ok(json_at_revision(&granted, &json!({"lease": id, "ttl": ttl})))
+    Ok(json_response_with_revision(&granted, &json!({"lease": id, "ttl": ttl})))
 }
 
 /// Parses the lease ID in the path, and refuses a request with parameters or a body.
@@ -65,14 +65,17 @@ pub(super) async fn renew(service: &Service, request: &HttpRequest, rest: &str) 
     }
     let renewed =
         service.store.renew_leases(&request.context_in_session()?, vec![id], idempotency_key(request)?).await?;
-    Ok(json_at_revision(&renewed, &json!({"lease": id, "ttl": renewed.value[0].ok_or_else(lease_not_found_error)?})))
+    Ok(json_response_with_revision(
+        &renewed,
+        &json!({"lease": id, "ttl": renewed.value[0].ok_or_else(lease_not_found_error)?}),
+    ))
 }
 
 /// `DELETE /leases/{id}`: ends a lease, and deletes its keys.
 pub(super) async fn revoke(service: &Service, request: &HttpRequest, rest: &str) -> HandlerResult {
     let id = parse_request_with_only_lease_id(request, rest)?;
     let done = service.store.revoke_lease(&request.context_in_session()?, id, idempotency_key(request)?).await?;
-    Ok(json_at_revision(&done, &json!({"lease": id, "revision": done.revision})))
+    Ok(json_response_with_revision(&done, &json!({"lease": id, "revision": done.revision})))
 }
 
 /// `GET /leases/{id}`: returns the remaining time of a lease, and with `keys=true` also its keys.
@@ -90,12 +93,12 @@ pub(super) async fn get(service: &Service, request: &HttpRequest, rest: &str) ->
         write_keys(encoding, InMemoryPages::from(lease.keys), &mut body).await?;
     }
     body.push_str("}");
-    Ok(response_at_revision(&found, body))
+    Ok(streamed_response_with_revision(&found, body))
 }
 
 /// `GET /leases`: returns the IDs of all leases.
 pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.reject_unknown_parameters(&["consistency"])?;
     let found = service.store.leases(&request.context(), request.consistency()?).await?;
-    Ok(json_at_revision(&found, &json!({"leases": found.value})))
+    Ok(json_response_with_revision(&found, &json!({"leases": found.value})))
 }

@@ -4,7 +4,8 @@ use super::encoding::Encoding;
 use super::errors::{ErrorCode, HttpError};
 use super::keys::idempotency_key;
 use super::records::{
-    check_records_are_text, json_at_revision, key_range, response_at_revision, saturating_i64, write_records,
+    check_records_are_text, json_response_with_revision, key_range, saturating_i64, streamed_response_with_revision,
+    write_records,
 };
 use super::request::HttpRequest;
 use super::response::HandlerResult;
@@ -128,10 +129,10 @@ pub(super) async fn range(service: &Service, request: &HttpRequest, _: &str) -> 
     let mut found = service.store.range(&request.context(), range, request.consistency()?).await?;
     let (range, stored) = &mut found.value;
     let mut body = Body::default();
-    let records = stored.next_or(std::mem::take(&mut range.records));
+    let records = stored.next_deferred_or_inline(std::mem::take(&mut range.records));
     check_records_are_text(encoding, &records).await?;
     write_range_result(encoding, range, records, &mut body);
-    Ok(response_at_revision(&found, body))
+    Ok(streamed_response_with_revision(&found, body))
 }
 
 /// `POST /compact`: discards the history below the given revision.
@@ -148,5 +149,5 @@ pub(super) async fn compact(service: &Service, request: &HttpRequest, _: &str) -
         .store
         .compact(&request.context_in_session()?, saturating_i64(revision), idempotency_key(request)?)
         .await?;
-    Ok(json_at_revision(&done, &json!({"revision": done.revision})))
+    Ok(json_response_with_revision(&done, &json!({"revision": done.revision})))
 }

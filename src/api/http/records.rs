@@ -32,7 +32,10 @@ pub(super) fn saturating_i64(number: u64) -> i64 {
 }
 
 /// Fails if `encoding` is text and any of the keys or values is not UTF-8.
-pub(super) fn check_text<'a>(encoding: Encoding, all: impl IntoIterator<Item = &'a Bytes>) -> Result<(), HttpError> {
+pub(super) fn check_encodable<'a>(
+    encoding: Encoding,
+    all: impl IntoIterator<Item = &'a Bytes>,
+) -> Result<(), HttpError> {
     if encoding == Encoding::Base64 || all.into_iter().all(|bytes| bytes.as_text().is_some()) {
         return Ok(());
     }
@@ -58,7 +61,7 @@ async fn check_items_are_text<P: Paged>(
         let check = |item: &P::Item| {
             let KeyAndValue { key, value } = parts(item);
             let parts = [Some(key), value].into_iter().flatten();
-            checked = std::mem::replace(&mut checked, Ok(())).and_then(|()| check_text(encoding, parts.clone()));
+            checked = std::mem::replace(&mut checked, Ok(())).and_then(|()| check_encodable(encoding, parts.clone()));
             parts.map(|bytes| bytes.len()).sum()
         };
         body::total_bytes(items, check).await;
@@ -120,13 +123,13 @@ pub(super) async fn write_keys(
 }
 
 /// Builds a 200 response with `body` and the revision of `result`.
-pub(super) fn json_at_revision<T>(result: &AtRevision<T>, body: &Value) -> HttpResponse {
-    response_at_revision(result, body.to_string().into_bytes().into())
+pub(super) fn json_response_with_revision<T>(result: &AtRevision<T>, body: &Value) -> HttpResponse {
+    streamed_response_with_revision(result, body.to_string().into_bytes().into())
 }
 
 /// Builds a 200 response that carries the revision of `result`. The `body` is encoded only as the
 /// client reads it, so it may have any size.
-pub(super) fn response_at_revision<T>(result: &AtRevision<T>, body: Body) -> HttpResponse {
+pub(super) fn streamed_response_with_revision<T>(result: &AtRevision<T>, body: Body) -> HttpResponse {
     let mut response = response::with_revision(json_body(200, body), result.revision);
     if result.repeated {
         response.headers_mut().insert("idempotent-replayed", HeaderValue::from_static("true"));

@@ -4,7 +4,7 @@ use super::encoding::Encoding;
 use super::errors::{ErrorCode, HttpError};
 use super::keys::idempotency_key;
 use super::ranges::{RangeQuery, write_range_result};
-use super::records::{check_records_are_text, key_range, response_at_revision, write_record, write_records};
+use super::records::{check_records_are_text, key_range, streamed_response_with_revision, write_record, write_records};
 use super::request::HttpRequest;
 use super::response::HandlerResult;
 use crate::api::body::Body;
@@ -190,7 +190,7 @@ fn write_txn(
         to.push_str(if index == 0 { "{" } else { ",{" });
         match response {
             OperationResponse::Range(mut range) => {
-                let records = deferred_records.next_or(std::mem::take(&mut range.records));
+                let records = deferred_records.next_deferred_or_inline(std::mem::take(&mut range.records));
                 range_records.push(records.clone());
                 to.push_str(r#""get":"#);
                 write_range_result(encoding, &range, records, to);
@@ -203,7 +203,7 @@ fn write_txn(
             }
             OperationResponse::Delete { deleted, previous, .. } => {
                 to.push_str(&format!(r#""delete":{{"deleted":{deleted}"#));
-                let previous = deferred_records.next_or(previous);
+                let previous = deferred_records.next_deferred_or_inline(previous);
                 if !previous.is_empty() {
                     to.push_str(r#","previous":"#);
                     write_records(encoding, previous, to);
@@ -248,5 +248,5 @@ pub(super) async fn transact(service: &Service, request: &HttpRequest, _: &str) 
     for records in range_records.iter().filter(|_| is_read) {
         check_records_are_text(encoding, records).await?;
     }
-    Ok(response_at_revision(&done, body))
+    Ok(streamed_response_with_revision(&done, body))
 }

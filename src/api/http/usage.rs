@@ -2,7 +2,7 @@
 //! client.
 
 use super::encoding::Encoding;
-use super::records::{response_at_revision, write_field};
+use super::records::{streamed_response_with_revision, write_field};
 use super::request::HttpRequest;
 use super::response::{HandlerResult, json_response};
 use crate::api::body::Body;
@@ -45,7 +45,7 @@ pub(super) async fn space_usage(service: &Service, request: &HttpRequest, _: &st
         body.push_str(&format!(r#","keys":{},"bytes":{}}}"#, part.keys, part.bytes));
     }
     body.push_str("]}");
-    Ok(response_at_revision(&found, body))
+    Ok(streamed_response_with_revision(&found, body))
 }
 
 /// `GET /clients`: measures the load of each client of this node for one second, and returns the

@@ -58,19 +58,19 @@ impl Source<'_> {
                     "warning: this is a backup of one node's disk. {staleness_warning}. It includes {votes} {entries} that the \
                      node has only voted for, so it may contain a write for which the client got a conflict or a refusal"
                 ));
-                Ok(Box::new(PartsReader { parts, part: io::Cursor::default() }))
+                Ok(Box::new(BackupChunkReader { parts, part: io::Cursor::default() }))
             }
         }
     }
 }
 
 /// Adapts [`Parts`], an iterator over the byte chunks of a backup, to the [`Read`] trait.
-struct PartsReader {
+struct BackupChunkReader {
     parts: Parts,
     part: io::Cursor<Vec<u8>>,
 }
 
-impl Read for PartsReader {
+impl Read for BackupChunkReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.part.fill_buf()?.is_empty()
             && let Some(part) = self.parts.next()

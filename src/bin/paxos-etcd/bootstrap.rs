@@ -9,7 +9,7 @@ use super::urls::{self, Url};
 use paxos::model::identity::lineage;
 use paxos_runtime::addresses::NodeSockets;
 use paxos_runtime::options::Options;
-use paxos_runtime::transport::joining::{InitialMemberId, JoinInfo, find_join_info, is_new_to_all};
+use paxos_runtime::transport::joining::{InitialMemberId, JoinInfo, all_members_allow_bootstrap, find_join_info};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
@@ -127,7 +127,7 @@ impl Bootstrap {
         config: &Options,
     ) -> Result<bool, String> {
         let listeners = NodeSockets::bind_without_warning(config, 0).await?.peers;
-        is_new_to_all(
+        all_members_allow_bootstrap(
             others,
             own,
             &listeners,

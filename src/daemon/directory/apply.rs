@@ -150,7 +150,7 @@ impl PlanExecution<'_> {
                     // The size of the current keys and values is only a lower bound for the new
                     // store. `Step::FillNewStore` checks the real size, before the new store is
                     // activated.
-                    Some(new) => (new.state.snapshot.machine.present_bytes(), self.unfinished_store_bytes()),
+                    Some(new) => (new.state.snapshot.machine.current_keys_disk_bytes(), self.unfinished_store_bytes()),
                     None => (self.inputs.seed_bytes, self.etcd_data().freed_bytes(self.etcd_directory())),
                 };
                 let needed = required_free_bytes(bytes);

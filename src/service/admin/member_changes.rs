@@ -529,7 +529,7 @@ impl Cluster {
         let mut command = join_command(cluster, number, rpc, http, &format!("data/node{number}"));
         // The new node checks its peers' certificates against their host names. It has no log yet
         // from which to learn these names, so pass them on the command line.
-        if self.node.deployment.tls.as_ref().is_some_and(|tls| !tls.has_node_name()) {
+        if self.node.deployment.tls.as_ref().is_some_and(|tls| !tls.certificate_has_node_name()) {
             for (peer, member) in self.node.members.of(Some(settings)).into_iter().filter(|(peer, _)| *peer != number) {
                 command.extend(split(&member.rpc).map(|(host, _)| format!(" --peer-host {peer}={}", word(host))));
             }

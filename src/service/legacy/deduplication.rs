@@ -48,13 +48,13 @@ use tokio::sync::Mutex;
 pub(super) const TABLE_COUNT: usize = 16;
 /// An idempotency key is remembered until this many further writes have been added to its
 /// deduplication table.
-const REMEMBERED_ROWS: u64 = 4096;
+const IDEMPOTENCY_KEY_LIFETIME_IN_WRITES: u64 = 4096;
 /// The approximate maximum number of write results that the client session behind a deduplication
 /// table caches. This stays below the hard limit of 1023 cached results per session.
-const CACHED_ROWS_MAX: u64 = 900;
+const CACHED_WRITE_RESULTS_MAX: u64 = 900;
 /// The maximum total size, in bytes, of the values in the write results that a deduplication table
 /// caches. Above this size, the oldest results are dropped, even if the limit on their number
-/// ([`CACHED_ROWS_MAX`]) has not been reached.
+/// ([`CACHED_WRITE_RESULTS_MAX`]) has not been reached.
 const CACHED_VALUE_BYTES_MAX: usize = 4 << 20;
 /// Each new write in a deduplication table also carries copies of the idempotency records of old
 /// writes, whose cached results are about to be dropped. Copying stops at this many bytes, so that
@@ -65,7 +65,7 @@ const COPIED_RECORD_BYTES_MAX: usize = 64 << 10;
 const MARKER_PREFIX: &str = "paxos idempotency 1";
 /// The session sequence number of the first write in a deduplication table. Sequence numbers 1 and
 /// 2 are taken by the two operations that set up the table (see the module's documentation).
-const FIRST_ROW: u64 = 3;
+const FIRST_WRITE_SEQUENCE_NUMBER: u64 = 3;
 
 /// The record of an applied write that had an idempotency key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -145,12 +145,12 @@ struct RowSummary {
 pub(super) type DeduplicationTables = [Mutex<Option<DeduplicationTable>>; TABLE_COUNT];
 
 /// Parses the next word as a hexadecimal number.
-fn next_hex(words: &mut dyn Iterator<Item = &str>) -> Option<u128> {
+fn parse_next_hex_word(words: &mut dyn Iterator<Item = &str>) -> Option<u128> {
     u128::from_str_radix(words.next()?, 16).ok()
 }
 
 /// Parses the next word as a decimal number.
-fn next_decimal<T: FromStr>(words: &mut dyn Iterator<Item = &str>) -> Option<T> {
+fn parse_next_decimal_word<T: FromStr>(words: &mut dyn Iterator<Item = &str>) -> Option<T> {
     words.next()?.parse().ok()
 }
 
@@ -158,10 +158,10 @@ impl WriteRecord {
     fn parse(text: &str) -> Option<WriteRecord> {
         let words = &mut text.split('.');
         let record = WriteRecord {
-            key_hash: next_hex(words)?,
-            request_checksum: next_hex(words)?.try_into().ok()?,
-            ver: next_hex(words)?.try_into().ok()?,
-            row: next_hex(words)?.try_into().ok()?,
+            key_hash: parse_next_hex_word(words)?,
+            request_checksum: parse_next_hex_word(words)?.try_into().ok()?,
+            ver: parse_next_hex_word(words)?.try_into().ok()?,
+            row: parse_next_hex_word(words)?.try_into().ok()?,
         };
         words.next().is_none().then_some(record)
     }
@@ -173,7 +173,7 @@ impl WriteRecord {
     /// Returns whether this idempotency record is still unexpired when its table reaches the
     /// sequence number `number`.
     fn is_remembered(&self, number: u64) -> bool {
-        self.row.saturating_add(REMEMBERED_ROWS) > number
+        self.row.saturating_add(IDEMPOTENCY_KEY_LIFETIME_IN_WRITES) > number
     }
 }
 
@@ -181,11 +181,11 @@ impl RowHeader {
     fn parse(text: &str) -> Option<RowHeader> {
         let words = &mut text.strip_prefix(MARKER_PREFIX)?.split_ascii_whitespace();
         Some(RowHeader {
-            table: next_decimal(words)?,
-            ticket: SessionId { slot: next_decimal(words)?, position: next_decimal(words)? },
-            oldest_needed_row: next_decimal(words)?,
-            key_hash: next_hex(words)?,
-            request_checksum: next_hex(words)?.try_into().ok()?,
+            table: parse_next_decimal_word(words)?,
+            ticket: SessionId { slot: parse_next_decimal_word(words)?, position: parse_next_decimal_word(words)? },
+            oldest_needed_row: parse_next_decimal_word(words)?,
+            key_hash: parse_next_hex_word(words)?,
+            request_checksum: parse_next_hex_word(words)?.try_into().ok()?,
         })
     }
 
@@ -217,7 +217,7 @@ impl DeduplicationRow {
 
 /// Returns a dummy put that stores `text` in the session's cached results. The put has version 0,
 /// so it is always rejected and changes no data, but its result contains its key, `text`.
-fn marker(text: impl Into<Arc<str>>) -> Put {
+fn metadata_put(text: impl Into<Arc<str>>) -> Put {
     Put { key: text.into(), val: "".into(), ver: Some(0) }
 }
 
@@ -228,14 +228,14 @@ fn table_label(table: usize) -> String {
 
 /// Returns the first command of the session behind a new deduplication table. The command changes
 /// no data. Its cached result identifies the session as the table with the number `table`.
-pub(super) fn label_command(table: usize) -> Command {
-    Command::Write { puts: vec![marker(table_label(table))], atomic: false }
+pub(super) fn table_label_command(table: usize) -> Command {
+    Command::Write { puts: vec![metadata_put(table_label(table))], atomic: false }
 }
 
 /// Returns the log position at which `session` was set up as deduplication table `number`, or
 /// `None` if the session is not that table. If several sessions were set up as the same table, all
 /// nodes use the one with the lowest position (the "ticket").
-fn ticket_of_session(session: &Session<Mvcc>, number: usize) -> Option<SessionId> {
+fn table_setup_position(session: &Session<Mvcc>, number: usize) -> Option<SessionId> {
     let is_label = |done: &_| match done {
         Done::Applied(Reply::Written(results)) => match results.as_slice() {
             [Written::Conflict(entry)] => *entry.key == *table_label(number),
@@ -258,11 +258,11 @@ impl DeduplicationTable {
     pub(super) fn find(executor: &Executor<Mvcc>, number: usize) -> Option<DeduplicationTable> {
         let clients = executor.sessions.iter().filter(|(_, session)| session.owner.is_none());
         let mut open: Vec<_> =
-            clients.filter_map(|(id, session)| Some((ticket_of_session(session, number)?, *id))).collect();
+            clients.filter_map(|(id, session)| Some((table_setup_position(session, number)?, *id))).collect();
         open.sort_unstable();
         open.into_iter().find_map(|(ticket, session)| {
-            let next_row_number = FIRST_ROW;
-            let oldest_needed_row = FIRST_ROW;
+            let next_row_number = FIRST_WRITE_SEQUENCE_NUMBER;
+            let oldest_needed_row = FIRST_WRITE_SEQUENCE_NUMBER;
             let rows = BTreeMap::new();
             let records = BTreeMap::new();
             let mut table =
@@ -324,7 +324,7 @@ impl DeduplicationTable {
     /// Builds an operation that writes no data, and only uses up the table's next sequence number.
     /// Once that number has a result, no delayed write with this or a lower number can be applied.
     pub(super) fn next_empty_row(&self) -> RowOperation {
-        self.next_row(0, 0, marker(table_label(self.number)))
+        self.next_row(0, 0, metadata_put(table_label(self.number)))
     }
 
     /// Builds the operation that applies `put` with the table's next sequence number. `key_hash` is
@@ -338,7 +338,7 @@ impl DeduplicationTable {
         // While the session caches too many results or too many bytes, release the result of the
         // oldest write, and copy its idempotency records into the new write.
         while oldest_needed_row < number
-            && (number - oldest_needed_row >= CACHED_ROWS_MAX || bytes > CACHED_VALUE_BYTES_MAX)
+            && (number - oldest_needed_row >= CACHED_WRITE_RESULTS_MAX || bytes > CACHED_VALUE_BYTES_MAX)
             && (copied_bytes == 0 || copied_bytes < COPIED_RECORD_BYTES_MAX)
         {
             let (key_hashes, size) =
@@ -347,7 +347,7 @@ impl DeduplicationTable {
             for record in records.filter(|record| record.is_remembered(number)) {
                 let text = record.to_text();
                 copied_bytes += text.len();
-                match markers.last_mut().filter(|last| fits_in_marker(last, &text)) {
+                match markers.last_mut().filter(|last| fits_in_metadata_key(last, &text)) {
                     Some(last) => {
                         last.push(' ');
                         last.push_str(&text);
@@ -361,7 +361,7 @@ impl DeduplicationTable {
         markers[0] =
             RowHeader { table: self.number, ticket: self.ticket, oldest_needed_row, key_hash, request_checksum }
                 .to_text();
-        let puts = markers.into_iter().map(marker).chain([put]).collect();
+        let puts = markers.into_iter().map(metadata_put).chain([put]).collect();
         // Let the session drop only those results whose idempotency records an earlier write has
         // already copied. The copies in the new write do not count yet: another node may use the
         // same sequence number first, and then the new write is never applied.
@@ -376,6 +376,6 @@ impl DeduplicationTable {
 /// Returns whether `text` can be appended to `last`, the key of the last dummy put, without
 /// exceeding the maximum key length. An empty `last` is reserved for the [`RowHeader`], so nothing
 /// may be appended to that key.
-fn fits_in_marker(last: &str, text: &str) -> bool {
+fn fits_in_metadata_key(last: &str, text: &str) -> bool {
     !last.is_empty() && last.len() + 1 + text.len() <= KEY_MAX
 }

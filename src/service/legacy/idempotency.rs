@@ -326,7 +326,7 @@ impl Legacy {
             Done::Opened(session) => session,
             other => return Err(Error::unexpected(&other).into()),
         };
-        let marker = Act::Apply(deduplication::label_command(hashed_key.table_number()));
+        let marker = Act::Apply(deduplication::table_label_command(hashed_key.table_number()));
         for (sequence, act) in [(1, marker), (2, Act::OpenSession)] {
             let id = OperationId { session, sequence };
             fail_if_level_raised(self.node.act(deadline, Some((id, 1)), act).await.map_err(as_definite_failure)?)?;
@@ -370,7 +370,7 @@ mod tests {
             let id = OperationId { session: node, sequence };
             let open = Operation::InSession { id, by_node: true, acknowledged_below: 1, act: Act::OpenSession };
             let Some(Done::Opened(session)) = self.apply(open) else { panic!("a session is opened") };
-            self.act(OperationId { session, sequence: 1 }, 1, Act::Apply(deduplication::label_command(0)));
+            self.act(OperationId { session, sequence: 1 }, 1, Act::Apply(deduplication::table_label_command(0)));
             self.act(OperationId { session, sequence: 2 }, 1, Act::OpenSession);
         }
 

@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 /// Converts `write` to a legacy put without its condition. Returns `None` if a put cannot express
 /// it.
-fn as_put(write: &Write) -> Option<Put> {
+fn to_legacy_put(write: &Write) -> Option<Put> {
     let key = write.key.as_text()?.into();
     let val = write.value.as_text()?.into();
     (write.lease == WithLease::None).then_some(Put { key, val, ver: write.ver })
@@ -35,13 +35,13 @@ impl Legacy {
         write: &Write,
         idempotency_key: Option<&IdempotencyKey<'_>>,
     ) -> LegacyResult<WriteResult> {
-        let Some(put) = as_put(write) else { return Box::pin(self.fail_as_unsupported(context)).await };
+        let Some(put) = to_legacy_put(write) else { return Box::pin(self.fail_as_unsupported(context)).await };
         let (users_before, _) = self.auth.published_permissions(context).await?;
         let answered = if idempotency_key.is_none() && !has_condition(write) {
             self.put(context, None, write, put).await
         } else {
             // Box this rare case, so that it does not enlarge the future of a plain write.
-            Box::pin(self.put_with_key_or_condition(context, idempotency_key, write, put)).await
+            Box::pin(self.put_idempotent_or_conditional(context, idempotency_key, write, put)).await
         }?;
         // If the sequence number was used before, the session returns the cached reply of that
         // earlier write.
@@ -80,7 +80,7 @@ impl Legacy {
 
     /// Executes a `write` that has an idempotency key, a condition, or both. `put` is the same
     /// write in the legacy format, without the condition.
-    async fn put_with_key_or_condition(
+    async fn put_idempotent_or_conditional(
         &self,
         context: &Context<'_>,
         key: Option<&IdempotencyKey<'_>>,

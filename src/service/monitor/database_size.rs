@@ -49,7 +49,7 @@ impl RecordSizeCache {
             };
             cached = spawn_blocking(count).await.ok()?;
         }
-        Some(store.present_bytes() + store.history_bytes().saturating_sub(cached.bytes))
+        Some(store.current_keys_disk_bytes() + store.history_bytes().saturating_sub(cached.bytes))
     }
 }
 

@@ -92,7 +92,11 @@ impl HealthSampler {
             reading: self.node.health_samples().read(),
             connected: self.node.deployment.versions.levels().into_keys().collect(),
             certificate: expiries.min().map(|(days, file)| CertificateExpiry { days, file: file.into() }),
-            certificate_error: deployment.tls.iter().chain(&deployment.peer_tls).find_map(|tls| tls.file_error()),
+            certificate_error: deployment
+                .tls
+                .iter()
+                .chain(&deployment.peer_tls)
+                .find_map(|tls| tls.last_reload_error()),
             replacements: self.replacements(),
             exposed: self.node.deployment.is_exposed,
             tls: deployment.requires_tls,

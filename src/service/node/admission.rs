@@ -9,7 +9,7 @@
 
 use crate::service::request::Error;
 use paxos_runtime::memory::Gauge;
-use paxos_runtime::memory::shares::{self, ALL_PERMITS, permits_for};
+use paxos_runtime::memory::shares::{self, MEMORY_BUDGET_PERMITS, permits_for_bytes};
 use paxos_runtime::node::Timeouts;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout_at};
@@ -49,7 +49,7 @@ impl AdmissionControl {
         AdmissionControl {
             requests: Semaphore::new(REQUEST_PERMITS),
             reads: Semaphore::new(RESERVED_READ_PERMITS),
-            bytes: Semaphore::new(ALL_PERMITS),
+            bytes: Semaphore::new(MEMORY_BUDGET_PERMITS),
             memory,
         }
     }
@@ -90,7 +90,7 @@ impl AdmissionControl {
     /// size of large writes. Returns `None` for a small write, which needs none.
     fn byte_permits(&self, bytes: usize) -> Option<u32> {
         (bytes > SMALL_REQUEST_BYTES_MAX)
-            .then(|| permits_for(bytes, self.memory.share(shares::QUEUED_WRITES, LARGE_REQUESTS_BYTES_MAX)))
+            .then(|| permits_for_bytes(bytes, self.memory.share(shares::QUEUED_WRITES, LARGE_REQUESTS_BYTES_MAX)))
     }
 
     /// Returns the permit for a write of `bytes` bytes, or `None` if the write would have to wait.

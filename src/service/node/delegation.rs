@@ -31,7 +31,7 @@ impl Node {
         if !self.link.handle.is_behind_leader() {
             sleep(self.late_reply_threshold()).await;
         }
-        if self.other_leader().is_none() {
+        if self.remote_leader().is_none() {
             std::future::pending().await
         }
     }
@@ -68,14 +68,14 @@ impl Node {
     /// Sets `has_sent` once the command was sent.
     async fn delegate(&self, context: &Context<'_>, command: &Command, has_sent: &mut bool) -> Reply {
         loop {
-            if let Some(leader) = self.other_leader().filter(|_| self.check_serving().is_ok())
+            if let Some(leader) = self.remote_leader().filter(|_| self.check_serving().is_ok())
                 && let Some(reply) = self.link.machine.delegate(leader, context.session_operation(), command.clone())
             {
                 *has_sent = true;
                 // Poll for a change of leader instead of watching the status. The status changes at
                 // every step of the node loop, which would wake every waiting renewal.
                 let replaced = async {
-                    while self.other_leader() == Some(leader) {
+                    while self.remote_leader() == Some(leader) {
                         sleep(LATE_REPLY_BASE_TIME).await;
                     }
                     None
@@ -89,7 +89,7 @@ impl Node {
     }
 
     /// Returns the leader's ID, or `None` if no leader is known or this node is the leader.
-    fn other_leader(&self) -> Option<Id> {
+    fn remote_leader(&self) -> Option<Id> {
         self.status().borrow().leader.filter(|leader| usize::from(*leader) as u64 != self.about.node)
     }
 }

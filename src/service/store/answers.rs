@@ -6,7 +6,7 @@ use crate::service::level::into_read_result;
 use crate::service::request::{AtRevision, Context, Error, Rejection};
 use paxos_model::mvcc::{self, Listing, Read, Record, Response, Returned, Txn, TxnResponse};
 use paxos_runtime::memory::Gauge;
-use paxos_runtime::memory::shares::{self, ALL_PERMITS, permits_for};
+use paxos_runtime::memory::shares::{self, MEMORY_BUDGET_PERMITS, permits_for_bytes};
 use paxos_runtime::node::Consistency;
 use std::sync::Arc;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
@@ -28,11 +28,11 @@ struct SortMemory {
 }
 
 fn sort_memory(memory: Gauge) -> &'static SortMemory {
-    memory.pool(|| SortMemory { free: Semaphore::new(ALL_PERMITS), waiting: watch::Sender::default() })
+    memory.pool(|| SortMemory { free: Semaphore::new(MEMORY_BUDGET_PERMITS), waiting: watch::Sender::default() })
 }
 
 /// Returns the maximum number of bytes that sorting the records of one response may use.
-pub(super) fn sorted_bytes_max(memory: Gauge) -> u64 {
+pub(super) fn sort_memory_bytes_max(memory: Gauge) -> u64 {
     let share_kib = memory.share(shares::SORTING, 1 << 30) as u64 / 1024;
     2 * share_kib * 1024
 }
@@ -65,7 +65,7 @@ pub(crate) enum PinnedResource {
 
 impl PinnedResource {
     /// Whether another request is waiting for this resource.
-    pub(crate) fn is_awaited(self, memory: Gauge) -> bool {
+    pub(crate) fn is_needed_by_other_request(self, memory: Gauge) -> bool {
         self == PinnedResource::SortingMemory && sort_memory(memory).waiting.receiver_count() > 0
     }
 }
@@ -136,7 +136,7 @@ impl DeferredRecords {
     ///
     /// `listed` holds the records that the response itself contains for the operation. They are
     /// returned if no records were left in the store to be read later.
-    pub(crate) fn next_or(&mut self, listed: Vec<Record>) -> Records {
+    pub(crate) fn next_deferred_or_inline(&mut self, listed: Vec<Record>) -> Records {
         self.0.next().unwrap_or_else(|| Records { listing: listed.into(), ..Records::default() })
     }
 
@@ -200,7 +200,7 @@ impl Store {
             self.scan(context, slot, move |store, caller| store.read_lazily(caller, &read)).await?;
         Ok((
             into_read_result(Arc::new(returned))?,
-            self.sort_listings(context, listings, sorted_bytes_max(self.node.memory())).await?,
+            self.sort_listings(context, listings, sort_memory_bytes_max(self.node.memory())).await?,
         ))
     }
 
@@ -224,8 +224,8 @@ impl Store {
         // A small sort does not reserve sorting memory, so a request for the first few keys does
         // not wait behind a request for all keys.
         let is_small = bytes <= 2 * INLINE_READ_KEYS_MAX * size_of::<Record>();
-        let share = sorted_bytes_max(self.node.memory()) as usize / 2;
-        let permits = if is_small { 0 } else { permits_for(bytes, share) };
+        let share = sort_memory_bytes_max(self.node.memory()) as usize / 2;
+        let permits = if is_small { 0 } else { permits_for_bytes(bytes, share) };
         let timed_out =
             |_| Error::read_failed("timed out waiting for memory to sort the results, which other requests are using");
         let memory = match permits {
@@ -244,7 +244,7 @@ impl Store {
 
     /// Completes the response to the executed transaction `txn`. The state machine has left the
     /// records out of the `abridged` response, so this method reads them from the history.
-    pub(super) async fn expand_abridged(
+    pub(super) async fn fill_in_omitted_records(
         &self,
         context: &Context<'_>,
         txn: Txn,
@@ -265,7 +265,7 @@ impl Store {
             // Allow twice the usual memory for sorting. Keys may have been added since
             // `check_memory_needs` estimated the need, and the write has already been executed, so
             // it can no longer be refused.
-            Ok((response, self.sort_listings(context, listings, 2 * sorted_bytes_max(self.node.memory())).await?))
+            Ok((response, self.sort_listings(context, listings, 2 * sort_memory_bytes_max(self.node.memory())).await?))
         };
         match expanded.await {
             Ok(value) => Ok(AtRevision { revision, repeated, value }),

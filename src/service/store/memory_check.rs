@@ -2,7 +2,7 @@
 //! proposed, since it cannot be refused afterwards. Keys are counted in the current state, so the
 //! result is only an estimate.
 
-use super::answers::{INLINE_READ_KEYS_MAX, sorted_bytes_max};
+use super::answers::{INLINE_READ_KEYS_MAX, sort_memory_bytes_max};
 use super::calls::Store;
 use crate::service::request::{Context, Error, Unavailable};
 use paxos_model::mvcc::{self, KeyRange, Mvcc, Operation, Record, Request, Txn};
@@ -61,7 +61,7 @@ impl Store {
     pub(super) async fn check_memory_needs(&self, context: &Context<'_>, request: Request) -> Result<Request, Error> {
         let upper_bound = |keys: &KeyRange| if keys.is_one() { 1 } else { u64::MAX };
         let lacks_headroom = self.node.health_samples().request_constraints().lacks_headroom;
-        let sorted_max = sorted_bytes_max(self.node.memory());
+        let sorted_max = sort_memory_bytes_max(self.node.memory());
         let estimate = move |request: &Request, count: KeyCounter<'_>, as_short_keys: KeyCounter<'_>| {
             let deleted = if lacks_headroom { deleted_key_count_max(request, as_short_keys) } else { 0 };
             MemoryEstimate {

@@ -51,7 +51,7 @@ impl Store {
         }
         if let Some(mib) = wanted.get(HISTORY_MIB_SETTING) {
             let mib =
-                check_bounds(HISTORY_MIB_SETTING, *mib, store.request_ceiling().map_or(1, |_| 0), HISTORY_MIB_MAX)?;
+                check_bounds(HISTORY_MIB_SETTING, *mib, store.hard_request_limits().map_or(1, |_| 0), HISTORY_MIB_MAX)?;
             return Ok(Some(Request::SetHistory(if mib == 0 { RETAIN_BY_AGE } else { mib << 20 })));
         }
         let current = require_request_limits(store, names)?;

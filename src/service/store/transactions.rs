@@ -35,7 +35,8 @@ impl Store {
                 let revision = returned.revision;
                 let repeated = returned.repeated;
                 let value = response.clone();
-                return Box::pin(self.expand_abridged(context, txn, AtRevision { revision, repeated, value })).await;
+                return Box::pin(self.fill_in_omitted_records(context, txn, AtRevision { revision, repeated, value }))
+                    .await;
             }
             (returned, DeferredRecords::default())
         };

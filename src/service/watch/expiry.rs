@@ -42,7 +42,9 @@ fn estimate_expiring_revision(node: &Node, state: &State, aging_revision: Revisi
     let memory_share = store
         .footprint()
         .history_memory_max(Mvcc::memory_quota(state).unwrap_or(node.memory().quota()), retention.is_some());
-    let limit = memory_share.min(store.history_bytes_max()).min(usage.limit.saturating_sub(store.present_bytes()) / 2);
+    let limit = memory_share
+        .min(store.history_bytes_max())
+        .min(usage.limit.saturating_sub(store.current_keys_disk_bytes()) / 2);
     let by_size =
         if history_bytes > limit / 2 { store.revision_that_frees(history_bytes - limit / 2, current) } else { 0 };
     let by_age = match retention {

@@ -55,21 +55,23 @@ struct CompactionThrottle(Option<CompactionAttempt>);
 /// A period in which a follower with a full disk may propose compactions.
 struct CompactionAttempt {
     /// The size of the current keys when the attempt began, in bytes.
-    present_bytes: u64,
+    current_keys_disk_bytes: u64,
     began_at: Instant,
 }
 
 impl CompactionThrottle {
     /// Returns whether this node may propose a compaction to free disk space at `now`.
-    /// `present_bytes` is the size of the current keys.
-    fn allow(&mut self, is_full_follower: bool, present_bytes: u64, now: Instant) -> bool {
+    /// `current_keys_disk_bytes` is the size of the current keys.
+    fn allow(&mut self, is_full_follower: bool, current_keys_disk_bytes: u64, now: Instant) -> bool {
         self.0.take_if(|last| {
-            !is_full_follower || present_bytes < last.present_bytes || now >= last.began_at + COMPACTION_RETRY_INTERVAL
+            !is_full_follower
+                || current_keys_disk_bytes < last.current_keys_disk_bytes
+                || now >= last.began_at + COMPACTION_RETRY_INTERVAL
         });
         if !is_full_follower {
             return true;
         }
-        let attempt = self.0.get_or_insert(CompactionAttempt { present_bytes, began_at: now });
+        let attempt = self.0.get_or_insert(CompactionAttempt { current_keys_disk_bytes, began_at: now });
         now < attempt.began_at + COMPACTION_ATTEMPT_DURATION
     }
 }
@@ -131,7 +133,7 @@ impl Policy {
     /// this node leads. Also tells the node's health monitoring the oldest revision that should
     /// stay readable.
     fn compaction_for_retention(&mut self, node: &NodeHandle<Mvcc>, store: &Mvcc, now_ms: u64) -> DueMaintenance {
-        store.request_ceiling()?;
+        store.hard_request_limits()?;
         self.ages.observe(now_ms, store.revision());
         let due = self.auto_compaction.as_mut().and_then(|it| it.due(now_ms, store));
         let oldest_revision_to_keep = self.auto_compaction.as_ref().map(|it| it.oldest_revision_to_keep(now_ms, store));
@@ -147,7 +149,7 @@ impl Policy {
         state: AppliedState,
         now_ms: u64,
     ) -> DueMaintenance {
-        let number = state.machine.request_ceiling().and(self.number)?;
+        let number = state.machine.hard_request_limits().and(self.number)?;
         let pressure = node.memory.pressure();
         if pressure >= Pressure::Short || Mvcc::lacks_memory(&state) {
             let detail =
@@ -184,8 +186,8 @@ impl Policy {
         let is_tight = is_full || reserve.is_some_and(|reserve| reserve.is_tight);
         let is_full_follower = is_full && !self.is_leader;
         // Compacting cannot help a follower whose store is too small even for the current keys.
-        let may_help = self.throttle.allow(is_full_follower, store.present_bytes(), now)
-            && !(is_full_follower && store.present_bytes() > usage.limit);
+        let may_help = self.throttle.allow(is_full_follower, store.current_keys_disk_bytes(), now)
+            && !(is_full_follower && store.current_keys_disk_bytes() > usage.limit);
         let last = self.earlier_revision.replace(store.revision()).filter(|_| may_help && store.history_bytes() > 0)?;
         let lacks_disk = is_tight && (usage.limit < self.store_bytes_max || !usage.is_nearly_full());
         let revision = if node.health_samples().has_retention() && !is_full && !lacks_disk {
@@ -213,7 +215,7 @@ impl Policy {
             self.check_deleted_at = Some(now + DELETED_VALUES_COMPACTION_DELAY);
         }
         self.check_deleted_at.filter(|due| now >= *due && revision == state.machine.compacted())?;
-        let threshold = DELETED_BYTES_TO_COMPACT_MIN.max(state.machine.present_bytes() / 4);
+        let threshold = DELETED_BYTES_TO_COMPACT_MIN.max(state.machine.current_keys_disk_bytes() / 4);
         let bytes = spawn_blocking(move || state.machine.compacted_revision_bytes()).await.unwrap_or(0);
         self.check_deleted_at.take_if(|_| bytes < threshold);
         (bytes >= threshold).then_some((Maintenance::Trim(revision), None))

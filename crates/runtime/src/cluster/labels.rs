@@ -31,7 +31,7 @@ pub async fn run(node: NodeHandle<Mvcc>, number: u64, labels: Vec<Label>) {
             is_member && state.machine.label(label.node, label.kind).is_none_or(|text| is_own && *text != label.text)
         };
         let missing = Vec::from_iter(labels.iter().filter(is_missing).cloned());
-        let supports_labels = state.machine.request_ceiling().is_some();
+        let supports_labels = state.machine.hard_request_limits().is_some();
         let is_labelled = state.machine.label(number, LabelKind::Name).is_some();
         drop(state);
         let is_done = is_labelled && missing.is_empty();

@@ -85,7 +85,7 @@ async fn declare_limits(node: &NodeHandle<Mvcc>, number: u64, limits: RequestLim
     loop {
         let state = node.applied_states().next().await.ok()?;
         let memory = node.memory;
-        let declaration = state.machine.request_ceiling().map(|_| Declaration {
+        let declaration = state.machine.hard_request_limits().map(|_| Declaration {
             memory_bytes: memory.enforce_default_quota(!state.machine.is_upgraded()),
             request_bytes: limits.bytes,
         });

@@ -171,7 +171,7 @@ impl Hosted for Mvcc {
     /// there.
     fn state_bytes(&self) -> Option<u64> {
         let tombstone_bytes = TOMBSTONE_BYTES * Mvcc::tombstones(self) as u64;
-        self.released().is_none().then(|| self.present_bytes() + Mvcc::history_bytes(self) + tombstone_bytes)
+        self.released().is_none().then(|| self.current_keys_disk_bytes() + Mvcc::history_bytes(self) + tombstone_bytes)
     }
 
     fn tombstones(&self) -> usize {

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The maximum number of removed user names to remember.
-const REMOVED_NAMES_MAX: usize = 1000;
+const REMOVED_USER_NAMES_MAX: usize = 1000;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -47,7 +47,7 @@ impl UserSerials {
     /// with that name. `is_user` returns whether a user with a given name currently exists.
     pub(super) fn remove(&mut self, name: &str, is_user: impl Fn(&str) -> bool) {
         self.assign_new_serial(name);
-        if self.by_name.keys().filter(|name| !is_user(name)).count() > REMOVED_NAMES_MAX {
+        if self.by_name.keys().filter(|name| !is_user(name)).count() > REMOVED_USER_NAMES_MAX {
             self.by_name.retain(|name, _| is_user(name));
             self.forgotten = true;
         }
@@ -70,11 +70,11 @@ mod tests {
         let mut owners = BTreeSet::new();
         serials.remove("stays", |_| false);
         let stays = serials.owner("stays");
-        for name in (0..REMOVED_NAMES_MAX + 5).chain(0..5).chain(0..5).map(|number| number.to_string()) {
+        for name in (0..REMOVED_USER_NAMES_MAX + 5).chain(0..5).chain(0..5).map(|number| number.to_string()) {
             serials.add(&name);
             assert!(owners.insert(serials.owner(&name)), "{name}");
             serials.remove(&name, |name| name == "stays");
-            assert!(serials.by_name.len() <= REMOVED_NAMES_MAX + 1);
+            assert!(serials.by_name.len() <= REMOVED_USER_NAMES_MAX + 1);
         }
         assert!(owners.contains("0"), "the first user of a name has no number");
         assert_eq!(serials.owner("stays"), stays);

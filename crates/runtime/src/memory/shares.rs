@@ -99,17 +99,17 @@ shares! {
 }
 
 /// The number of permits in a semaphore that guards a memory budget. All permits together stand for
-/// the whole budget, and [`permits_for`] converts bytes to permits.
-pub const ALL_PERMITS: usize = 1 << 28;
+/// the whole budget, and [`permits_for_bytes`] converts bytes to permits.
+pub const MEMORY_BUDGET_PERMITS: usize = 1 << 28;
 
 /// Converts a request for `bytes` bytes of a memory budget of `bytes_max` bytes to semaphore
-/// permits. The whole budget corresponds to [`ALL_PERMITS`]. A request that exceeds the budget
+/// permits. The whole budget corresponds to [`MEMORY_BUDGET_PERMITS`]. A request that exceeds the budget
 /// takes all permits, so it never waits for more permits than exist, even if the budget shrinks.
-pub fn permits_for(bytes: usize, bytes_max: usize) -> u32 {
+pub fn permits_for_bytes(bytes: usize, bytes_max: usize) -> u32 {
     if bytes >= bytes_max {
-        return ALL_PERMITS as u32;
+        return MEMORY_BUDGET_PERMITS as u32;
     }
-    (bytes as u64 * ALL_PERMITS as u64 / bytes_max as u64).max(1) as u32
+    (bytes as u64 * MEMORY_BUDGET_PERMITS as u64 / bytes_max as u64).max(1) as u32
 }
 
 #[cfg(test)]
@@ -120,10 +120,10 @@ mod tests {
 
     #[test]
     fn permits_are_proportional_to_size_and_capped_at_the_total() {
-        let all = ALL_PERMITS as u32;
-        assert_eq!([1 << 20, 4 << 20].map(|bytes_max| permits_for(1 << 19, bytes_max)), [all / 2, all / 8]);
-        assert_eq!([0, 1000].map(|bytes_max| permits_for(1 << 19, bytes_max)), [all, all]);
-        assert_eq!(permits_for(1, 1 << 30), 1);
+        let all = MEMORY_BUDGET_PERMITS as u32;
+        assert_eq!([1 << 20, 4 << 20].map(|bytes_max| permits_for_bytes(1 << 19, bytes_max)), [all / 2, all / 8]);
+        assert_eq!([0, 1000].map(|bytes_max| permits_for_bytes(1 << 19, bytes_max)), [all, all]);
+        assert_eq!(permits_for_bytes(1, 1 << 30), 1);
     }
 
     #[test]

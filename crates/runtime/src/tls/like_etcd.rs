@@ -17,7 +17,7 @@ use x509_cert::{Certificate, Version};
 
 /// Returns the maximum number of intermediate CAs that `ca` permits below itself. Returns `None` if
 /// `ca` may not sign client certificates, or is not valid at the current time.
-fn intermediates_max(ca: &[u8]) -> Option<usize> {
+fn intermediate_cas_max(ca: &[u8]) -> Option<usize> {
     #[allow(clippy::disallowed_methods, reason = "certificates are valid by the clock")]
     let now = SystemTime::now();
     let certificate = Certificate::from_der(ca).ok()?;
@@ -43,21 +43,21 @@ fn is_named_issuer(certificate: &[u8], ca: &[u8]) -> bool {
 /// Fails unless `chain` leads to a CA in `roots` that is currently valid and is allowed to sign the
 /// certificates below it. This check is needed because rustls ignores the validity periods and the
 /// constraints of trusted CAs.
-pub(super) fn check_cas(roots: &Chain, chain: &Chain) -> Result<(), String> {
+pub(super) fn check_issuing_authorities(roots: &Chain, chain: &Chain) -> Result<(), String> {
     // A certificate that is itself a trust anchor needs no CA. cert-manager's self-signed issuer
     // creates such certificates.
     if chain.first().is_some_and(|own| roots.contains(own)) {
         return Ok(());
     }
-    if chain.len() == 1 && roots.iter().all(|root| intermediates_max(root).is_some()) {
+    if chain.len() == 1 && roots.iter().all(|root| intermediate_cas_max(root).is_some()) {
         return Ok(());
     }
     for root in roots {
-        let Some(depth_max) = intermediates_max(root) else { continue };
+        let Some(depth_max) = intermediate_cas_max(root) else { continue };
         // A client may send extra CA certificates, in any order. Build a path that respects the
         // root's limit on intermediates.
         let mut unused =
-            Vec::from_iter(chain.iter().skip(1).filter(|ca| *ca != root && intermediates_max(ca).is_some()));
+            Vec::from_iter(chain.iter().skip(1).filter(|ca| *ca != root && intermediate_cas_max(ca).is_some()));
         let mut path = Vec::from_iter(chain.first().cloned());
         if unused.len() <= depth_max {
             path.extend(unused.drain(..).cloned());
@@ -79,7 +79,7 @@ pub(super) fn check_cas(roots: &Chain, chain: &Chain) -> Result<(), String> {
 
 /// Fails if a revocation list in `file` has the serial number of a certificate in `chain`,
 /// regardless of the issuer. Every call reads the file, and so blocks the thread.
-pub(super) fn check_revoked(file: &Path, chain: &Chain) -> Result<(), String> {
+pub(super) fn check_not_revoked(file: &Path, chain: &Chain) -> Result<(), String> {
     let lists = read_revocation_lists(file);
     let mut serials = chain.iter().filter_map(|certificate| SignedDer::read(certificate).ok()?.serial().ok());
     if serials.any(|serial| lists.iter().any(|list| list.serials.contains(&serial))) {

@@ -87,7 +87,7 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 #[doc(hidden)]
 pub const EXPIRY_WARNING_DAYS: u64 = 30;
 /// The interval between repeated warnings about expiring or unusable certificates.
-const WARNING_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+const CERTIFICATE_WARNING_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
 /// The log message for changed files that fail validation.
 const UNUSABLE_CERTIFICATES_MESSAGE: &str = "the new certificates cannot be used, so the old ones stay in use";
@@ -140,7 +140,7 @@ impl fmt::Debug for Tls {
 impl Tls {
     /// Returns the size limit of a connection's send buffer, in bytes. If a client stops reading,
     /// its connection occupies this much memory.
-    fn buffer_bytes(&self) -> usize {
+    fn send_buffer_bytes(&self) -> usize {
         let bytes_max = 64 << 10;
         self.memory.map_or(bytes_max, |memory| memory.share(shares::TLS_BUFFER, bytes_max).max(17 << 10))
     }
@@ -197,7 +197,7 @@ impl Tls {
 
     /// Returns whether the certificate `chain` is accepted as that of the peer with the node number
     /// `number`. `host` is the host in that peer's address, if known.
-    pub(crate) fn is_node(&self, chain: &Chain, number: u64, host: Option<&str>) -> bool {
+    pub(crate) fn is_chain_valid_for_node(&self, chain: &Chain, number: u64, host: Option<&str>) -> bool {
         rules::is_valid_for_any_host(self.rules(), chain)
             || chain
                 .first()
@@ -205,8 +205,8 @@ impl Tls {
     }
 
     /// Returns whether `chain` is valid for a peer at `host`.
-    pub(crate) fn has_host(&self, chain: &Chain, host: &str) -> bool {
-        rules::is_valid_for_any_host(self.rules(), chain) || rules::has_host(chain, host)
+    pub(crate) fn is_chain_valid_for_host(&self, chain: &Chain, host: &str) -> bool {
+        rules::is_valid_for_any_host(self.rules(), chain) || rules::is_chain_valid_for_host(chain, host)
     }
 
     /// Returns whether `chain` names `source`, the IP address that a peer connects from. This is
@@ -238,8 +238,8 @@ impl Tls {
         let credentials = self.credentials();
         let revoked = self.options.revoked.clone();
         let checked = tokio::task::spawn_blocking(move || {
-            like_etcd::check_cas(&credentials.roots, &chain)?;
-            revoked.map_or(Ok(()), |file| like_etcd::check_revoked(&file, &chain))
+            like_etcd::check_issuing_authorities(&credentials.roots, &chain)?;
+            revoked.map_or(Ok(()), |file| like_etcd::check_not_revoked(&file, &chain))
         });
         checked.await.map_err(|_| "the check of the presented certificate was interrupted")?
     }
@@ -248,7 +248,7 @@ impl Tls {
     /// `node-NUMBER.CLUSTER.paxos.internal`. Peers can verify such a certificate without knowing
     /// the node's host.
     #[doc(hidden)]
-    pub fn has_node_name(&self) -> bool {
+    pub fn certificate_has_node_name(&self) -> bool {
         let credentials = self.credentials();
         let own = credentials.certificates.iter().find(|monitored| monitored.option == "certificate");
         own.is_some_and(|own| matches!(own.content.holder(&self.node.cluster), Holder::Node(_)))
@@ -268,7 +268,7 @@ impl Tls {
     pub(crate) async fn accept_peer(&self, stream: TcpStream) -> Result<MaybeTlsStream<TcpStream>, String> {
         let config = self.credentials().peer_server_config.clone();
         let from = stream.peer_addr().map_err(|error| describe_io_error(&error))?.ip();
-        match accept(stream, self.peer_mode(), config, self.buffer_bytes())
+        match accept(stream, self.peer_mode(), config, self.send_buffer_bytes())
             .await
             .map_err(|error| describe_io_error(&error))?
         {
@@ -294,7 +294,7 @@ impl Tls {
         if prefers_http1 {
             Arc::make_mut(&mut config).alpn_protocols.reverse();
         }
-        let incoming = accept(stream, self.client_mode(), Some(config), self.buffer_bytes()).await?;
+        let incoming = accept(stream, self.client_mode(), Some(config), self.send_buffer_bytes()).await?;
         if let Incoming::MaybeTlsStream(stream) = &incoming {
             let chain = stream.certificates().unwrap_or_default();
             self.check_incoming_chain(chain).await.map_err(io::Error::other)?;
@@ -344,11 +344,12 @@ impl Tls {
             }
             Err(why) => {
                 *self.read_error.lock() = Some(why.clone());
-                const UNREADABLE_MESSAGE: &str = "the certificates cannot be read, so the old ones stay in use";
+                const UNREADABLE_CERTIFICATES_MESSAGE: &str =
+                    "the certificates cannot be read, so the old ones stay in use";
                 if always_logs {
-                    tracing::warn!(%why, "{UNREADABLE_MESSAGE}")
+                    tracing::warn!(%why, "{UNREADABLE_CERTIFICATES_MESSAGE}")
                 } else {
-                    log_throttle::warn(UNREADABLE_MESSAGE, "certificates", why)
+                    log_throttle::warn(UNREADABLE_CERTIFICATES_MESSAGE, "certificates", why)
                 }
                 return;
             }
@@ -408,7 +409,7 @@ impl Tls {
 
     /// Returns the error of the last reload, or `None` if the reload succeeded. After an error the
     /// node keeps running with its earlier certificates, but a restart would read the faulty files.
-    pub fn file_error(&self) -> Option<String> {
+    pub fn last_reload_error(&self) -> Option<String> {
         [&self.read_error, &self.validation_error].iter().find_map(|why| why.lock().clone())
     }
 
@@ -482,7 +483,7 @@ async fn accept<S>(
     stream: S,
     mode: TlsMode,
     config: Option<Arc<ServerConfig>>,
-    buffer_bytes: usize,
+    send_buffer_bytes: usize,
 ) -> io::Result<Incoming<S>>
 where
     S: AsyncRead + AsyncWrite + Unpin,
@@ -498,7 +499,7 @@ where
     let timed_out = |_| io::Error::new(io::ErrorKind::TimedOut, "the TLS handshake was not completed in time");
     let mut stream =
         timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(config).accept(peeked)).await.map_err(timed_out)??;
-    stream.get_mut().1.set_buffer_limit(Some(buffer_bytes));
+    stream.get_mut().1.set_buffer_limit(Some(send_buffer_bytes));
     Ok(Incoming::MaybeTlsStream(MaybeTlsStream::Encrypted(Box::new(stream.into()))))
 }
 
@@ -509,7 +510,7 @@ pub(crate) async fn reload_on_change(tls: Arc<Tls>) {
     let mut is_requested = false;
     loop {
         let task_tls = tls.clone();
-        let should_warn = last_warning.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL);
+        let should_warn = last_warning.is_none_or(|at| at.elapsed() >= CERTIFICATE_WARNING_INTERVAL);
         if should_warn {
             last_warning = Some(Instant::now());
         }
@@ -530,7 +531,7 @@ pub(crate) async fn reload_on_change(tls: Arc<Tls>) {
 }
 
 /// Returns whether `error` means that either side rejected the other's certificate as revoked.
-pub(crate) fn is_revocation(error: &io::Error) -> bool {
+pub(crate) fn is_revoked_certificate_error(error: &io::Error) -> bool {
     use tokio_rustls::rustls::{AlertDescription::CertificateRevoked, CertificateError::Revoked, Error};
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
     matches!(cause, Some(Error::InvalidCertificate(Revoked) | Error::AlertReceived(CertificateRevoked)))

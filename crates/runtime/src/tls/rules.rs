@@ -39,7 +39,7 @@ pub(super) fn client_suites_and_versions(
 
 /// Returns whether the first certificate of `chain` names `host`. The chain must already be
 /// verified.
-pub(super) fn has_host(chain: &Chain, host: &str) -> bool {
+pub(super) fn is_chain_valid_for_host(chain: &Chain, host: &str) -> bool {
     let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
     chain.first().zip(name.ok()).is_some_and(|(certificate, name)| has_name(certificate, &[name]))
 }
@@ -55,7 +55,7 @@ pub(super) fn is_valid_for_any_host(rules: &TlsRules, chain: &Chain) -> bool {
         let is_wildcard = |name: &String| name.starts_with('*');
         content.is_some_and(|content| content.names.iter().all(is_wildcard) && content.addresses.is_empty())
     };
-    let has_shared_name = rules.shared_name.as_ref().is_some_and(|name| has_host(chain, name));
+    let has_shared_name = rules.shared_name.as_ref().is_some_and(|name| is_chain_valid_for_host(chain, name));
     rules.allows_any_peer_host || has_shared_name || rules.outgoing.is_some() && names_no_host()
 }
 
@@ -71,7 +71,7 @@ pub(super) fn check_allowed_names_and_hosts(rules: &TlsRules, chain: &Chain) -> 
     if !allowed_names.is_empty() && !subject().is_some_and(|name| allowed_names.contains(&name)) {
         return Err(format!("its certificate has none of the allowed common names {allowed_names:?}"));
     }
-    if !allowed_hosts.is_empty() && !allowed_hosts.iter().any(|host| has_host(chain, host)) {
+    if !allowed_hosts.is_empty() && !allowed_hosts.iter().any(|host| is_chain_valid_for_host(chain, host)) {
         return Err(format!("its certificate has none of the allowed hosts {allowed_hosts:?}"));
     }
     Ok(())

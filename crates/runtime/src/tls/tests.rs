@@ -151,9 +151,15 @@ async fn a_certificate_identifies_one_node_or_its_host() {
     authority.certify(&Wanted::User("node 1".into()), 90, false).unwrap();
     let good = open(&options(temp_dir.path(), "node0", "ca.pem"), 0).unwrap();
     let chain = |name: &str| pem::certificates(&pem::read_pem(&temp_dir.path().join(name)).unwrap()).unwrap();
-    assert!(good.is_node(&chain("node1.pem"), 1, None) && good.is_node(&chain("node1.pem"), 5, Some("10.0.0.1")));
-    assert!(!good.is_node(&chain("node1.pem"), 5, Some("10.0.0.2")) && !good.is_node(&chain("node1.pem"), 0, None));
-    assert!(!good.is_node(&chain("user-node 1.pem"), 1, Some("10.0.0.1")));
+    assert!(
+        good.is_chain_valid_for_node(&chain("node1.pem"), 1, None)
+            && good.is_chain_valid_for_node(&chain("node1.pem"), 5, Some("10.0.0.1"))
+    );
+    assert!(
+        !good.is_chain_valid_for_node(&chain("node1.pem"), 5, Some("10.0.0.2"))
+            && !good.is_chain_valid_for_node(&chain("node1.pem"), 0, None)
+    );
+    assert!(!good.is_chain_valid_for_node(&chain("user-node 1.pem"), 1, Some("10.0.0.1")));
     let holder = |name: &str| good.holder(&chain(name)).expect("a certificate");
     assert_eq!(holder("node1.pem"), Holder::Node(names::of_node(CLUSTER, 1)));
     assert_eq!(holder("user-node 1.pem"), Holder::User("node 1".into()));

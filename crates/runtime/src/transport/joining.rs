@@ -25,20 +25,20 @@ use tokio::time::{Instant, sleep, timeout};
 /// and no protocol version has this value, so the receiver can tell the two apart.
 const JOIN_REQUEST_TAG: u16 = u16::MAX;
 /// The initial timeout for one member's answer. It doubles while no member answers in time.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+const JOIN_ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause between two rounds of join requests.
-const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+const JOIN_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a joining node keeps asking after it is told that its node number is already in use
 /// with another disk. That answer may come from lagging members, which do not yet know that the
 /// node was removed and added again under a new number.
-const NUMBER_TAKEN_TIMEOUT: Duration = Duration::from_secs(3);
+const NODE_NUMBER_TAKEN_RETRY_PERIOD: Duration = Duration::from_secs(3);
 /// How long a node tries to join before it gives up.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// A node that restores a snapshot on its own first looks for other initial members that are
 /// running. If none answers, it keeps looking for at least this long.
-const INITIAL_MEMBERS_TIMEOUT: Duration = Duration::from_secs(2);
+const INITIAL_MEMBER_SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
 /// How many join requests a node answers concurrently before it has started.
-const CONCURRENT_REQUESTS_MAX: usize = 16;
+const CONCURRENT_JOIN_REQUESTS_MAX: usize = 16;
 
 /// A member's answer to a join request.
 #[derive(Serialize, Deserialize)]
@@ -138,10 +138,10 @@ async fn send_join_request(
     config: &Options,
 ) -> Result<JoinResponse, String> {
     let stream = connect_by_name(member, config.serving.peer_source).await.map_err(|error| error.to_string())?;
-    send_join_request_on(stream, member, request, tls).await
+    send_join_request_on_stream(stream, member, request, tls).await
 }
 
-async fn send_join_request_on(
+async fn send_join_request_on_stream(
     stream: TcpStream,
     member: &str,
     request: JoinRequest,
@@ -178,7 +178,7 @@ pub async fn find_join_info(
     let tls = peer_tls(config, first)?;
     let begin = Instant::now();
     let mut logged = String::new();
-    let mut answer_timeout = ANSWER_TIMEOUT;
+    let mut answer_timeout = JOIN_ANSWER_TIMEOUT;
     loop {
         let asked_at = Instant::now();
         let asked = questions.iter().map(async |(member, own)| {
@@ -228,7 +228,7 @@ pub async fn find_join_info(
         };
         let reasons = reasons.join("; ");
         match taken {
-            Some(node) if begin.elapsed() >= NUMBER_TAKEN_TIMEOUT => {
+            Some(node) if begin.elapsed() >= NODE_NUMBER_TAKEN_RETRY_PERIOD => {
                 return Err(format!(
                     "the member at {first}, node {node}, has already been bootstrapped on another data directory. If \
                      its disk is not mounted, mount it. If the disk is lost, run `etcdctl member remove` and `etcdctl \
@@ -240,7 +240,7 @@ pub async fn find_join_info(
             _ => {}
         }
         logged = reasons;
-        sleep(RETRY_INTERVAL).await;
+        sleep(JOIN_RETRY_INTERVAL).await;
     }
 }
 
@@ -264,24 +264,29 @@ pub async fn find_initial_member(
             .await
             .is_ok_and(|it| it.cluster == config.cluster)
         {
-            sleep(RETRY_INTERVAL).await;
+            sleep(JOIN_RETRY_INTERVAL).await;
         }
         other.clone()
     };
     // Also ask each member once with a longer timeout for the answer than for the connection. On a
     // slow link, a member may accept the connection in time but answer much later.
     let ask_once = async |other: &String| {
-        let stream =
-            timeout(INITIAL_MEMBERS_TIMEOUT, connect_by_name(other, config.serving.peer_source)).await.ok()?.ok()?;
-        let answer =
-            timeout(2 * ANSWER_TIMEOUT, send_join_request_on(stream, other, JoinRequest::anonymous(own), tls.as_ref()))
-                .await;
+        let stream = timeout(INITIAL_MEMBER_SEARCH_TIMEOUT, connect_by_name(other, config.serving.peer_source))
+            .await
+            .ok()?
+            .ok()?;
+        let answer = timeout(
+            2 * JOIN_ANSWER_TIMEOUT,
+            send_join_request_on_stream(stream, other, JoinRequest::anonymous(own), tls.as_ref()),
+        )
+        .await;
         (answer.ok()?.ok()?.cluster == config.cluster).then(|| other.clone())
     };
-    let asked_once = async { tokio::join!(join_all(others.iter().map(ask_once)), sleep(INITIAL_MEMBERS_TIMEOUT)).0 };
+    let asked_once =
+        async { tokio::join!(join_all(others.iter().map(ask_once)), sleep(INITIAL_MEMBER_SEARCH_TIMEOUT)).0 };
     tokio::select! {
         (found, ..) = select_all(others.iter().map(|other| Box::pin(until_found(other)))) => Ok(Some(found)),
-        why = answer_before_start(own, listeners, config, tls.as_ref()) => Err(why),
+        why = answer_join_requests_before_start(own, listeners, config, tls.as_ref()) => Err(why),
         found = asked_once => Ok(found.into_iter().flatten().next()),
     }
 }
@@ -289,7 +294,12 @@ pub async fn find_initial_member(
 /// Answers every join request with [`JoinAnswer::Unknown`], because this node has not started and
 /// knows no members yet. Returns an error message when accepting a connection fails, and otherwise
 /// runs for ever.
-async fn answer_before_start(own: &str, listeners: &Listeners, config: &Options, tls: Option<&Tls>) -> String {
+async fn answer_join_requests_before_start(
+    own: &str,
+    listeners: &Listeners,
+    config: &Options,
+    tls: Option<&Tls>,
+) -> String {
     let answer = async |stream: TcpStream| {
         let mut stream = match tls {
             Some(tls) => tls.accept_peer(stream).await.ok()?,
@@ -304,7 +314,7 @@ async fn answer_before_start(own: &str, listeners: &Listeners, config: &Options,
     // The timeout keeps a silent connection from counting against the limit on concurrent requests
     // for ever.
     callers
-        .for_each_concurrent(CONCURRENT_REQUESTS_MAX, async |stream| {
+        .for_each_concurrent(CONCURRENT_JOIN_REQUESTS_MAX, async |stream| {
             _ = timeout(JOIN_TIMEOUT / 4, answer(stream)).await
         })
         .await;
@@ -318,7 +328,7 @@ async fn answer_before_start(own: &str, listeners: &Listeners, config: &Options,
 /// `own` is this node's peer address. While it asks, the node answers the other members on its
 /// `listeners`. A result of false prevents the bootstrap, but true does not bypass any check: the
 /// rules of [`paxos_model::identity`] still apply.
-pub async fn is_new_to_all(
+pub async fn all_members_allow_bootstrap(
     members: &[String],
     own: &str,
     listeners: &Listeners,
@@ -353,12 +363,12 @@ pub async fn is_new_to_all(
                 }
                 Err(_) => {}
             }
-            sleep(RETRY_INTERVAL).await;
+            sleep(JOIN_RETRY_INTERVAL).await;
         }
     };
     let answers = FuturesUnordered::from_iter(members.iter().map(until_answered));
     tokio::select! {
         is_new = answers.all(std::future::ready) => Ok(is_new),
-        why = answer_before_start(own, listeners, config, tls.as_ref()) => Err(why),
+        why = answer_join_requests_before_start(own, listeners, config, tls.as_ref()) => Err(why),
     }
 }

@@ -459,7 +459,7 @@ async fn receive_frames<M: Hosted>(
         if let Some(frame) = SideFrame::<M>::decode(&body) {
             match frame {
                 SideFrame::Probe(probe) => links.record_probe(id(peer), probe, Instant::now().into_std()),
-                SideFrame::Delegation(delegation) => to.upgrade()?.node.take_delegation(id(peer), delegation),
+                SideFrame::Delegation(delegation) => to.upgrade()?.node.handle_delegation_message(id(peer), delegation),
             }
             continue;
         }
@@ -501,7 +501,7 @@ async fn accept_handshake(
     }
     let hello = read(&mut start.as_slice().chain(&mut stream), Seal::NONE, HANDSHAKE_BYTES_MAX).await.map_err(fault)?;
     let certifies_host = |stream: &MaybeTlsStream<_>, address: &str| match (&pins.tls, stream.certificates()) {
-        (Some(tls), Some(chain)) => split(address).is_some_and(|(host, _)| tls.has_host(&chain, host)),
+        (Some(tls), Some(chain)) => split(address).is_some_and(|(host, _)| tls.is_chain_valid_for_host(&chain, host)),
         _ => true,
     };
     let chain = stream.certificates();
@@ -533,7 +533,8 @@ async fn accept_handshake(
     let is_certified = match (&pins.tls, &chain) {
         (Some(tls), Some(chain)) => {
             let host = pins.roster.host(hello.from, book);
-            tls.is_node(chain, hello.from, host.as_deref()) || certifies_source_address(host.as_deref()).await
+            tls.is_chain_valid_for_node(chain, hello.from, host.as_deref())
+                || certifies_source_address(host.as_deref()).await
         }
         _ => true,
     };

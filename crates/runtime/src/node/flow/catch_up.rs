@@ -20,7 +20,7 @@ const CHUNK_QUEUE_TIME_MAX: Duration = Duration::from_millis(100);
 /// The highest bandwidth, in bytes per second, that is assumed when the catch-up window (the limit
 /// on bytes in flight) is sized. With a larger window, the data would only wait in the lagging
 /// member's memory.
-const BANDWIDTH_MAX: u64 = 32 << 20;
+const CATCH_UP_BANDWIDTH_MAX: u64 = 32 << 20;
 const WINDOW_BYTES_MIN: usize = 64 << 10;
 const WINDOW_BYTES_MAX: usize = 16 << 20;
 /// The catch-up window (the limit on bytes in flight) is split into at least this many messages, so
@@ -101,7 +101,7 @@ impl<M: Hosted> CatchUpTransfer<M> {
             + 2 * (conditions.sync_time(member) + conditions.sync_time(conditions.id));
         let bytes = link
             .bandwidth_out()
-            .map_or(bytes_max, |bandwidth| bytes_transferred(bandwidth.min(BANDWIDTH_MAX), window_time));
+            .map_or(bytes_max, |bandwidth| bytes_transferred(bandwidth.min(CATCH_UP_BANDWIDTH_MAX), window_time));
         let bytes = bytes.min(conditions.memory.share(shares::CATCH_UP, WINDOW_BYTES_MAX)).max(WINDOW_BYTES_MIN);
         let chunk_bytes = bytes_max.min(bytes / CHUNKS_PER_WINDOW_MIN);
         let mut window = Window {

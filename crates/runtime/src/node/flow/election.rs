@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 /// The time allowed for an election, as a number of rounds. A round is one network round trip plus
 /// one disk sync. An election needs a sync at the candidate and one at an acceptor, and each of the
 /// two may have to wait for an earlier sync.
-const BALLOT_ROUNDS: u32 = 4;
+const ELECTION_DURATION_IN_ROUNDS: u32 = 4;
 /// Caps the election backoff, as a number of rounds. A round is one network round trip plus one
 /// disk sync. The time to transfer this node's accepted entries is added to the cap.
 const BACKOFF_ROUNDS_MAX: u32 = 8;
@@ -90,7 +90,8 @@ impl ElectionTimer {
         members: &Configuration,
         conditions: &LinkAndDiskConditions,
     ) -> Duration {
-        let base_timeout = conditions.options.election.end + BALLOT_ROUNDS * conditions.quorum_round_time(members);
+        let base_timeout =
+            conditions.options.election.end + ELECTION_DURATION_IN_ROUNDS * conditions.quorum_round_time(members);
         if state.following.is_none() || state.following != self.stable_leader {
             self.stable_leader = state.following;
             self.stable_since = conditions.now;
@@ -121,10 +122,11 @@ impl ElectionTimer {
             _ => {
                 let round_trip = |peer| conditions.link(peer).round_trip();
                 let with_queues = conditions.limiting_peer(members, round_trip).map(round_trip).unwrap_or_default();
-                with_backoff(BALLOT_ROUNDS * conditions.quorum_round_time(members).max(with_queues))
+                with_backoff(ELECTION_DURATION_IN_ROUNDS * conditions.quorum_round_time(members).max(with_queues))
             }
         };
-        self.started = self.started.max(last_activity(state, members, timeout, conditions).unwrap_or(self.started));
+        self.started =
+            self.started.max(last_awaited_peer_activity(state, members, timeout, conditions).unwrap_or(self.started));
         let left = timeout.saturating_sub(time_since(Some(self.started), conditions.now));
         if left.is_zero() {
             self.backoff.on_timeout(replica, conditions.id, state);
@@ -135,7 +137,7 @@ impl ElectionTimer {
 
 /// Returns when the peers that this node is waiting for (its leader, a candidate, or the acceptors)
 /// last showed activity. Bytes of a message that is still arriving count as activity.
-fn last_activity<M: Hosted>(
+fn last_awaited_peer_activity<M: Hosted>(
     state: &State<M>,
     members: &Configuration,
     timeout: Duration,

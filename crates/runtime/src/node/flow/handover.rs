@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 /// The minimum time that a leader waits for a voter that it has asked to become the next leader.
 /// The delays of the network and of the disks are added to this time.
-const TAKEOVER_TIME_MIN: Duration = Duration::from_millis(75);
+const SUCCESSOR_TIMEOUT_MIN: Duration = Duration::from_millis(75);
 
 /// A transfer of the leadership from this node to another voter that is in progress.
 pub(super) struct Handover {
@@ -69,7 +69,7 @@ impl<M: Hosted> FlowControl<M> {
     ) -> Option<Id> {
         let own = self.conditions.id;
         let now = self.conditions.now;
-        if handover.asked.last().is_some_and(|(voter, at)| now < *at + self.takeover_timeout(*voter, health_samples)) {
+        if handover.asked.last().is_some_and(|(voter, at)| now < *at + self.successor_timeout(*voter, health_samples)) {
             self.handover = Some(handover);
             return None;
         }
@@ -111,12 +111,12 @@ impl<M: Hosted> FlowControl<M> {
     /// Returns how long to wait for `voter` to become the leader after it was asked to. The timeout
     /// allows for the network delay and for disk syncs at both nodes: the request may wait behind a
     /// commit at each node, and the voter must then sync its own promise.
-    fn takeover_timeout(&self, voter: Id, health_samples: &HealthSamples) -> Duration {
+    fn successor_timeout(&self, voter: Id, health_samples: &HealthSamples) -> Duration {
         let conditions = &self.conditions;
         let syncs = 2 * (conditions.sync_time(conditions.id) + conditions.sync_time(voter));
         let latency =
             self.write_latency(voter, health_samples).unwrap_or_default().min(conditions.options.election.end);
-        TAKEOVER_TIME_MIN + latency + syncs + conditions.link(voter).queue_time(conditions.now)
+        SUCCESSOR_TIMEOUT_MIN + latency + syncs + conditions.link(voter).queue_time(conditions.now)
     }
 }
 

@@ -93,10 +93,10 @@ impl<M: Hosted> NodeHandle<M> {
 
     /// Handles a message from node `src` about a delegated lease renewal: either a request to
     /// submit the renewal here, or the outcome of a renewal that this node has delegated.
-    pub(crate) fn take_delegation(&self, src: Id, delegation: Delegation<M::Command, M::Reply>) {
+    pub(crate) fn handle_delegation_message(&self, src: Id, delegation: Delegation<M::Command, M::Reply>) {
         match delegation {
             Delegation::Request { ticket, session, command } => {
-                self.submit_for_origin(src, ticket, Request::Write { session, act: Act::Apply(command) });
+                self.submit_delegated_request(src, ticket, Request::Write { session, act: Act::Apply(command) });
             }
             Delegation::Outcome { ticket, reply, applied } => {
                 if let Some(waiter) = self.delegator.waiting.lock().end(ticket) {
@@ -109,7 +109,7 @@ impl<M: Hosted> NodeHandle<M> {
 
     /// Submits `request`, a lease renewal that node `origin` has delegated to this node, and sends
     /// the outcome back. `ticket` lets that node match the outcome to its request.
-    fn submit_for_origin(&self, origin: Id, ticket: Ticket, request: crate::RequestOf<M>) {
+    fn submit_delegated_request(&self, origin: Id, ticket: Ticket, request: crate::RequestOf<M>) {
         // Each accepted request spawns a task below. The number of these tasks is bounded, because
         // the node's event loop refuses requests when its queues are full.
         let Ok(answer) = self.request(request, self.timeouts().extend_ms(DELEGATION_TIMEOUT_MS)) else {

@@ -10,7 +10,7 @@ use crate::node::Links;
 use crate::options::{TlsMode, split};
 use crate::platform;
 use crate::telemetry::log_throttle;
-use crate::tls::is_revocation;
+use crate::tls::is_revoked_certificate_error;
 use crate::tls::{MaybeTlsStream, describe_io_error};
 use crate::wire::codec::Seal;
 use crate::wire::rejection::Rejection;
@@ -97,7 +97,7 @@ impl From<String> for DialError {
 
 impl From<io::Error> for DialError {
     fn from(error: io::Error) -> DialError {
-        if is_revocation(&error) {
+        if is_revoked_certificate_error(&error) {
             DialError::Revoked(describe_io_error(&error))
         } else {
             describe_io_error(&error).into()

@@ -22,7 +22,7 @@ pub(super) const CLOCKS: [Case; 1] = [("a token is used at a node with another w
 fn quotas(mut store: Mvcc) -> Check {
     store.apply(&txn([put("a", "x")]));
     store.raise_level(NEWEST_LEVEL);
-    same!(store.present_bytes(), 2 + 56 + 128, "the bytes of the present keys");
+    same!(store.current_keys_disk_bytes(), 2 + 56 + 128, "the bytes of the present keys");
     let full = store.footprint().quota_needed();
     let choices = [None, Some(1), Some(full), Some(full + 2), Some(1 << 40)];
     for voters in 1..=5 {
