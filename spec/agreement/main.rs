@@ -41,7 +41,7 @@ Next: step through it in a browser: cargo run --bin agreement explore
 
 /// The time limit for searching all states of one scope (a bounded configuration of the model). A
 /// search normally takes seconds, but a bug in the replica can make the number of states infinite.
-const TIME_LIMIT: Duration = Duration::from_secs(60);
+const SEARCH_TIME_LIMIT: Duration = Duration::from_secs(60);
 /// The preferred port of stateright's web UI. Stateright's examples use 3000, but the sample
 /// cluster in `conf/kvstore.json` has that port. This port is next to that of the project's own
 /// state explorer.
@@ -77,7 +77,7 @@ fn check(out: &mut dyn Write) -> io::Result<u8> {
 
     writeln!(out, "{INTRODUCTION}")?;
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
-    let options = Options { threads, time_limit: Some(TIME_LIMIT), ..Options::default() };
+    let options = Options { threads, time_limit: Some(SEARCH_TIME_LIMIT), ..Options::default() };
     let mut states = 0;
     for Scope { name, summary, bounds, .. } in SCOPES.into_iter().filter(|scope| scope.default) {
         writeln!(out, "{name}\n  {summary}")?;
@@ -98,7 +98,7 @@ fn check(out: &mut dyn Write) -> io::Result<u8> {
                     .map(|()| 1);
             }
             Verdict::OutOfTime => {
-                let seconds = TIME_LIMIT.as_secs();
+                let seconds = SEARCH_TIME_LIMIT.as_secs();
                 let longer = format!("cargo run --bin check {name}");
                 return writeln!(out, "\nINCOMPLETE after {seconds} s. `{longer}` searches for longer.").map(|()| 2);
             }

@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 /// The total number of permits in a semaphore that limits concurrent calls. To allow n calls at a
 /// time, each call takes 1/n of the permits, so n can change without resizing the semaphore.
-const ALL_CALL_PERMITS: usize = 1 << 28;
+const CALL_SEMAPHORE_PERMITS: usize = 1 << 28;
 /// Every connection may reserve this many bytes, regardless of what the others have reserved.
 const GUARANTEED_RESERVATION_BYTES: usize = 32 << 10;
 /// A request of up to this many bytes is received without first reserving memory for it with an
@@ -37,10 +37,10 @@ const UPLOAD_BASE_TIMEOUT: Duration = Duration::from_secs(2);
 const UPLOAD_TIME_PER_BYTE: Duration = Duration::from_micros(4);
 /// A request that has waited this long for memory may be demoted, which means that newer requests
 /// overtake it in the queue. See [`MemoryPools::wait_for_upload_memory`].
-const WAIT_BEFORE_DEMOTION: Duration = Duration::from_secs(5);
+const UPLOAD_WAIT_BEFORE_LOSING_QUEUE_PLACE: Duration = Duration::from_secs(5);
 /// Among the requests that wait for memory, this many of the newest always keep their place in the
 /// queue. See [`MemoryPools::wait_for_upload_memory`].
-const NEWEST_WAITERS_NEVER_DEMOTED: usize = 8;
+const NEWEST_UPLOADS_KEEPING_QUEUE_PLACE: usize = 8;
 /// While a large request is being received, the node measures at this interval how late the
 /// connection's task is woken, so that the delay is not blamed on the client.
 const SCHEDULING_DELAY_SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
@@ -120,7 +120,7 @@ impl MemoryPools {
 
     /// Returns how many permits a connection has to take from the semaphore `large_window_memory`
     /// in order to use an HTTP/2 receive window of `bytes` bytes.
-    pub(super) fn permits_for_window(&self, bytes: u32) -> u32 {
+    pub(super) fn permits_for_receive_window(&self, bytes: u32) -> u32 {
         permits_for_bytes(bytes as usize, self.reservable_bytes() / 2)
     }
 
@@ -151,16 +151,16 @@ impl MemoryPools {
     /// A client that has stopped sending is detected only when its request reaches the front of the
     /// queue and times out, so thousands of such clients would block the queue for a long time.
     /// Once one such client has been detected, the requests that have waited for
-    /// [`WAIT_BEFORE_DEMOTION`] therefore lose their place in the queue, except for the newest
+    /// [`UPLOAD_WAIT_BEFORE_LOSING_QUEUE_PLACE`] therefore lose their place in the queue, except for the newest
     /// ones. These *demoted* requests rejoin the queue only one at a time.
     async fn wait_for_upload_memory<'a>(&self, queue: &'a UploadQueue, count: u32) -> Option<SemaphorePermit<'a>> {
         let _waits = self.upload_waiters.subscribe();
         self.waiter_added.notify_waiters();
         let number = self.upload_waits_started.fetch_add(1, Relaxed);
         let demoted = async {
-            sleep(WAIT_BEFORE_DEMOTION).await;
+            sleep(UPLOAD_WAIT_BEFORE_LOSING_QUEUE_PLACE).await;
             self.slow_upload_aborted.notified().await;
-            while self.upload_waits_started.load(Relaxed) - number <= NEWEST_WAITERS_NEVER_DEMOTED {
+            while self.upload_waits_started.load(Relaxed) - number <= NEWEST_UPLOADS_KEEPING_QUEUE_PLACE {
                 self.slow_upload_aborted.notified().await;
             }
         };
@@ -175,7 +175,7 @@ impl MemoryPools {
 
 /// The memory accounting and concurrency limits of one connection.
 #[derive(Debug)]
-pub(super) struct ConnectionShare {
+pub(super) struct ConnectionMemoryShare {
     pub(super) pools: &'static MemoryPools,
     reserved_bytes: AtomicUsize,
     pending_bytes: AtomicUsize,
@@ -192,23 +192,23 @@ pub(super) struct ConnectionShare {
     uploads: Arc<Semaphore>,
 }
 
-impl ConnectionShare {
-    pub(super) fn new(pools: &'static MemoryPools) -> ConnectionShare {
+impl ConnectionMemoryShare {
+    pub(super) fn new(pools: &'static MemoryPools) -> ConnectionMemoryShare {
         pools.connections.fetch_add(1, Relaxed);
-        ConnectionShare {
+        ConnectionMemoryShare {
             pools,
             reserved_bytes: 0.into(),
             pending_bytes: 0.into(),
             unread_bytes: 0.into(),
             largest_upload_bytes: 0.into(),
-            read_permits: Semaphore::new(ALL_CALL_PERMITS),
-            write_permits: Semaphore::new(ALL_CALL_PERMITS),
+            read_permits: Semaphore::new(CALL_SEMAPHORE_PERMITS),
+            write_permits: Semaphore::new(CALL_SEMAPHORE_PERMITS),
             uploads: Arc::new(Semaphore::new(MEMORY_BUDGET_PERMITS)),
         }
     }
 }
 
-impl Drop for ConnectionShare {
+impl Drop for ConnectionMemoryShare {
     fn drop(&mut self) {
         self.pools.connections.fetch_sub(1, Relaxed);
     }
@@ -217,7 +217,7 @@ impl Drop for ConnectionShare {
 /// Counts a message that the client is still sending or reading towards its connection's memory
 /// use, until this guard is dropped.
 pub(super) struct PendingMessage {
-    pub(super) share: Arc<ConnectionShare>,
+    pub(super) share: Arc<ConnectionMemoryShare>,
     bytes: usize,
 }
 
@@ -229,7 +229,7 @@ impl Drop for PendingMessage {
 
 /// Memory reserved by a connection. It is released when this guard is dropped.
 pub(super) struct Reservation {
-    share: Arc<ConnectionShare>,
+    share: Arc<ConnectionMemoryShare>,
     bytes: usize,
     unread_bytes: usize,
 }
@@ -247,7 +247,7 @@ pub(super) struct UploadReservation {
     _permits: Option<(OwnedSemaphorePermit, SemaphorePermit<'static>)>,
 }
 
-impl ConnectionShare {
+impl ConnectionMemoryShare {
     /// Reserves `bytes` of memory for this connection. Returns `None` if the connection would
     /// exceed its limit, which depends on how much memory is still free.
     pub(super) fn reserve(self: &Arc<Self>, bytes: usize) -> Option<Reservation> {
@@ -287,7 +287,7 @@ impl ConnectionShare {
         // Each call may buffer a chunk of its response, so the available memory also limits the
         // number of calls.
         let calls_allowed = (self.pools.reservable_bytes() / (64 << 10)).clamp(1, max_calls);
-        let part = (ALL_CALL_PERMITS / calls_allowed) as u32;
+        let part = (CALL_SEMAPHORE_PERMITS / calls_allowed) as u32;
         let semaphore = if is_write { &self.write_permits } else { &self.read_permits };
         match semaphore.try_acquire_many(part) {
             Ok(permit) => Some(permit),
@@ -330,7 +330,7 @@ impl UploadReservation {
     /// Resolves when this request must be aborted because the client sends it too slowly while
     /// other requests are waiting for memory. `received` is the number of bytes that have arrived
     /// so far; each of them extends the deadline.
-    pub(super) async fn until_too_slow(&self, received: usize) {
+    pub(super) async fn wait_until_upload_too_slow(&self, received: usize) {
         // Use the highest value of `received` so far. The caller passes the length of its buffer,
         // which drops to 0 once the message is decoded and only the end of the stream is missing.
         let received = self.received.fetch_max(received, Relaxed).max(received);
@@ -398,8 +398,8 @@ mod tests {
     #[test]
     fn a_connection_at_its_memory_limit_leaves_memory_for_later_connections() {
         let pools = MemoryPools::for_gauge(Gauge::new(Some(1 << 30)));
-        let fill = |share: &Arc<ConnectionShare>| Vec::from_iter(std::iter::from_fn(|| share.reserve(4096)));
-        let all = [(); 20].map(|()| fill(&Arc::new(ConnectionShare::new(pools))));
+        let fill = |share: &Arc<ConnectionMemoryShare>| Vec::from_iter(std::iter::from_fn(|| share.reserve(4096)));
+        let all = [(); 20].map(|()| fill(&Arc::new(ConnectionMemoryShare::new(pools))));
         let bytes = all.each_ref().map(|reservations| 4096 * reservations.len());
         assert!(
             (bytes[0] * 3 / 2).abs_diff(pools.reservable_bytes()) < 1 << 20 && bytes[1] > bytes[0] / 4,
@@ -408,7 +408,7 @@ mod tests {
         assert_eq!(bytes[19], GUARANTEED_RESERVATION_BYTES);
         drop(all);
         assert!(
-            Arc::new(ConnectionShare::new(pools)).reserve(pools.reservable_bytes() / 2).is_some(),
+            Arc::new(ConnectionMemoryShare::new(pools)).reserve(pools.reservable_bytes() / 2).is_some(),
             "dropped reservations return their memory"
         );
     }
@@ -416,8 +416,8 @@ mod tests {
     #[tokio::test]
     async fn the_uploads_of_a_connection_wait_for_each_other_and_leave_memory_to_others() {
         let pools = MemoryPools::for_gauge(Gauge::new(Some(1 << 30)));
-        let busy = ConnectionShare::new(pools);
-        let other = ConnectionShare::new(pools);
+        let busy = ConnectionMemoryShare::new(pools);
+        let other = ConnectionMemoryShare::new(pools);
         let first = busy.reserve_upload(pools.large_upload_budget_bytes() / 2).await;
         assert!(
             busy.reserve_upload(1).now_or_never().is_none() && other.reserve_upload(1 << 20).now_or_never().is_some()

@@ -33,7 +33,7 @@ use tokio::time::Instant;
 
 /// How long a request that exceeds this node's request limits waits for the node to catch up with
 /// the log, in case the cluster has just raised those limits.
-const LIMITS_CATCH_UP_TIMEOUT: Duration = Duration::from_millis(200);
+const REQUEST_LIMITS_CATCH_UP_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Routes permission checks, requests and reads to the state machine, in the form that the current
 /// feature level requires.
@@ -162,7 +162,7 @@ impl LevelGate {
         {
             return Ok(earlier);
         }
-        self.submit_call(context, request, key).await
+        self.submit_at_newest_level(context, request, key).await
     }
 
     /// Grants a lease, at most once per sequence number or idempotency key, like
@@ -196,7 +196,7 @@ impl LevelGate {
 
     /// Executes `request` with a command of the newest feature level. Unlike [`LevelGate::submit`],
     /// does not try the legacy commands first.
-    async fn submit_call(
+    async fn submit_at_newest_level(
         &self,
         context: &Context<'_>,
         request: Request,
@@ -215,7 +215,7 @@ impl LevelGate {
         idempotency_key: Option<mvcc::IdempotencyKey>,
     ) -> Result<(Arc<Returned>, bool), Error> {
         // Validate first, because peers refuse a message that contains an invalid request.
-        self.check_limits(context, |limits| request.validate_within(limits)).await?;
+        self.check_request_limits(context, |limits| request.validate_within(limits)).await?;
         // Refuse the request here if a restore is unfinished. The state machine would also refuse
         // it, but a session would cache that refusal permanently.
         if self.node.health_samples().request_constraints().awaits_restore {
@@ -244,7 +244,7 @@ impl LevelGate {
     /// Runs `validate` against this node's request limits. If the request exceeds them but would
     /// fit the highest possible limits, waits for this node to catch up with the cluster, and
     /// validates the request once more.
-    pub(crate) async fn check_limits(
+    pub(crate) async fn check_request_limits(
         &self,
         context: &Context<'_>,
         validate: impl Fn(Option<RequestLimits>) -> Result<(), mvcc::Error>,
@@ -253,7 +253,7 @@ impl LevelGate {
             // The cluster's limits may have been raised by a change that another node has already
             // acknowledged to the client, but that this node has not applied yet.
             Err(_) if validate(Some(RequestLimits::CEILING)).is_ok() => {
-                let end = context.deadline.min(self.node.deadline_after(LIMITS_CATCH_UP_TIMEOUT));
+                let end = context.deadline.min(self.node.deadline_after(REQUEST_LIMITS_CATCH_UP_TIMEOUT));
                 let _ = Box::pin(self.node.barrier(end, Consistency::Linearizable)).await;
                 Ok(validate(self.node.request_limits())?)
             }
@@ -300,13 +300,13 @@ impl LevelGate {
             return Ok(changed);
         }
         let request = Request::Users { change, takes_certificates: self.node.deployment.takes_certificates };
-        UserChangeResult::from_reply(self.submit_call(context, request, None).await)
+        UserChangeResult::from_reply(self.submit_at_newest_level(context, request, None).await)
     }
 
     /// Returns true if the cluster's feature level supports users. Otherwise tries to raise the
     /// feature level above 0 and returns false; the caller should then call this method again. An
     /// error tells the operator what to do.
-    pub(crate) async fn prepare_for_users(&self) -> Result<bool, Error> {
+    pub(crate) async fn ensure_level_supports_users(&self) -> Result<bool, Error> {
         Ok(self.try_legacy(|legacy| legacy.leave_level_0().boxed()).await?.unwrap_or(true))
     }
 
@@ -359,7 +359,7 @@ impl LevelGate {
         // check again.
         let state = Box::pin(self.node.confirmed_state(context, Consistency::Linearizable)).await?;
         Ok(session.may_be_issued_by(
-            cluster_id_in(&state),
+            cluster_id_in_state(&state),
             &self.auth.user_table_in(&state.machine.permissions()),
             &caller,
         ))
@@ -378,7 +378,7 @@ impl LevelGate {
 
     /// Whether `peer` has ever been started in this cluster, that is, whether the log has its disk
     /// ID. Always true at level 0, where the log records no disk IDs.
-    pub(crate) fn was_started(&self, peer: u64) -> bool {
+    pub(crate) fn was_peer_ever_started(&self, peer: u64) -> bool {
         self.node.common().borrow().settings.as_ref().is_none_or(|settings| {
             settings.registration((peer as usize).into()).is_some_and(|registration| !registration.store.is_empty())
         })
@@ -402,7 +402,7 @@ pub(crate) fn into_read_result(returned: Arc<Returned>) -> Result<Arc<Returned>,
 
 /// Returns the store's revision as given in `returned`, or `None` if the reply comes from feature
 /// level 0 or 1, which have no revisions.
-pub(crate) fn revision_in(returned: &Returned) -> Option<Revision> {
+pub(crate) fn revision_in_reply(returned: &Returned) -> Option<Revision> {
     (returned.revision != NO_REVISION).then_some(returned.revision)
 }
 
@@ -414,7 +414,7 @@ pub(crate) fn highest_released_level(supported: u32) -> u32 {
 }
 
 /// Returns the cluster ID, if `state` has one.
-pub(crate) fn cluster_id_in(state: &State) -> Option<u64> {
+pub(crate) fn cluster_id_in_state(state: &State) -> Option<u64> {
     state.settings.as_ref().map(|settings| settings.cluster_id)
 }
 
@@ -426,7 +426,7 @@ pub(crate) fn revision_of(store: &Mvcc) -> Option<Revision> {
 
 /// Refuses an operation that needs revisions if `store` is below feature level 2, which introduced
 /// them.
-pub(crate) fn require_revisions_in(store: &Mvcc) -> Result<(), Error> {
+pub(crate) fn require_store_with_revisions(store: &Mvcc) -> Result<(), Error> {
     store.released().map_or(Ok(()), |_| Err(mvcc::Error::LevelTooLow.into()))
 }
 

@@ -65,7 +65,7 @@ impl Service {
     /// Whether this node has lost its quorum to another cluster: nodes of that cluster answer at
     /// the addresses of some voters, and the remaining voters do not form a quorum.
     fn is_displaced_by_other_cluster(&self) -> bool {
-        let displaced = self.node.deployment.refused_stores.displaced_peers();
+        let displaced = self.node.deployment.refused_stores.peers_with_other_cluster_at_address();
         let settings = self.node.common().borrow().settings.clone();
         let membership = self.gate.membership(settings);
         let remaining_voters =

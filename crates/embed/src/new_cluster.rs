@@ -6,7 +6,7 @@
 //! interruption never leaves two directories that can both start. If the survivor's disk is
 //! read-only, its directory cannot be retired, and a warning is logged.
 
-use crate::node::{inspection_error, listen, open_error, refuse_retired};
+use crate::node::{inspection_error, listen, open_error, refuse_retired_directory};
 use crate::shared::SharedMachine;
 use crate::ticket::replace_file_with_line;
 use crate::{Backup, Config, Node, StartError, Ticket};
@@ -79,7 +79,7 @@ impl<M: Hosted> Node<M> {
         }
         // Refuse a directory whose cluster an earlier recovery has already replaced, because it
         // lacks the writes of the newer cluster.
-        refuse_retired(survivor)?;
+        refuse_retired_directory(survivor)?;
         let initial_members = if joined_existing_cluster(survivor) == Ok(true) { 0 } else { config.addresses.len() };
         let read = || OldStore::<SharedMachine<M>>::read(survivor, initial_members, &Options::from(&config.options));
         let old = (!is_in_use).then(read).transpose().map_err(inspection_error)?;

@@ -118,8 +118,8 @@ impl<M: Hosted> Node<M> {
     ) -> Result<Node<M>, StartError> {
         options.nodes[index].store.clear();
         let directory = &options.nodes[index].data;
-        refuse_retired(directory)?;
-        refuse_undecodable::<M>(directory)?;
+        refuse_retired_directory(directory)?;
+        refuse_undecodable_data::<M>(directory)?;
         let initial_members = config.addresses.iter().map(|rpc| Member { rpc: rpc.clone(), store: String::new() });
         let identity = match ticket {
             Some(ticket) => NodeIdentity { number: ticket.number, file: Vec::new(), cluster_id: ticket.cluster_id },
@@ -232,7 +232,7 @@ pub(crate) fn inspection_error(error: OpenError) -> StartError {
 /// Fails if this state machine cannot decode the data in `directory`. Opening the directory would
 /// write to it, so this function inspects it read-only beforehand. It ignores all other errors,
 /// because they may come from a crash, and opening the directory repairs those.
-fn refuse_undecodable<M: Hosted>(directory: &Path) -> Result<(), StartError> {
+fn refuse_undecodable_data<M: Hosted>(directory: &Path) -> Result<(), StartError> {
     let lock = lock_for_reading(directory).filter(|_| !M::IS_BUILT_IN);
     match lock.map(|lock| peek_locked::<SharedMachine<M>>(directory, Some(&lock))) {
         Some(Err(error @ OpenError::Foreign { .. })) => Err(inspection_error(error)),
@@ -242,7 +242,7 @@ fn refuse_undecodable<M: Hosted>(directory: &Path) -> Result<(), StartError> {
 
 /// Fails if `directory` is retired, that is, if [`Node::recover`] has replaced its cluster with a
 /// new one.
-pub(crate) fn refuse_retired(directory: &Path) -> Result<(), StartError> {
+pub(crate) fn refuse_retired_directory(directory: &Path) -> Result<(), StartError> {
     let Some(_) = retired_for(directory) else { return Ok(()) };
     Err(StartError::Storage(format!(
         "`Node::recover` has replaced the cluster of {}: use the new directory, whose path is in the old directory's \

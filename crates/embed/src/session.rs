@@ -66,18 +66,19 @@ impl<M: Hosted> Handle<M> {
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
             let left_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX);
-            let answer = match node.queue_for(default_timeout.waiter(), true, request.clone(), left_ms.max(1)) {
-                Ok(answer) => default_timeout
-                    .waiter()
-                    .wait(answer, deadline + RESPONSE_GRACE_PERIOD, || node.timeouts())
-                    .await
-                    .ok_or(()),
-                Err(_) if node.has_ended() => {
-                    let why = self.ended_message();
-                    return Err(if may_have_executed { Error::Unknown(why) } else { Error::NotDone(why) });
-                }
-                Err(_) => Ok(Ok(ClientAnswer::Outcome(Outcome::Refused(Refusal::Busy)))),
-            };
+            let answer =
+                match node.queue_request_for_waiter(default_timeout.waiter(), true, request.clone(), left_ms.max(1)) {
+                    Ok(answer) => default_timeout
+                        .waiter()
+                        .wait(answer, deadline + RESPONSE_GRACE_PERIOD, || node.timeouts())
+                        .await
+                        .ok_or(()),
+                    Err(_) if node.has_ended() => {
+                        let why = self.ended_message();
+                        return Err(if may_have_executed { Error::Unknown(why) } else { Error::NotDone(why) });
+                    }
+                    Err(_) => Ok(Ok(ClientAnswer::Outcome(Outcome::Refused(Refusal::Busy)))),
+                };
             // `uncertainty` is `None` if this attempt was certainly not executed. Otherwise its
             // outcome is unknown, and the inner `Option` holds the reason, if the node gave one.
             let (why, uncertainty) = match answer {

@@ -46,7 +46,7 @@ fn version_from_dep_file(name: &str, rule: &str) -> Option<String> {
 ///
 /// Only crates that appear in both lists are compared, because the set of crates varies with the
 /// platform and with features.
-pub(crate) fn difference_note(linked: &CrateVersions, recorded: &str) -> String {
+pub(crate) fn dependency_difference_note(linked: &CrateVersions, recorded: &str) -> String {
     let recorded: Vec<_> = recorded.split(',').filter_map(|entry| entry.split_once(' ')).collect();
     let shared: Vec<_> = linked.iter().filter(|(name, _)| recorded.iter().any(|(other, _)| other == name)).collect();
     if shared.iter().all(|(_, version)| version.is_none()) {
@@ -66,7 +66,7 @@ pub(crate) fn difference_note(linked: &CrateVersions, recorded: &str) -> String 
 
 #[cfg(test)]
 mod tests {
-    use super::{difference_note, version_from_dep_file};
+    use super::{dependency_difference_note, version_from_dep_file};
 
     #[test]
     fn other_and_unknown_versions_are_reported() {
@@ -77,7 +77,7 @@ mod tests {
         ] {
             let version = version_from_dep_file("id_set", &format!("/deps/id_set-12ab.d: {directory}/src/lib.rs"));
             let linked = [("id_set".into(), version), ("paxos_store".into(), None)].into();
-            assert_eq!(difference_note(&linked, "id_set 0.2.2,safe_arch 0.7.4"), expected);
+            assert_eq!(dependency_difference_note(&linked, "id_set 0.2.2,safe_arch 0.7.4"), expected);
         }
     }
 }

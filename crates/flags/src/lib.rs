@@ -37,7 +37,7 @@ pub fn dependencies(name: TokenStream) -> TokenStream {
 pub fn dependency_note(name: TokenStream) -> TokenStream {
     let linked = dependencies::linked_crates(&compiler_flags(), &name.to_string()).unwrap_or_default();
     let recorded = std::env::var("RECORDED_DEPENDENCIES").unwrap_or_default();
-    TokenTree::from(Literal::string(&dependencies::difference_note(&linked, &recorded))).into()
+    TokenTree::from(Literal::string(&dependencies::dependency_difference_note(&linked, &recorded))).into()
 }
 
 fn compiler_flags() -> Vec<String> {

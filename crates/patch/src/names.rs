@@ -29,7 +29,7 @@ const REPLICA_DIRECTORY: &str = "model/consensus/src/replica";
 
 /// Code in the replica's files that has changed since release 0.4.0, when those files were all
 /// directly in [`REPLICA_DIRECTORY`]: the old text, and the current text.
-const REPLICA_REWRITES: [(&str, &str); 8] = [
+const REPLICA_CODE_REWRITES: [(&str, &str); 8] = [
     ("pub(super) fn", "pub(crate) fn"),
     ("super::IMMEDIATELY", "crate::replica::IMMEDIATELY"),
     ("allowance.takes_shortcuts", "mode.takes_shortcuts"),
@@ -139,16 +139,16 @@ pub(super) fn renamed_file(file: &Path) -> PathBuf {
 /// The path `file` shows how old the patch is: only a path of an earlier release, such as
 /// `model/src/…`, causes replacements.
 pub(super) fn line_with_current_names(line: &str, file: &Path) -> String {
-    let line = update_line_from_before_split(line, file);
+    let line = update_names_from_before_crate_split(line, file);
     if ![REPLICA_DIRECTORY, "model/src/replica"].iter().any(|folder| file.parent() == Some(Path::new(folder))) {
         return line;
     }
-    REPLICA_REWRITES.iter().fold(line, |line, (old, new)| line.replace(old, new))
+    REPLICA_CODE_REWRITES.iter().fold(line, |line, (old, new)| line.replace(old, new))
 }
 
 /// Replaces the outdated names in `line` if `file` is below `model/src`, where the model was before
 /// it was split into two crates.
-fn update_line_from_before_split(line: &str, file: &Path) -> String {
+fn update_names_from_before_crate_split(line: &str, file: &Path) -> String {
     // Do not rename identifiers in the MVCC store. It never had the old names, and uses some of the
     // same words for other things.
     if file.starts_with("model/src/mvcc") {

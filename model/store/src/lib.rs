@@ -393,7 +393,7 @@ impl Mvcc {
         // reply, so that `may_show` can check them when the client retries.
         let needs_permissions = self.users.are_enforced() || *attempt != 0;
         let required = if needs_permissions { self.required_for_request(caller, request) } else { Vec::new() };
-        let allowed = self.check_level().and_then(|()| self.check_seed_caller(caller, request));
+        let allowed = self.check_level().and_then(|()| self.check_initial_member_request(caller, request));
         let allowed = allowed.and_then(|()| self.authorize_all(caller, &required));
         let allowed = allowed.and_then(|()| self.check_allowed_during_restore(request));
         let valid = allowed.and_then(|()| request.validate_within(self.hard_request_limits()));

@@ -88,7 +88,7 @@ impl Mvcc {
     /// Limits what an initial member ([`Caller::InitialMember`]) may do: it may begin a restore if
     /// the store has never had data, and send requests while a restore is in progress. All
     /// other callers pass this check.
-    pub(super) fn check_seed_caller(&self, caller: &Caller, request: &Request) -> Result<(), Error> {
+    pub(super) fn check_initial_member_request(&self, caller: &Caller, request: &Request) -> Result<(), Error> {
         let begins = matches!(request, Request::Restore(Restore::Begin { .. })) && !self.is_seeded();
         if *caller != Caller::InitialMember || begins || self.head.is_restoring { Ok(()) } else { Err(Error::Seeded) }
     }

@@ -12,7 +12,7 @@ use super::status::{
     Status, TOO_MANY_REQUESTS,
 };
 use crate::api::listener::{ConnectionActivity, LongLivedMarker, stopped};
-use crate::api::shares::ConnectionShare;
+use crate::api::shares::ConnectionMemoryShare;
 use crate::service::{Caller, Context, Credentials, Service};
 use futures_util::future::OptionFuture;
 use hyper::http::HeaderMap;
@@ -62,7 +62,7 @@ pub(in crate::api) struct Client {
     pub(in crate::api) is_encrypted: bool,
     /// Whether the node closes the connection when the certificate expires or is revoked.
     pub(in crate::api) closes_on_invalid_certificate: bool,
-    pub(in crate::api) share: Arc<ConnectionShare>,
+    pub(in crate::api) share: Arc<ConnectionMemoryShare>,
     /// Set if the connection exceeds `connections_max`. Only administrative calls are then served,
     /// and the others fail with this message.
     pub(in crate::api) over_limit: Option<Arc<str>>,
@@ -73,7 +73,7 @@ pub(in crate::api) struct Client {
 pub(super) struct Call {
     service: Arc<Service>,
     activity: Arc<ConnectionActivity>,
-    pub(super) share: Arc<ConnectionShare>,
+    pub(super) share: Arc<ConnectionMemoryShare>,
     over_limit: Option<Arc<str>>,
     pub(super) is_encrypted: bool,
     caller: Caller,

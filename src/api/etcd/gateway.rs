@@ -14,7 +14,7 @@ use super::status::{Code, Status};
 use crate::api::body::{Body, CHUNK_BYTES, to_chunk_stream, with_guard};
 use crate::api::http::{HttpResponse, add_content_length, endless_response, json_body, refuse_foreign_page, stream};
 use crate::api::listener::ConnectionActivity;
-use crate::api::shares::ConnectionShare;
+use crate::api::shares::ConnectionMemoryShare;
 use crate::service::Service;
 use bytes::Bytes;
 use futures_util::stream::{iter, poll_fn, unfold};
@@ -80,7 +80,7 @@ fn resolve_method(service: &Service, request: &Request<AnyBody>) -> Result<&'sta
 /// memory.
 fn lines_to_chunks(
     lines: impl Stream<Item = Body> + Send + Sync + Unpin + 'static,
-    share: Arc<ConnectionShare>,
+    share: Arc<ConnectionMemoryShare>,
 ) -> impl Stream<Item = Result<Bytes, String>> + Send + Sync + 'static {
     // Allow only one unsent chunk. hyper would buffer several hundred KiB for a client that does
     // not read.

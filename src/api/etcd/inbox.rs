@@ -258,8 +258,9 @@ impl RequestReceiver {
         let end = move || async move {
             let _pending =
                 activity.stalls.share.count_pending_message(upload.as_ref().map_or(buffer.capacity(), |it| it.bytes));
-            let too_slow =
-                upload.as_ref().map(|upload| upload.until_too_slow(ETCD_UPLOAD_TIMEOUT_FACTOR * buffer.len()));
+            let too_slow = upload
+                .as_ref()
+                .map(|upload| upload.wait_until_upload_too_slow(ETCD_UPLOAD_TIMEOUT_FACTOR * buffer.len()));
             tokio::select! {
                 () = activity.stalls.until_call_evicted(*waiting_since.get_or_insert_with(Instant::now)) => {}
                 Some(()) = OptionFuture::from(deadline.map(sleep_until)) => {}

@@ -158,14 +158,15 @@ fn snapshot_part(blob: Vec<u8>, remaining_bytes: u64) -> SnapshotResponse {
 /// - the limit on concurrent backups is reached.
 async fn send_snapshot_part(call: &Call, outbox: &Outbox, blob: Vec<u8>, remaining_bytes: u64) -> Result<(), Status> {
     call.note_authorized();
-    let until_too_slow = || async {
+    let wait_until_upload_too_slow = || async {
         let _pending = call.share.count_pending_message(call.share.pools.reservable_bytes());
         tokio::join!(
             sleep(READ_TIMEOUT),
             until_version_compacted(call.service(), || call.service().backups.is_at_concurrency_limit())
         );
     };
-    let sent = run_unless_interrupted(until_too_slow, outbox.send(snapshot_part(blob, remaining_bytes))).await;
+    let sent =
+        run_unless_interrupted(wait_until_upload_too_slow, outbox.send(snapshot_part(blob, remaining_bytes))).await;
     sent.unwrap_or_else(|| Err(outbox.abort()))
 }
 

@@ -7,7 +7,7 @@ use super::response_stream::ResponseStream;
 use super::slow_reader::guard_against_slow_reader;
 use super::status::{CLIENT_GONE, Code, STALLED, Status};
 use crate::api::body::{Body, CHUNK_BYTES};
-use crate::api::shares::ConnectionShare;
+use crate::api::shares::ConnectionMemoryShare;
 use crate::service::Service;
 use hyper::http::header::CONTENT_TYPE;
 use hyper::http::{HeaderMap, HeaderName, HeaderValue, Response};
@@ -27,7 +27,7 @@ static SENT_BYTES_COUNTER: LazyLock<Counter> = LazyLock::new(|| metrics::counter
 pub(super) struct Outbox {
     pub(super) sink: ResponseSink,
     pub(super) service: Arc<Service>,
-    pub(super) share: Arc<ConnectionShare>,
+    pub(super) share: Arc<ConnectionMemoryShare>,
 }
 
 /// The transport to which the responses are written.

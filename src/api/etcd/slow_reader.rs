@@ -7,7 +7,7 @@
 //! response is aborted.
 
 use crate::api::body::{Body, CHUNK_BYTES, ChunkSource};
-use crate::api::shares::{ConnectionShare, Reservation};
+use crate::api::shares::{ConnectionMemoryShare, Reservation};
 use crate::service::{PinnedResource, Service};
 use bytes::Bytes;
 use paxos_runtime::memory::Pressure;
@@ -100,7 +100,7 @@ pub(super) fn guard_against_slow_reader(
     mut body: Body,
     bytes: usize,
     service: &Arc<Service>,
-    share: &Arc<ConnectionShare>,
+    share: &Arc<ConnectionMemoryShare>,
 ) -> Body {
     if body.is_fully_buffered() {
         return body;
@@ -134,7 +134,7 @@ async fn release_memory_when_needed(
     response: Weak<SharedResponse>,
     pinned_resource: PinnedResource,
     service: Arc<Service>,
-    share: Arc<ConnectionShare>,
+    share: Arc<ConnectionMemoryShare>,
 ) -> Option<()> {
     let started_at = Instant::now();
     until_version_compacted(&service, || {

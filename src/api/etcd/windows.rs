@@ -11,7 +11,7 @@
 //!   bounds the data that arrives before the client learns of a switch to small windows. All large
 //!   windows together may take half of the memory pool for connections.
 
-use crate::api::shares::ConnectionShare;
+use crate::api::shares::ConnectionMemoryShare;
 use bytes::Bytes;
 use h2::server::Connection;
 use paxos_runtime::memory::Gauge;
@@ -67,11 +67,11 @@ impl ReceiveWindows {
         &mut self,
         cx: &mut Context<'_>,
         connection: &mut Connection<S, Bytes>,
-        share: &ConnectionShare,
+        share: &ConnectionMemoryShare,
     ) where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        let permits = || share.pools.permits_for_window(self.large_window_bytes);
+        let permits = || share.pools.permits_for_receive_window(self.large_window_bytes);
         if share.take_largest_upload_bytes() >= self.small_window_bytes as usize {
             let existing = self.permit.take().map(|permit| permit.memory);
             let permit = existing.or_else(|| share.pools.large_window_memory.try_acquire_many(permits()).ok());

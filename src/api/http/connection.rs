@@ -87,7 +87,7 @@ pub(super) async fn serve(
         }
         let path = request.uri().path();
         if !is_served_on_port(audience, request.method(), path) {
-            return std::future::ready(not_served_error(audience).into_response()).boxed();
+            return std::future::ready(api_not_served_on_port_error(audience).into_response()).boxed();
         }
         if !client.is_encrypted
             && audience != PortAudience::Probes
@@ -119,7 +119,9 @@ pub(super) async fn serve(
         client: client.clone(),
         activity,
         idle_timeout,
-        refusal: refusal.or((!audience.has_grpc()).then(|| not_served_error(audience))).map(|error| error.message),
+        refusal: refusal
+            .or((!audience.has_grpc()).then(|| api_not_served_on_port_error(audience)))
+            .map(|error| error.message),
         route: &route,
     };
     if lacks_tls {
@@ -223,7 +225,7 @@ pub(super) async fn serve(
 }
 
 /// Returns the 404 error for a port that does not serve the requested API.
-fn not_served_error(audience: PortAudience) -> HttpError {
+fn api_not_served_on_port_error(audience: PortAudience) -> HttpError {
     let message = match (audience.has_grpc(), audience.has_gateway()) {
         (true, _) => "this port is for gRPC: see --enable-grpc-gateway and --listen-client-http-urls",
         (false, true) => "this port does not serve gRPC: connect to one of the URLs in the node's --listen-client-urls",

@@ -7,7 +7,7 @@ use super::encoding::Encoding;
 use super::errors::{ErrorCode, HttpError};
 use crate::api::etcd::gateway::Client;
 use crate::api::listener::ConnectionActivity;
-use crate::api::shares::{ConnectionShare, MemoryPools, SMALL_REQUEST_BYTES_MAX, UploadReservation};
+use crate::api::shares::{ConnectionMemoryShare, MemoryPools, SMALL_REQUEST_BYTES_MAX, UploadReservation};
 use crate::service::{Caller, Consistency, Context, Credentials, Error, Key, Service, SessionPosition, queue_deadline};
 use crate::typed::{MILLISECONDS, duration};
 use bytes::Buf;
@@ -125,7 +125,8 @@ pub(super) fn read_request(service: Arc<Service>) -> impl Filter<Extract = (Http
             let (certificate, from, share, connection) = client
                 .map(|it| (it.certificate, Some(it.address), Some(it.share), Some(it.activity)))
                 .unwrap_or_default();
-            let share = share.unwrap_or_else(|| ConnectionShare::new(MemoryPools::for_gauge(service.memory())).into());
+            let share =
+                share.unwrap_or_else(|| ConnectionMemoryShare::new(MemoryPools::for_gauge(service.memory())).into());
             let received = Instant::now();
             let path = path.as_str().to_owned();
             let has_key = || query.split('&').any(|pair| pair.split('=').next() == Some(KEY_PARAMETER));
@@ -246,14 +247,14 @@ async fn read_body<B: Buf, E: Display>(
     arriving: impl Stream<Item = Result<B, E>>,
     announced: Option<usize>,
     max: usize,
-    share: &ConnectionShare,
+    share: &ConnectionMemoryShare,
     deadline: Instant,
 ) -> Result<Body, HttpError> {
     let mut arriving = std::pin::pin!(arriving);
     let mut body = Body::default();
     let mut length = 0;
     loop {
-        let too_slow = body.upload.as_ref().map(|upload| Box::pin(upload.until_too_slow(length)));
+        let too_slow = body.upload.as_ref().map(|upload| Box::pin(upload.wait_until_upload_too_slow(length)));
         let chunk = tokio::select! {
             biased;
             chunk = arriving.next() => chunk,
@@ -531,7 +532,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_a_large_body_reserves_upload_memory_and_an_overlong_one_is_refused() {
-        let share = ConnectionShare::new(MemoryPools::for_gauge(Default::default()));
+        let share = ConnectionMemoryShare::new(MemoryPools::for_gauge(Default::default()));
         let max = 20_000;
         let end = Instant::now() + Duration::from_secs(60);
         let small = read_body(body_in_chunks(&[300, 300]), None, max, &share, end).await.expect("it fits");

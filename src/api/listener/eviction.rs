@@ -12,7 +12,7 @@
 
 use super::load::{ClientName, ClosedConnectionTotals, LoadCounters, LoadTotals};
 use super::stalls::{EvictionRank, StallTracker};
-use crate::api::shares::{ConnectionShare, MemoryPools};
+use crate::api::shares::{ConnectionMemoryShare, MemoryPools};
 use paxos_runtime::telemetry::log_throttle;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -271,7 +271,7 @@ impl OpenConnections {
             is_close_requested: AtomicBool::new(false),
             close_if_unused: Notify::new(),
             force_close: Notify::new(),
-            stalls: StallTracker::new(ConnectionShare::new(self.pools)),
+            stalls: StallTracker::new(ConnectionMemoryShare::new(self.pools)),
             load: LoadCounters::new(host),
             all: Arc::downgrade(self),
         });

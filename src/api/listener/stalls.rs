@@ -3,7 +3,7 @@
 //! A client is *stalled* if the node has been waiting too long for it to send a request or to read
 //! a response. Unless there is a shortage, a client may stay stalled indefinitely, as in etcd.
 
-use crate::api::shares::ConnectionShare;
+use crate::api::shares::ConnectionMemoryShare;
 use paxos_runtime::memory::Gauge;
 use paxos_runtime::memory::Pressure;
 use std::sync::Arc;
@@ -36,7 +36,7 @@ pub(super) enum EvictionRank {
 /// whether the connection has a long-lived call such as a watch.
 #[derive(Debug)]
 pub(in crate::api) struct StallTracker {
-    pub(in crate::api) share: Arc<ConnectionShare>,
+    pub(in crate::api) share: Arc<ConnectionMemoryShare>,
     uses_etcd_api: AtomicBool,
     is_authorized: AtomicBool,
     /// Each stalled call holds a receiver. Sending a value ends all these calls.
@@ -58,7 +58,7 @@ pub(super) async fn until_stalled(memory: Gauge, since: Instant) {
 }
 
 impl StallTracker {
-    pub(super) fn new(share: ConnectionShare) -> StallTracker {
+    pub(super) fn new(share: ConnectionMemoryShare) -> StallTracker {
         StallTracker {
             share: share.into(),
             uses_etcd_api: AtomicBool::new(false),
@@ -124,8 +124,9 @@ mod tests {
 
     #[test]
     fn only_stalled_connections_are_evictable_and_long_lived_calls_only_beyond_their_share() {
-        let stalls =
-            StallTracker::new(ConnectionShare::new(crate::api::shares::MemoryPools::for_gauge(Default::default())));
+        let stalls = StallTracker::new(ConnectionMemoryShare::new(crate::api::shares::MemoryPools::for_gauge(
+            Default::default(),
+        )));
         assert_eq!(stalls.rank(), None);
         let _stall = stalls.stalled_calls.subscribe();
         assert_eq!(stalls.rank(), Some(EvictionRank::Unauthorized));

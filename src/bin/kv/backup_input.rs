@@ -17,8 +17,8 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 /// An etcd snapshot is padded to a multiple of this many bytes, before its hash is appended.
-const BLOCK_BYTES: u64 = 512;
-const HASH_BYTES: usize = 32;
+const SNAPSHOT_BLOCK_BYTES: u64 = 512;
+const SHA256_BYTES: usize = 32;
 
 const GZIP_MAGIC: &[u8] = b"\x1f\x8b";
 /// The compression and archive formats that the user must unpack before a restore.
@@ -74,11 +74,11 @@ impl BackupInput {
             let command = format.unpack_command;
             return Err(format!("is compressed, or an archive: run `{command} FILE | kv restore -`"));
         }
-        if length % BLOCK_BYTES != HASH_BYTES as u64 || !beginning.starts_with(b"{\"") {
+        if length % SNAPSHOT_BLOCK_BYTES != SHA256_BYTES as u64 || !beginning.starts_with(b"{\"") {
             return Ok(file.into());
         }
-        let text_bytes = length - HASH_BYTES as u64;
-        let mut stored_hash = [0; HASH_BYTES];
+        let text_bytes = length - SHA256_BYTES as u64;
+        let mut stored_hash = [0; SHA256_BYTES];
         file.read_exact_at(&mut stored_hash, text_bytes).map_err(read_error_message)?;
         if sha256_of_prefix(&file, text_bytes).map_err(read_error_message)? == stored_hash {
             Ok(BackupInput { file, text_bytes })
@@ -93,15 +93,15 @@ impl BackupInput {
 
     /// Converts a snapshot in etcd's format into a backup in a temporary file.
     fn from_etcd_snapshot(file: File, length: u64) -> Result<BackupInput, String> {
-        if length % BLOCK_BYTES != HASH_BYTES as u64 {
+        if length % SNAPSHOT_BLOCK_BYTES != SHA256_BYTES as u64 {
             return Err(
                 "is truncated, or is the `db` file of an etcd data directory: it lacks the SHA-256 with which a snapshot \
                  ends. Take a snapshot with `etcdctl snapshot save`"
                     .into(),
             );
         }
-        let length = length - HASH_BYTES as u64;
-        let mut stored_hash = [0; HASH_BYTES];
+        let length = length - SHA256_BYTES as u64;
+        let mut stored_hash = [0; SHA256_BYTES];
         file.read_exact_at(&mut stored_hash, length).map_err(read_error_message)?;
         if sha256_of_prefix(&file, length).map_err(read_error_message)? != stored_hash {
             return Err(
@@ -126,7 +126,10 @@ impl BackupInput {
 /// Reads the first block of a file, and rewinds the file.
 fn read_first_block(mut file: &File) -> Result<Vec<u8>, String> {
     let mut beginning = Vec::new();
-    file.take(BLOCK_BYTES).read_to_end(&mut beginning).and_then(|_| file.rewind()).map_err(read_error_message)?;
+    file.take(SNAPSHOT_BLOCK_BYTES)
+        .read_to_end(&mut beginning)
+        .and_then(|_| file.rewind())
+        .map_err(read_error_message)?;
     Ok(beginning)
 }
 
@@ -152,7 +155,7 @@ fn copy_to_temporary_file(mut input: impl Read) -> io::Result<File> {
 }
 
 /// Returns the SHA-256 of the first `length` bytes.
-fn sha256_of_prefix(mut file: &File, length: u64) -> io::Result<[u8; HASH_BYTES]> {
+fn sha256_of_prefix(mut file: &File, length: u64) -> io::Result<[u8; SHA256_BYTES]> {
     file.rewind()?;
     let mut input = file.take(length);
     let mut hasher = Sha256::new();

@@ -108,7 +108,7 @@ fn parse(number: usize, bytes: &[u8]) -> Result<Option<KeyLine>, String> {
     if text.is_empty() {
         return Ok(None);
     }
-    let UniqueFields(fields) = serde_json::from_str(text).map_err(|error| describe_json_error(&error))?;
+    let ObjectWithUniqueFields(fields) = serde_json::from_str(text).map_err(|error| describe_json_error(&error))?;
     // Skip the line `{"revision": N}`, which `kv list --print-revision` prints first.
     if fields.len() == 1 && fields.contains_key("revision") {
         return Ok(None);
@@ -155,22 +155,22 @@ fn decode_bytes_field(fields: &Map<String, Value>, name: &str) -> Result<Vec<u8>
 
 /// A JSON object whose deserialization fails if a field occurs twice. `Value` would silently keep
 /// the last occurrence.
-struct UniqueFields(Map<String, Value>);
+struct ObjectWithUniqueFields(Map<String, Value>);
 
-impl<'de> Deserialize<'de> for UniqueFields {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<UniqueFields, D::Error> {
-        deserializer.deserialize_map(UniqueFields(Map::new()))
+impl<'de> Deserialize<'de> for ObjectWithUniqueFields {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<ObjectWithUniqueFields, D::Error> {
+        deserializer.deserialize_map(ObjectWithUniqueFields(Map::new()))
     }
 }
 
-impl<'de> Visitor<'de> for UniqueFields {
-    type Value = UniqueFields;
+impl<'de> Visitor<'de> for ObjectWithUniqueFields {
+    type Value = ObjectWithUniqueFields;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("an object")
     }
 
-    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<UniqueFields, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<ObjectWithUniqueFields, A::Error> {
         while let Some((name, value)) = map.next_entry::<String, Value>()? {
             if self.0.insert(name.clone(), value).is_some() {
                 return Err(A::Error::custom(format!("the field {name:?} is given twice")));

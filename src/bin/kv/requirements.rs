@@ -47,7 +47,7 @@ impl RestoreRequirements {
     pub(super) fn check(&self, client: &Client, is_enforced: bool, resumes: bool) -> Result<(), Failure> {
         let statuses: Vec<Value> = query_every_node(client).into_iter().filter_map(|node| node.status.ok()).collect();
         let mut problems: Vec<String> = statuses.iter().filter_map(|status| self.node_space_problem(status)).collect();
-        problems.extend(self.shared_space_problem(&statuses).filter(|_| problems.is_empty()));
+        problems.extend(self.shared_file_system_space_problem(&statuses).filter(|_| problems.is_empty()));
         if self.roles != Roles::default() && is_below_feature_level(client, LEVEL_3) {
             problems.push(format!("roles and passwords need feature level {LEVEL_3}: run `kv upgrade finish`"));
         }
@@ -56,7 +56,7 @@ impl RestoreRequirements {
             // client certificates.
             let takes_certificates = statuses.iter().any(|status| status["takes_certificates"] != false);
             let needs_tokens = is_enforced && !takes_certificates && !statuses.is_empty();
-            problems.extend(self.user_problem(client, needs_tokens, resumes));
+            problems.extend(self.user_restore_problem(client, needs_tokens, resumes));
         }
         if problems.is_empty() {
             Ok(())
@@ -85,7 +85,7 @@ impl RestoreRequirements {
     /// Returns an error message if several nodes share a file system that cannot hold a copy of the
     /// keys for each of them. The check of a single node misses this, since each node counts all
     /// the free space as its own.
-    fn shared_space_problem(&self, statuses: &[Value]) -> Option<String> {
+    fn shared_file_system_space_problem(&self, statuses: &[Value]) -> Option<String> {
         statuses.iter().map(|status| &status["file_system"]).find_map(|disk| {
             let sharing = statuses.iter().filter(|other| other["file_system"]["id"] == disk["id"]);
             // Count the space that an interrupted restore has already used as available.
@@ -107,7 +107,7 @@ impl RestoreRequirements {
     /// Returns an error message if the caller may not add the backup's users, or if no
     /// administrator could log in afterwards. `needs_tokens` says that no node accepts client
     /// certificates, so that a user without a token or a password will be locked out.
-    fn user_problem(&self, client: &Client, needs_tokens: bool, resumes: bool) -> Option<String> {
+    fn user_restore_problem(&self, client: &Client, needs_tokens: bool, resumes: bool) -> Option<String> {
         let has_users = match fetch_users(client) {
             Ok(users) => users["users"].as_array().is_some_and(|users| !users.is_empty()),
             Err(Failure::Usage(_)) if !resumes => {

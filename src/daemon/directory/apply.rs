@@ -1,7 +1,7 @@
 //! Executes the steps of a plan from [`paxos_model::storage::planner`] on the file system.
 
 use super::etcd_files::{EtcdData, EtcdDirectory};
-use super::inspect::{BEFORE_RECOVERY_PREFIX, FORCE_MARKER_FILE, Inspection, StorePaths};
+use super::inspect::{FORCE_NEW_CLUSTER_MARKER_FILE, Inspection, REPLACED_STORE_DIRECTORY_PREFIX, StorePaths};
 use super::origin::{ORIGIN_FILE, Origin};
 use super::survivor::NewCluster;
 use crate::addresses::NodeSockets;
@@ -222,7 +222,7 @@ impl PlanExecution<'_> {
                 revision_jump::warn_about_raised_revision(cluster.jump, cluster.state.snapshot.machine.revision());
             }
             Step::MoveOldStoreAside => {
-                let aside = files::unused_path(self.target_directory(), BEFORE_RECOVERY_PREFIX);
+                let aside = files::unused_path(self.target_directory(), REPLACED_STORE_DIRECTORY_PREFIX);
                 files::rename(store, &aside)?;
                 tracing::warn!(
                     old_files = %aside.display(),
@@ -253,8 +253,8 @@ impl PlanExecution<'_> {
                 placeholders::block_etcd(self.target_directory())?;
                 files::write(&store.join(BOOTSTRAP_FILE), &self.inputs.bootstrap)?;
             }
-            Step::RecordFlag(true) => files::write(&self.target_directory().join(FORCE_MARKER_FILE), b"")?,
-            Step::RecordFlag(false) => files::remove(&self.target_directory().join(FORCE_MARKER_FILE))?,
+            Step::RecordFlag(true) => files::write(&self.target_directory().join(FORCE_NEW_CLUSTER_MARKER_FILE), b"")?,
+            Step::RecordFlag(false) => files::remove(&self.target_directory().join(FORCE_NEW_CLUSTER_MARKER_FILE))?,
         }
         Ok(())
     }

@@ -24,10 +24,10 @@ use std::sync::Arc;
 
 /// The name of a marker file in etcd's `member` directory. The file exists if the last start had
 /// `--force-new-cluster`.
-pub(super) const FORCE_MARKER_FILE: &str = "forced";
+pub(super) const FORCE_NEW_CLUSTER_MARKER_FILE: &str = "forced";
 /// The name prefix of the directories to which `--force-new-cluster` moves the stores that it
 /// replaces. They are inside etcd's `member` directory.
-pub(super) const BEFORE_RECOVERY_PREFIX: &str = "before-recovery";
+pub(super) const REPLACED_STORE_DIRECTORY_PREFIX: &str = "before-recovery";
 
 /// The directories that a start or a recovery reads and changes.
 pub struct StorePaths {
@@ -52,14 +52,14 @@ pub struct Inspection {
     pub paths: StorePaths,
     pub old: Option<OldStore>,
     pub etcd: Option<EtcdData>,
-    pub(crate) built: Option<BuiltStore>,
+    pub(crate) built: Option<RecoveredStoreInfo>,
     pub(crate) facts: HostState,
     pub(super) request: Request,
 }
 
 /// The identity and the cluster settings of a new store that an earlier recovery has built
 /// completely.
-pub(crate) struct BuiltStore {
+pub(crate) struct RecoveredStoreInfo {
     pub(crate) identity: Identity,
     pub(crate) settings: Option<Arc<ClusterSettings>>,
 }
@@ -91,7 +91,7 @@ pub fn inspect(request: Request, paths: StorePaths, settings: &Settings) -> Resu
     if let Some(directory) = &paths.etcd {
         (facts.etcd, etcd) = directory.inspect(facts.has_store)?;
         facts.has_seed = directory.seed().file.exists();
-        facts.had_force_flag = directory.member.join(FORCE_MARKER_FILE).exists();
+        facts.had_force_flag = directory.member.join(FORCE_NEW_CLUSTER_MARKER_FILE).exists();
     }
     if !facts.has_store && paths.new.exists() {
         facts.set_aside = store.parent().map(find_replaced_stores).unwrap_or_default();
@@ -124,7 +124,7 @@ fn inspect_new_store(
     paths: &StorePaths,
     has_store: bool,
     settings: &Settings,
-) -> Result<(NewStore, Option<BuiltStore>), String> {
+) -> Result<(NewStore, Option<RecoveredStoreInfo>), String> {
     let new = &paths.new;
     let is_forced = paths.etcd.is_some();
     if !new.exists() || !is_forced && can_create_store(new) {
@@ -168,7 +168,7 @@ fn inspect_new_store(
         has_same_options: jump == Some((settings.jump.prefers_14_digits, settings.jump.floor)),
         has_run,
     };
-    Ok((facts, Some(BuiltStore { identity, settings: stored.snapshot.settings.clone() })))
+    Ok((facts, Some(RecoveredStoreInfo { identity, settings: stored.snapshot.settings.clone() })))
 }
 
 fn read_stored_state(data: &Path) -> Result<(Identity, Option<StoredOf<Mvcc>>), String> {
@@ -179,7 +179,7 @@ fn read_stored_state(data: &Path) -> Result<(Identity, Option<StoredOf<Mvcc>>), 
 /// to a `before-recovery` directory in `member`. Skips stores that cannot be read.
 fn find_replaced_stores(member: &Path) -> Vec<Source> {
     let folders = fs::read_dir(member).into_iter().flatten().flatten();
-    let folders = folders.filter(|it| it.file_name().to_string_lossy().starts_with(BEFORE_RECOVERY_PREFIX));
+    let folders = folders.filter(|it| it.file_name().to_string_lossy().starts_with(REPLACED_STORE_DIRECTORY_PREFIX));
     let stores = folders.filter_map(|folder| read_stored_state(&folder.path()).ok());
     stores.map(|(identity, stored)| Source::from_state(identity.store.0, &stored.unwrap_or_default(), None)).collect()
 }

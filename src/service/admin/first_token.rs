@@ -106,7 +106,7 @@ pub(crate) async fn run(users: Arc<UserAdmin>) {
 /// Tries to commit the `new` token to the log. Returns `false` if the feature level had to be
 /// raised first, in which case the caller tries again.
 async fn commit_token(users: &UserAdmin, new: &TokenFileContents) -> Result<bool, String> {
-    if !users.gate.prepare_for_users().await.map_err(|error| error.to_string())? {
+    if !users.gate.ensure_level_supports_users().await.map_err(|error| error.to_string())? {
         return Ok(false);
     }
     let added = users.gate.add_first_token(new.to_first_token(users.node.about.node)).await;

@@ -47,7 +47,7 @@ impl Authorizer {
         let mut permissions = self.node.permissions().clone();
         loop {
             if self.local_users().is_some_and(|users| !users.roles().holders.is_empty()) {
-                self.logins.run_timed_barrier(&self.node).await;
+                self.logins.run_token_age_barrier(&self.node).await;
             } else if permissions.changed().await.is_err() {
                 return;
             }

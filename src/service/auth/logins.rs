@@ -37,12 +37,12 @@ const TOKEN_NUMBER_RANDOM_BITS: u32 = 16;
 /// How far the log slot at which a token claims to be issued may be ahead of this node's applied
 /// slot. A slot that is further ahead is ignored, because the token's number must then be random or
 /// come from another cluster.
-const SLOTS_AHEAD_MAX: Slot = 1 << 16;
+const TOKEN_SLOTS_AHEAD_MAX: Slot = 1 << 16;
 /// How many read barriers a node runs per token lifetime. The barriers record when each log slot
 /// was applied, from which [`LoginAges`] computes a token's age.
 const BARRIERS_PER_TOKEN_LIFETIME: u64 = 64;
 /// The minimum time between two of the read barriers that measure the ages of tokens.
-const BARRIER_INTERVAL_MIN: Duration = Duration::from_millis(100);
+const TOKEN_AGE_BARRIER_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 /// Checks login tokens, and tracks their ages and last uses.
 pub(super) struct Logins {
@@ -84,10 +84,10 @@ fn cluster_id(node: &Node) -> u64 {
 }
 
 /// Decodes from a token's `number` the log slot at which the token was issued. Returns `None` if
-/// that slot is more than [`SLOTS_AHEAD_MAX`] ahead of this node's applied slot.
+/// that slot is more than [`TOKEN_SLOTS_AHEAD_MAX`] ahead of this node's applied slot.
 fn slot_in_token_number(node: &Node, number: u64) -> Option<Slot> {
     let slot = (number ^ cluster_id(node)) >> TOKEN_NUMBER_RANDOM_BITS;
-    (slot <= node.status().borrow().applied + SLOTS_AHEAD_MAX).then_some(slot)
+    (slot <= node.status().borrow().applied + TOKEN_SLOTS_AHEAD_MAX).then_some(slot)
 }
 
 /// Returns the number for a new token, which encodes the current log slot. First commits an entry
@@ -156,17 +156,17 @@ impl Logins {
     /// Runs one read barrier, and records its start time, end time and applied slot in
     /// [`LoginAges`], which computes the ages of tokens from them. Then sleeps until the next
     /// barrier is due.
-    pub(super) async fn run_timed_barrier(&self, node: &Node) {
+    pub(super) async fn run_token_age_barrier(&self, node: &Node) {
         let began = self.uptime_ms();
         let Ok(applied) =
             node.barrier(node.deadline_after(INTERNAL_OPERATION_TIMEOUT), Consistency::Linearizable).await
         else {
-            return sleep(BARRIER_INTERVAL_MIN).await;
+            return sleep(TOKEN_AGE_BARRIER_INTERVAL_MIN).await;
         };
         let barrier = TimedBarrier { began, passed: self.uptime_ms(), applied };
         self.usage.lock().unwrap_or_else(PoisonError::into_inner).ages.record_barrier(barrier, self.lifetime);
         let (LoginLifetime::Unused(ms) | LoginLifetime::Fixed(ms)) = self.lifetime;
-        sleep(BARRIER_INTERVAL_MIN.max(Duration::from_millis(ms / BARRIERS_PER_TOKEN_LIFETIME))).await;
+        sleep(TOKEN_AGE_BARRIER_INTERVAL_MIN.max(Duration::from_millis(ms / BARRIERS_PER_TOKEN_LIFETIME))).await;
     }
 
     fn uptime_ms(&self) -> u64 {

@@ -5,7 +5,7 @@ use super::etcd_snapshot::Export;
 use super::format::{CHUNK_BYTES, Parts, check_keys_fit_format_1};
 use super::local::LocalBackups;
 use crate::service::auth::{Audit, Authorizer};
-use crate::service::level::{LevelGate, fits_backup_format_1, require_revisions_in};
+use crate::service::level::{LevelGate, fits_backup_format_1, require_store_with_revisions};
 use crate::service::node::Node;
 use crate::service::request::{Context, Error, Rejection, Unavailable};
 use crate::service::store::{Store, settings_of};
@@ -139,7 +139,7 @@ impl Backups {
             let why = "this member has no data and no quorum: take the snapshot from another member";
             return Err(Rejection::LevelTooLow.because(why));
         }
-        require_revisions_in(&state.machine)?;
+        require_store_with_revisions(&state.machine)?;
         state.machine.check_no_unfinished_restore()?;
         let is_open = self.node.deployment.serving.is_auth_open;
         state.machine.users().authorize_password_hashes(&context.caller.to_store_caller(), is_open)?;
@@ -260,7 +260,7 @@ fn backup_parts(
             Ok(Parts::start_format_1(cluster, state.applied, store))
         }
         BackupFormat::Full => {
-            require_revisions_in(&store)?;
+            require_store_with_revisions(&store)?;
             Ok(Parts::start_format_2(cluster, state.applied, store, changeable_settings(state), caller))
         }
     }

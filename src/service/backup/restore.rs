@@ -5,7 +5,7 @@ use super::backups::Backups;
 use super::format::format2::Preamble;
 use super::revision_jump;
 use crate::service::auth::AuditRecord;
-use crate::service::level::{require_request_limits, require_revisions_in};
+use crate::service::level::{require_request_limits, require_store_with_revisions};
 use crate::service::request::{Context, Error, Rejection};
 use paxos_model::kv::{Entry, FLOOR_MAX, VERSION_MAX};
 use paxos_model::mvcc::limits::RESTORE_BATCH_MAX;
@@ -47,7 +47,7 @@ impl Backups {
     pub(crate) async fn is_restoring(&self, context: &Context<'_>) -> Result<bool, Error> {
         let state =
             self.auth.authorized_state(context, &Required::Read(KeyRange::all()), Consistency::Linearizable).await?;
-        require_revisions_in(&state.machine)?;
+        require_store_with_revisions(&state.machine)?;
         Ok(state.machine.is_restoring())
     }
 
@@ -85,7 +85,7 @@ impl Backups {
             self.auth.authorized_state(context, &Required::Write(KeyRange::all()), Consistency::Linearizable).await?;
         // Also require read permission: a conflict reveals a value, and a role may be write-only.
         self.auth.authorize_against(context, &Required::Read(KeyRange::all()), &state.machine.permissions())?;
-        require_revisions_in(&state.machine)?;
+        require_store_with_revisions(&state.machine)?;
         let count = records.len();
         if let Some(present) = first_overwritten_record(&state.machine, &records) {
             let audited = self.audit.begin(context.caller, AUDIT_ACTION, format!("{count} keys"));

@@ -37,7 +37,7 @@ use tokio::time::{Instant, timeout_at};
 
 /// An idempotency key as the cluster stores it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct HashedKey {
+pub(super) struct HashedIdempotencyKey {
     /// The hash of the idempotency key's text together with the user who sent it.
     key_hash: u128,
     /// The hash that the same idempotency key had before its owner changed, that is, before the
@@ -61,26 +61,26 @@ fn hash_with_owner(owner: Option<&str>, text: &str) -> u128 {
 
 /// Returns the ID of the user behind `caller`, which is hashed into the caller's idempotency keys.
 /// Returns `None` if permissions are not enforced.
-fn owner_of(users: &Users, caller: &mvcc::Caller) -> Option<Arc<str>> {
+fn idempotency_key_owner(users: &Users, caller: &mvcc::Caller) -> Option<Arc<str>> {
     users.user_of(caller).filter(|_| users.are_enforced()).map(|user| user.owner.clone())
 }
 
 impl Legacy {
     /// Checks that the caller may execute `write`. Then hashes the idempotency `key` into the form
     /// in which the deduplication tables store it.
-    pub(super) async fn hash_key(
+    pub(super) async fn authorize_and_hash_idempotency_key(
         &self,
         context: &Context<'_>,
         key: &IdempotencyKey<'_>,
         write: &mvcc::Write,
-    ) -> Result<HashedKey, Error> {
+    ) -> Result<HashedIdempotencyKey, Error> {
         key.check(context)?;
         let record = self.auth.published_permissions(context).await?;
         let required = Required::Write(KeyRange::one(write.key.clone()));
         self.auth.authorize_against(context, &required, &record)?;
         let users = self.auth.user_table_in(&record);
         let caller = context.caller.to_store_caller();
-        let owner = owner_of(&users, &caller);
+        let owner = idempotency_key_owner(&users, &caller);
         let former_key_hash = match owner {
             Some(_) => Some(hash_with_owner(None, key.text)),
             None => {
@@ -89,7 +89,7 @@ impl Legacy {
             }
         };
         let key_hash = hash_with_owner(owner.as_deref(), key.text);
-        Ok(HashedKey {
+        Ok(HashedIdempotencyKey {
             key_hash,
             former_key_hash,
             owner,
@@ -102,7 +102,7 @@ impl Legacy {
     /// Looks up the idempotency `key` in the deduplication tables, which were used before the
     /// cluster reached feature level 2. Returns the answer to the caller's earlier attempt at
     /// `write`, if there was one. Call this only after this node has applied the change to level 2.
-    pub(super) async fn answer_before_level_2(
+    pub(super) async fn answer_recorded_before_level_2(
         &self,
         context: &Context<'_>,
         key: &IdempotencyKey<'_>,
@@ -111,7 +111,7 @@ impl Legacy {
         if self.is_table_gone.iter().all(|is_gone| is_gone.load(Ordering::Relaxed)) {
             return Ok(None);
         }
-        let hashed_key = self.hash_key(context, key, write).await?;
+        let hashed_key = self.authorize_and_hash_idempotency_key(context, key, write).await?;
         for key_hash in [hashed_key.key_hash].into_iter().chain(hashed_key.former_key_hash) {
             let number = table_number_for_hash(key_hash);
             if self.is_table_gone[number].load(Ordering::Relaxed) {
@@ -122,7 +122,7 @@ impl Legacy {
                 return Err(Error::restarted());
             }
             let record = {
-                let mut cached_table = self.lock_table(context.deadline, number).await?;
+                let mut cached_table = self.lock_deduplication_table(context.deadline, number).await?;
                 if !cached_table.as_mut().is_some_and(|table| table.catch_up(&state)) {
                     *cached_table = DeduplicationTable::find(&state, number);
                 }
@@ -148,7 +148,7 @@ fn table_number_for_hash(key_hash: u128) -> usize {
     (key_hash % TABLE_COUNT as u128) as usize
 }
 
-impl HashedKey {
+impl HashedIdempotencyKey {
     /// Returns the index of the deduplication table that stores this idempotency key.
     fn table_number(&self) -> usize {
         table_number_for_hash(self.key_hash)
@@ -187,14 +187,14 @@ impl Legacy {
     /// Returns the answer to an earlier attempt at the same request that was made before the users
     /// changed, if there was one. The idempotency key then had a different owner, and so a
     /// different hash.
-    pub(super) async fn answer_before_user_change(
+    pub(super) async fn answer_recorded_before_user_change(
         &self,
         context: &Context<'_>,
-        hashed_key: &HashedKey,
+        hashed_key: &HashedIdempotencyKey,
         write: &mvcc::Write,
     ) -> LegacyResult<Option<WriteResult>> {
         let Some(key_hash) = hashed_key.former_key_hash else { return Ok(None) };
-        let former = HashedKey { key_hash, ..hashed_key.clone() };
+        let former = HashedIdempotencyKey { key_hash, ..hashed_key.clone() };
         let hashes_at_user_change =
             || self.hashes_at_user_change[former.table_number()].lock().unwrap_or_else(PoisonError::into_inner);
         let is_among_frozen = || {
@@ -205,15 +205,15 @@ impl Legacy {
         if is_among_frozen() == Some(false) {
             return Ok(None);
         }
-        let mut cached_table = self.lock_table(context.deadline, former.table_number()).await?;
-        self.read_table(context, &former, &mut cached_table, 0).await?;
+        let mut cached_table = self.lock_deduplication_table(context.deadline, former.table_number()).await?;
+        self.refresh_deduplication_table(context, &former, &mut cached_table, 0).await?;
         if is_among_frozen().is_none() {
             if let Some(RowOperation { id, acknowledged_below, command }) =
                 cached_table.as_ref().map(DeduplicationTable::next_empty_row)
             {
                 let done = self.node.act(context.deadline, Some((id, acknowledged_below)), Act::Apply(command)).await;
                 fail_if_level_raised(done.map_err(as_definite_failure)?)?;
-                self.read_table(context, &former, &mut cached_table, 0).await?;
+                self.refresh_deduplication_table(context, &former, &mut cached_table, 0).await?;
             }
             let key_hashes = cached_table.as_ref().map(DeduplicationTable::key_hashes).unwrap_or_default();
             *hashes_at_user_change() = Some(HashesAtUserChange { users_version: hashed_key.users_version, key_hashes });
@@ -229,19 +229,19 @@ impl Legacy {
     pub(super) async fn put_deduplicated(
         &self,
         context: &Context<'_>,
-        hashed_key: &HashedKey,
+        hashed_key: &HashedIdempotencyKey,
         write: &mvcc::Write,
         put: Put,
     ) -> LegacyResult<WriteResult> {
         let deadline = context.deadline;
-        let mut cached_table = self.lock_table(deadline, hashed_key.table_number()).await?;
+        let mut cached_table = self.lock_deduplication_table(deadline, hashed_key.table_number()).await?;
         loop {
             if Instant::now() >= deadline {
                 return Err(busy_error().into());
             }
-            self.read_table(context, hashed_key, &mut cached_table, 0).await?;
+            self.refresh_deduplication_table(context, hashed_key, &mut cached_table, 0).await?;
             let Some(table) = &*cached_table else {
-                self.open_table(deadline, hashed_key).await?;
+                self.open_deduplication_table(deadline, hashed_key).await?;
                 continue;
             };
             if let Some(record) = table.find_record(hashed_key.key_hash) {
@@ -274,17 +274,17 @@ impl Legacy {
     pub(super) async fn earlier_answer(
         &self,
         context: &Context<'_>,
-        hashed_key: &HashedKey,
+        hashed_key: &HashedIdempotencyKey,
         write: &mvcc::Write,
     ) -> LegacyResult<Option<WriteResult>> {
-        let mut cached_table = self.lock_table(context.deadline, hashed_key.table_number()).await?;
+        let mut cached_table = self.lock_deduplication_table(context.deadline, hashed_key.table_number()).await?;
         let confirmed = self.node.barrier(context.deadline, Consistency::Linearizable).await?;
-        self.read_table(context, hashed_key, &mut cached_table, confirmed).await?;
+        self.refresh_deduplication_table(context, hashed_key, &mut cached_table, confirmed).await?;
         let record = cached_table.as_ref().and_then(|table| table.find_record(hashed_key.key_hash));
         Ok(record.map(|record| hashed_key.replay_answer(&record, write)).transpose()?)
     }
 
-    async fn lock_table(
+    async fn lock_deduplication_table(
         &self,
         deadline: Instant,
         number: usize,
@@ -295,10 +295,10 @@ impl Legacy {
     /// Updates `cached_table`, this node's copy of a deduplication table, from an applied state
     /// that includes every slot below `slot`. Fails if, in that state, the caller may not write, or
     /// is no longer the user for whom the idempotency key was hashed.
-    async fn read_table(
+    async fn refresh_deduplication_table(
         &self,
         context: &Context<'_>,
-        hashed_key: &HashedKey,
+        hashed_key: &HashedIdempotencyKey,
         cached_table: &mut Option<DeduplicationTable>,
         slot: Slot,
     ) -> LegacyResult<()> {
@@ -308,7 +308,9 @@ impl Legacy {
         }
         let permissions = executor.machine.permissions();
         self.auth.authorize_against(context, &hashed_key.required, &permissions)?;
-        if owner_of(&self.auth.user_table_in(&permissions), &context.caller.to_store_caller()) != hashed_key.owner {
+        if idempotency_key_owner(&self.auth.user_table_in(&permissions), &context.caller.to_store_caller())
+            != hashed_key.owner
+        {
             return Err(Unavailable::Busy
                 .because("the cluster's list of users has just changed; the request was not carried out")
                 .into());
@@ -321,7 +323,7 @@ impl Legacy {
 
     /// Opens a session to serve as the deduplication table for `hashed_key`. Other nodes may do so
     /// concurrently. All nodes then use the session whose second operation comes first in the log.
-    async fn open_table(&self, deadline: Instant, hashed_key: &HashedKey) -> LegacyResult<()> {
+    async fn open_deduplication_table(&self, deadline: Instant, hashed_key: &HashedIdempotencyKey) -> LegacyResult<()> {
         let session = match self.node.act(deadline, None, Act::OpenSession).await.map_err(as_definite_failure)? {
             Done::Opened(session) => session,
             other => return Err(Error::unexpected(&other).into()),
@@ -366,7 +368,7 @@ mod tests {
         /// Opens deduplication table 0 in the same steps as a real node. The request that opens the
         /// table's session is sent in the node's own session (`node`), with the sequence number
         /// `sequence`.
-        fn open_table(&mut self, node: SessionId, sequence: u64) {
+        fn open_deduplication_table(&mut self, node: SessionId, sequence: u64) {
             let id = OperationId { session: node, sequence };
             let open = Operation::InSession { id, by_node: true, acknowledged_below: 1, act: Act::OpenSession };
             let Some(Done::Opened(session)) = self.apply(open) else { panic!("a session is opened") };
@@ -399,9 +401,9 @@ mod tests {
         let mut log = Log::default();
         let node = log.open_node_session();
         assert!(DeduplicationTable::find(&log.0, 0).is_none());
-        log.open_table(node, 1);
+        log.open_deduplication_table(node, 1);
         let a = DeduplicationTable::find(&log.0, 0).expect("there is one");
-        log.open_table(node, 2);
+        log.open_deduplication_table(node, 2);
         let mut b = DeduplicationTable::find(&log.0, 0).expect("there are two");
         assert!(DeduplicationTable::find(&log.0, 1).is_none());
         // Both nodes submit a write with the same sequence number of the table's session, but with
@@ -438,7 +440,7 @@ mod tests {
     fn a_key_is_remembered_for_thousands_of_rows_whatever_the_size_of_the_values() {
         let mut log = Log::default();
         let node = log.open_node_session();
-        log.open_table(node, 1);
+        log.open_deduplication_table(node, 1);
         let mut known = DeduplicationTable::find(&log.0, 0).expect("there is one");
         let large = "v".repeat(1 << 20);
         for key_hash in 0..6000u128 {

@@ -48,7 +48,12 @@ impl MachineHandle for KvNode {
         request: RequestOf<Mvcc>,
         timeout_ms: u32,
     ) -> Result<QueuedAnswer, Overloaded> {
-        let answer = self.handle.queue_for(waiter, is_alone, request_to_kv(request).ok_or(Overloaded)?, timeout_ms)?;
+        let answer = self.handle.queue_request_for_waiter(
+            waiter,
+            is_alone,
+            request_to_kv(request).ok_or(Overloaded)?,
+            timeout_ms,
+        )?;
         Ok(Either::Right(answer.map(|answer| answer.map(answer_to_mvcc)).boxed()))
     }
 

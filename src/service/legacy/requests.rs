@@ -40,7 +40,7 @@ impl Legacy {
         key: &IdempotencyKey<'_>,
         write: &Write,
     ) -> Result<Option<Arc<Returned>>, Error> {
-        let earlier = self.answer_before_level_2(context, key, write).await?;
+        let earlier = self.answer_recorded_before_level_2(context, key, write).await?;
         Ok(earlier.map(|answered| {
             Arc::new(Returned { revision: REVISION_OF_LEGACY_WRITES, ..write_result_to_reply(answered) })
         }))

@@ -8,7 +8,7 @@
 //! if the key still has the version that was read. If the version has changed, the node checks the
 //! condition again.
 
-use super::idempotency::HashedKey;
+use super::idempotency::HashedIdempotencyKey;
 use super::reads::to_write_result;
 use super::state::{Failure, Legacy, LegacyResult};
 use crate::service::request::{
@@ -89,8 +89,8 @@ impl Legacy {
     ) -> LegacyResult<WriteResult> {
         let mut hashed_key = None;
         if let Some(key) = key {
-            let hashed_key = hashed_key.insert(self.hash_key(context, key, write).await?);
-            if let Some(former) = self.answer_before_user_change(context, hashed_key, write).await? {
+            let hashed_key = hashed_key.insert(self.authorize_and_hash_idempotency_key(context, key, write).await?);
+            if let Some(former) = self.answer_recorded_before_user_change(context, hashed_key, write).await? {
                 return Ok(former);
             }
         }
@@ -104,7 +104,7 @@ impl Legacy {
     async fn put(
         &self,
         context: &Context<'_>,
-        hashed_key: Option<&HashedKey>,
+        hashed_key: Option<&HashedIdempotencyKey>,
         write: &Write,
         put: Put,
     ) -> LegacyResult<WriteResult> {
@@ -125,7 +125,7 @@ impl Legacy {
     async fn put_if_condition_holds(
         &self,
         context: &Context<'_>,
-        hashed_key: Option<&HashedKey>,
+        hashed_key: Option<&HashedIdempotencyKey>,
         write: &Write,
         put: &Put,
     ) -> LegacyResult<WriteResult> {

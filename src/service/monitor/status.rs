@@ -440,7 +440,13 @@ impl Monitor {
     /// Returns the peers that refuse this node because its data directory is not the one that they
     /// expect. Omits peers that were never started in this cluster.
     fn refused_by(&self) -> Vec<u64> {
-        self.node.deployment.refused_stores.by_peers().into_iter().filter(|peer| self.gate.was_started(*peer)).collect()
+        self.node
+            .deployment
+            .refused_stores
+            .by_peers()
+            .into_iter()
+            .filter(|peer| self.gate.was_peer_ever_started(*peer))
+            .collect()
     }
 }
 

@@ -11,7 +11,7 @@ use paxos_runtime::node::{Consistency, Status};
 use std::collections::BTreeMap;
 
 /// The status of a node, as etcd's API reports it.
-pub(crate) struct Summary {
+pub(crate) struct NodeStatusSummary {
     pub(crate) replica: Status,
     pub(crate) revision: Revision,
     pub(crate) size: DatabaseSize,
@@ -45,38 +45,42 @@ impl Monitor {
         lacks_space || self.node.lacks_memory()
     }
 
-    async fn state_for_any_user(&self, context: &Context<'_>, consistency: Consistency) -> Result<State, Error> {
+    async fn state_for_authenticated_caller(
+        &self,
+        context: &Context<'_>,
+        consistency: Consistency,
+    ) -> Result<State, Error> {
         self.gate.authorize(context, &Required::User, consistency).await?;
         self.auth.authorized_state(context, &Required::User, consistency).await
     }
 
     /// Returns the revision that this node has applied.
     pub(crate) async fn revision(&self, context: &Context<'_>) -> Result<Revision, Error> {
-        Ok(self.state_for_any_user(context, Consistency::Local).await?.machine.revision())
+        Ok(self.state_for_authenticated_caller(context, Consistency::Local).await?.machine.revision())
     }
 
-    pub(crate) async fn summary(&self, context: &Context<'_>) -> Result<Summary, Error> {
+    pub(crate) async fn summary(&self, context: &Context<'_>) -> Result<NodeStatusSummary, Error> {
         self.gate.authorize(context, &Required::User, Consistency::Local).await?;
         let store_bytes = bytes_on_disk(&self.node.about.data).await.filter(|bytes| *bytes > 0);
         let store_bytes = store_bytes.unwrap_or_else(|| self.node.health_samples().space().0.used.max(PAGE_BYTES));
         let quota_bytes = self.quota_bytes(self.store_stats().await.ok().flatten());
-        let store = &self.state_for_any_user(context, Consistency::Local).await?.machine;
+        let store = &self.state_for_authenticated_caller(context, Consistency::Local).await?.machine;
         let replica = self.node.status().borrow().clone();
         let size = DatabaseSize::new(&self.node, self.record_size_cache.measure(&self.node, store).await, store_bytes);
-        Ok(Summary { replica, revision: store.revision(), size, quota_bytes })
+        Ok(NodeStatusSummary { replica, revision: store.revision(), size, quota_bytes })
     }
 
     /// Checks that the caller may request a hash of the store. A user who has only etcd-style roles
     /// needs the role `root`.
     pub(crate) async fn authorize_hash(&self, context: &Context<'_>) -> Result<(), Error> {
-        let store = &self.state_for_any_user(context, Consistency::Local).await?.machine;
+        let store = &self.state_for_authenticated_caller(context, Consistency::Local).await?.machine;
         Ok(self.auth.user_table_in(&store.permissions()).authorize_hash(&context.caller.to_store_caller())?)
     }
 
     /// Returns whether authentication is enabled. Needs no credentials, but refuses an invalid
     /// token, so that its client logs in again.
     pub(crate) async fn auth_status(&self, context: &Context<'_>) -> Result<AuthStatus, Error> {
-        let (permissions, revision) = match self.state_for_any_user(context, Consistency::Local).await {
+        let (permissions, revision) = match self.state_for_authenticated_caller(context, Consistency::Local).await {
             Ok(state) => (state.machine.permissions(), Some(state.machine.revision())),
             Err(Error::Rejected(..)) if !context.caller.has_token() => {
                 (self.auth.published_permissions(context).await?, None)

@@ -44,7 +44,7 @@ type Barrier = BoxFuture<'static, Result<Slot, BarrierError>>;
 /// The methods of [`NodeHandle`] whose signatures depend on the state machine's type.
 pub(crate) trait MachineHandle: Send + Sync {
     /// Queues a request for the node loop. If `is_alone` is true, no other request is in progress,
-    /// so the loop should handle this request immediately: see [`NodeHandle::queue_for`].
+    /// so the loop should handle this request immediately: see [`NodeHandle::queue_request_for_waiter`].
     fn queue(
         &self,
         waiter: Waiter,
@@ -129,7 +129,7 @@ impl MachineHandle for NodeHandle<Mvcc> {
         request: RequestOf<Mvcc>,
         timeout_ms: u32,
     ) -> Result<QueuedAnswer, Overloaded> {
-        self.queue_for(waiter, is_alone, request, timeout_ms).map(Either::Left)
+        self.queue_request_for_waiter(waiter, is_alone, request, timeout_ms).map(Either::Left)
     }
 
     fn states(&self) -> BoxStream<'static, State> {

@@ -186,7 +186,7 @@ impl Store {
         consistency: Consistency,
     ) -> Result<(Arc<Returned>, DeferredRecords), Error> {
         self.gate.require_revisions(context).await?;
-        self.gate.check_limits(context, |limits| read.validate_within(limits)).await?;
+        self.gate.check_request_limits(context, |limits| read.validate_within(limits)).await?;
         let state = self.node.confirmed_state(context, consistency).await?;
         let slot = state.applied;
         let caller = self.auth.caller_for_state_machine(context, &state);

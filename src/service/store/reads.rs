@@ -2,7 +2,7 @@
 
 use super::answers::{KEYS_PER_PAGE, Paged};
 use super::calls::Store;
-use crate::service::level::{revision_in, revision_of};
+use crate::service::level::{revision_in_reply, revision_of};
 use crate::service::node::State;
 use crate::service::request::{Context, Error, Key};
 use paxos_model::mvcc::{Bytes, KeyRange, Mvcc, Read, Record, Required, Response, Revision};
@@ -83,7 +83,7 @@ impl Store {
         let (returned, applied) = self.gate.query(context, read, consistency).await?;
         match &returned.result {
             Ok(Response::Record(record)) => {
-                Ok(KeyState { record: record.clone(), revision: revision_in(&returned), applied })
+                Ok(KeyState { record: record.clone(), revision: revision_in_reply(&returned), applied })
             }
             other => Err(Error::unexpected(other)),
         }

@@ -2,7 +2,7 @@
 //! node, and the write is carried out only once.
 
 use super::calls::Store;
-use crate::service::level::cluster_id_in;
+use crate::service::level::cluster_id_in_state;
 use crate::service::request::{Context, Error, SessionName};
 use paxos_model::mvcc::Required;
 use paxos_model::replica::message::{Act, Done};
@@ -17,7 +17,7 @@ impl Store {
         let cluster_id = match self.gate.cluster_id() {
             // This node may not have applied the cluster's first log entry yet, which sets the
             // cluster ID. So read the ID after a linearizable read barrier.
-            None => cluster_id_in(&self.node.confirmed_state(context, Consistency::Linearizable).await?),
+            None => cluster_id_in_state(&self.node.confirmed_state(context, Consistency::Linearizable).await?),
             known => known,
         };
         match self.node.act(context.deadline, None, Act::OpenSession).await? {

@@ -1,7 +1,7 @@
 //! Writes one key, optionally with a condition.
 
 use super::calls::Store;
-use crate::service::level::revision_in;
+use crate::service::level::revision_in_reply;
 use crate::service::request::{
     Condition, Context, Error, Rejection, Write, WriteResult, has_condition, refuse_version_gap,
 };
@@ -46,6 +46,6 @@ impl Store {
             Ok(_) => return Err(Error::sequence_number_reused()),
             Err(error) => return Err(error.clone().into()),
         };
-        Ok(WriteResult { record, is_conflict, repeated: returned.repeated, revision: revision_in(&returned) })
+        Ok(WriteResult { record, is_conflict, repeated: returned.repeated, revision: revision_in_reply(&returned) })
     }
 }

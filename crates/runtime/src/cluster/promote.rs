@@ -24,7 +24,7 @@ const PROMOTION_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Returns the learners that await promotion. A learner is listed only after it has registered its
 /// disk ID, because its peers must know which disk votes.
-fn awaiting_promotion(settings: &Settings) -> Vec<Id> {
+fn learners_awaiting_promotion(settings: &Settings) -> Vec<Id> {
     let is_learner = |node: &Id| settings.latest().members.get(node) == Some(&Role::Learner);
     let waits = settings.registered.iter().filter(|(node, registration)| {
         registration.promotion != Promotion::Never && !registration.store.is_empty() && is_learner(node)
@@ -48,7 +48,8 @@ fn members_after_promotion(settings: &Settings, learners: &[Id]) -> Vec<(Id, Rol
 /// Promotes learners while this node leads. Runs until the task is aborted.
 pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, book: Arc<AddressBook>, pins: Arc<Pins>) {
     let has_candidates = |common: &Common| {
-        common.is_complete && common.settings.as_ref().is_some_and(|settings| !awaiting_promotion(settings).is_empty())
+        common.is_complete
+            && common.settings.as_ref().is_some_and(|settings| !learners_awaiting_promotion(settings).is_empty())
     };
     let mut common = node.common();
     let mut failed_attempts = 0;
@@ -59,7 +60,7 @@ pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, book: Arc<AddressBook>, 
             && let Ok(state) = node.applied_states().next().await
         {
             let connected = pins.versions.levels();
-            let mut ready = awaiting_promotion(&settings);
+            let mut ready = learners_awaiting_promotion(&settings);
             ready.retain(|learner| connected.contains_key(&(usize::from(*learner) as u64)));
             ready.retain(|learner| {
                 M::is_fit_to_vote(&state, *learner) && !node.health_samples().is_full_learner(*learner)
@@ -106,7 +107,7 @@ mod tests {
             ],
             ..Settings::of_file(&configuration, &Options::default())
         };
-        let ready = awaiting_promotion(&settings);
+        let ready = learners_awaiting_promotion(&settings);
         assert_eq!(ready, [Id::from(3)]);
         let members = members_after_promotion(&settings, &ready);
         let voters: Vec<usize> =

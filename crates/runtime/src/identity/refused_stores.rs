@@ -47,15 +47,15 @@ pub(crate) enum RefusalReason {
 /// For each node number, the latest value recorded about that node (such as why it was refused),
 /// and when the value was recorded.
 #[derive(Debug)]
-struct Observations<T>(Mutex<BTreeMap<u64, (T, Instant)>>);
+struct RecentPeerRecords<T>(Mutex<BTreeMap<u64, (T, Instant)>>);
 
-impl<T> Default for Observations<T> {
+impl<T> Default for RecentPeerRecords<T> {
     fn default() -> Self {
-        Observations(Mutex::default())
+        RecentPeerRecords(Mutex::default())
     }
 }
 
-impl<T: Copy> Observations<T> {
+impl<T: Copy> RecentPeerRecords<T> {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, (T, Instant)>> {
         self.0.lock()
     }
@@ -74,14 +74,14 @@ impl<T: Copy> Observations<T> {
 #[derive(Debug, Default)]
 pub struct RefusedStores {
     /// The peers whose connections this node refuses because of their disks, each with the reason.
-    of_peers: Observations<RefusalReason>,
+    of_peers: RecentPeerRecords<RefusalReason>,
     /// The peers that refuse this node's connections because of its disk ID.
-    by_peers: Observations<()>,
+    by_peers: RecentPeerRecords<()>,
     /// The peers whose disks this node has refused at any time since it started. These records
     /// never expire.
-    refused_since_start: Observations<()>,
+    refused_since_start: RecentPeerRecords<()>,
     /// The peers whose configured address is answered by a node of another cluster.
-    displaced: Observations<()>,
+    displaced: RecentPeerRecords<()>,
     /// Whether a client has mistakenly connected to the port for peers, and was refused, since this
     /// node started.
     pub(crate) has_refused_client: AtomicBool,
@@ -98,19 +98,19 @@ impl RefusedStores {
     /// Returns this node's addresses and paths, for the commands that error messages suggest to the
     /// operator. Returns placeholders if they were never set, as in a node that is embedded as a
     /// library.
-    pub(crate) fn setup_of(&self, this_node: u64) -> &Setup {
+    pub(crate) fn setup_for_advice(&self, this_node: u64) -> &Setup {
         self.setup.get_or_init(|| Setup::unknown(this_node))
     }
 
     /// Records that a peer has reported that this node was removed from the cluster.
-    pub(crate) fn note_removed(&self) {
+    pub(crate) fn record_own_removal(&self) {
         self.removed.send_replace(true);
     }
 
     /// Discards a peer's earlier report that this node was removed from the cluster. Call this when
     /// the node learns its cluster ID, because a report from before then could have come from
     /// another cluster.
-    pub(crate) fn forget_removed(&self) {
+    pub(crate) fn forget_own_removal(&self) {
         self.removed.send_replace(false);
     }
 
@@ -148,7 +148,7 @@ impl RefusedStores {
 
     /// Returns the peers at whose addresses another cluster answers.
     #[doc(hidden)]
-    pub fn displaced_peers(&self) -> Vec<u64> {
+    pub fn peers_with_other_cluster_at_address(&self) -> Vec<u64> {
         self.displaced.unexpired_at(Instant::now()).into_iter().map(|(peer, ())| peer).collect()
     }
 
@@ -166,7 +166,7 @@ impl RefusedStores {
         let refused = self.of_peers.unexpired_at(Instant::now());
         refused
             .into_iter()
-            .map(|(peer, reason)| (peer, refusal_advice(self.setup_of(this_node), peer, reason)))
+            .map(|(peer, reason)| (peer, refusal_advice(self.setup_for_advice(this_node), peer, reason)))
             .collect()
     }
 

@@ -227,7 +227,7 @@ impl AddressBook {
         advice
             .map(|(_, why)| why)
             .or(in_words)
-            .unwrap_or_else(|| explanation::explain_rejection(&rejection, pins.refused.setup_of(self.me.from)))
+            .unwrap_or_else(|| explanation::explain_rejection(&rejection, pins.refused.setup_for_advice(self.me.from)))
     }
 }
 

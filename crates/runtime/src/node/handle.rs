@@ -153,7 +153,7 @@ impl<M: Hosted> NodeHandle<M> {
         request: RequestOf<M>,
         timeout_ms: u32,
     ) -> Result<oneshot::Receiver<ClientAnswer<M>>, Overloaded> {
-        self.queue_for(Waiter::Detached, false, request, timeout_ms)
+        self.queue_request_for_waiter(Waiter::Detached, false, request, timeout_ms)
     }
 
     /// Queues a request, like [`NodeHandle::queue`]. `waiter` says how the caller waits for the
@@ -163,7 +163,7 @@ impl<M: Hosted> NodeHandle<M> {
     /// loop. If the loop is idle and the request is small, the call instead handles the request on
     /// the calling thread.
     #[doc(hidden)]
-    pub fn queue_for(
+    pub fn queue_request_for_waiter(
         &self,
         waiter: Waiter,
         is_alone: bool,

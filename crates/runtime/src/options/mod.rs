@@ -297,13 +297,13 @@ const SNAPSHOT_SENDER_TIMEOUT_MS: u64 = 1500;
 impl Options {
     /// Reads and checks the configuration in `file`.
     pub fn read(file: &Path) -> Result<Options, ConfigError> {
-        Options::read_with(file, Options::parse)
+        Options::read_file_with_parser(file, Options::parse)
     }
 
     /// Reads the configuration `file` of a node that joins an existing cluster. The file need not
     /// list any nodes. Pass the result to [`Options::of_joining`].
     pub fn read_options(file: &Path) -> Result<Options, ConfigError> {
-        Options::read_with(file, |text| {
+        Options::read_file_with_parser(file, |text| {
             let options = Options::parse_unchecked(text)?;
             let rpc = "localhost:1".into();
             let store = "localhost:2".into();
@@ -313,7 +313,10 @@ impl Options {
         })
     }
 
-    fn read_with(file: &Path, parse: fn(&str) -> Result<Options, ConfigError>) -> Result<Options, ConfigError> {
+    fn read_file_with_parser(
+        file: &Path,
+        parse: fn(&str) -> Result<Options, ConfigError>,
+    ) -> Result<Options, ConfigError> {
         let text = match text_file::read(file) {
             Ok(text) => text,
             Err(why) => return error(format!("cannot read {}: {why}", file.display())),

@@ -2,7 +2,7 @@
 //! kind of warning is logged at most once in ten seconds, with the number of suppressed repeats.
 //!
 //! A state that keeps flapping, such as a peer's reachability, needs a different limit, because the
-//! log must show the final state. `ChangeLimit` suppresses frequent changes, but the final state is
+//! log must show the final state. `StateChangeLogLimiter` suppresses frequent changes, but the final state is
 //! always logged.
 
 use crate::telemetry::group;
@@ -16,7 +16,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Remembers, for each reason of a warning, when the warning was last logged.
 #[derive(Debug, Default)]
-struct Throttle(BTreeMap<&'static str, LastWarning>);
+struct WarningThrottle(BTreeMap<&'static str, LastWarning>);
 
 /// The last warning that was logged for a reason.
 #[derive(Debug)]
@@ -26,9 +26,9 @@ struct LastWarning {
     suppressed: u64,
 }
 
-impl Throttle {
+impl WarningThrottle {
     const fn new() -> Self {
-        Throttle(BTreeMap::new())
+        WarningThrottle(BTreeMap::new())
     }
 
     /// Records a warning for `reason`. Returns `None` if the warning must be suppressed. Otherwise
@@ -56,23 +56,23 @@ const MINUTE: Duration = Duration::from_secs(60);
 /// [`LOGGED_CHANGES_PER_MINUTE_MAX`] per minute. If changes were suppressed, the caller logs the
 /// current state once more at the end of the minute.
 #[derive(Debug, Default)]
-pub(crate) struct ChangeLimit {
+pub(crate) struct StateChangeLogLimiter {
     /// The current one-minute window. `None` until a change starts one.
-    window: Option<ChangeWindow>,
+    window: Option<StateChangeLogWindow>,
 }
 
 #[derive(Debug)]
-struct ChangeWindow {
+struct StateChangeLogWindow {
     began: Instant,
     /// The number of changes since `began`, including the suppressed ones.
     changes: u64,
 }
 
-impl ChangeLimit {
+impl StateChangeLogLimiter {
     /// Counts one change of the state. Returns true if the change should be logged, and false if
     /// the limit for the current minute has been reached.
     pub(crate) fn should_log(&mut self, now: Instant) -> bool {
-        let window = self.window.get_or_insert(ChangeWindow { began: now, changes: 0 });
+        let window = self.window.get_or_insert(StateChangeLogWindow { began: now, changes: 0 });
         window.changes += 1;
         window.changes <= LOGGED_CHANGES_PER_MINUTE_MAX
     }
@@ -87,7 +87,7 @@ impl ChangeLimit {
 }
 
 /// The maximum number of distinct reasons that are logged while a peer is disconnected.
-const LOGGED_REASONS_MAX: usize = 16;
+const LOGGED_DISCONNECT_REASONS_MAX: usize = 16;
 
 /// Remembers which reasons for failing to reach a peer were logged, so that each is logged once.
 /// Attempts to reach a powered-off host can alternate between timeouts and "no route" for hours.
@@ -105,7 +105,7 @@ impl DisconnectReasons {
             return false;
         }
         self.last = why.to_owned();
-        self.logged.len() < LOGGED_REASONS_MAX && self.logged.insert(why.to_owned())
+        self.logged.len() < LOGGED_DISCONNECT_REASONS_MAX && self.logged.insert(why.to_owned())
     }
 
     /// Records that the peer is connected, so that earlier reasons for losing it may be logged
@@ -169,7 +169,7 @@ pub(crate) fn dropped(reason: &'static str, why: impl Display) {
 /// are logged at most once in ten seconds.
 #[allow(clippy::disallowed_methods, reason = "only log output depends on the time")]
 pub fn warn(what: &'static str, reason: &'static str, why: impl Display) {
-    static THROTTLE: Mutex<Throttle> = Mutex::new(Throttle::new());
+    static THROTTLE: Mutex<WarningThrottle> = Mutex::new(WarningThrottle::new());
     let suppressed = THROTTLE.lock().record(reason, Instant::now());
     if let Some(left_out) = suppressed {
         tracing::warn!(reason, %why, left_out, "{what}");
@@ -184,7 +184,7 @@ mod tests {
     #[allow(clippy::disallowed_methods, reason = "the test needs some `Instant`, and only the clock can create one")]
     fn each_reason_is_logged_once_in_an_interval() {
         let now = Instant::now();
-        let mut throttle = Throttle::default();
+        let mut throttle = WarningThrottle::default();
         assert_eq!(throttle.record("a", now), Some(0));
         assert_eq!(throttle.record("b", now), Some(0));
         assert_eq!((throttle.record("a", now), throttle.record("a", now + WARNING_INTERVAL / 2)), (None, None));
@@ -196,7 +196,7 @@ mod tests {
     #[allow(clippy::disallowed_methods, reason = "the test needs some `Instant`, and only the clock can create one")]
     fn changes_beyond_the_limit_are_reported_at_the_end_of_the_minute() {
         let now = Instant::now();
-        let mut limit = ChangeLimit::default();
+        let mut limit = StateChangeLogLimiter::default();
         assert_eq!((0..12).filter(|_| limit.should_log(now)).count(), 10);
         assert_eq!(limit.take_suppressed_count(now + MINUTE / 2), None);
         assert_eq!(
@@ -223,7 +223,7 @@ mod tests {
         reasons.mark_connection_stable();
         assert_eq!(admitted(&mut reasons, &["silent", "silent"]), 1);
         let many: Vec<String> = (0..100).map(|n| n.to_string()).collect();
-        assert_eq!(many.iter().filter(|why| reasons.should_log(why)).count(), LOGGED_REASONS_MAX - 1);
+        assert_eq!(many.iter().filter(|why| reasons.should_log(why)).count(), LOGGED_DISCONNECT_REASONS_MAX - 1);
     }
 
     /// Checks that `DROP_REASONS` lists every reason that is passed as a string literal to

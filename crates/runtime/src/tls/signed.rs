@@ -12,7 +12,7 @@ use x509_cert::name::Name;
 /// lists.
 const ISSUER_INDEX: usize = 1;
 /// The index of the revoked entries among a revocation list's fields of type `SEQUENCE`.
-const ENTRIES_INDEX: usize = 2;
+const REVOKED_ENTRIES_INDEX: usize = 2;
 /// The index of the subject among a certificate's fields of type `SEQUENCE`.
 const SUBJECT_INDEX: usize = 3;
 /// The index of the public key among a certificate's fields of type `SEQUENCE`.
@@ -28,7 +28,7 @@ pub(super) struct SignedDer {
 }
 
 /// Returns the elements of a DER sequence.
-fn elements(sequence: &Any) -> Result<Vec<Any>> {
+fn sequence_elements(sequence: &Any) -> Result<Vec<Any>> {
     Vec::from_der(&sequence.to_der()?)
 }
 
@@ -48,7 +48,11 @@ impl SignedDer {
     pub(super) fn read(der: &[u8]) -> Result<SignedDer> {
         let [fields, algorithm, signature] =
             <[Any; 3]>::try_from(Vec::<Any>::from_der(der)?).map_err(|_| missing_field_error())?;
-        Ok(SignedDer { fields: elements(&fields)?, algorithm, signature: BitString::from_der(&signature.to_der()?)? })
+        Ok(SignedDer {
+            fields: sequence_elements(&fields)?,
+            algorithm,
+            signature: BitString::from_der(&signature.to_der()?)?,
+        })
     }
 
     fn nth_sequence_field(&self, position: usize) -> Result<&Any> {
@@ -71,18 +75,21 @@ impl SignedDer {
 
     /// Returns the serial numbers in a revocation list, each with the extensions of its entry.
     pub(super) fn revoked_entries(&self) -> Result<Vec<(Vec<u8>, Option<Any>)>> {
-        let entries = self.nth_sequence_field(ENTRIES_INDEX).map_or(Ok(Vec::new()), elements)?;
+        let entries = self.nth_sequence_field(REVOKED_ENTRIES_INDEX).map_or(Ok(Vec::new()), sequence_elements)?;
         entries
             .iter()
-            .map(|entry| elements(entry).and_then(|fields| Ok((find_serial(&fields)?, fields.get(2).cloned()))))
+            .map(|entry| {
+                sequence_elements(entry).and_then(|fields| Ok((find_serial(&fields)?, fields.get(2).cloned())))
+            })
             .collect()
     }
 
     /// Returns whether the signature was made with the key of the certificate `ca`.
     pub(super) fn is_signed_by(&self, ca: &SignedDer) -> bool {
         let check = || -> Result<bool> {
-            let [key_algorithm, key] = <[Any; 2]>::try_from(elements(ca.nth_sequence_field(PUBLIC_KEY_INDEX)?)?)
-                .map_err(|_| missing_field_error())?;
+            let [key_algorithm, key] =
+                <[Any; 2]>::try_from(sequence_elements(ca.nth_sequence_field(PUBLIC_KEY_INDEX)?)?)
+                    .map_err(|_| missing_field_error())?;
             let key = BitString::from_der(&key.to_der()?)?;
             let message = self.fields.to_der()?;
             Ok(provider().signature_verification_algorithms.all.iter().any(|algorithm| {

@@ -27,7 +27,7 @@ use crate::transport::probe::rival_answers;
 use crate::util::mutex::Mutex;
 use crate::wire::codec::{self, Encoded, Hello, MESSAGE_MAX, Seal};
 use crate::wire::rejection::Rejection;
-use crate::wire::tcp_frames::{HANDSHAKE_BYTES_MAX, IDLE_TIMEOUT, read, read_observed, write};
+use crate::wire::tcp_frames::{HANDSHAKE_BYTES_MAX, IDLE_TIMEOUT, read, read_with_progress, write};
 use crate::wire::versions::has_incomparable_digests;
 use crate::wire::versions::{NEWEST, Versions};
 use paxos_model::identity::lineage::{are_different_restores, are_related, descends_from};
@@ -435,7 +435,7 @@ async fn receive_frames<M: Hosted>(
     let mut stream = BufReader::with_capacity(WRITE_BATCH_BYTES, stream);
     loop {
         let observe = |bytes, length, waited, now| links.arrived(id(peer), bytes, length, waited, now);
-        body = match read_observed(&mut stream, seal, MESSAGE_MAX, body, observe).await {
+        body = match read_with_progress(&mut stream, seal, MESSAGE_MAX, body, observe).await {
             Ok(body) => body,
             Err(error) if error.kind() == io::ErrorKind::InvalidData => return Some(Ok(("frame", error.to_string()))),
             Err(_) => return None,

@@ -17,7 +17,7 @@ pub(crate) const HANDSHAKE_BYTES_MAX: usize = 4096;
 /// The maximum buffer size, in bytes, that is allocated for a frame's body before any of the body
 /// has arrived. The length in the header is not trusted beyond this size, which is enough for a
 /// full batch of operations.
-const PREALLOCATED_BYTES_MAX: usize = 2 << 20;
+const PREALLOCATED_FRAME_BYTES_MAX: usize = 2 << 20;
 /// When the buffer for a frame's body is full, it grows by this multiple of its current length. The
 /// factor is large because each growth may copy the whole buffer.
 const BUFFER_GROWTH_FACTOR: usize = 7;
@@ -32,13 +32,13 @@ pub(crate) async fn write<W: AsyncWrite + Unpin>(stream: &mut W, body: &[u8]) ->
 
 /// Reads a frame, and returns its body of at most `length_max` bytes.
 pub(crate) async fn read<R: AsyncRead + Unpin>(stream: &mut R, seal: Seal, length_max: usize) -> io::Result<Vec<u8>> {
-    read_observed(stream, seal, length_max, Vec::new(), |_, _, _, _| {}).await
+    read_with_progress(stream, seal, length_max, Vec::new(), |_, _, _, _| {}).await
 }
 
 /// Like [`read`], but reuses the buffer `body`, and calls `observe` whenever a piece of the body
 /// arrives. `observe` gets the sizes of the piece and of the whole body in bytes, the time spent
 /// waiting for the piece, and the time at which the piece arrived.
-pub(crate) async fn read_observed<R: AsyncRead + Unpin>(
+pub(crate) async fn read_with_progress<R: AsyncRead + Unpin>(
     stream: &mut R,
     seal: Seal,
     length_max: usize,
@@ -60,7 +60,7 @@ pub(crate) async fn read_observed<R: AsyncRead + Unpin>(
             format!("a frame of {length} bytes exceeds the limit of {length_max} bytes"),
         ));
     }
-    body.reserve_exact(length.min(PREALLOCATED_BYTES_MAX));
+    body.reserve_exact(length.min(PREALLOCATED_FRAME_BYTES_MAX));
     while let left @ 1.. = length - body.len() {
         if body.len() == body.capacity() {
             body.reserve_exact(left.min(BUFFER_GROWTH_FACTOR * body.len()));

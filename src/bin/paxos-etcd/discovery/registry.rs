@@ -21,7 +21,7 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(8);
 
 /// The keys in the discovery cluster that belong to one discovery token, and the value with which
 /// this member registers there.
-struct Registration {
+struct DiscoveryRegistration {
     size_key: String,
     members_prefix: String,
     own_key: String,
@@ -34,7 +34,8 @@ struct Registration {
 pub(super) async fn discover(flags: &Flags, token: &str) -> Result<InitialCluster, String> {
     let settings = DiscoverySettings::read(flags)?;
     let name = flags.text("name");
-    let registration = Registration::new(token, name, &urls::parse_flag(flags, "initial-advertise-peer-urls")?);
+    let registration =
+        DiscoveryRegistration::new(token, name, &urls::parse_flag(flags, "initial-advertise-peer-urls")?);
     let mut pause = FIRST_RETRY_PAUSE;
     loop {
         for endpoint in &settings.endpoints {
@@ -62,15 +63,15 @@ pub(super) async fn discover(flags: &Flags, token: &str) -> Result<InitialCluste
     }
 }
 
-impl Registration {
-    fn new(token: &str, name: &str, peer_urls: &[Url]) -> Registration {
+impl DiscoveryRegistration {
+    fn new(token: &str, name: &str, peer_urls: &[Url]) -> DiscoveryRegistration {
         let pairs = peer_urls.iter().map(|url| format!("{name}={}", urls::to_comma_list(std::slice::from_ref(url))));
         let own_value = Vec::from_iter(pairs).join(",");
         // Derive the key from the peer URLs, so that a member that restarts during discovery does
         // not register twice.
         let member_id = digest(&urls::to_comma_list(peer_urls));
         let root = format!("/_etcd/registry/{}", token.trim_matches('/'));
-        Registration {
+        DiscoveryRegistration {
             size_key: format!("{root}/_config/size"),
             members_prefix: format!("{root}/members/"),
             own_key: format!("{root}/members/{member_id:x}"),

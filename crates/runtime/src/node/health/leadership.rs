@@ -7,7 +7,7 @@
 use super::health_samples::{EventKind, HealthSamples};
 use super::timeouts::Timeouts;
 use crate::telemetry::group;
-use crate::telemetry::log_throttle::ChangeLimit;
+use crate::telemetry::log_throttle::StateChangeLogLimiter;
 use metrics::Counter;
 use paxos_model::replica::ballot::Ballot;
 use stateright::actor::Id;
@@ -83,7 +83,7 @@ pub(crate) struct LeadershipLog {
     quorum_lost: bool,
     restarted: bool,
     timeouts: Timeouts,
-    limit: ChangeLimit,
+    limit: StateChangeLogLimiter,
     changes: Counter,
 }
 
@@ -98,7 +98,7 @@ impl LeadershipLog {
             quorum_lost: false,
             restarted: false,
             timeouts: Timeouts::default(),
-            limit: ChangeLimit::default(),
+            limit: StateChangeLogLimiter::default(),
             changes: metrics::counter!("paxos_leader_changes_total", group::labels(&[("node", &usize::from(id))])),
         }
     }

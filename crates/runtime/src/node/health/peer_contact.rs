@@ -3,7 +3,7 @@
 //! Only a leader, or a node without a leader, can detect silence: a follower does not expect
 //! messages from every peer.
 
-use crate::telemetry::log_throttle::ChangeLimit;
+use crate::telemetry::log_throttle::StateChangeLogLimiter;
 use stateright::actor::Id;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -33,7 +33,7 @@ struct PeerActivity {
     added_at: Option<Instant>,
     /// When the peer fell silent, if it has been logged as silent.
     silent: Option<Instant>,
-    limit: ChangeLimit,
+    limit: StateChangeLogLimiter,
 }
 
 impl PeerContact {

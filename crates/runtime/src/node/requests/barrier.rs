@@ -50,7 +50,7 @@ impl<M: Hosted> NodeHandle<M> {
             Consistency::Linearizable => Request::Read(M::probe()),
             Consistency::Local => Request::LocalRead(M::probe()),
         };
-        let answer = self.queue_for(super::waiter::Waiter::Detached, true, request, timeout_ms)?;
+        let answer = self.queue_request_for_waiter(super::waiter::Waiter::Detached, true, request, timeout_ms)?;
         Ok(async move {
             match answer.await {
                 Ok(ClientAnswer::Outcome(Outcome::Answer { applied, .. })) => Ok(applied),

@@ -263,15 +263,15 @@ async fn perform_handshake(
         });
         let verdict = if is_trusted { verdict.clone() } else { Ok(()) };
         if matches!(verdict, Err(Rejection::Removed(_))) {
-            pins.refused.note_removed();
+            pins.refused.record_own_removal();
         }
         note_verdict(node, &verdict, &checked, peer.is_some(), pins);
         pins.until_saved().await;
     }
     verdict.map_err(|rejection| {
         let why = refusal.and_then(|refusal| explanation::explain_refusal(refusal, node, book.me.from));
-        let why =
-            why.unwrap_or_else(|| explanation::explain_rejection(&rejection, pins.refused.setup_of(book.me.from)));
+        let why = why
+            .unwrap_or_else(|| explanation::explain_rejection(&rejection, pins.refused.setup_for_advice(book.me.from)));
         format!("this node was rejected: {why}")
     })?;
     let peer = peer.ok_or_else(no_handshake)?;

@@ -52,7 +52,7 @@ pub(crate) async fn follow_cluster_settings<M: Hosted>(
         // it calls the closure, so the closure can be empty.
         pins.apply(|_, _| ());
         if present.settings.is_some() && !std::mem::replace(&mut has_cluster_id, true) {
-            pins.refused.forget_removed();
+            pins.refused.forget_own_removal();
         }
         pins.roster.known.send_modify(|known| known.log = present);
         let addresses = known.borrow_and_update().addresses(&book);
@@ -95,7 +95,7 @@ fn init_dialing(book: &AddressBook, named: Addresses, pins: &Pins, stored: &Comm
         let (mut dialing, have_all_moved) = Calling::start((book.me.from, file), saved, replica);
         pins.roster.wait_for_dial_if_moved(&mut dialing, stored);
         if have_all_moved {
-            let is_embedded = pins.refused.setup_of(book.me.from).is_embedded;
+            let is_embedded = pins.refused.setup_for_advice(book.me.from).is_embedded;
             let joined = if is_embedded {
                 ""
             } else {

@@ -11,10 +11,10 @@ use std::time::Duration;
 impl<S: StateMachine> Handler<'_, '_, S> {
     /// Puts an operation into the queue, unless it is already queued, proposed or applied. The
     /// operation is dropped if the queue is full, or if the cluster is not ready for it, for
-    /// example because the feature level is too low (see `level_allows`). The node that took a
+    /// example because the feature level is too low (see `feature_level_allows_operation`). The node that took a
     /// dropped operation from the client forwards it again when its resend timer fires.
     pub(crate) fn enqueue(&mut self, operation: Operation<S::Command>) {
-        if !self.level_allows(&operation) {
+        if !self.feature_level_allows_operation(&operation) {
             CoveragePoint::LevelTooLow.hit();
             return;
         }
@@ -99,6 +99,6 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         if let Some(wait) = batch_delay.into_iter().chain(self.begin_read_round(next_round)).min() {
             self.out.set_timer(Timer::Flush, wait..wait);
         }
-        self.pad_membership_change();
+        self.propose_noops_for_membership_change();
     }
 }

@@ -47,14 +47,16 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     }
 
     /// Whether this leader may propose an operation at the present feature level.
-    pub(crate) fn level_allows(&mut self, operation: &Operation<S::Command>) -> bool {
+    pub(crate) fn feature_level_allows_operation(&mut self, operation: &Operation<S::Command>) -> bool {
         match operation {
-            Operation::InSession { act: Act::RaiseLevel(settings), .. } => self.is_supported_by_all(settings),
+            Operation::InSession { act: Act::RaiseLevel(settings), .. } => {
+                self.is_level_supported_by_all_members(settings)
+            }
             Operation::InSession { act: Act::Apply(command), .. } => {
                 S::command_level(command) <= self.state.executor.level()
             }
             Operation::InSession { act: Act::ChangeMembers { members, .. }, .. } => {
-                self.state.executor.level() > 0 && self.have_caught_up(members)
+                self.state.executor.level() > 0 && self.have_promoted_learners_caught_up(members)
             }
             Operation::InSession { .. } | Operation::Open { .. } => operation.level() <= self.state.executor.level(),
         }
@@ -65,7 +67,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     ///
     /// For a level above 1, the members to ask are those listed in `settings`. If another node has
     /// joined by the time the operation is applied, the executor refuses to raise the level.
-    fn is_supported_by_all(&mut self, settings: &Settings) -> bool {
+    fn is_level_supported_by_all_members(&mut self, settings: &Settings) -> bool {
         let Role::Leading(leader) = &self.state.role else { return false };
         let level = settings.level;
         if level <= self.state.executor.level() {

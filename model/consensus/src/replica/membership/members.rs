@@ -123,7 +123,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
 
     /// Whether this non-voter may have been demoted from a voter: it has made a promise, the
     /// membership has changed, and it is still a member.
-    pub(crate) fn may_be_demoted(&self) -> bool {
+    pub(crate) fn may_have_been_demoted(&self) -> bool {
         let (effective_from, latest) = self.all_configurations().latest();
         self.state.durable.promised > Ballot::default() && effective_from > 0 && latest.members.contains_key(&self.id)
     }
@@ -164,7 +164,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Skipping is safe, because the executor will refuse that promotion: the leader drops its
     /// queue when it applies the earlier change, so the promotion is proposed at most `window`
     /// slots after that change, which is not complete by then.
-    pub(crate) fn have_caught_up(&mut self, members: &[(Id, MemberRole)]) -> bool {
+    pub(crate) fn have_promoted_learners_caught_up(&mut self, members: &[(Id, MemberRole)]) -> bool {
         let Role::Leading(leader) = &self.state.role else { return false };
         let present = self.all_configurations().latest().1.clone();
         let mut all_caught_up = true;
@@ -232,7 +232,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Proposes no-ops while the leader's queue is empty and a membership change is incomplete. A
     /// change completes only after enough further slots are decided, and an idle cluster would
     /// otherwise never fill those slots.
-    pub(crate) fn pad_membership_change(&mut self) {
+    pub(crate) fn propose_noops_for_membership_change(&mut self) {
         while let Role::Leading(leader) = &self.state.role
             && leader.queue.is_empty()
             && leader.next < self.complete_at()

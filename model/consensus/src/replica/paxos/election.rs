@@ -34,7 +34,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         if !self.is_voter() {
             CoveragePoint::LearnerWaits.hit();
             self.follow_nobody();
-            if self.may_be_demoted() {
+            if self.may_have_been_demoted() {
                 self.send_to_other_voters(self.promise_as_pre_vote());
             }
             return;
