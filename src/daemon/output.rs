@@ -3,7 +3,7 @@
 
 #![allow(clippy::disallowed_types, reason = "the outputs are open files")]
 
-use crate::join_command::with_installed_names;
+use crate::join_command::with_installed_binary_names;
 use crate::line_queue::LineQueue;
 use rustix::event::{PollFd, PollFlags, poll};
 use std::backtrace::{Backtrace, BacktraceStatus};
@@ -117,7 +117,7 @@ struct InstalledNamesWriter {
 impl Write for InstalledNamesWriter {
     fn write(&mut self, lines: &[u8]) -> io::Result<usize> {
         let text = String::from_utf8_lossy(lines);
-        let text = with_installed_names(&text);
+        let text = with_installed_binary_names(&text);
         for copy in &mut self.copies {
             // Ignore errors: a full disk must not stop the output to the stream.
             let _ = copy.write_all(text.as_bytes());

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 /// A signal that is repeated within this time is treated as one signal. The `timeout` command, for
 /// example, signals twice: first the process, then its whole group.
-const SAME_SIGNAL_WINDOW: Duration = Duration::from_millis(100);
+const DUPLICATE_SIGNAL_WINDOW: Duration = Duration::from_millis(100);
 
 /// Signals that log rotation tools send, and that by default would end the process. The node keeps
 /// running. On SIGHUP it reloads its certificates, if it has any. In all other cases it only logs
@@ -70,7 +70,7 @@ impl Signals {
                     tracing::info!(signal = name, "stopping");
                     service_manager::notify(service_manager::STOPPING);
                     let _ = stop_sender.send(());
-                } else if first.elapsed() > SAME_SIGNAL_WINDOW {
+                } else if first.elapsed() > DUPLICATE_SIGNAL_WINDOW {
                     output::log_exit_reason(&format!(
                         "ended at once by a second {name}; every acknowledged write is on disk"
                     ));

@@ -97,7 +97,7 @@ impl Service {
         let service = Service::from_node(node, lease_timers, metrics, DefaultTimeout::from_options(config));
         running.spawn(first_token::run(service.users.clone()));
         if config.serving.root_password.is_some() {
-            running.spawn(service.client_gate.clone().open_when_enabled(service.users.clone()));
+            running.spawn(service.client_gate.clone().enable_authentication_and_open(service.users.clone()));
         } else if is_exposed && !service.node.deployment.demands_certificates {
             running.spawn(service.users.clone().warn_if_access_control_is_off());
         }

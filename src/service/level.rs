@@ -307,7 +307,7 @@ impl LevelGate {
     /// feature level above 0 and returns false; the caller should then call this method again. An
     /// error tells the operator what to do.
     pub(crate) async fn ensure_level_supports_users(&self) -> Result<bool, Error> {
-        Ok(self.try_legacy(|legacy| legacy.leave_level_0().boxed()).await?.unwrap_or(true))
+        Ok(self.try_legacy(|legacy| legacy.try_raise_feature_level_from_0().boxed()).await?.unwrap_or(true))
     }
 
     /// Adds the user of `token` as an administrator. Does nothing if the cluster has already

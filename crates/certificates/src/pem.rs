@@ -16,7 +16,7 @@ const BEGIN_MARKER: &str = "-----BEGIN ";
 const DASHES: &str = "-----";
 /// The bytes with which an attribute of an X.509 name begins in the binary DER format. A file that
 /// contains them holds a binary certificate or revocation list, rather than PEM text.
-const DER_NAME_PREFIX: [u8; 4] = [0x06, 0x03, 0x55, 0x04];
+const DER_X509_ATTRIBUTE_PREFIX: [u8; 4] = [0x06, 0x03, 0x55, 0x04];
 const ENCRYPTED_KEY_LABEL: &str = "ENCRYPTED PRIVATE KEY";
 
 /// A PEM block: the text from a `-----BEGIN` line to its `-----END` line.
@@ -58,7 +58,7 @@ impl PemBlock {
     }
 
     /// Returns the error message for a block of this type in a file where it does not belong.
-    pub fn misplaced_error(&self) -> String {
+    pub fn unexpected_block_error(&self) -> String {
         let remedy = match &*self.label {
             "CERTIFICATE" => "a certificate must be revoked by its CA, for example with `node certs --revoke`",
             "X509 CRL" => "a revocation list belongs in the file that the node's option `revoked` names",
@@ -111,7 +111,7 @@ pub fn blocks(bytes: &[u8]) -> Result<Vec<PemBlock>, String> {
     // byte order marks, into the same text. This also works for concatenated files with different
     // encodings.
     let text: String = bytes.iter().filter(|byte| (1..0x80).contains(*byte)).map(|byte| char::from(*byte)).collect();
-    if bytes.windows(DER_NAME_PREFIX.len()).any(|window| window == DER_NAME_PREFIX) {
+    if bytes.windows(DER_X509_ATTRIBUTE_PREFIX.len()).any(|window| window == DER_X509_ATTRIBUTE_PREFIX) {
         return Err(not_pem_error(if text.contains(BEGIN_MARKER) { "a part of the file" } else { "it" }));
     }
     let line_error = |offset: usize, why: &str| format!("line {}: {why}", 1 + text[..offset].matches('\n').count());
@@ -174,7 +174,7 @@ pub fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, String> 
         if block.is_certificate() {
             found.push(block.der()?.into());
         } else if !block.is_key() && !block.label.ends_with("PARAMETERS") {
-            return Err(block.misplaced_error());
+            return Err(block.unexpected_block_error());
         }
     }
     if found.is_empty() { Err("it has no certificate (`BEGIN CERTIFICATE`)".into()) } else { Ok(found) }

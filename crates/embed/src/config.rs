@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 /// How long the leader waits before it raises the cluster's feature level (protocol version), in
 /// milliseconds. The delay can be short, because no embedded node runs the project's first release,
 /// which supports only level 0.
-const RAISE_LEVEL_AFTER_MS: u64 = 1000;
+const RAISE_FEATURE_LEVEL_AFTER_MS: u64 = 1000;
 
 /// The configuration that all nodes of a cluster are started with.
 #[derive(Clone, Debug)]
@@ -30,7 +30,7 @@ impl Config {
     pub fn new(cluster: &str, addresses: impl IntoIterator<Item = impl Into<String>>) -> Config {
         let options = config::Config {
             cluster: cluster.into(),
-            raise_level_after_ms: RAISE_LEVEL_AFTER_MS,
+            raise_level_after_ms: RAISE_FEATURE_LEVEL_AFTER_MS,
             ..config::Config::default()
         };
         Config { addresses: addresses.into_iter().map(Into::into).collect(), options, insecure: false }

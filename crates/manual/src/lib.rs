@@ -35,7 +35,7 @@ fn write_pages_and_completions(command: Command, name: &'static str, directory: 
         let mut script = Vec::new();
         clap_complete::generate(shell, &mut command.clone().name(generator_name), generator_name, &mut script);
         let script = String::from_utf8_lossy(&script).replace(generator_name, name);
-        let script = if shell == Shell::Zsh { with_subcommand_first(&command, script) } else { script };
+        let script = if shell == Shell::Zsh { patch_zsh_subcommand_completion(&command, script) } else { script };
         fs::write(create_subdirectory(path)?.join(file), script)?;
     }
     clap_mangen::generate_to(command, create_subdirectory("man/man1")?)
@@ -44,7 +44,7 @@ fn write_pages_and_completions(command: Command, name: &'static str, directory: 
 /// Patches a zsh completion script so that it completes the first word as either a subcommand or a
 /// file. `clap_complete` expects a subcommand to follow the positional arguments, but our binaries
 /// take either a subcommand or positional arguments.
-fn with_subcommand_first(command: &Command, script: String) -> String {
+fn patch_zsh_subcommand_completion(command: &Command, script: String) -> String {
     let name = command.get_name();
     let count = command.get_positionals().count();
     let Some((head, tail)) = script.split_once(&format!("\n\":: :_{name}_commands\"")).filter(|_| count > 0) else {

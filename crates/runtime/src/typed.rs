@@ -28,7 +28,7 @@ pub const SECONDS: Unit = Unit { name: "seconds", seconds: 1.0 };
 pub const DAYS: Unit = Unit { name: "days", seconds: 86400.0 };
 
 /// The units that Go's `time.ParseDuration` accepts.
-const GO_UNITS: [Unit; 7] = [
+const GO_DURATION_UNITS: [Unit; 7] = [
     Unit { name: "ns", seconds: 1e-9 },
     Unit { name: "us", seconds: 1e-6 },
     Unit { name: "µs", seconds: 1e-6 },
@@ -38,7 +38,7 @@ const GO_UNITS: [Unit; 7] = [
     Unit { name: "h", seconds: 3600.0 },
 ];
 /// The units that [`duration`] accepts in addition to Go's.
-const OTHER_UNITS: [Unit; 3] = [
+const NON_GO_DURATION_UNITS: [Unit; 3] = [
     Unit { name: "sec", seconds: 1.0 },
     Unit { name: "min", seconds: 60.0 },
     Unit { name: "d", seconds: DAYS.seconds },
@@ -46,21 +46,22 @@ const OTHER_UNITS: [Unit; 3] = [
 
 /// Parses a sequence of numbers with units, such as `1h30m`, into seconds. Accepts Go's units and
 /// those in `extra_units`.
-fn parse_seconds(mut text: &str, extra_units: &[Unit]) -> Option<f64> {
+fn parse_duration_as_seconds(mut text: &str, extra_units: &[Unit]) -> Option<f64> {
     let mut seconds = (!text.is_empty()).then_some(0.0)?;
     while !text.is_empty() && text != "0" {
         let is_number = |it: char| it.is_ascii_digit() || it == '.';
         let (number, rest) = text.split_at(text.find(|it| !is_number(it))?);
         let unit;
         (unit, text) = rest.split_at(rest.find(is_number).unwrap_or(rest.len()));
-        seconds += number.parse::<f64>().ok()? * GO_UNITS.iter().chain(extra_units).find(|it| it.name == unit)?.seconds;
+        seconds += number.parse::<f64>().ok()?
+            * GO_DURATION_UNITS.iter().chain(extra_units).find(|it| it.name == unit)?.seconds;
     }
     Some(seconds)
 }
 
 /// Parses a duration such as `1h30m`, as Go's `time.ParseDuration` does.
 pub fn go_duration(text: &str) -> Option<Duration> {
-    Duration::try_from_secs_f64(parse_seconds(text, &[])?).ok()
+    Duration::try_from_secs_f64(parse_duration_as_seconds(text, &[])?).ok()
 }
 
 /// Returns the error message for a malformed duration, with examples that are within `range`.
@@ -68,7 +69,7 @@ fn malformed_duration_message(unit: Unit, range: &RangeInclusive<u64>) -> String
     let name = unit.name;
     let fits = |seconds: f64| seconds >= unit.seconds && range.contains(&((seconds / unit.seconds).round() as u64));
     let mut examples = vec!["500ms", "90s", "5m", "1h30m", "7d"];
-    examples.retain(|text| parse_seconds(text, &OTHER_UNITS).is_some_and(fits));
+    examples.retain(|text| parse_duration_as_seconds(text, &NON_GO_DURATION_UNITS).is_some_and(fits));
     let colon = if examples.is_empty() { "" } else { ": " };
     format!("it must be a whole number of {name}, or have units{colon}{}", examples.join(", "))
 }
@@ -80,7 +81,7 @@ pub fn duration<T: TryFrom<u64>>(unit: Unit, range: RangeInclusive<u64>) -> impl
     let name = unit.name;
     move |text| {
         let with_units = || {
-            let count = parse_seconds(text.trim(), &OTHER_UNITS)
+            let count = parse_duration_as_seconds(text.trim(), &NON_GO_DURATION_UNITS)
                 .ok_or_else(|| malformed_duration_message(unit, &range))?
                 / unit.seconds;
             let is_whole = (count - count.round()).abs() <= count * 1e-12;

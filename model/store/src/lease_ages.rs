@@ -97,7 +97,7 @@ impl Mvcc {
 impl LeaseTimers {
     /// Adopts the report of lease ages in `store`, if this node has not seen it yet. `missed_ms` is
     /// the time that passed during the last tick but did not count towards lease expiry.
-    pub(super) fn exchange_ages(&mut self, missed_ms: u64, contact: Contact, store: &Mvcc) {
+    pub(super) fn exchange_lease_ages(&mut self, missed_ms: u64, contact: Contact, store: &Mvcc) {
         let exchange = &mut self.exchange;
         exchange.is_enabled = store.head.level >= LEVEL_3;
         // A read barrier has confirmed that the cluster has no leases, so this node has no lease

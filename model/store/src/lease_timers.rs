@@ -140,7 +140,7 @@ impl LeaseTimers {
             let has_quorum = contact != Contact::NoLeader && silence_ms <= QUORUM_SILENCE_MS_MAX + self.allowance_ms;
             StorePoint::LongSilenceCounts.hit_if(has_quorum && silence_ms > QUORUM_SILENCE_MS_MAX);
             self.tick(silence_ms, has_quorum, &state.machine);
-            self.exchange_ages(silence_ms - (self.lease_clock_ms - before), contact, &state.machine);
+            self.exchange_lease_ages(silence_ms - (self.lease_clock_ms - before), contact, &state.machine);
         }
     }
 

@@ -63,13 +63,13 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     /// Later calls with the same arguments return the first call's result, even if more steps have
     /// been explored since. So replaying a path finds the same violation at the same step.
     #[inline]
-    pub(crate) fn record_dead(&self, local: u32, message: u32) -> bool {
+    pub(crate) fn record_dead_message(&self, local: u32, message: u32) -> bool {
         *self.step(self.find_or_run_step(local, message)).violates_dead_stays_dead.get_or_init(|| {
             let DeliveryEffect::Quiet(outputs) = self.delivery_effect(local, message) else {
                 unreachable!("a dropped message should have no effect, because the search drops only such messages")
             };
             let tables = &mut *self.lock_dropped_messages();
-            insert_dead(tables, local, message, outputs)
+            insert_dead_message(tables, local, message, outputs)
                 && self.propagate_dead_messages(tables, vec![DeadMessage { local, message }])
         })
     }
@@ -140,7 +140,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
             DeliveryEffect::Live => None,
             DeliveryEffect::Quiet(now) => match now.iter().find(|output| outputs.binary_search(output).is_err()) {
                 None => {
-                    if insert_dead(tables, taken.next, message, &outputs) {
+                    if insert_dead_message(tables, taken.next, message, &outputs) {
                         work.push(DeadMessage { local: taken.next, message });
                     }
                     return false;
@@ -194,7 +194,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
 /// that its delivery may send without harm. If the message already has an entry, the stored list is
 /// intersected with `outputs`. Returns whether the entry is new or changed.
 #[inline]
-fn insert_dead(tables: &mut DroppedMessageTables, local: u32, message: u32, outputs: &InternedNumbers) -> bool {
+fn insert_dead_message(tables: &mut DroppedMessageTables, local: u32, message: u32, outputs: &InternedNumbers) -> bool {
     let dead_messages = tables.dead_messages.entry(local).or_default();
     match dead_messages.get_mut(&message) {
         None => {

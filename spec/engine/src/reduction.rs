@@ -244,7 +244,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
                 DeliveryKind::Unknown if !self.is_dead_message(state, *message, &mut closure) => kept.push(*message),
                 DeliveryKind::Unknown => {
                     for member in &closure {
-                        if self.record_dead(state.locals[self.destination(*member)], *member) {
+                        if self.record_dead_message(state.locals[self.destination(*member)], *member) {
                             broken |= properties::DEAD_STAYS_DEAD_BIT;
                         }
                     }
@@ -265,7 +265,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     fn cache_message_as_ignored(&self, local: u32, message: u32) {
         if let (number, Some(outputs)) = self.delivery(local, message)
             && outputs.is_empty()
-            && !self.record_dead(local, message)
+            && !self.record_dead_message(local, message)
         {
             self.cache_delivery_kind(local, message, number, DeliveryKind::Ignored(self.step(number).effect));
         }

@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 /// If a batch of lease renewals is denied for lack of permission, it is split into this many parts,
 /// which are retried separately to find the permitted renewals. Splitting in halves would take many
 /// more round trips.
-const DENIED_BATCH_PARTS: usize = 32;
+const DENIED_RENEWAL_BATCH_SPLIT_COUNT: usize = 32;
 
 pub(super) async fn grant(call: &Call, request: LeaseGrantRequest) -> Result<LeaseResponse, Status> {
     let granted = call.service().store.grant_lease(&call.context(), request.id, request.ttl, None).await?;
@@ -110,7 +110,7 @@ async fn renew(call: &Call, ids: &[i64], format: WireFormat) -> Result<(Vec<Body
     let mut allowed = BTreeMap::new();
     while !denied.is_empty() {
         let parts = denied.drain(..).filter(|(_, ids)| ids.len() > 1).flat_map(|(first, ids)| {
-            let length = ids.len().div_ceil(DENIED_BATCH_PARTS);
+            let length = ids.len().div_ceil(DENIED_RENEWAL_BATCH_SPLIT_COUNT);
             (first..).step_by(length).zip(ids.chunks(length))
         });
         let parts = Vec::from_iter(parts);

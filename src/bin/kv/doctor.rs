@@ -4,7 +4,7 @@ use super::accept;
 use super::output::{self, Exit};
 use super::status::{get_from_node, in_parallel, listed_members};
 use paxos::diagnosis::{self, Answer, Diagnosis, Finding, Severity};
-use paxos::join_command::with_installed_names;
+use paxos::join_command::with_installed_binary_names;
 use paxos_client::answer;
 use paxos_client::nodes::Client;
 use paxos_runtime::cluster::peer_client::reported_extra_timeout;
@@ -46,7 +46,7 @@ fn query_all_nodes(client: &Client) -> Vec<Answer> {
 }
 
 pub(crate) fn run(client: &Client, json: bool, accepted: &[&str]) -> Result<(), Exit> {
-    let diagnosis = Diagnosis::accepting(query_all_nodes(client), accepted);
+    let diagnosis = Diagnosis::with_accepted_findings(query_all_nodes(client), accepted);
     let mut lines = vec![diagnosis.summary.clone()];
     for Finding { severity, code, title, detail, remedy, .. } in &diagnosis.findings {
         let is_accepted = accepted.contains(code);
@@ -72,8 +72,10 @@ pub(crate) fn run(client: &Client, json: bool, accepted: &[&str]) -> Result<(), 
                 .expect("the diagnosis should serialize to JSON, because it holds only plain data"),
         )?;
     } else {
-        let lines: Vec<String> =
-            lines.iter().map(|line| output::escape_for_terminal(&with_installed_names(line)).into_owned()).collect();
+        let lines: Vec<String> = lines
+            .iter()
+            .map(|line| output::escape_for_terminal(&with_installed_binary_names(line)).into_owned())
+            .collect();
         output::print_lines(lines.iter().map(String::as_str))?;
     }
     if diagnosis.healthy { Ok(()) } else { Err(Exit { status: 1, why: None }) }

@@ -4,7 +4,7 @@
 //! could move the cursor or overwrite text. Output to a pipe or a file is unchanged.
 
 use super::refusals::Refusal;
-use paxos::join_command::with_installed_names;
+use paxos::join_command::with_installed_binary_names;
 use paxos_client::answer::Failure;
 use paxos_client::{Error, HistoryError};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -167,7 +167,7 @@ pub(crate) fn note(text: &str) {
 
 /// Formats the line that [`note`] prints.
 pub(crate) fn format_note(text: &str) -> String {
-    format!("kv: {}\n", escape_for_terminal(&with_installed_names(text)))
+    format!("kv: {}\n", escape_for_terminal(&with_installed_binary_names(text)))
 }
 
 /// Formats rows as a table with aligned columns. The first row is the header.

@@ -22,7 +22,7 @@ pub(crate) struct InitialMember {
 
 /// Prepares an initial member from etcd's database in `data`, without writing anything. Reads the
 /// whole database, checks that it fits the node's `limits`, and determines the member's identity.
-pub(crate) fn from_etcd_data(
+pub(crate) fn initial_member_from_etcd_data(
     data: &EtcdData,
     is_alone: bool,
     flags: &Flags,

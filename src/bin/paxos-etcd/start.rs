@@ -85,7 +85,8 @@ pub(crate) async fn prepare(
             .ok_or("cannot resume the interrupted recovery, because the recovered store has disappeared")?,
         (Outcome::Seeded { is_alone }, _) => {
             let data = found.etcd.take().map_or_else(|| directory.read_seed(), Ok)?;
-            let member = founder::from_etcd_data(found.etcd.insert(data), is_alone, flags, options.limits())?;
+            let member =
+                founder::initial_member_from_etcd_data(found.etcd.insert(data), is_alone, flags, options.limits())?;
             left_out = member.left_out;
             seed_bytes = member.disk_bytes;
             member.bootstrap

@@ -2,7 +2,7 @@
 //! certificates, and the commands that start them.
 
 use crate::daemon::output::print_line;
-use crate::join_command::{guess_client_address, option, with_installed_names, word};
+use crate::join_command::{guess_client_address, option, with_installed_binary_names, word};
 use crate::tls::authority::{Authority, Wanted};
 use paxos_model::replica::registration::TEXT_MAX;
 use paxos_runtime::options::{Options, check_advertised, split};
@@ -111,7 +111,7 @@ pub fn create_certificates(
 /// Returns the command line that runs the subcommand `task` of the `node` binary, using the name
 /// under which that binary is installed.
 pub fn node_command_line(task: &str) -> String {
-    with_installed_names(&format!("`node {task}")).trim_start_matches('`').to_owned()
+    with_installed_binary_names(&format!("`node {task}")).trim_start_matches('`').to_owned()
 }
 
 #[cfg(test)]

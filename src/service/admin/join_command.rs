@@ -11,18 +11,18 @@ use std::sync::LazyLock;
 
 /// The prefix that the binaries' names have (`paxos-node`, `paxos-kv`) if they come from the Debian
 /// package, or were built with the Cargo feature `long-names`.
-const LONG_NAME_PREFIX: &str = "paxos-";
+const LONG_BINARY_NAME_PREFIX: &str = "paxos-";
 
-/// The prefix with which `node` and `kv` are installed: [`LONG_NAME_PREFIX`], or the empty string.
+/// The prefix with which `node` and `kv` are installed: [`LONG_BINARY_NAME_PREFIX`], or the empty string.
 static INSTALLED_NAME_PREFIX: LazyLock<&str> = LazyLock::new(|| {
     let binary = std::env::args_os().next().map(std::path::PathBuf::from).unwrap_or_default();
-    let unprefixed = binary.file_name().and_then(|name| name.to_str()?.strip_prefix(LONG_NAME_PREFIX));
+    let unprefixed = binary.file_name().and_then(|name| name.to_str()?.strip_prefix(LONG_BINARY_NAME_PREFIX));
     // The running binary's own name proves nothing if it is `paxos-etcd`, which begins with
     // `paxos-` in every installation. So also check whether the client in the same directory is
     // named `kv` or `paxos-kv`.
     let has_sibling = |name| std::env::current_exe().is_ok_and(|path| path.with_file_name(name).exists());
     if matches!(unprefixed, Some("node" | "kv")) || has_sibling("paxos-kv") && !has_sibling("kv") {
-        LONG_NAME_PREFIX
+        LONG_BINARY_NAME_PREFIX
     } else {
         ""
     }
@@ -31,7 +31,7 @@ static INSTALLED_NAME_PREFIX: LazyLock<&str> = LazyLock::new(|| {
 /// Rewrites the backquoted `node` and `kv` commands in `text` to use the installed names of these
 /// binaries.
 #[doc(hidden)]
-pub fn with_installed_names(text: &str) -> Cow<'_, str> {
+pub fn with_installed_binary_names(text: &str) -> Cow<'_, str> {
     match *INSTALLED_NAME_PREFIX {
         "" => text.into(),
         prefix => text.replace("`node ", &format!("`{prefix}node ")).replace("`kv ", &format!("`{prefix}kv ")).into(),

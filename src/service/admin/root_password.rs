@@ -23,10 +23,10 @@ use tokio::time::{Instant, sleep, timeout};
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// Failed attempts to enable authentication are logged only after this time. Earlier failures are
 /// normal, because a new cluster must first elect a leader and raise its feature level.
-const LOG_FAILURES_AFTER: Duration = Duration::from_secs(10);
+const FAILURE_LOGGING_DELAY: Duration = Duration::from_secs(10);
 /// How long a new client connection waits for authentication to be enabled. If the wait times out,
 /// the connection is closed.
-const CLIENT_WAIT_MAX: Duration = Duration::from_secs(5);
+const CLIENT_GATE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Hashes the password in `file`, which must consist of one line. `cost` overrides the default
 /// bcrypt cost.
@@ -51,16 +51,16 @@ impl ClientGate {
         ClientGate { is_open: watch::Sender::new(serving.root_password.is_none()) }
     }
 
-    /// Waits up to [`CLIENT_WAIT_MAX`] until authentication is enabled. Returns whether a new
+    /// Waits up to [`CLIENT_GATE_TIMEOUT`] until authentication is enabled. Returns whether a new
     /// connection may be served.
     pub(crate) async fn wait_until_open(&self) -> bool {
         let mut is_open = self.is_open.subscribe();
-        timeout(CLIENT_WAIT_MAX, is_open.wait_for(|it| *it)).await.is_ok()
+        timeout(CLIENT_GATE_TIMEOUT, is_open.wait_for(|it| *it)).await.is_ok()
     }
 
     /// Enables authentication unless it is already enabled, and then lets client connections
     /// through.
-    pub(crate) async fn open_when_enabled(self, users: Arc<UserAdmin>) {
+    pub(crate) async fn enable_authentication_and_open(self, users: Arc<UserAdmin>) {
         let Some(password) = &users.node.deployment.serving.root_password else { return };
         // Check this node's own state, without asking a quorum. A restarted member must be able to
         // serve local reads even if no quorum is available.
@@ -70,7 +70,7 @@ impl ClientGate {
         let is_enabled = tokio::select! {
             biased;
             enabled = enabled => enabled.is_ok(),
-            () = enable_with_retries(&users, password) => false,
+            () = enable_authentication_with_retries(&users, password) => false,
         };
         self.is_open.send_replace(is_enabled);
     }
@@ -78,11 +78,11 @@ impl ClientGate {
 
 /// Calls [`enable_authentication`] repeatedly. Never returns: the caller cancels this future once
 /// authentication is enabled.
-async fn enable_with_retries(users: &UserAdmin, password: &PasswordHash) {
+async fn enable_authentication_with_retries(users: &UserAdmin, password: &PasswordHash) {
     let started = Instant::now();
     loop {
         if let Err(why) = enable_authentication(users, password).await
-            && started.elapsed() > LOG_FAILURES_AFTER
+            && started.elapsed() > FAILURE_LOGGING_DELAY
         {
             log_throttle::warn("clients are refused until authentication is enabled", "root password", why);
         }

@@ -26,7 +26,7 @@ impl Legacy {
     /// Returns whether the cluster is above feature level 0. If it is not, tries to raise the
     /// level, and returns false. Call this before enforcing permissions: at level 0, some nodes may
     /// run a release that ignores them.
-    pub(crate) async fn leave_level_0(&self) -> LegacyResult<bool> {
+    pub(crate) async fn try_raise_feature_level_from_0(&self) -> LegacyResult<bool> {
         let about = &self.node.about;
         let Deployment { versions, file, .. } = &self.node.deployment;
         // A node that joins an existing cluster has no members in its configuration file. It never

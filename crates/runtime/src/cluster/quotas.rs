@@ -22,7 +22,7 @@ use tokio::time::sleep;
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The interval at which the node estimates how much memory it needs to delete the keys of the
 /// largest lease.
-const LEASE_ESTIMATE_INTERVAL: Duration = Duration::from_secs(1);
+const LEASE_MEMORY_ESTIMATE_INTERVAL: Duration = Duration::from_secs(1);
 /// The initial pause between two leadership handovers by a node that is out of memory. The pause
 /// doubles after each handover, because a new leader whose memory quota is unknown may be just as
 /// short of memory.
@@ -32,7 +32,7 @@ const HAND_OVER_PAUSE_MAX: Duration = Duration::from_secs(600);
 /// Returns the memory needed to delete the keys of the largest lease, in bytes. If the data has
 /// grown without a memory quota, or beyond it, the node must reserve this much so that the lease
 /// can expire.
-fn largest_lease_bytes(store: &Mvcc, memory: Gauge) -> u64 {
+fn memory_to_delete_largest_lease(store: &Mvcc, memory: Gauge) -> u64 {
     // Skip the scan while less than an eighth of the memory limit is in use. The threshold is this
     // low because deleting long keys takes several times as much memory as the keys themselves.
     let may_matter = memory::used().is_some_and(|used| used > memory.limit() / 8);
@@ -44,7 +44,7 @@ fn largest_lease_bytes(store: &Mvcc, memory: Gauge) -> u64 {
 /// leadership whenever this node is out of memory. `number` is this node's number. Runs until the
 /// task is aborted.
 pub async fn run(node: &NodeHandle<Mvcc>, number: u64, limits: RequestLimitOverrides) {
-    tokio::join!(declare_limits(node, number, limits), hand_over_when_out_of_memory(node, number));
+    tokio::join!(record_node_limits_in_log(node, number, limits), hand_over_when_out_of_memory(node, number));
 }
 
 /// Hands the leadership to a voter with more memory whenever this node leads and is out of memory.
@@ -80,7 +80,7 @@ async fn hand_over_when_out_of_memory(node: &NodeHandle<Mvcc>, this_node: u64) {
 
 /// Keeps the log's record of this node's memory quota and request size limit up to date. Also
 /// reserves the memory needed to delete the keys of an expiring lease.
-async fn declare_limits(node: &NodeHandle<Mvcc>, number: u64, limits: RequestLimitOverrides) -> Option<()> {
+async fn record_node_limits_in_log(node: &NodeHandle<Mvcc>, number: u64, limits: RequestLimitOverrides) -> Option<()> {
     until_level(node, LEVEL_3).await?;
     loop {
         let state = node.applied_states().next().await.ok()?;
@@ -92,11 +92,11 @@ async fn declare_limits(node: &NodeHandle<Mvcc>, number: u64, limits: RequestLim
         let is_declared = declaration == Some(state.machine.declaration(number));
         let count = Some(state)
             .filter(|it| Mvcc::request_constraints(it).lacks_headroom)
-            .map(|it| spawn_blocking(move || largest_lease_bytes(&it.machine, memory)));
+            .map(|it| spawn_blocking(move || memory_to_delete_largest_lease(&it.machine, memory)));
         memory.reserve(if let Some(count) = count { count.await.unwrap_or(0) } else { 0 });
         if let Some(declaration) = declaration.filter(|_| !is_declared) {
             submit(node, Act::Apply(Maintenance::Declare(number, declaration).into())).await;
         }
-        sleep(if is_declared { LEASE_ESTIMATE_INTERVAL } else { RETRY_INTERVAL }).await;
+        sleep(if is_declared { LEASE_MEMORY_ESTIMATE_INTERVAL } else { RETRY_INTERVAL }).await;
     }
 }

@@ -259,7 +259,7 @@ impl Tls {
         Some(
             names::CertificateInfo::parse(chain.first()?)
                 .ok()?
-                .with_subject_for(self.rules())
+                .with_common_name_chosen_by_rules(self.rules())
                 .holder(&self.node.cluster),
         )
     }

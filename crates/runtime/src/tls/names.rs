@@ -18,7 +18,7 @@ use x509_cert::ext::pkix::name::{DirectoryString, GeneralName};
 const NODE_DOMAIN_SUFFIX: &str = ".paxos.internal";
 /// The longest cluster name, in bytes, that is used verbatim in nodes' DNS names. A longer name is
 /// replaced by its hash. This limit must stay within the 63 bytes of a DNS label.
-const PLAIN_LABEL_BYTES_MAX: usize = 48;
+const UNHASHED_CLUSTER_NAME_BYTES_MAX: usize = 48;
 /// The prefix of a DNS label that holds the hash of a cluster name.
 const HASHED_LABEL_PREFIX: &str = "x--";
 
@@ -31,7 +31,7 @@ pub fn of_node(cluster: &str, node: u64) -> String {
 /// label, or is too long, is hashed.
 fn cluster_label(cluster: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
-    let fits = (1..=PLAIN_LABEL_BYTES_MAX).contains(&cluster.len()) && cluster.bytes().all(is_plain);
+    let fits = (1..=UNHASHED_CLUSTER_NAME_BYTES_MAX).contains(&cluster.len()) && cluster.bytes().all(is_plain);
     if fits && !cluster.starts_with('-') && !cluster.ends_with('-') && !cluster.starts_with(HASHED_LABEL_PREFIX) {
         return cluster.to_owned();
     }
@@ -102,7 +102,7 @@ impl CertificateInfo {
 
     /// Chooses which common name is the `subject`, if the certificate has several: the last one if
     /// `rules` follow etcd, and otherwise the first.
-    pub(super) fn with_subject_for(mut self, rules: &TlsRules) -> CertificateInfo {
+    pub(super) fn with_common_name_chosen_by_rules(mut self, rules: &TlsRules) -> CertificateInfo {
         if rules.is_like_etcd {
             self.subject.clone_from(&self.last_common_name);
         }

@@ -41,7 +41,7 @@ impl RevocationList {
                 if block.is_revocation_list() {
                     RevocationList::from_pem_block(block)
                 } else {
-                    Err(block.misplaced_error())
+                    Err(block.unexpected_block_error())
                 }
             })
             .collect()

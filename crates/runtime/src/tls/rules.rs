@@ -66,7 +66,7 @@ pub(super) fn check_allowed_names_and_hosts(rules: &TlsRules, chain: &Chain) -> 
         chain
             .first()
             .and_then(|certificate| CertificateInfo::parse(certificate).ok())
-            .map(|content| content.with_subject_for(rules).subject)
+            .map(|content| content.with_common_name_chosen_by_rules(rules).subject)
     };
     if !allowed_names.is_empty() && !subject().is_some_and(|name| allowed_names.contains(&name)) {
         return Err(format!("its certificate has none of the allowed common names {allowed_names:?}"));

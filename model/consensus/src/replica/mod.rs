@@ -372,7 +372,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// `Request`, `HandOver` and `Forward` are accepted from any sender. The operations in a
     /// `Forward` come from clients anyway, and each is validated when it is applied. Keeping out
     /// nodes that do not belong to the cluster is left to the transport.
-    fn is_acceptable(&self, src: Id, message: &MessageOf<S>) -> bool {
+    fn is_message_acceptable(&self, src: Id, message: &MessageOf<S>) -> bool {
         if self.needs_unsupported_level(message) {
             CoveragePoint::LevelUnknown.hit();
             return false;
@@ -408,7 +408,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     }
 
     fn on_message(&mut self, src: Id, message: MessageOf<S>) {
-        if !self.is_acceptable(src, &message) {
+        if !self.is_message_acceptable(src, &message) {
             self.fetch_from_unlisted_voter(src, &message);
             return;
         }

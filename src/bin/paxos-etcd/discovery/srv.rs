@@ -28,7 +28,7 @@ pub(super) async fn discover(flags: &Flags, domain: &str) -> Result<InitialClust
         let url = Url::parse("discovery-srv", &format!("{scheme}://{address}"))?;
         members.insert(address, vec![url]);
     }
-    let own_name = match &own_targets(&advertised, Vec::from_iter(members.keys())).await[..] {
+    let own_name = match &srv_targets_of_this_member(&advertised, Vec::from_iter(members.keys())).await[..] {
         [own] => own.to_string(),
         [] => {
             return Err(format!(
@@ -47,7 +47,7 @@ pub(super) async fn discover(flags: &Flags, domain: &str) -> Result<InitialClust
 
 /// Returns the SRV targets that point to this member: those that equal one of its `advertised` peer
 /// URLs, or resolve to the same address.
-async fn own_targets<'a>(advertised: &[Url], targets: Vec<&'a String>) -> Vec<&'a String> {
+async fn srv_targets_of_this_member<'a>(advertised: &[Url], targets: Vec<&'a String>) -> Vec<&'a String> {
     let resolve = async |address: &str| -> BTreeSet<SocketAddr> {
         lookup_host(address).await.map(BTreeSet::from_iter).unwrap_or_default()
     };

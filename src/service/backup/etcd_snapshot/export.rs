@@ -1,7 +1,7 @@
 //! Exports the store's state, including its history, as an etcd snapshot.
 
 use super::messages::{KeyValue, Lease, Permission, Role, User, UserOptions};
-use super::{COMPACTION_KEYS, ChangeCounters, EXTRA_BUCKET, ExtraState};
+use super::{COMPACTION_REVISION_KEYS, ChangeCounters, EXTRA_STATE_BUCKET, ExtraState};
 use crate::service::backup::bbolt::{Layout, Writer};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::{self, Access, Account, Item, ItemKey, KeyRange, Mvcc, ROOT, Revision, TableItem};
@@ -61,7 +61,7 @@ impl Export {
         let mut file = Writer::new(output, self.layout)?;
         let store = &self.store;
         let last_write = self.write_keys(&mut file)?;
-        for compaction_key in COMPACTION_KEYS.into_iter().filter(|_| store.compacted() > 0) {
+        for compaction_key in COMPACTION_REVISION_KEYS.into_iter().filter(|_| store.compacted() > 0) {
             file.put(compaction_key, encode_revision_key(store.compacted(), 0))?;
         }
         file.end_bucket("meta")?;
@@ -97,7 +97,7 @@ impl Export {
                 [&record.ver.to_be_bytes()[..], &record.key].concat(),
             )?;
         }
-        file.end_bucket(EXTRA_BUCKET)?;
+        file.end_bucket(EXTRA_STATE_BUCKET)?;
         // etcdutl 3.5 requires these buckets to exist.
         ["alarm", "cluster", "members", "members_removed"].into_iter().try_for_each(|name| file.end_bucket(name))?;
         file.finish()

@@ -7,7 +7,7 @@
 
 use super::messages::{self, KeyValue, KeyWithoutValue, decode};
 use super::users::{check_users, read_users_and_roles};
-use super::{COMPACTION_KEYS, ChangeCounters, EXTRA_BUCKET, ExtraState};
+use super::{COMPACTION_REVISION_KEYS, ChangeCounters, EXTRA_STATE_BUCKET, ExtraState};
 use crate::service::backup::bbolt::Reader;
 use crate::service::backup::format::format2::{Preamble, Writer};
 use paxos_model::mvcc::limits::{KEY_BYTES_MAX, LEASES_MAX, TTL_MAX};
@@ -121,7 +121,7 @@ impl Snapshot {
             Ok(())
         })?;
         file.for_each_entry("meta", &mut |key, value, _| {
-            if COMPACTION_KEYS.iter().any(|mark| mark.as_bytes() == key) {
+            if COMPACTION_REVISION_KEYS.iter().any(|mark| mark.as_bytes() == key) {
                 revision = revision.max(read_big_endian_u64(value)? as Revision);
             }
             applied = if key == b"consistent_index" { read_big_endian_u64(value)? } else { applied };
@@ -151,7 +151,7 @@ impl Snapshot {
             Ok(())
         })?;
         let mut extra_state = None;
-        file.for_each_entry(EXTRA_BUCKET, &mut |key, value, _| {
+        file.for_each_entry(EXTRA_STATE_BUCKET, &mut |key, value, _| {
             if key == b"state" {
                 extra_state = Some(
                     serde_json::from_slice::<ExtraState>(value)
@@ -187,7 +187,7 @@ impl Snapshot {
                 (!value.is_empty()).then(|| sorted.update_key(key, |found| found.location = location));
                 Ok(())
             })?;
-            self.file.for_each_entry(EXTRA_BUCKET, &mut |key, value, _| {
+            self.file.for_each_entry(EXTRA_STATE_BUCKET, &mut |key, value, _| {
                 if self.has_extra_state && key.starts_with(b"v") {
                     let ver = read_big_endian_u64(value)?;
                     sorted.update_key(value[8..].to_vec(), |found| found.ver = Some(ver));

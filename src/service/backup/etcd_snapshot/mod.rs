@@ -32,8 +32,8 @@ use paxos_model::mvcc::Revision;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-const EXTRA_BUCKET: &str = "paxos";
-const COMPACTION_KEYS: [&str; 2] = ["finishedCompactRev", "scheduledCompactRev"];
+const EXTRA_STATE_BUCKET: &str = "paxos";
+const COMPACTION_REVISION_KEYS: [&str; 2] = ["finishedCompactRev", "scheduledCompactRev"];
 
 /// The part of this store's state that etcd's snapshot format cannot represent. An export saves it
 /// in an additional bbolt bucket named `paxos`.

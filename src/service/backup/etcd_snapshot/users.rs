@@ -76,14 +76,14 @@ pub(super) fn read_users_and_roles(file: &Reader<File>) -> Result<(Vec<Account>,
         Ok(())
     })?;
     if !not_text.is_empty() {
-        return Err(invalid_names_error(&[not_text, individually_refused(&roles)].concat()));
+        return Err(invalid_names_error(&[not_text, names_of_invalid_users_and_roles(&roles)].concat()));
     }
     Ok((roles.holders.iter().map(|holder| account_without_permissions(&holder.name)).collect(), roles))
 }
 
 /// Validates users by restoring them into an empty store, so that the store's rules are not
 /// duplicated here.
-fn try_restore(accounts: Vec<Account>, roles: Roles, enforced: bool) -> Result<(), Error> {
+fn restore_users_into_empty_store(accounts: Vec<Account>, roles: Roles, enforced: bool) -> Result<(), Error> {
     let mut store = Mvcc::default();
     store.raise_level(Mvcc::highest_level());
     for part in [Restore::Begin { revision: 0, clock: 0 }, Preamble::final_restore_request(accounts, roles, enforced)] {
@@ -96,8 +96,9 @@ fn try_restore(accounts: Vec<Account>, roles: Roles, enforced: bool) -> Result<(
 
 /// Returns the quoted names of the users and roles that the store refuses even when each is
 /// restored on its own.
-fn individually_refused(all: &Roles) -> Vec<String> {
-    let is_refused = |accounts, roles, holders| try_restore(accounts, Roles { roles, holders }, false).is_err();
+fn names_of_invalid_users_and_roles(all: &Roles) -> Vec<String> {
+    let is_refused =
+        |accounts, roles, holders| restore_users_into_empty_store(accounts, Roles { roles, holders }, false).is_err();
     let without_roles = |holder: &RoleHolder| RoleHolder { roles: Vec::new(), ..holder.clone() };
     let users = all
         .holders
@@ -111,8 +112,8 @@ fn individually_refused(all: &Roles) -> Vec<String> {
 /// Fails unless an empty store accepts these users. Users are restored last, so without this early
 /// check a refusal would leave the restore unfinished.
 pub fn check_users(accounts: &[Account], roles: &Roles, enforced: bool) -> Result<(), String> {
-    try_restore(accounts.to_vec(), roles.clone(), enforced).map_err(|error| {
-        match (&individually_refused(roles)[..], error) {
+    restore_users_into_empty_store(accounts.to_vec(), roles.clone(), enforced).map_err(|error| {
+        match (&names_of_invalid_users_and_roles(roles)[..], error) {
             ([], Error::InvalidUser | Error::RequestTooLarge) => too_many_users_error(),
             ([], error) => format!("has users that this store refuses: {error}"),
             (named, _) => invalid_names_error(named),

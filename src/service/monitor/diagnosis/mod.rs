@@ -25,7 +25,7 @@ use status::Status;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-const EVENTS_MAX: usize = 40;
+const LISTED_EVENTS_MAX: usize = 40;
 /// A grace period after an election or after a follower's start, in milliseconds. During it, the
 /// follower counts as in contact even if the leader has not heard from it.
 const CONTACT_GRACE_MS: u64 = 2000;
@@ -250,19 +250,19 @@ impl ClusterOverview {
         let mut seen = BTreeSet::new();
         events.sort_by_key(|event| Reverse(event.ms_ago));
         events.retain(|event| seen.insert(event.text.clone()));
-        events.into_iter().rev().take(EVENTS_MAX).collect()
+        events.into_iter().rev().take(LISTED_EVENTS_MAX).collect()
     }
 }
 
 impl Diagnosis {
     /// Diagnoses the cluster from the nodes' `answers`.
     pub fn from_answers(answers: Vec<Answer>) -> Diagnosis {
-        Diagnosis::accepting(answers, &[])
+        Diagnosis::with_accepted_findings(answers, &[])
     }
 
     /// Diagnoses the cluster, but tolerates the findings with one of these `codes`: they are listed
     /// last, and do not make the cluster unhealthy.
-    pub fn accepting(answers: Vec<Answer>, codes: &[&str]) -> Diagnosis {
+    pub fn with_accepted_findings(answers: Vec<Answer>, codes: &[&str]) -> Diagnosis {
         let overview = ClusterOverview::from_answers(answers);
         let survives = overview.failures_tolerated();
         let events = overview.events();

@@ -3,7 +3,7 @@
 use super::status::Status;
 use super::{ClusterOverview, Finding, Severity};
 
-const REMEDY: &str = "Start it again with more memory, and a higher `--memory-max-mib` if that is set. Or use \
+const LOW_MEMORY_REMEDY: &str = "Start it again with more memory, and a higher `--memory-max-mib` if that is set. Or use \
                       `kv member replace` to replace it with a node that has more memory.";
 
 pub(super) fn check_member_memory(overview: &ClusterOverview, status: &Status) -> Option<Finding> {
@@ -23,5 +23,12 @@ pub(super) fn check_member_memory(overview: &ClusterOverview, status: &Status) -
         detail += &format!(", and the data needs a quota of at least {} MiB", (bytes >> 20) + 1);
     }
     let title = format!("node {node} has too little memory for the data");
-    Some(Finding { severity, code: "memory_too_small", nodes: vec![node], title, detail, remedy: REMEDY.into() })
+    Some(Finding {
+        severity,
+        code: "memory_too_small",
+        nodes: vec![node],
+        title,
+        detail,
+        remedy: LOW_MEMORY_REMEDY.into(),
+    })
 }

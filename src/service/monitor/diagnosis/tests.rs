@@ -36,7 +36,8 @@ fn codes(diagnosis: &Diagnosis) -> String {
 fn each_fault_has_its_finding_and_no_other() {
     let loss = |round| json!({"ms_ago": 2, "kind": "leader_lost", "ballot": format!("{round}.0"), "text": ""});
     // These newer events push the leader losses out of the displayed list.
-    let newer = (0..EVENTS_MAX).map(|number| json!({"ms_ago": 1, "kind": "unknown", "text": number.to_string()}));
+    let newer =
+        (0..LISTED_EVENTS_MAX).map(|number| json!({"ms_ago": 1, "kind": "unknown", "text": number.to_string()}));
     let losses = |count: u32| (0..count).map(loss).chain(newer.clone()).collect::<Value>();
     for (node, path, value, wanted, survives) in [
         (1, "applied", json!(90), "", 1),

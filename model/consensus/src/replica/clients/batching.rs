@@ -3,7 +3,7 @@
 use crate::coverage::{CoveragePoint, LaterPoint};
 use crate::machine::StateMachine;
 use crate::replica::inputs::Flow;
-use crate::replica::operation::{Entry, Operation, count_fitting, operation_bytes};
+use crate::replica::operation::{Entry, Operation, count_within_byte_limit, operation_bytes};
 use crate::replica::{Handler, Role, Timer};
 use std::sync::Arc;
 use std::time::Duration;
@@ -67,7 +67,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             let batch_max = self.replica.options.batch_max;
             let gathered = waiting.min(batch_max);
             let sizes = leader.queue.iter().take(gathered).map(operation_bytes::<S>);
-            let count = count_fitting(sizes, self.batch_bytes());
+            let count = count_within_byte_limit(sizes, self.batch_bytes());
             let is_full = count == batch_max || count < waiting;
             let is_large = |threshold| leader.queue.iter().map(operation_bytes::<S>).sum::<usize>() >= threshold;
             let is_full = is_full || self.flow().and_then(|flow| flow.batch_bytes).is_some_and(is_large);

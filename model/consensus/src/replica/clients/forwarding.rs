@@ -8,7 +8,7 @@ use crate::coverage::{CoveragePoint, LaterPoint};
 use crate::machine::StateMachine;
 use crate::replica::inputs::Flow;
 use crate::replica::message::{Message, ReadId};
-use crate::replica::operation::{Act, Operation, OperationId, count_fitting, operation_bytes};
+use crate::replica::operation::{Act, Operation, OperationId, count_within_byte_limit, operation_bytes};
 use crate::replica::{Handler, Role};
 use stateright::actor::Id;
 use std::sync::Arc;
@@ -104,7 +104,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// them into several messages if necessary.
     fn forward_to(&mut self, peer: Id, mut operations: Vec<Operation<S::Command>>, reads: Vec<ReadId>) {
         while !operations.is_empty() {
-            let count = count_fitting(operations.iter().map(operation_bytes::<S>), self.batch_bytes());
+            let count = count_within_byte_limit(operations.iter().map(operation_bytes::<S>), self.batch_bytes());
             let rest = operations.split_off(count);
             if !rest.is_empty() {
                 CoveragePoint::ForwardFullOfBytes.hit();
@@ -164,7 +164,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
                 operations.push((Some(*number), Operation::InSession { id, by_node, acknowledged_below, act }));
             }
         }
-        let count = count_fitting(operations.iter().map(|(_, operation)| operation_bytes::<S>(operation)), bytes_max);
+        let count =
+            count_within_byte_limit(operations.iter().map(|(_, operation)| operation_bytes::<S>(operation)), bytes_max);
         if count < operations.len() {
             CoveragePoint::ForwardAgainFullOfBytes.hit();
         }

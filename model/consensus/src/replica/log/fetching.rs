@@ -1,6 +1,6 @@
 //! Sends decided entries to a member that lacks them, and handles those that a peer sends.
 
-use super::operation::{Entry, count_fitting, entry_bytes};
+use super::operation::{Entry, count_within_byte_limit, entry_bytes};
 use crate::coverage::{CoveragePoint, LaterPoint};
 use crate::machine::StateMachine;
 use crate::replica::ballot::Slot;
@@ -32,7 +32,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
                 break;
             }
             let sizes = (from..end).map(|slot| entry_bytes::<S>(&durable.log[&slot]));
-            let count = count_fitting(sizes, window.chunk_bytes);
+            let count = count_within_byte_limit(sizes, window.chunk_bytes);
             if (count as u64) < end - from {
                 CoveragePoint::DecidedFullOfBytes.hit();
             }

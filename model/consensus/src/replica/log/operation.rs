@@ -188,7 +188,7 @@ pub fn entry_bytes<S: StateMachine>(entry: &Entry<S::Command>) -> usize {
 
 /// Returns how many items from the start of a list fit into `bytes_max` bytes, given their `sizes`
 /// in bytes. The first item is always included, so that an oversized item can be sent alone.
-pub(crate) fn count_fitting(sizes: impl Iterator<Item = usize>, bytes_max: usize) -> usize {
+pub(crate) fn count_within_byte_limit(sizes: impl Iterator<Item = usize>, bytes_max: usize) -> usize {
     let mut bytes = 0usize;
     let fits = |(index, size): &(usize, usize)| {
         bytes = bytes.saturating_add(*size);

@@ -7,7 +7,7 @@ use crate::machine::{StateMachine, Value};
 use crate::replica::configuration::{Configuration, Configurations};
 use crate::replica::inputs::Proposals;
 use crate::replica::message::{Message, ReadId};
-use crate::replica::operation::{Entry, Operation, OperationKey, count_fitting, entry_bytes};
+use crate::replica::operation::{Entry, Operation, OperationKey, count_within_byte_limit, entry_bytes};
 use crate::replica::{Handler, Role, Timer};
 use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
@@ -160,8 +160,10 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.send_heartbeats();
         if let Role::Leading(leader) = &self.state.role {
             let ballot = leader.ballot;
-            let count =
-                count_fitting(leader.proposals.values().map(|proposal| proposal.bytes), self.replica.options.bytes_max);
+            let count = count_within_byte_limit(
+                leader.proposals.values().map(|proposal| proposal.bytes),
+                self.replica.options.bytes_max,
+            );
             if count < leader.proposals.len() {
                 CoveragePoint::AcceptsAgainFullOfBytes.hit();
             }
