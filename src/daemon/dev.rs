@@ -142,7 +142,7 @@ impl DevCluster {
         };
         let _ = tokio::time::timeout(Duration::from_secs(10), token_activated).await;
         let print_first_steps = |_: &[(u64, Server)]| {
-            self.warn_about_address(addresses[0]);
+            self.warn_about_listen_address(addresses[0]);
             if !self.logs_json {
                 self.suggest_first_steps(addresses[0]);
             }
@@ -160,7 +160,7 @@ impl DevCluster {
         format!("{}://{address}", if self.uses_tls { "https" } else { "http" })
     }
 
-    fn warn_about_address(&self, first: SocketAddr) {
+    fn warn_about_listen_address(&self, first: SocketAddr) {
         let warn = |text: String| {
             if self.logs_json {
                 tracing::warn!("{text}");

@@ -238,7 +238,7 @@ impl Service {
     /// Returns the read consistency for an RPC that etcd answers from the member's local state.
     /// This is normally linearizable. But a node started with etcd's flags falls back to a local
     /// read if no quorum responds, so that it still answers, as etcd would.
-    pub(crate) async fn consistency_of_local_call(&self, context: &Context<'_>) -> Consistency {
+    pub(crate) async fn consistency_for_etcd_local_rpc(&self, context: &Context<'_>) -> Consistency {
         if self.is_like_etcd() { self.node.best_consistency(context).await } else { Consistency::Linearizable }
     }
 

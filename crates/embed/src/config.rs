@@ -1,7 +1,7 @@
 //! The configuration of an embedded cluster, and the derivation of one node's options from it.
 
 use crate::Ticket;
-use paxos_model::identity::lineage::{are_related, recovered_cluster_name};
+use paxos_model::identity::lineage::{have_common_ancestor_cluster, recovered_cluster_name};
 use paxos_runtime::config;
 use paxos_runtime::machine::Hosted;
 use paxos_runtime::options::{CLUSTER_NAME_MAX, NodeConfig, Options};
@@ -85,8 +85,9 @@ impl Config {
         // Recovering a cluster after the loss of its majority appends a suffix to its name, and
         // truncates a long name to make the suffix fit. So also compare the cluster name in the
         // ticket with the name that a recovery would produce.
-        let is_related =
-            [&full_name, &recovered_cluster_name(&full_name, 0)].iter().any(|name| are_related(&ticket.cluster, name));
+        let is_related = [&full_name, &recovered_cluster_name(&full_name, 0)]
+            .iter()
+            .any(|name| have_common_ancestor_cluster(&ticket.cluster, name));
         if ticket.machine != M::NAME || !is_related {
             return Err(format!(
                 "this node belongs to the cluster {:?}, but the configuration is for {full_name:?}",

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 /// The timeout of a membership change, as a multiple of the request timeout. A change takes several
 /// writes, and may need an election.
-const CHANGE_TIMEOUT_FACTOR: u32 = 4;
+const MEMBERSHIP_CHANGE_TIMEOUT_FACTOR: u32 = 4;
 
 /// A member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -105,15 +105,19 @@ impl<M: Hosted> Handle<M> {
         // Catch up with a linearizable read first. Otherwise this node's outdated view of the
         // membership could suggest that the change is already complete.
         self.read(M::probe()).await?;
-        let time_max = CHANGE_TIMEOUT_FACTOR * self.timeout.for_admin(self.node.timeouts());
+        let time_max = MEMBERSHIP_CHANGE_TIMEOUT_FACTOR * self.timeout.for_admin(self.node.timeouts());
         let mut has_begun = false;
-        let result = timeout(time_max, self.run_change_steps(desired, &mut has_begun)).await;
+        let result = timeout(time_max, self.run_membership_change_steps(desired, &mut has_begun)).await;
         let result =
             result.unwrap_or_else(|_| Err("the membership change did not complete in time: repeat the call".into()));
         result.map_err(if has_begun { Error::Unknown } else { Error::NotDone })
     }
 
-    async fn run_change_steps(&self, desired: &Desired, has_begun: &mut bool) -> Result<(Id, Arc<Settings>), String> {
+    async fn run_membership_change_steps(
+        &self,
+        desired: &Desired,
+        has_begun: &mut bool,
+    ) -> Result<(Id, Arc<Settings>), String> {
         let mut changes = self.node.common();
         loop {
             let Common { settings, is_complete } = changes.borrow_and_update().clone();

@@ -25,7 +25,7 @@ use std::sync::{Arc, OnceLock};
 /// When the cost of a snapshot is estimated in bytes, each item (an entry of the state machine)
 /// counts as at least this many. Visiting an item takes about as long as copying that many bytes.
 /// The budget of [`BYTES_COUNTED_AS_ONE_SLOT`] per log slot thus covers 32 small items.
-const ITEM_COST_BYTES: u64 = 512;
+const SNAPSHOT_ITEM_COST_BYTES_MIN: u64 = 512;
 
 /// A user's state machine, shared by copy-on-write.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -102,13 +102,13 @@ pub(crate) enum Answer<A> {
 impl<M: Hosted> SharedMachine<M> {
     /// Returns `estimate`, or the encoded size of `value` if that is larger. With an estimate that
     /// is too low, a batch could exceed the maximum frame size.
-    fn size_at_least_encoded(estimate: usize, value: &impl Serialize) -> usize {
+    fn max_of_estimate_and_encoded_size(estimate: usize, value: &impl Serialize) -> usize {
         if M::IS_BUILT_IN { estimate } else { estimate.max(encoded_bytes(value)) }
     }
 
     fn cached_sizes(SizedCommand { command, sizes }: &SizedCommand<M::Command>) -> CommandSizes {
         *sizes.0.get_or_init(|| {
-            let size = Self::size_at_least_encoded(M::size(command), command);
+            let size = Self::max_of_estimate_and_encoded_size(M::size(command), command);
             CommandSizes { on_wire: size, in_memory: size.max(M::memory(command)) }
         })
     }
@@ -116,7 +116,7 @@ impl<M: Hosted> SharedMachine<M> {
     /// Returns `state` with the machine unwrapped from this adapter, for the [`Hosted`] methods
     /// that only the built-in key-value store implements. Returns `None` for any other state
     /// machine.
-    fn built_in_state(state: &Executor<Self>) -> Option<Executor<M>> {
+    fn state_if_built_in_store(state: &Executor<Self>) -> Option<Executor<M>> {
         let machine = M::IS_BUILT_IN.then(|| M::clone(&state.machine.0))?;
         Some(Executor {
             applied: state.applied,
@@ -162,8 +162,9 @@ impl<M: Hosted> StateMachine for SharedMachine<M> {
     /// log slots. The budget for the snapshot's size is [`BYTES_COUNTED_AS_ONE_SLOT`] per slot. The check stops as
     /// soon as the budget is exceeded, so it never costs more than such a snapshot.
     fn affords_snapshot(&self, slots: u64) -> bool {
-        let spend =
-            |budget: u64, (place, item)| budget.checked_sub(ITEM_COST_BYTES.max(encoded_bytes(&(place, item)) as u64));
+        let spend = |budget: u64, (place, item)| {
+            budget.checked_sub(SNAPSHOT_ITEM_COST_BYTES_MIN.max(encoded_bytes(&(place, item)) as u64))
+        };
         M::IS_BUILT_IN || self.0.items(None).try_fold(slots.saturating_mul(BYTES_COUNTED_AS_ONE_SLOT), spend).is_some()
     }
 
@@ -212,8 +213,8 @@ impl<M: Hosted> StateMachine for SharedMachine<M> {
         fn set_cluster_id(&mut self, cluster_id: u64) = Arc::make_mut(&mut self.0).set_cluster_id(cluster_id);
         fn items(&self, after: Option<&M::Place>) -> impl Iterator<Item = (M::Place, M::Item)> = self.0.items(after);
         fn size(sized: &Self::Command) -> usize = Self::cached_sizes(sized).on_wire;
-        fn reply_size(reply: &M::Reply) -> usize = Self::size_at_least_encoded(M::reply_size(reply), reply);
-        fn item_size(at: &M::Place, item: &M::Item) -> usize = Self::size_at_least_encoded(M::item_size(at, item), &(at, item));
+        fn reply_size(reply: &M::Reply) -> usize = Self::max_of_estimate_and_encoded_size(M::reply_size(reply), reply);
+        fn item_size(at: &M::Place, item: &M::Item) -> usize = Self::max_of_estimate_and_encoded_size(M::item_size(at, item), &(at, item));
         fn highest_level() -> u32 = M::highest_level();
         fn draft() -> u32 = M::draft();
         fn command_level(sized: &Self::Command) -> u32 = M::command_level(&sized.command);
@@ -248,9 +249,9 @@ impl<M: Hosted> Hosted for SharedMachine<M> {
         fn is_allowed(sized: &Self::Command) -> bool = M::is_allowed(&sized.command);
         fn is_allowed_at(place: &M::Place, item: Option<&M::Item>) -> bool = M::is_allowed_at(place, item);
         fn memory(sized: &Self::Command) -> usize = Self::cached_sizes(sized).in_memory;
-        fn request_constraints(state: &Executor<Self>) -> RequestConstraints = Self::built_in_state(state).as_ref().map(M::request_constraints).unwrap_or_default();
+        fn request_constraints(state: &Executor<Self>) -> RequestConstraints = Self::state_if_built_in_store(state).as_ref().map(M::request_constraints).unwrap_or_default();
         fn is_fit_to_vote(state: &Executor<Self>, learner: Id) -> bool =
-            Self::built_in_state(state).is_none_or(|state| M::is_fit_to_vote(&state, learner));
+            Self::state_if_built_in_store(state).is_none_or(|state| M::is_fit_to_vote(&state, learner));
         fn share_memory(&self, item: &mut M::Item) = self.0.share_memory(item);
         fn history_bytes(&self) -> u64 = self.0.history_bytes();
         fn state_bytes(&self) -> Option<u64> = self.0.state_bytes();

@@ -2,7 +2,7 @@
 //! repeats a lookup finds the result here, without taking a lock.
 
 use crate::reduction::Expansion;
-use crate::state::ComponentKey;
+use crate::state::PredicateCacheKey;
 use crate::universe::{InputNumber, Observation};
 use rustc_hash::FxHashMap;
 use std::cell::RefCell;
@@ -40,7 +40,7 @@ pub(crate) enum DeliveryKind {
 /// A cached result of evaluating the checker's predicates on one state.
 pub(crate) struct CachedPredicates {
     /// The nodes' local states and the recorded history on which the predicates were evaluated.
-    pub(crate) key: ComponentKey,
+    pub(crate) key: PredicateCacheKey,
     /// A bit mask of the predicates that were evaluated.
     pub(crate) wanted: u64,
     /// A bit mask of the evaluated predicates that hold.

@@ -5,7 +5,7 @@
 //! is instantiated once for each index.
 
 use crate::cache::{self, CachedPredicates};
-use crate::state::{ComponentKey, State};
+use crate::state::{PredicateCacheKey, State};
 use crate::system::System;
 use crate::{Depends, Ghost, Subject, View};
 use smallvec::SmallVec;
@@ -209,7 +209,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     /// for the same local states and history, and covers `wanted`.
     #[inline]
     fn true_component_predicates(&self, state: &State, wanted: u64) -> u64 {
-        let matches_state = |((locals, ghost), known): (&ComponentKey, u64)| {
+        let matches_state = |((locals, ghost), known): (&PredicateCacheKey, u64)| {
             *ghost == state.ghost && locals[..] == state.locals[..] && wanted & !known == 0
         };
         let last_result = cache::with_thread_cache(self.universe.number, |cache| {
@@ -220,7 +220,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
                 .map(|last_evaluation| last_evaluation.true_predicates)
         });
         last_result.unwrap_or_else(|| {
-            let key: ComponentKey = (SmallVec::from_slice(&state.locals), state.ghost);
+            let key: PredicateCacheKey = (SmallVec::from_slice(&state.locals), state.ghost);
             let true_predicates = self.look_up_shared_results(state, &key, wanted);
             cache::with_thread_cache(self.universe.number, |cache| {
                 cache.last_evaluation = Some(CachedPredicates { key, wanted, true_predicates })
@@ -232,13 +232,13 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     /// The slow path of `true_component_predicates`: looks in the caches that all threads share, and
     /// evaluates the predicates on a miss.
     #[inline]
-    fn look_up_shared_results(&self, state: &State, key: &ComponentKey, wanted: u64) -> u64 {
+    fn look_up_shared_results(&self, state: &State, key: &PredicateCacheKey, wanted: u64) -> u64 {
         let mut true_predicates = 0;
         for depends in [Depends::Record, Depends::Locals, Depends::Both] {
             if self.property_tables.masks_by_dependency[depends as usize] & wanted == 0 {
                 continue;
             }
-            let part: ComponentKey = match depends {
+            let part: PredicateCacheKey = match depends {
                 Depends::Record => (SmallVec::new(), key.1),
                 Depends::Locals => (SmallVec::from_slice(&key.0), u32::MAX),
                 _ => (SmallVec::from_slice(&key.0), key.1),

@@ -9,7 +9,7 @@ use std::sync::{Arc, RwLock, Weak};
 /// The key under which the results of predicates are cached. It consists of the numbers that
 /// identify each node's local state, and the number that identifies the recorded history of the
 /// run.
-pub(crate) type ComponentKey = (SmallVec<[u32; 8]>, u32);
+pub(crate) type PredicateCacheKey = (SmallVec<[u32; 8]>, u32);
 
 /// A state of the whole system.
 ///

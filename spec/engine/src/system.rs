@@ -7,7 +7,7 @@ use crate::properties::{
     DEAD_STAYS_DEAD, DEAD_STAYS_DEAD_BIT, NO_PANIC, OUT_OF_BOUNDS_BIT, PANIC_BIT, PREDICATES_MAX, RULES_MAX,
 };
 use crate::reduction::Expansion;
-use crate::state::{Action, ComponentKey, State};
+use crate::state::{Action, PredicateCacheKey, State};
 use crate::universe::{Observation, RESTART_INPUT, TIMER_INPUT_BIT, Universe};
 use crate::variants::VARIANT_MASK;
 use crate::{Cost, Ghost, Predicate, Rule, Settings, Subject, path, text};
@@ -48,7 +48,7 @@ pub(crate) struct PropertyTables {
     /// the nodes' local states, or both (the first three variants of [`Depends`](crate::Depends)).
     /// A key identifies those parts of a state. A value has a bit set for each predicate that
     /// holds.
-    pub(crate) predicate_results: [SharedMap<ComponentKey, u64>; 3],
+    pub(crate) predicate_results: [SharedMap<PredicateCacheKey, u64>; 3],
     /// Cached results of the predicates that read only *facts*: small extracts of a state, such as
     /// its votes (see `facts.rs`). The key identifies all facts of one state, as
     /// [`Universe::facts_of_state`] returns them. The value has a bit set for each predicate that

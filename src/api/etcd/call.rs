@@ -333,7 +333,7 @@ impl Call {
         inbox: &mut RequestReceiver,
         outbox: &Outbox,
     ) -> Result<(), Status> {
-        if self.over_limit.is_some() && !method.runs_over_connection_limit() {
+        if self.over_limit.is_some() && !method.is_exempt_from_connection_limit() {
             return self.check_connection_limit();
         }
         self.deadline_inputs.is_admin.store(method.admission == Admission::Admin, Relaxed);
@@ -342,7 +342,7 @@ impl Call {
             Admission::Write => {
                 inbox
                     .wait_in_queue(
-                        RequestReceiver::announced_bytes,
+                        RequestReceiver::next_grpc_message_length,
                         self.share.acquire_call_permit(true, self.service.writes_in_flight_max()),
                     )
                     .await?

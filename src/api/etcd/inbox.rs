@@ -159,9 +159,9 @@ impl RequestReceiver {
     }
 
     /// Returns the size that the client has announced for the first message, or 0 if it is unknown.
-    pub(super) fn announced_bytes(&self) -> usize {
+    pub(super) fn next_grpc_message_length(&self) -> usize {
         let bytes = match &self.source {
-            RequestSource::Grpc { body, .. } => body.announced_bytes(),
+            RequestSource::Grpc { body, .. } => body.next_grpc_message_length(),
             RequestSource::Gateway(body, _) => body.size_hint().exact().map(|bytes| bytes as usize),
         };
         bytes.unwrap_or(0).min(self.message_bytes_max())

@@ -144,7 +144,7 @@ pub(super) async fn time_to_live(
 }
 
 pub(super) async fn list(call: &Call, _: Empty) -> Result<LeaseLeasesResponse, Status> {
-    let consistency = call.service().consistency_of_local_call(&call.context()).await;
+    let consistency = call.service().consistency_for_etcd_local_rpc(&call.context()).await;
     let found = call.service().store.leases_by_expiry(&call.context(), consistency).await?;
     let leases = found.value.into_iter().map(|id| LeaseId { id }).collect();
     Ok(LeaseLeasesResponse { header: call.header(found.revision), leases })

@@ -117,7 +117,7 @@ pub(super) async fn hash_kv(call: &Call, request: RevisionRequest) -> Result<Has
     if call.service().is_like_etcd() {
         call.service().monitor.authorize_hash(&call.context()).await?;
     }
-    let consistency = call.service().consistency_of_local_call(&call.context()).await;
+    let consistency = call.service().consistency_for_etcd_local_rpc(&call.context()).await;
     let found = call.service().store.checksum(&call.context(), request.revision, consistency).await?;
     let (hash, compact_revision) = found.value;
     let hash_revision = if request.revision > 0 { request.revision } else { found.revision };
@@ -139,7 +139,7 @@ pub(super) async fn move_leader(call: &Call, request: MoveLeaderRequest) -> Resu
 }
 
 pub(super) async fn defragment(call: &Call, _: Empty) -> Result<Empty, Status> {
-    let consistency = call.service().consistency_of_local_call(&call.context()).await;
+    let consistency = call.service().consistency_for_etcd_local_rpc(&call.context()).await;
     call.service().store.defragment(&call.context(), consistency).await?;
     Ok(Empty {})
 }

@@ -27,14 +27,14 @@ pub(super) enum ResponseShape {
     /// One response, after a wait of any length, such as for a lock.
     Waiting,
     /// A stream of responses that comes to an end by itself, such as a snapshot.
-    Stream(Streaming),
+    Stream(StreamingDirection),
     /// A stream of responses that lasts until the client or the node cancels the call.
-    Endless(Streaming),
+    Endless(StreamingDirection),
 }
 
 /// Which sides of a streaming RPC may send several messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Streaming {
+pub(super) enum StreamingDirection {
     Server,
     Bidirectional,
 }
@@ -64,7 +64,7 @@ pub(super) enum Admission {
 impl Method {
     /// Whether this RPC is served even on a connection that exceeds the node's connection limit
     /// (`connections_max`).
-    pub(super) fn runs_over_connection_limit(&self) -> bool {
+    pub(super) fn is_exempt_from_connection_limit(&self) -> bool {
         match self.admission {
             Admission::Admin | Admission::ReadOrHealthCheck => true,
             Admission::Read | Admission::Write | Admission::Unqueued => false,
@@ -76,8 +76,8 @@ impl Method {
         match self.shape {
             ResponseShape::Unary | ResponseShape::Waiting => "unary",
             ResponseShape::Stream(streaming) | ResponseShape::Endless(streaming) => match streaming {
-                Streaming::Server => "server_stream",
-                Streaming::Bidirectional => "bidi_stream",
+                StreamingDirection::Server => "server_stream",
+                StreamingDirection::Bidirectional => "bidi_stream",
             },
         }
     }
@@ -92,7 +92,7 @@ macro_rules! methods {
         &[$(Method {
             path: $path,
             gateway_paths: &$gateway_paths,
-            shape: ResponseShape::$shape $((Streaming::$streaming))?,
+            shape: ResponseShape::$shape $((StreamingDirection::$streaming))?,
             admission: Admission::$admission,
             handler: handler!($shape $handler),
         }),*]

@@ -126,7 +126,7 @@ impl RequestBody {
 
     /// Returns the length of the next gRPC message, as stated in its 5-byte prefix, or `None` if
     /// the prefix has not arrived. The buffered bytes must begin at the start of a message.
-    pub(super) fn announced_bytes(&self) -> Option<usize> {
+    pub(super) fn next_grpc_message_length(&self) -> Option<usize> {
         let [_, length @ ..] = *self.lock().chunks.front()?.first_chunk::<5>()?;
         Some(u32::from_be_bytes(length) as usize)
     }

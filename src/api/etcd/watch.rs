@@ -67,7 +67,7 @@ struct Watch {
 }
 
 impl Watch {
-    fn note_events(&mut self, last: Option<Revision>) {
+    fn record_sent_events(&mut self, last: Option<Revision>) {
         self.is_quiet = false;
         self.reported_revision = last.unwrap_or(self.reported_revision);
     }
@@ -190,7 +190,7 @@ pub(super) async fn watch(call: &Call, inbox: &mut RequestReceiver, outbox: &Out
                 Some(Request::Progress) => stream.answer_progress_request().await?,
                 None => has_requests = false,
             },
-            (numbers, batch) = stream.group.next() => stream.deliver_to_all(numbers, batch).await?,
+            (numbers, batch) = stream.group.next() => stream.deliver_to_watches(numbers, batch).await?,
             _ = ticks.tick(), if needs_ticks => stream.send_progress_notifications(|watch| replace(&mut watch.is_quiet, true)).await?,
             Some(revision) = next_changed_revision(&mut expiring) => stream.send_progress_notifications(|watch| watch.reported_revision < revision).await?,
             Some(()) = OptionFuture::from(idle_eviction.as_mut()) => return Err(STALLED),
@@ -225,29 +225,29 @@ impl WatchStream<'_> {
     /// Whether to send `events` the way etcd sends past events: merged into large responses, with
     /// the store's current revision in the header. True if the node runs as `paxos-etcd`, and the
     /// first event happened before the watch with the internal number `number` was created.
-    fn imitates_etcd_catch_up(&self, number: u64, events: &service::Events) -> bool {
+    fn sends_past_events_like_etcd(&self, number: u64, events: &service::Events) -> bool {
         let first = events.batch.events.first().map(|event| event.record.mod_revision);
         self.call.service().is_like_etcd() && first.is_some_and(|first| first <= self.watches[&number].created)
     }
 
     /// Whether the response with `events` may exceed the 4 MiB that most clients accept.
     fn allows_large_response(&self, number: u64, events: &service::Events) -> bool {
-        self.watches[&number].accepts_fragments || self.imitates_etcd_catch_up(number, events)
+        self.watches[&number].accepts_fragments || self.sends_past_events_like_etcd(number, events)
     }
 
     fn response_for_events(
         &self,
         watch_id: i64,
-        imitates_etcd_catch_up: bool,
+        sends_past_events_like_etcd: bool,
         events: &service::Events,
     ) -> WatchResponse {
         self.empty_response(
             watch_id,
-            if imitates_etcd_catch_up { events.revision } else { events.batch.cursor.next - 1 },
+            if sends_past_events_like_etcd { events.revision } else { events.batch.cursor.next - 1 },
         )
     }
 
-    async fn refuse_creation(&self, revision: Revision, cancel_reason: String) -> Result<(), Status> {
+    async fn refuse_watch_creation(&self, revision: Revision, cancel_reason: String) -> Result<(), Status> {
         let response = self.empty_response(NO_WATCH_ID, revision);
         self.outbox.send(WatchResponse { created: true, canceled: true, cancel_reason, ..response }).await
     }
@@ -271,13 +271,13 @@ impl WatchStream<'_> {
         let added = match invalid_reason {
             None => self.group.add(&context, confirmed, keys, request.start_revision, request.prev_kv).await,
             Some(invalid_reason) => match self.call.service().monitor.revision(&context).await {
-                Ok(revision) => return self.refuse_creation(revision, invalid_reason.into()).await,
+                Ok(revision) => return self.refuse_watch_creation(revision, invalid_reason.into()).await,
                 Err(error) => Err(error),
             },
         };
         let added = match added {
             Ok(added) => added,
-            Err(error) => return self.refuse_creation(0, to_cancel_reason(self.call, error)?).await,
+            Err(error) => return self.refuse_watch_creation(0, to_cancel_reason(self.call, error)?).await,
         };
         let mut id = request.watch_id;
         if id == 0 {
@@ -321,7 +321,7 @@ impl WatchStream<'_> {
     /// Sends `events` to each watch whose internal number is in `numbers`. If the batch is small
     /// and none of these watches filters events, the events are encoded only once, and the messages
     /// are combined into a few HTTP/2 frames.
-    async fn deliver_to_all(
+    async fn deliver_to_watches(
         &mut self,
         numbers: Vec<u64>,
         events: Result<service::Events, Error>,
@@ -345,12 +345,13 @@ impl WatchStream<'_> {
         let mut ids = Vec::new();
         for number in &numbers {
             if let Some(watch) = self.watches.get_mut(number) {
-                watch.note_events(whole.batch.events.last().map(|event| event.record.mod_revision));
+                watch.record_sent_events(whole.batch.events.last().map(|event| event.record.mod_revision));
                 ids.push(watch.id);
             }
         }
-        let imitates_etcd_catch_up = numbers.iter().all(|number| self.imitates_etcd_catch_up(*number, &whole));
-        let head = self.response_for_events(NO_WATCH_ID, imitates_etcd_catch_up, &whole);
+        let sends_past_events_like_etcd =
+            numbers.iter().all(|number| self.sends_past_events_like_etcd(*number, &whole));
+        let head = self.response_for_events(NO_WATCH_ID, sends_past_events_like_etcd, &whole);
         let events = Events::new(format, whole.batch.events);
         let message = move |watch_id| events.encode_response(format, &WatchResponse { watch_id, ..head.clone() });
         self.outbox.send_encoded(ids.into_iter().map(message)).await
@@ -414,7 +415,7 @@ impl WatchStream<'_> {
         let Watch { id, filter, accepts_fragments, .. } = self.watches[&number];
         let last_revision = events.batch.events.iter().rfind(|it| filter.accepts(it)).map(|it| it.record.mod_revision);
         let format = self.outbox.format();
-        let head = self.response_for_events(id, self.imitates_etcd_catch_up(number, &events), &events);
+        let head = self.response_for_events(id, self.sends_past_events_like_etcd(number, &events), &events);
         let mut wanted = FilteredEvents { events, filter };
         let last = if accepts_fragments {
             let events = Box::pin(self.send_fragments(wanted, &head)).await?;
@@ -428,7 +429,7 @@ impl WatchStream<'_> {
                 .map(|events| Events::new(format, events).encode_response(format, &head))
         };
         if last.is_some() {
-            self.watches.entry(number).and_modify(|watch| watch.note_events(last_revision));
+            self.watches.entry(number).and_modify(|watch| watch.record_sent_events(last_revision));
         }
         self.outbox.send_encoded(last).await
     }

@@ -80,14 +80,14 @@ fn required_permissions(request: &HttpRequest, access: Access, rest: &str) -> Re
         Access::ReadPrefix => Required::Read(KeyRange::prefix(&request.bytes_parameter("prefix")?)),
         Access::ReadAll => Required::Read(KeyRange::all()),
         Access::WriteKey => Required::Write(request.key(rest)?.range()),
-        Access::Restore => return Ok(permissions_to_restore(restored_keys(request)?)),
+        Access::Restore => return Ok(permissions_to_restore(keys_in_restore_request(request)?)),
         Access::OpenSession | Access::EndSession => Required::WriteAny,
         Access::Admin => Required::Admin,
     }])
 }
 
 /// Extracts the keys from the body of a restore request, without validating the rest of it.
-fn restored_keys(request: &HttpRequest) -> Result<Vec<Arc<str>>, HttpError> {
+fn keys_in_restore_request(request: &HttpRequest) -> Result<Vec<Arc<str>>, HttpError> {
     #[derive(Deserialize)]
     struct Body {
         #[serde(default)]

@@ -2,7 +2,7 @@
 //! nested sections.
 
 use super::flags::FlagValues;
-use super::table::{self, Flag, Handling};
+use super::table::{self, Flag, FlagHandling};
 use super::yaml::{self, Yaml};
 
 /// The sections of the configuration file, that is, the keys whose values are nested maps. A dot
@@ -134,7 +134,7 @@ fn read_section(section: &str, map: &Yaml, values: &mut FlagValues, warnings: &m
             // key whatever its value.
             if matches!(value, Yaml::Map(_))
                 && !flag.group.affects_security
-                && flag.group.handling != Handling::Honoured
+                && flag.group.handling != FlagHandling::Honoured
             {
                 warnings.push(format!("the key {path:?} of the configuration file has no effect"));
                 continue;

@@ -1,7 +1,7 @@
 //! Reads the flags as etcd does: from the command line and the environment, or, if `--config-file`
 //! is given, only from that file.
 
-use super::table::{self, Flag, Handling};
+use super::table::{self, Flag, FlagHandling};
 use super::{config_file, feature_gates};
 use paxos::typed::{Unit, duration};
 use std::collections::BTreeMap;
@@ -112,11 +112,12 @@ pub(crate) fn parse(
     for flag in
         table::all().filter(|flag| values.get(flag.name).is_some_and(|it| !it.is_empty() || controls_access(flag)))
     {
-        if flag.is_boolean() && flag.group.handling != Handling::Ignored && parse_bool(&values[flag.name]).is_none() {
+        if flag.is_boolean() && flag.group.handling != FlagHandling::Ignored && parse_bool(&values[flag.name]).is_none()
+        {
             return Err(format!("--{} is {:?}, and must be true or false", flag.name, values[flag.name]));
         }
         warnings.extend(
-            (flag.group.handling == Handling::Ignored)
+            (flag.group.handling == FlagHandling::Ignored)
                 .then(|| format!("--{} is ignored: {}", flag.name, flag.group.why)),
         );
     }
@@ -184,8 +185,8 @@ impl Flags {
     }
 
     pub(crate) fn refuse_unsupported(&self) -> Result<(), String> {
-        for flag in
-            table::all().filter(|flag| flag.group.handling == Handling::Refused && self.differs_from_default(flag.name))
+        for flag in table::all()
+            .filter(|flag| flag.group.handling == FlagHandling::Refused && self.differs_from_default(flag.name))
         {
             let verdict = if self.is_from_file { "has no effect" } else { "is refused" };
             self.refuse_unless_from_file(format!("--{} {verdict}: {}", flag.name, flag.group.why))?;

@@ -3,7 +3,7 @@
 
 /// What `paxos-etcd` does when the user sets a flag: honours it, ignores it, or refuses to start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Handling {
+pub(crate) enum FlagHandling {
     Honoured,
     /// The flag is ignored, with a warning in the log. No flag that restricts access is ignored.
     Ignored,
@@ -14,7 +14,7 @@ pub(crate) enum Handling {
 
 /// A group of flags that are handled in the same way, for the same reason.
 pub(crate) struct FlagGroup {
-    pub(crate) handling: Handling,
+    pub(crate) handling: FlagHandling,
     /// The flags as `name=default`, separated by spaces. A flag whose default is `true` or `false`
     /// is a boolean flag, which may be given without a value.
     pub(crate) flags: &'static str,
@@ -25,15 +25,15 @@ pub(crate) struct FlagGroup {
     pub(crate) affects_security: bool,
 }
 
-const fn group(handling: Handling, flags: &'static str, why: &'static str) -> FlagGroup {
+const fn group(handling: FlagHandling, flags: &'static str, why: &'static str) -> FlagGroup {
     FlagGroup { handling, flags, why, affects_security: false }
 }
 
-const fn security_group(handling: Handling, flags: &'static str, why: &'static str) -> FlagGroup {
+const fn security_flag_group(handling: FlagHandling, flags: &'static str, why: &'static str) -> FlagGroup {
     FlagGroup { handling, flags, why, affects_security: true }
 }
 
-use Handling::{Honoured, Ignored, Refused};
+use FlagHandling::{Honoured, Ignored, Refused};
 
 pub(crate) const FLAG_GROUPS: &[FlagGroup] = &[
     group(Honoured, "config-file= name=default data-dir=", "as in etcd"),
@@ -92,7 +92,7 @@ pub(crate) const FLAG_GROUPS: &[FlagGroup] = &[
         "memory-max-mib=0 allow-network-disk=false revision-floor=0",
         "not etcd flags; they work as in the `node` binary",
     ),
-    security_group(
+    security_flag_group(
         Honoured,
         "require-checked=false",
         "not an etcd flag; the member starts only if its binary was built from protocol code that passed the model \
@@ -110,19 +110,19 @@ pub(crate) const FLAG_GROUPS: &[FlagGroup] = &[
         "not an etcd flag; the member bootstraps only after all other members have reported that they have no \
          cluster yet",
     ),
-    security_group(
+    security_flag_group(
         Honoured,
         "initial-root-password-file=",
         "not an etcd flag; if authentication is disabled at the start, `root` gets the password in this file and \
          authentication is enabled",
     ),
-    security_group(
+    security_flag_group(
         Honoured,
         "cert-file= key-file= trusted-ca-file= client-cert-auth=false client-crl-file= client-cert-allowed-hostname= \
          auto-tls=false self-signed-cert-validity=1",
         "as in etcd, setting a CA is enough to require client certificates",
     ),
-    security_group(
+    security_flag_group(
         Honoured,
         "peer-cert-file= peer-key-file= peer-trusted-ca-file= peer-client-cert-auth=false peer-crl-file= \
          peer-cert-allowed-cn= peer-cert-allowed-hostname= peer-auto-tls=false \
@@ -130,27 +130,27 @@ pub(crate) const FLAG_GROUPS: &[FlagGroup] = &[
         "with a CA, a peer's certificate must be valid for both server and client use, unless \
          --peer-client-cert-file is set",
     ),
-    security_group(
+    security_flag_group(
         Honoured,
         "client-cert-allowed-cn=",
         "etcd has this option only in its configuration file, as `allowed-cn` in `client-transport-security`",
     ),
-    security_group(
+    security_flag_group(
         Honoured,
         "cipher-suites= tls-min-version=TLS1.2 tls-max-version=",
         "these flags apply only to clients; peers always use TLS 1.3",
     ),
-    security_group(
+    security_flag_group(
         Honoured,
         "client-cert-file= client-key-file= peer-client-cert-file= peer-client-key-file=",
         "these flags set separate certificates that this member presents when it connects to other members",
     ),
-    security_group(
+    security_flag_group(
         Honoured,
         "auth-token=simple auth-token-ttl=300 bcrypt-cost=10",
         "tokens are not JWTs: the `ttl` of `jwt` applies, but its key files are not read",
     ),
-    security_group(
+    security_flag_group(
         Honoured,
         "host-whitelist=*",
         "an HTTP request without TLS for a host that is not in this list gets status 403",
@@ -166,7 +166,7 @@ pub(crate) const FLAG_GROUPS: &[FlagGroup] = &[
          discovery-request-timeout=5s",
         "discovery replaces --initial-cluster, and runs only if the data directory is empty",
     ),
-    security_group(
+    security_flag_group(
         Honoured,
         "discovery-insecure-transport=true discovery-insecure-skip-tls-verify=false discovery-cert= discovery-key= \
          discovery-cacert= discovery-server-name= discovery-user= discovery-password=",

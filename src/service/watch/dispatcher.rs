@@ -14,12 +14,12 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// How often a node with watchers confirms, by a read barrier, that it is up to date.
-const CONFIRM_INTERVAL: Duration = Duration::from_secs(1);
+const READ_BARRIER_INTERVAL: Duration = Duration::from_secs(1);
 /// Watches of the HTTP API end if no read barrier succeeds within this time. The timeout is
 /// extended if electing a new leader may take longer.
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(4);
+const READ_BARRIER_TIMEOUT: Duration = Duration::from_secs(4);
 /// The pause before a failed read barrier is retried.
-const RETRY_PAUSE: Duration = Duration::from_millis(10);
+const READ_BARRIER_RETRY_PAUSE: Duration = Duration::from_millis(10);
 
 /// Passes each new state of the store to the watchers in `streams`, and ends their watches if the
 /// node cannot serve them. Does no work while there are no watchers. Never returns.
@@ -30,7 +30,7 @@ pub(super) async fn dispatch(node: Arc<Node>, streams: Arc<RangeWatchers>) {
             tokio::select! {
                 _ = has_watchers.changed() => {}
                 () = forward_applied_states(&node, &streams) => {}
-                why = until_contact_lost(&node, &streams) => streams.end_all_watches(&why, node.check_serving().is_err()),
+                why = wait_until_quorum_contact_lost(&node, &streams) => streams.end_all_watches(&why, node.check_serving().is_err()),
             }
         } else {
             let _ = has_watchers.changed().await;
@@ -45,7 +45,7 @@ async fn forward_applied_states(node: &Node, streams: &RangeWatchers) {
     while let Some(state) = states.next().await {
         streams.advance(state);
     }
-    // The node loop has ended. Do not return: `until_contact_lost` runs concurrently, notices the
+    // The node loop has ended. Do not return: `wait_until_quorum_contact_lost` runs concurrently, notices the
     // end of the loop, and supplies the error that ends the watches.
     pending().await
 }
@@ -53,23 +53,23 @@ async fn forward_applied_states(node: &Node, streams: &RangeWatchers) {
 /// Periodically confirms with a read barrier that this node is up to date. Returns an error once
 /// the node is barred from serving, removed, cut off from the quorum or far behind. Without this
 /// check, a watching client could not tell such a node from a store in which nothing changes.
-async fn until_contact_lost(node: &Node, streams: &RangeWatchers) -> Error {
+async fn wait_until_quorum_contact_lost(node: &Node, streams: &RangeWatchers) -> Error {
     loop {
-        sleep(CONFIRM_INTERVAL).await;
+        sleep(READ_BARRIER_INTERVAL).await;
         if let Err(error) = node.check_serving() {
             return error;
         }
         let since = Instant::now();
         // Recompute the deadline for each attempt, because the node's timeouts may grow during an
         // election.
-        let deadline = || since + node.timeouts().failover_timeout(CONFIRM_TIMEOUT);
+        let deadline = || since + node.timeouts().failover_timeout(READ_BARRIER_TIMEOUT);
         while streams.has_ungrouped_watchers()
             && let Err(error) = node.barrier(deadline(), Consistency::Linearizable).await
         {
             if matches!(error, Error::Unavailable(Unavailable::Removed | Unavailable::NotReady, _)) {
                 return error;
             }
-            sleep(RETRY_PAUSE).await;
+            sleep(READ_BARRIER_RETRY_PAUSE).await;
             if Instant::now() >= deadline() {
                 let seconds = since.elapsed().as_secs();
                 return Unavailable::NoLeader.because(format!(

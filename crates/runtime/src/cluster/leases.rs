@@ -203,7 +203,7 @@ pub async fn expire(node: &NodeHandle<Mvcc>, timers: &Timers) -> Option<()> {
             report = ticker.take_report(&status).map(|act| propose(node, act).boxed());
         }
         if barrier.is_none() && ticker.needs_barrier() {
-            barrier = Some(barrier_passes(node).boxed());
+            barrier = Some(run_read_barrier(node).boxed());
         }
         if proposal.is_none() {
             proposal = ticker.due(&status).map(|act| propose(node, act).boxed());
@@ -212,7 +212,7 @@ pub async fn expire(node: &NodeHandle<Mvcc>, timers: &Timers) -> Option<()> {
 }
 
 /// Runs a linearizable read barrier, and returns whether it passed.
-async fn barrier_passes(node: &NodeHandle<Mvcc>) -> bool {
+async fn run_read_barrier(node: &NodeHandle<Mvcc>) -> bool {
     if let Ok(barrier) = node.queue_barrier(Consistency::Linearizable, node.timeouts().extend_ms(BARRIER_TIMEOUT_MS))
         && barrier.await.is_ok()
     {

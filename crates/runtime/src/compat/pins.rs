@@ -37,7 +37,7 @@ impl Pins {
         }
         drop(state);
         let greeting = Greeting::new(id(node), store.0, None, None);
-        let verdict = self.apply_with_node_count(node.saturating_add(1), |identity, view| {
+        let verdict = self.apply_identity_rule_with_node_count(node.saturating_add(1), |identity, view| {
             identity.admit(&greeting, Contact::default(), view)
         });
         self.apply_verdict(&greeting, verdict).is_ok()

@@ -80,7 +80,7 @@ impl IdentityState {
     /// Whether the identity record has an unsaved change that is needed to keep a replacement disk
     /// from voting unsafely. Such a change concerns the disk ID of `peer`, or the slot below which
     /// a lost disk of `peer` or of this node may have voted (the field `floor`).
-    pub(crate) fn is_unsaved_for(&self, peer: Id) -> bool {
+    pub(crate) fn has_unsaved_changes_for_peer(&self, peer: Id) -> bool {
         let pin = |record: &Record| record.pins.get(&peer).map(|pin| (pin.holder.store(), pin.floor));
         let record = self.identity.record();
         let saved = &self.saved.record;
@@ -102,7 +102,7 @@ impl IdentityState {
         };
         let record = self.identity.record();
         urgent_fields(record) != urgent_fields(&self.saved.record)
-            || record.pins.keys().any(|peer| self.is_unsaved_for(*peer))
+            || record.pins.keys().any(|peer| self.has_unsaved_changes_for_peer(*peer))
     }
 }
 
@@ -295,7 +295,7 @@ impl Pins {
 
     /// Makes the identity checks use `node` and `store`, the number and the disk ID that this node
     /// advertises in its handshakes.
-    pub(crate) fn set_own_ids(&self, node: u64, store: StoreId) {
+    pub(crate) fn set_own_node_and_disk_id(&self, node: u64, store: StoreId) {
         let mut state = self.lock();
         if (state.node, state.identity.record().store) != (node, store.0) {
             state.node = node;
@@ -306,7 +306,7 @@ impl Pins {
     /// Records that this node has started, and draws a random *run number* that identifies this
     /// start. `cluster` is the ID of the cluster that the node joins, or 0 if none was given.
     pub(crate) fn begin_run(&self, node: u64, store: StoreId, cluster: u64) {
-        self.set_own_ids(node, store);
+        self.set_own_node_and_disk_id(node, store);
         let before = {
             let mut state = self.lock();
             // The operator may correct the cluster ID as long as the store is empty.
@@ -344,7 +344,11 @@ impl Pins {
     /// the replica. Then saves the identity if it has changes that must be durable at once.
     /// `node_count` matters only if the replica is not running: `rule` then gets the state of an
     /// empty replica in a cluster of that many nodes.
-    pub(crate) fn apply_with_node_count<T>(&self, node_count: u64, rule: impl FnOnce(&mut Identity, &View) -> T) -> T {
+    pub(crate) fn apply_identity_rule_with_node_count<T>(
+        &self,
+        node_count: u64,
+        rule: impl FnOnce(&mut Identity, &View) -> T,
+    ) -> T {
         let mut state = self.lock();
         let mut view = View::default();
         view.file = node_count as usize;
@@ -371,9 +375,9 @@ impl Pins {
         result
     }
 
-    /// Like [`Pins::apply_with_node_count`], for a node whose replica is running.
+    /// Like [`Pins::apply_identity_rule_with_node_count`], for a node whose replica is running.
     pub(crate) fn apply<T>(&self, rule: impl FnOnce(&mut Identity, &View) -> T) -> T {
-        self.apply_with_node_count(0, rule)
+        self.apply_identity_rule_with_node_count(0, rule)
     }
 
     /// Reacts to each peer whose disk ID differs between the old record `before` and the new
@@ -423,7 +427,7 @@ impl Pins {
     /// Counts and logs a connection or datagram that was dropped for `reason`. A node that is
     /// fenced (barred from voting and serving) refuses all connections of its peers. Those refusals
     /// are only counted, so that they do not bury the log line that tells the operator what to do.
-    pub(crate) fn note_dropped(&self, reason: &'static str, why: fmt::Arguments<'_>) {
+    pub(crate) fn report_dropped_peer_traffic(&self, reason: &'static str, why: fmt::Arguments<'_>) {
         if reason == "recipient" && self.admission.borrow().fenced.is_some() {
             log_throttle::count_dropped(reason);
         } else {
@@ -465,7 +469,7 @@ impl Pins {
     /// Waits until the identity record is saved. After a handshake, this makes durable the random
     /// ID of the peer's current start (its run number). Gives up after [`SAVE_TIMEOUT`], because a
     /// full or hanging disk must not cut this node off from its peers.
-    pub(crate) async fn until_saved(&self) {
+    pub(crate) async fn wait_until_identity_saved(&self) {
         let mut tried = self.save_tried.subscribe();
         if self.has_replica() && self.is_unsaved() {
             self.save_requested.notify_one();

@@ -61,9 +61,9 @@ impl Refused {
 impl AddressBook {
     /// Builds this node's side of a handshake with `peer`.
     pub(crate) fn handshake(&self, peer: u64, contact: Contact, pins: &Pins) -> Handshake {
-        pins.set_own_ids(self.me.from, self.me.store);
+        pins.set_own_node_and_disk_id(self.me.from, self.me.store);
         let connected = pins.versions.levels().into_keys().map(id);
-        let (greeting, lacks_quorum) = pins.apply_with_node_count(self.me.nodes, |identity, view| {
+        let (greeting, lacks_quorum) = pins.apply_identity_rule_with_node_count(self.me.nodes, |identity, view| {
             (identity.greet(id(peer), contact, view), identity.lacks_quorum(id(peer), connected, view))
         });
         let abandoned = pins.roster.known.borrow().dialing.told();
@@ -114,7 +114,7 @@ impl AddressBook {
         if hello.from == self.me.from {
             return Err(Rejection::Sender(hello.from));
         }
-        pins.set_own_ids(self.me.from, self.me.store);
+        pins.set_own_node_and_disk_id(self.me.from, self.me.store);
         Ok(())
     }
 
@@ -130,7 +130,7 @@ impl AddressBook {
         let Handshake { hello, versions, advertised, .. } = peer;
         let greeting = peer.greeting();
         self.check_hello_except_disk_id(hello, greeting.cluster.is_some(), pins).map_err(Refused::Outright)?;
-        let checked = pins.apply_with_node_count(self.me.nodes, |identity, view| match verdict {
+        let checked = pins.apply_identity_rule_with_node_count(self.me.nodes, |identity, view| match verdict {
             None => identity.meet(&greeting, contact, view),
             Some(verdict) => identity.answered((&greeting, verdict), contact, view),
         });
@@ -170,7 +170,7 @@ impl AddressBook {
 
     /// Checks whether this node would admit `peer` now, without recording anything about it.
     pub(crate) fn would_admit(&self, peer: &Greeting, pins: &Pins) -> Result<(), Refused> {
-        let checked = pins.apply_with_node_count(self.me.nodes, |identity, view| {
+        let checked = pins.apply_identity_rule_with_node_count(self.me.nodes, |identity, view| {
             identity.clone().admit(peer, Contact::default(), view)
         });
         checked.map_err(Refused::Store)
@@ -206,8 +206,9 @@ impl AddressBook {
             None => {
                 let greeting = Greeting::new(id(hello.from), hello.store.0, None, None);
                 let contact = Contact::default();
-                let verdict = pins
-                    .apply_with_node_count(self.me.nodes, |identity, view| identity.admit(&greeting, contact, view));
+                let verdict = pins.apply_identity_rule_with_node_count(self.me.nodes, |identity, view| {
+                    identity.admit(&greeting, contact, view)
+                });
                 pins.apply_verdict(&greeting, verdict)
             }
         };
@@ -284,7 +285,7 @@ impl Pins {
         let is_awaited =
             || self.lock().identity.record().pins.get(&peer.node).is_some_and(|pin| pin.holder.store().is_none());
         match verdict {
-            Ok(()) if self.lock().is_unsaved_for(peer.node) => {
+            Ok(()) if self.lock().has_unsaved_changes_for_peer(peer.node) => {
                 self.refused.refuse(node, RefusalReason::NotSaved);
                 return Err(Refused::Outright(Rejection::Store(node)));
             }

@@ -30,7 +30,7 @@ use crate::wire::rejection::Rejection;
 use crate::wire::tcp_frames::{HANDSHAKE_BYTES_MAX, IDLE_TIMEOUT, read, read_with_progress, write};
 use crate::wire::versions::has_incomparable_digests;
 use crate::wire::versions::{NEWEST, Versions};
-use paxos_model::identity::lineage::{are_different_restores, are_related, descends_from};
+use paxos_model::identity::lineage::{are_different_restores, descends_from, have_common_ancestor_cluster};
 use paxos_model::identity::{Contact, Refusal};
 use stateright::actor::Id;
 use std::collections::BTreeMap;
@@ -340,7 +340,9 @@ pub async fn listen<M: Hosted>(
                 let fault = receive(stream, from, number, &weak).await;
                 if let Some(listening) = weak.upgrade() {
                     if let Some((reason, why)) = fault {
-                        listening.pins.note_dropped(reason, format_args!("a connection from {from}: {why}"));
+                        listening
+                            .pins
+                            .report_dropped_peer_traffic(reason, format_args!("a connection from {from}: {why}"));
                     }
                     listening.connections.lock().remove(number);
                 }
@@ -547,7 +549,9 @@ async fn accept_handshake(
         && matches!(book.would_admit(&peer.greeting(), pins), Err(Refused::Store(Refusal::Removed)));
     if !is_certified {
         if name_check.is_ok() && !peer.is_probe() {
-            pins.apply_with_node_count(book.me.nodes, |identity, view| identity.overhear(&peer.greeting(), view));
+            pins.apply_identity_rule_with_node_count(book.me.nodes, |identity, view| {
+                identity.overhear(&peer.greeting(), view)
+            });
         }
         name_check = Err(Rejection::Certificate(hello.from));
     }
@@ -571,7 +575,7 @@ async fn accept_handshake(
     let is_renamed = own_digest != 0 && descends_from(&hello.cluster, !peer.predecessors.is_empty(), &book.me.cluster);
     if (has_same_cluster_name || is_renamed) && name_check.is_err() && !peer.is_probe() {
         let is_proven = certifies_host(&stream, &peer.advertised.address);
-        pins.apply_with_node_count(book.me.nodes, |identity, view| {
+        pins.apply_identity_rule_with_node_count(book.me.nodes, |identity, view| {
             identity.handle_misdirected_dial(&peer.greeting(), is_proven, view)
         });
     }
@@ -583,7 +587,7 @@ async fn accept_handshake(
         Ok(()) => {
             contact.rival_answers = rival_answers(&peer, book, pins).await;
             let checked = book.check_handshake(&peer, None, contact, pins);
-            pins.until_saved().await;
+            pins.wait_until_identity_saved().await;
             checked
         }
     };
@@ -597,7 +601,7 @@ async fn accept_handshake(
         }
         rejection => rejection,
     });
-    let is_relative = are_related(&hello.cluster, &book.me.cluster)
+    let is_relative = have_common_ancestor_cluster(&hello.cluster, &book.me.cluster)
         && (is_certified || certifies_host(&stream, &peer.advertised.address));
     if is_relative && checked.is_err() {
         pins.record_if_other_cluster(&peer);

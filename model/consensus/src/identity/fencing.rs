@@ -86,7 +86,7 @@ impl Identity {
     /// be lost. A disk with a vote or a snapshot may hold the only copy of some data, even if
     /// another cluster answers at the addresses of all its peers.
     #[doc(hidden)]
-    pub fn has_nothing_to_lose(view: &View) -> bool {
+    pub fn has_no_vote_or_snapshot(view: &View) -> bool {
         view.history == History::Blank && !view.is_restored
     }
 
@@ -104,7 +104,7 @@ impl Identity {
     ///
     /// - Its own ID was registered in `slot` or later.
     /// - It was admitted as a replacement, and has not registered its ID yet.
-    fn is_superseded_at(&self, slot: Slot) -> bool {
+    fn is_disk_superseded_at(&self, slot: Slot) -> bool {
         let record = &self.record;
         let is_about_to_register = record.registered == 0 && (record.is_replacement || record.is_admitted_by_release);
         slot > record.registered && !is_about_to_register
@@ -186,7 +186,7 @@ impl Identity {
         let (fence, is_later) = match evidence.of_receiver {
             Known::Pinned { holder, .. } if holder.store() != Some(self.record.store) => (
                 Fence::OtherStore { witness: peer.node, holder: Some(holder) },
-                self.is_superseded_at(holder.registration_slot()),
+                self.is_disk_superseded_at(holder.registration_slot()),
             ),
             Known::Removed => (Fence::Removed, true),
             Known::Pinned { .. } | Known::Nothing => return,
@@ -238,7 +238,7 @@ impl Identity {
             if self.record.registered == 0 {
                 self.record.registered = slot;
             }
-        } else if self.is_superseded_at(slot) {
+        } else if self.is_disk_superseded_at(slot) {
             let fence = Fence::OtherStore { witness: self.node, holder: Some(Holder::Registered(store, slot)) };
             self.set_fence(Some(fence));
         }
@@ -251,6 +251,6 @@ impl Identity {
         // overwrite another ID if this disk was admitted as the replacement and has not registered
         // yet.
         let is_free = view.registered_disk_id(self.node).is_none_or(|store| store == self.record.store);
-        !self.is_excluded() && (is_free || !self.is_superseded_at(Slot::MAX))
+        !self.is_excluded() && (is_free || !self.is_disk_superseded_at(Slot::MAX))
     }
 }

@@ -96,7 +96,7 @@ pub fn descends_from(name: &str, is_recovered: bool, first: &str) -> bool {
 }
 
 /// Whether two cluster names descend from the same original name.
-pub fn are_related(one: &str, other: &str) -> bool {
+pub fn have_common_ancestor_cluster(one: &str, other: &str) -> bool {
     let [one, other] =
         [one, other].map(|name| parse_restored_name(name).map(|parts| parts.token).or(name_and_ancestors(name).last()));
     one == other

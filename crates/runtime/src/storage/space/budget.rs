@@ -31,7 +31,7 @@
 //! whether to try larger commits again.
 
 use super::full_disk::{self, probe_free_space};
-use super::reserve::{self, IN_FLIGHT_BYTES_MIN, SMALL_COMMIT_BYTES};
+use super::reserve::{self, IN_FLIGHT_ENTRY_BYTES_MIN, SMALL_COMMIT_BYTES};
 use crate::storage::lmdb::schema::TableSizes;
 use crate::storage::{SpaceClass, Usage};
 use paxos_model::replica::room::Room;
@@ -166,7 +166,8 @@ impl SpaceBudget {
             log: used.log,
             limit,
             counts_log,
-            limit_without_values: LIMIT_FACTOR_WITHOUT_CLIENT_DATA * (limit.max(used.all) + IN_FLIGHT_BYTES_MIN as u64),
+            limit_without_values: LIMIT_FACTOR_WITHOUT_CLIENT_DATA
+                * (limit.max(used.all) + IN_FLIGHT_ENTRY_BYTES_MIN as u64),
             free: u64::MAX,
             unused: UnusedPages::default(),
             capacity: u64::MAX,
@@ -174,7 +175,7 @@ impl SpaceBudget {
             shortage: None,
             has_reserve: false,
             reserved_journal_bytes: 0,
-            entry_bytes: IN_FLIGHT_BYTES_MIN,
+            entry_bytes: IN_FLIGHT_ENTRY_BYTES_MIN,
             commits_without_reserve: 0,
         }
     }
@@ -232,7 +233,7 @@ impl SpaceBudget {
         // leader until half of the margin is used, so that writes admitted just before the refusals
         // began can finish.
         let has_disk_space = usage.used < self.capacity - self.margin() / 2;
-        let is_tight = usage.is_nearly_full() || guaranteed_log_space_bytes < IN_FLIGHT_BYTES_MIN as u64;
+        let is_tight = usage.is_nearly_full() || guaranteed_log_space_bytes < IN_FLIGHT_ENTRY_BYTES_MIN as u64;
         let refuses_large_values = below_limit < (self.entry_bytes as u64).min(usage.limit / 4);
         let space = Room {
             held: if has_disk_space { guaranteed_log_space_bytes.min(fits).min(below_hard_limit) } else { 0 },
@@ -255,7 +256,7 @@ impl SpaceBudget {
         // After a write has failed, distrust the reported free space: a thin-provisioned volume may
         // not have it.
         let has_failed = matches!(self.shortage, Some(SpaceShortage::Disk { .. }));
-        if has_failed || bytes < SMALL_COMMIT_BYTES as u64 { 0 } else { bytes.min(IN_FLIGHT_BYTES_MIN as u64) }
+        if has_failed || bytes < SMALL_COMMIT_BYTES as u64 { 0 } else { bytes.min(IN_FLIGHT_ENTRY_BYTES_MIN as u64) }
     }
 
     /// Measures the capacity of the disk. `file` is the size of the data file in bytes.
@@ -371,7 +372,9 @@ impl SpaceBudget {
     /// Recreates the reserve file, which sets disk space aside, if it is missing. Does nothing
     /// while the disk is so full that the next commit would have to delete the file again.
     pub(crate) fn recreate_reserve_file(&mut self) {
-        if !self.has_reserve && full_disk::free_bytes(&self.path) >= (reserve::BYTES + 2 * IN_FLIGHT_BYTES_MIN) as u64 {
+        if !self.has_reserve
+            && full_disk::free_bytes(&self.path) >= (reserve::BYTES + 2 * IN_FLIGHT_ENTRY_BYTES_MIN) as u64
+        {
             self.create_reserve_file();
         }
     }
@@ -391,8 +394,8 @@ impl SpaceBudget {
     /// Records that log entries of up to `bytes` bytes are expected. Extends the reserve file to
     /// hold space for such an entry, if the disk has ample free space.
     pub(crate) fn expect_entries(&mut self, bytes: usize) {
-        self.entry_bytes = bytes.max(IN_FLIGHT_BYTES_MIN);
-        if bytes > IN_FLIGHT_BYTES_MIN {
+        self.entry_bytes = bytes.max(IN_FLIGHT_ENTRY_BYTES_MIN);
+        if bytes > IN_FLIGHT_ENTRY_BYTES_MIN {
             self.reserve_for_journal(2 * bytes);
         }
     }
@@ -441,7 +444,7 @@ impl SpaceBudget {
         }
         let fits_on_disk = || {
             on_disk <= full_disk::free_bytes(&self.path)
-                && probe_free_space(&self.path, on_disk.min(IN_FLIGHT_BYTES_MIN as u64)).is_ok()
+                && probe_free_space(&self.path, on_disk.min(IN_FLIGHT_ENTRY_BYTES_MIN as u64)).is_ok()
         };
         let has_space = used <= self.limit_for_incoming_snapshot() && (on_disk == 0 || fits_on_disk());
         self.shortage.take_if(|_| has_space);

@@ -27,26 +27,26 @@ pub(crate) const SMALL_COMMIT_BYTES: usize = 256 << 10;
 /// The freed space must suffice for one small commit that also moves all records of a full
 /// write-ahead journal into LMDB. Those records may take twice as many bytes in LMDB, hence the
 /// factor 2.
-const FILLED_BYTES: usize = 2 * journal::BYTES + SMALL_COMMIT_BYTES;
+const RESERVE_PREFILLED_BYTES: usize = 2 * journal::BYTES + SMALL_COMMIT_BYTES;
 /// The disk space that is reserved for log compaction: enough to move two log entries of the
 /// largest size into the snapshot. Each takes 1 MiB in the snapshot, plus 1 MiB for its result,
 /// which the client's session caches. Space for one entry would not do, because LMDB reuses the
 /// pages that the first move frees only two commits later.
-const COMPACTION_BYTES: usize = 4 << 20;
+const RESERVE_BYTES_FOR_COMPACTION: usize = 4 << 20;
 /// The bytes of the reserve file that are kept for deletes. Writes that add client data may not use
 /// them.
-pub(crate) const BYTES_FOR_DELETES: usize = FILLED_BYTES + COMPACTION_BYTES;
+pub(crate) const BYTES_FOR_DELETES: usize = RESERVE_PREFILLED_BYTES + RESERVE_BYTES_FOR_COMPACTION;
 /// The reserve file holds space for at least this many bytes of log entries that are in flight from
 /// the leader. That is enough for the largest entry under the default limits.
-pub(crate) const IN_FLIGHT_BYTES_MIN: usize = 2 << 20;
+pub(crate) const IN_FLIGHT_ENTRY_BYTES_MIN: usize = 2 << 20;
 /// The initial size of the reserve file.
-pub(crate) const BYTES: usize = BYTES_FOR_DELETES + 2 * IN_FLIGHT_BYTES_MIN;
+pub(crate) const BYTES: usize = BYTES_FOR_DELETES + 2 * IN_FLIGHT_ENTRY_BYTES_MIN;
 
 /// Returns how many bytes of in-flight log entries (already proposed by the leader) the reserve
 /// file must have space for. The amount grows with the size of the write-ahead journal,
 /// `journal_bytes`, because a large journal indicates heavy writes, with more entries in flight.
 pub(crate) fn credit(journal_bytes: usize) -> usize {
-    (journal_bytes / 2).max(IN_FLIGHT_BYTES_MIN)
+    (journal_bytes / 2).max(IN_FLIGHT_ENTRY_BYTES_MIN)
 }
 
 /// The size of the reserve in the directory `path`; 0 if there is none.
@@ -91,7 +91,7 @@ pub(crate) fn extend(path: &Path, journal_bytes: usize) -> io::Result<bool> {
 fn allocate_and_fill(file: &mut fs::File) -> io::Result<()> {
     let written = match platform::allocate(file, 0, BYTES as u64) {
         Err(Errno::OPNOTSUPP) => BYTES,
-        allocated => allocated.map(|()| FILLED_BYTES)?,
+        allocated => allocated.map(|()| RESERVE_PREFILLED_BYTES)?,
     };
     file.write_all(&incompressible_bytes(written))?;
     file.sync_all()

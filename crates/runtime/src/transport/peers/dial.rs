@@ -214,7 +214,9 @@ async fn perform_handshake(
         // keeps voting and serving, because a recovery drill beside the real cluster would give the
         // same answer.
         if !peer.predecessors.is_empty() && descends_from(&peer.hello.cluster, true, &book.me.cluster) {
-            pins.apply_with_node_count(book.me.nodes, |identity, view| identity.overhear(&peer.greeting(), view));
+            pins.apply_identity_rule_with_node_count(book.me.nodes, |identity, view| {
+                identity.overhear(&peer.greeting(), view)
+            });
         }
     }
     if let Some(peer) = peer.as_ref().filter(|peer| peer.hello.cluster == book.me.cluster && pins.is_restored) {
@@ -229,7 +231,7 @@ async fn perform_handshake(
     // Record that another cluster answers at this peer's address only if this node has no data to
     // lose. The record leads to a log message on which a container image acts by discarding the
     // node's data.
-    if is_of_other_cluster && !is_probe && pins.apply(|_, view| Identity::has_nothing_to_lose(view)) {
+    if is_of_other_cluster && !is_probe && pins.apply(|_, view| Identity::has_no_vote_or_snapshot(view)) {
         pins.refused.record_other_cluster_at(node);
     }
     // If the peer has rejected this node for another reason than a disk ID, such as its cluster
@@ -266,7 +268,7 @@ async fn perform_handshake(
             pins.refused.record_own_removal();
         }
         note_verdict(node, &verdict, &checked, peer.is_some(), pins);
-        pins.until_saved().await;
+        pins.wait_until_identity_saved().await;
     }
     verdict.map_err(|rejection| {
         let why = refusal.and_then(|refusal| explanation::explain_refusal(refusal, node, book.me.from));

@@ -117,12 +117,12 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             return false;
         }
         let is_first_undecided = slot == durable.decided;
-        is_repeated || is_first_undecided || !self.overfills_promise(entry)
+        is_repeated || is_first_undecided || !self.exceeds_promise_size_limit(entry)
     }
 
     /// Whether `entry` exceeds the batch size limit `bytes_max`, and voting for it would bring the
     /// total size of the undecided votes above [`VOTES_BYTES_MAX`].
-    fn overfills_promise(&self, entry: &Entry<S::Command>) -> bool {
+    fn exceeds_promise_size_limit(&self, entry: &Entry<S::Command>) -> bool {
         let durable = &self.state.durable;
         let bytes = entry_bytes::<S>(entry);
         let voted = || durable.accepted.keys().map(|slot| entry_bytes::<S>(&durable.log[slot])).sum::<usize>();

@@ -3,7 +3,7 @@
 
 use super::Tables;
 use paxos_model::identity::lineage::{
-    CLUSTER_NAME_MAX, are_different_restores, are_related, descends_from, is_usable_as_cluster_name,
+    CLUSTER_NAME_MAX, are_different_restores, descends_from, have_common_ancestor_cluster, is_usable_as_cluster_name,
     recovered_cluster_name, restored_cluster_name,
 };
 
@@ -40,7 +40,12 @@ pub(super) fn cases(tables: &Tables<'_>) {
         for other in &all {
             let pair = &(one, other);
             let is_related = one.token == other.token;
-            tables.expect(pair, "whether they are related", are_related(&one.name, &other.name), is_related);
+            tables.expect(
+                pair,
+                "whether they are related",
+                have_common_ancestor_cluster(&one.name, &other.name),
+                is_related,
+            );
             let differ = is_related && one.snapshot.zip(other.snapshot).is_some_and(|(one, other)| one != other);
             tables.expect(
                 pair,

@@ -95,7 +95,7 @@ fn lone_initial_members(tables: &Tables<'_>) {
     t.is("it is restored, and has not voted", [false, false, true, true, false, true, true, false]);
     t.case("it has voted", |c| c.view.history = History::Voted, [false; 8]);
     t.case("it has no snapshot", |c| c.view.is_restored = false, [false; 8]);
-    let t = tables.table("whether its disk may be erased", |c| Identity::has_nothing_to_lose(&c.view));
+    let t = tables.table("whether its disk may be erased", |c| Identity::has_no_vote_or_snapshot(&c.view));
     t.is("it has data", false);
     t.case("it has only a snapshot", restored, false);
     t.case("it has only a vote", |c| c.view.history = History::Voted, false);
