@@ -34,10 +34,10 @@ use tokio::task::JoinHandle as Task;
 use tokio::time::timeout;
 
 /// How long the node waits for open requests after it was asked to stop.
-const REQUESTS_TIMEOUT: Duration = Duration::from_secs(5);
+const SHUTDOWN_DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a stopping node waits for its error responses to reach the clients whose requests were
 /// still open when the node's event loop ended.
-const LAST_ERRORS_TIMEOUT: Duration = Duration::from_millis(500);
+const SHUTDOWN_ERROR_DELIVERY_TIMEOUT: Duration = Duration::from_millis(500);
 /// A joining node warns if no peer has connected within this time, and repeats the warning every
 /// [`NO_PEER_WARNING_INTERVAL`].
 const NO_PEER_WARNING_DELAY: Duration = Duration::from_secs(3);
@@ -273,14 +273,14 @@ impl Server {
     pub fn stop(mut self) -> BoxFuture<'static, Ended> {
         Box::pin(async move {
             let _ = self.stop.send(true);
-            let time = self.running.timeouts().extend(REQUESTS_TIMEOUT);
+            let time = self.running.timeouts().extend(SHUTDOWN_DRAIN_TIMEOUT);
             let finished = timeout(time, &mut self.http).await.is_ok();
             let ended = self.running.stop().await;
             if !finished {
                 tracing::warn!(
                     "the wait for client requests timed out at shutdown: those still open were answered with an error"
                 );
-                let _ = timeout(LAST_ERRORS_TIMEOUT, self.http).await;
+                let _ = timeout(SHUTDOWN_ERROR_DELIVERY_TIMEOUT, self.http).await;
             }
             ended
         })

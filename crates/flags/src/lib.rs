@@ -34,7 +34,7 @@ pub fn dependencies(name: TokenStream) -> TokenStream {
 /// `RECORDED_DEPENDENCIES` holds the versions of that check.
 #[doc(hidden)]
 #[proc_macro]
-pub fn dependency_note(name: TokenStream) -> TokenStream {
+pub fn changed_dependencies_note(name: TokenStream) -> TokenStream {
     let linked = dependencies::linked_crates(&compiler_flags(), &name.to_string()).unwrap_or_default();
     let recorded = std::env::var("RECORDED_DEPENDENCIES").unwrap_or_default();
     TokenTree::from(Literal::string(&dependencies::dependency_difference_note(&linked, &recorded))).into()

@@ -9,7 +9,7 @@ use super::messages::{
     RevisionRequest, SnapshotResponse, StatusResponse,
 };
 use super::outbox::Outbox;
-use super::slow_reader::{READ_TIMEOUT, until_version_compacted};
+use super::slow_reader::{READ_TIMEOUT, wait_for_large_compaction};
 use super::status::{Code, STOPPED, Status};
 use super::{MINOR_VERSION, VERSION};
 use crate::service::{BackupFormat, Consistency, MemberState};
@@ -162,7 +162,7 @@ async fn send_snapshot_part(call: &Call, outbox: &Outbox, blob: Vec<u8>, remaini
         let _pending = call.share.count_pending_message(call.share.pools.reservable_bytes());
         tokio::join!(
             sleep(READ_TIMEOUT),
-            until_version_compacted(call.service(), || call.service().backups.is_at_concurrency_limit())
+            wait_for_large_compaction(call.service(), || call.service().backups.is_at_concurrency_limit())
         );
     };
     let sent =

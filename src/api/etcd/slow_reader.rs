@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 
 /// How often the node checks whether a partly sent response keeps compacted data in memory, and
 /// whether its client is still reading.
-const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+const SLOW_READER_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// A response that keeps compacted data in memory may be aborted once its client has read nothing
 /// for this long.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(30);
@@ -74,10 +74,10 @@ impl ChunkSource for SharedResponse {
 /// Waits until compactions since the start of this call have discarded a significant amount of the
 /// store's history. A response that was begun before would keep that data in memory. Also returns
 /// as soon as the periodically called `should_stop` returns true.
-pub(super) async fn until_version_compacted(service: &Service, should_stop: impl Fn() -> bool) {
+pub(super) async fn wait_for_large_compaction(service: &Service, should_stop: impl Fn() -> bool) {
     let mut before = service.store_summary().await;
     loop {
-        sleep(CHECK_INTERVAL).await;
+        sleep(SLOW_READER_CHECK_INTERVAL).await;
         let pinned = service.store_summary().await.map_or(0, |now| {
             let then = *before.get_or_insert(now);
             if now.compacted > then.revision {
@@ -137,7 +137,7 @@ async fn release_memory_when_needed(
     share: Arc<ConnectionMemoryShare>,
 ) -> Option<()> {
     let started_at = Instant::now();
-    until_version_compacted(&service, || {
+    wait_for_large_compaction(&service, || {
         response.strong_count() == 0 || pinned_resource.is_needed_by_other_request(service.memory())
     })
     .await;
@@ -146,14 +146,14 @@ async fn release_memory_when_needed(
             let response = response.upgrade()?;
             let mut unread = response.lock();
             let idle_time = unread.last_read_at.elapsed();
-            if idle_time >= CHECK_INTERVAL || started_at.elapsed() >= READ_TIMEOUT {
+            if idle_time >= SLOW_READER_CHECK_INTERVAL || started_at.elapsed() >= READ_TIMEOUT {
                 unread.reservation = share.reserve(unread.bytes);
             }
             if unread.reservation.is_some() {
                 break;
             }
             let timeout = if pinned_resource.is_needed_by_other_request(service.memory()) {
-                CHECK_INTERVAL
+                SLOW_READER_CHECK_INTERVAL
             } else {
                 READ_TIMEOUT
             };
@@ -161,7 +161,7 @@ async fn release_memory_when_needed(
                 return unread.rest.take().map(drop);
             }
         }
-        sleep(CHECK_INTERVAL).await;
+        sleep(SLOW_READER_CHECK_INTERVAL).await;
     }
     while response.upgrade()?.copy_chunk() {
         yield_now().await;

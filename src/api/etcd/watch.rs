@@ -12,7 +12,7 @@ use super::inbox::RequestReceiver;
 use super::kv::key_range;
 use super::messages::{WatchCreateRequest, WatchResponse};
 use super::outbox::Outbox;
-use super::slow_reader::{READ_TIMEOUT, until_version_compacted};
+use super::slow_reader::{READ_TIMEOUT, wait_for_large_compaction};
 use super::status::{COMPACTED, STALLED, Status};
 use super::watch_requests::{Request, RequestQueue};
 use crate::api::body;
@@ -443,7 +443,7 @@ impl WatchStream<'_> {
         let mut bytes = 0;
         let mut _copied = None;
         let mut outdated = (wanted.pinned_resource() != PinnedResource::Nothing)
-            .then(|| Box::pin(until_version_compacted(self.call.service(), || false)));
+            .then(|| Box::pin(wait_for_large_compaction(self.call.service(), || false)));
         while let Some(page) = wanted.next_page() {
             let _pending = self.call.share.count_pending_message(page.iter().map(event_len).sum());
             for event in page {

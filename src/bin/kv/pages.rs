@@ -15,7 +15,7 @@ const FIRST_PAGE_KEYS: u64 = 32;
 const PAGE_KEYS_MAX: u64 = 10_000;
 /// The maximum factor by which a page grows over the previous one. After a failure, a page shrinks
 /// by this factor.
-const GROWTH_FACTOR: u64 = 8;
+const PAGE_GROWTH_FACTOR: u64 = 8;
 /// The target size of a page, in bytes of keys and values. The number of keys that is requested is
 /// adjusted after each page to approach this size.
 const PAGE_TARGET_BYTES: u64 = 4 << 20;
@@ -23,7 +23,7 @@ const PAGE_TARGET_BYTES: u64 = 4 << 20;
 const PATH_BYTES_MAX: usize = 4000;
 /// The maximum number of attempts to read a page, except for the first page, which is not retried.
 /// Together with the pauses between them, the attempts take longer than a leader election.
-const ATTEMPTS_MAX: u32 = 10;
+const PAGE_READ_ATTEMPTS_MAX: u32 = 10;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// The key `\0`. As in etcd, a range that starts with it begins at the smallest key, and a range
 /// that ends with it has no upper bound.
@@ -137,7 +137,7 @@ impl PageReader<'_> {
                 let count = entries.len() as u64;
                 let bytes: usize = entries.iter().map(|entry| entry.key.len() + entry.val.len()).sum();
                 let fitting = PAGE_TARGET_BYTES * count / (bytes as u64).max(1);
-                self.page_key_limit = fitting.clamp(1, PAGE_KEYS_MAX.min(GROWTH_FACTOR * self.page_key_limit));
+                self.page_key_limit = fitting.clamp(1, PAGE_KEYS_MAX.min(PAGE_GROWTH_FACTOR * self.page_key_limit));
                 self.remaining_query.start = successor(&last.key);
                 self.remaining_query.limit = self.remaining_query.limit.saturating_sub(count);
             }
@@ -153,14 +153,14 @@ impl PageReader<'_> {
                 Ok(mut body) => return Ok(body.pointer_mut("/responses/0/get").map(Value::take).unwrap_or(body)),
                 // Retry only after the first page has been read. If the first page fails, the
                 // endpoints are probably wrong.
-                Err(Failure::Refused(_)) if self.has_read_first_page && attempt < ATTEMPTS_MAX => {
+                Err(Failure::Refused(_)) if self.has_read_first_page && attempt < PAGE_READ_ATTEMPTS_MAX => {
                     thread::park_timeout(RETRY_PAUSE)
                 }
                 Err(failure) => return Err(failure),
             }
             // Ask for fewer keys. The page size was based on earlier values, and if the next values
             // are much larger, the request may have timed out.
-            self.page_key_limit = self.page_key_limit.div_ceil(GROWTH_FACTOR);
+            self.page_key_limit = self.page_key_limit.div_ceil(PAGE_GROWTH_FACTOR);
             attempt += 1;
         }
     }

@@ -95,7 +95,7 @@ fn to_flag_value(flag: Flag, value: &Yaml) -> Result<String, String> {
 
 /// Returns whether `key` counts as set. etcd treats null, and most empty values, like an absent
 /// key. `text` is `value` in its command-line form.
-fn is_given(key: &str, value: &Yaml, text: &str) -> bool {
+fn is_key_set(key: &str, value: &Yaml, text: &str) -> bool {
     match value {
         Yaml::Null => false,
         Yaml::List(elements) if !elements.is_empty() => true,
@@ -143,7 +143,7 @@ fn read_section(section: &str, map: &Yaml, values: &mut FlagValues, warnings: &m
             // etcd reads an option that belongs to a section only inside that section. So a value
             // from a section overrides a top-level key for the same flag.
             let is_overridden = section.is_empty() && values.contains_key(flag.name);
-            if is_given(key, value, &text) && !is_overridden {
+            if is_key_set(key, value, &text) && !is_overridden {
                 values.insert(flag.name, text);
             }
         } else if path == "client-transport-security.skip-client-san-verification" {

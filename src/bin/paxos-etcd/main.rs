@@ -59,7 +59,7 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    if let Err(error) = start_output(&mut flags) {
+    if let Err(error) = start_log_writers(&mut flags) {
         let _ = writeln!(io::stderr(), "paxos-etcd: cannot start a thread for the log: {error}");
         return ExitCode::FAILURE;
     }
@@ -72,7 +72,7 @@ fn main() -> ExitCode {
 }
 
 /// Starts the log writers for the targets in `--log-outputs`.
-fn start_output(flags: &mut Flags) -> io::Result<()> {
+fn start_log_writers(flags: &mut Flags) -> io::Result<()> {
     let mut files = Vec::new();
     let mut has_stdout = false;
     let mut has_stderr = false;

@@ -84,7 +84,7 @@ pub(crate) async fn prepare(
         (Outcome::Resumed, _) => read_bootstrap(&found.paths.new, flags)?
             .ok_or("cannot resume the interrupted recovery, because the recovered store has disappeared")?,
         (Outcome::Seeded { is_alone }, _) => {
-            let data = found.etcd.take().map_or_else(|| directory.read_seed(), Ok)?;
+            let data = found.etcd.take().map_or_else(|| directory.open_moved_etcd_db(), Ok)?;
             let member =
                 founder::initial_member_from_etcd_data(found.etcd.insert(data), is_alone, flags, options.limits())?;
             left_out = member.left_out;

@@ -151,7 +151,9 @@ impl PlanExecution<'_> {
                     // store. `Step::FillNewStore` checks the real size, before the new store is
                     // activated.
                     Some(new) => (new.state.snapshot.machine.current_keys_disk_bytes(), self.unfinished_store_bytes()),
-                    None => (self.inputs.seed_bytes, self.etcd_data().freed_bytes(self.etcd_directory())),
+                    None => {
+                        (self.inputs.seed_bytes, self.etcd_data().bytes_freed_by_deleting_wal(self.etcd_directory()))
+                    }
                 };
                 let needed = required_free_bytes(bytes);
                 let free = free_bytes(nearest_existing_ancestor(self.target_directory())).saturating_add(freed);
@@ -242,7 +244,7 @@ impl PlanExecution<'_> {
                 files::remove(&new.join(ORIGIN_FILE))?;
             }
             Step::ForgetSurvivor => files::remove(&new.join(ORIGIN_FILE))?,
-            Step::LinkSeed => self.etcd_data().link_seed(self.etcd_directory())?,
+            Step::LinkSeed => self.etcd_data().link_db_into_restore_directory(self.etcd_directory())?,
             Step::BlockEtcd => placeholders::block_etcd(self.target_directory())?,
             Step::ClearEtcd => self.etcd_data().remove_original_files(self.etcd_directory())?,
             Step::DiscardSeed => {

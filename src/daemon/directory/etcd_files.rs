@@ -25,8 +25,8 @@ const RESTORE_DIRECTORY: &str = "restore";
 const INITIAL_MEMBERS_FILE: &str = "restore/cluster.json";
 /// The subdirectory of `member` that preserves etcd's original files. etcd can use it as a data
 /// directory.
-const PRESERVED_DIRECTORY: &str = "before-swap";
-const UNFINISHED_PRESERVED_DIRECTORY: &str = "before-swap.new";
+const ETCD_ORIGINALS_DIRECTORY: &str = "before-swap";
+const ETCD_ORIGINALS_STAGING_DIRECTORY: &str = "before-swap.new";
 
 /// Where an etcd `db` comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -88,7 +88,7 @@ fn restored_cluster(wal: &Path) -> Option<RestoredCluster> {
 }
 
 /// Locks etcd's `db`. Fails if etcd is running, since etcd holds the same lock.
-fn lock(db: &Path, wal: &Path) -> Result<File, String> {
+fn lock_etcd_db(db: &Path, wal: &Path) -> Result<File, String> {
     let file = File::open(db).map_err(|error| format!("{} cannot be read: {error}", db.display()))?;
     // Check the WAL's lock, too: during a defragmentation, etcd briefly releases the `db`, but not
     // the WAL.
@@ -115,13 +115,13 @@ impl EtcdDirectory {
 
     /// Locks the etcd `db` file that an earlier start has moved to `member/restore`, and reads the
     /// initial members that belong to it.
-    pub fn read_seed(&self) -> Result<EtcdData, String> {
+    pub fn open_moved_etcd_db(&self) -> Result<EtcdData, String> {
         let recorded =
             fs::read(self.member.join(INITIAL_MEMBERS_FILE)).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
         let cluster = recorded.or_else(|| restored_cluster(&self.wal));
         let cluster = cluster.ok_or_else(|| self.refusal(&format!("member/{INITIAL_MEMBERS_FILE} cannot be read")))?;
         let db = self.seed().file;
-        let _lock = lock(&db, &self.wal).map_err(|why| self.refusal(&why))?;
+        let _lock = lock_etcd_db(&db, &self.wal).map_err(|why| self.refusal(&why))?;
         Ok(EtcdData { cluster, db, origin: DbOrigin::EarlierStart, _lock })
     }
 
@@ -173,7 +173,7 @@ impl EtcdDirectory {
         if !has_data(&snap)? && !has_data(wal)? && !has_data(&member.join("wal"))? {
             return Ok((without_data, None));
         }
-        let _lock = lock(&db, wal).map_err(refuse)?;
+        let _lock = lock_etcd_db(&db, wal).map_err(refuse)?;
         let (cluster, origin) = match restored_cluster(wal) {
             Some(cluster) => (cluster, DbOrigin::Restore),
             None => (RestoredCluster::from_single_member_files(&db, wal).map_err(refuse)?, DbOrigin::OnlyMember),
@@ -191,7 +191,7 @@ impl EtcdData {
     /// Returns how many bytes become free on the store's file system when etcd's WAL is deleted
     /// during the conversion of the directory. This is 0 unless `etcdutl snapshot restore` created
     /// the directory.
-    pub(super) fn freed_bytes(&self, directory: &EtcdDirectory) -> u64 {
+    pub(super) fn bytes_freed_by_deleting_wal(&self, directory: &EtcdDirectory) -> u64 {
         let freed = wal_files(&directory.wal).into_iter().filter(|_| self.is_restored());
         let device = directory.member.metadata().ok().map(|it| it.dev());
         let freed = freed.filter_map(|file| file.metadata().ok()).filter(|file| Some(file.dev()) == device);
@@ -200,9 +200,12 @@ impl EtcdData {
 
     /// Hard-links the `db` into `member/restore`. For a single-member cluster, also links all of
     /// etcd's files into a directory that preserves them.
-    pub(super) fn link_seed(&self, EtcdDirectory { path, member, wal }: &EtcdDirectory) -> io::Result<()> {
+    pub(super) fn link_db_into_restore_directory(
+        &self,
+        EtcdDirectory { path, member, wal }: &EtcdDirectory,
+    ) -> io::Result<()> {
         let [snap, restore, aside] =
-            ["snap", RESTORE_DIRECTORY, UNFINISHED_PRESERVED_DIRECTORY].map(|name| member.join(name));
+            ["snap", RESTORE_DIRECTORY, ETCD_ORIGINALS_STAGING_DIRECTORY].map(|name| member.join(name));
         files::remove(&aside)?;
         files::remove(&restore)?;
         files::create_folder(&restore)?;
@@ -227,9 +230,9 @@ impl EtcdData {
         // If release 0.3.0 began to convert this etcd directory, only the WAL lists the initial
         // members. Save the list before the WAL is deleted.
         files::write(&member.join(INITIAL_MEMBERS_FILE), &serde_json::to_vec(&self.cluster)?)?;
-        let aside = member.join(UNFINISHED_PRESERVED_DIRECTORY);
+        let aside = member.join(ETCD_ORIGINALS_STAGING_DIRECTORY);
         if aside.exists() {
-            let kept = files::unused_path(member, PRESERVED_DIRECTORY);
+            let kept = files::unused_path(member, ETCD_ORIGINALS_DIRECTORY);
             files::rename(&aside, &kept)?;
             tracing::info!(path = %kept.display(), "etcd's original files are preserved in this directory");
         }
@@ -250,7 +253,11 @@ mod tests {
         let _lock = File::open(&db).unwrap();
         let data = EtcdData { cluster: RestoredCluster::default(), db, origin: DbOrigin::Restore, _lock };
         let freed = |member: &Path| {
-            data.freed_bytes(&EtcdDirectory { path: member.into(), member: member.into(), wal: wal.into() })
+            data.bytes_freed_by_deleting_wal(&EtcdDirectory {
+                path: member.into(),
+                member: member.into(),
+                wal: wal.into(),
+            })
         };
         assert!(freed(wal) > 0);
         assert_eq!(freed(Path::new("/dev")), 0);

@@ -5,7 +5,7 @@ use super::etcd_files::{EtcdData, EtcdDirectory};
 use super::origin::{ORIGIN_FILE, Origin};
 use super::survivor::{OldStore, Settings};
 use crate::StoredOf;
-use crate::private_files::is_unfinished;
+use crate::private_files::is_temporary_file_name;
 use crate::storage::disk::peek_locked;
 use crate::storage::identity::Identity;
 use paxos_model::mvcc::Mvcc;
@@ -67,7 +67,8 @@ pub(crate) struct RecoveredStoreInfo {
 /// Returns whether `data` holds a store. Files that a failed start wrote before it created the
 /// store do not count.
 pub fn has_store(data: &Path) -> bool {
-    let precedes_store = |file: fs::DirEntry| file.file_name() == BOOTSTRAP_FILE || is_unfinished(&file.file_name());
+    let precedes_store =
+        |file: fs::DirEntry| file.file_name() == BOOTSTRAP_FILE || is_temporary_file_name(&file.file_name());
     match fs::read_dir(data) {
         Ok(mut files) => !files.all(|it| it.is_ok_and(precedes_store)),
         Err(error) => error.kind() != ErrorKind::NotFound,

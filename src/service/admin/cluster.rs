@@ -167,7 +167,7 @@ impl Cluster {
             // A concurrent request may have raised the level first.
             Ok(Done::Set { settings: Some(settings), .. }) => Ok(settings),
             Ok(other) => Err(Error::unexpected(&other)),
-            Err(Error::Unknown(Unknown::NoAnswer, _)) => Err(Error::write_unknown(
+            Err(Error::Unknown(Unknown::NoAnswer, _)) => Err(Error::unknown_write_outcome(
                 "timed out waiting for all nodes to confirm that they support the next level; a node may be hung. \
                  `kv upgrade status` shows which one",
             )),
@@ -225,7 +225,7 @@ impl Cluster {
                 (None, _) if retry_at == context.deadline => {
                     // The outcome is unknown: a hung node may still take over when it resumes.
                     let who = to.map_or("no other node took".into(), |to| format!("node {to} did not take"));
-                    return Err(Error::write_unknown(&format!(
+                    return Err(Error::unknown_write_outcome(&format!(
                         "{who} over in time: the intended leader may be down, or may still have to catch up"
                     )));
                 }

@@ -387,16 +387,16 @@ impl Cluster {
             }
         };
         if self.node.within_sliding_deadline(context, pin!(complete)).await.is_none() {
-            return Err(Error::write_unknown(
+            return Err(Error::unknown_write_outcome(
                 "timed out while waiting for a membership change to complete; repeat the command",
             ));
         }
         // A removed node receives no more log entries, so it cannot learn from the log that its
         // removal is complete. Its peers notify it instead.
         match Some(to_node_id(self.node.about.node)).filter(|_| self.node.is_removed()) {
-            Some(own) if *desired != Desired::Gone(own) => {
-                Err(Error::write_unknown("this node was removed during the change; repeat the request at another node"))
-            }
+            Some(own) if *desired != Desired::Gone(own) => Err(Error::unknown_write_outcome(
+                "this node was removed during the change; repeat the request at another node",
+            )),
             removed => Ok(removed),
         }
     }

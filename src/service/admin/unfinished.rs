@@ -113,7 +113,7 @@ impl PendingMembershipChange {
             // An earlier step has already been applied. Report an unknown outcome, because any
             // other error would tell the caller that nothing was changed.
             _ if has_begun => {
-                Error::write_unknown(&format!("the membership change was started, but did not finish: {error}"))
+                Error::unknown_write_outcome(&format!("the membership change was started, but did not finish: {error}"))
             }
             _ => error,
         }

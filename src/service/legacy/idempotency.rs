@@ -254,7 +254,7 @@ impl Legacy {
                 // Replace the error's text, which would mention the deduplication table's internal
                 // session. The client does not know that session.
                 Error::Unknown(..) => {
-                    Error::write_unknown("no answer in time: repeat the request with the same idempotency key")
+                    Error::unknown_write_outcome("no answer in time: repeat the request with the same idempotency key")
                 }
                 _ => error,
             })?;

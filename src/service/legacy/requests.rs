@@ -64,7 +64,7 @@ pub(crate) fn convert_legacy_reply(reply: Reply) -> Result<Arc<Returned>, Error>
             let required = vec![Required::Read(KeyRange::one(answered.record.key.clone()))];
             Ok(Arc::new(Returned { revision: REVISION_OF_LEGACY_WRITES, required, ..write_result_to_reply(answered) }))
         }
-        _ => Err(Error::write_unknown(
+        _ => Err(Error::unknown_write_outcome(
             "the operation was answered before the feature level was raised, and that reply cannot be converted \
              to the new format",
         )),

@@ -23,7 +23,7 @@ macro_rules! with_check_status {
                 ": NOT checked as far as this binary can tell: it doesn't know whether `overflow-checks` is on"
             ),
             Some(true) if DIGEST_MATCHES_RECORD => concat!(
-                $($before,)* env!("PAXOS_PROTOCOL_TOLD"), compiler_flags::dependency_note!(paxos_model)
+                $($before,)* env!("PAXOS_PROTOCOL_TOLD"), compiler_flags::changed_dependencies_note!(paxos_model)
             ),
             _ => concat!($($before,)* env!("PAXOS_PROTOCOL_TOLD")),
         }

@@ -105,7 +105,7 @@ impl Node {
     ) -> Result<OutcomeOf<Mvcc>, Error> {
         self.check_serving()?;
         let no_outcome = match &operation {
-            Request::Write { .. } => Error::write_unknown,
+            Request::Write { .. } => Error::unknown_write_outcome,
             Request::Read(_) | Request::LocalRead(_) => Error::read_failed,
         };
         let in_session = matches!(operation, Request::Write { session: Some(_), .. });
@@ -126,7 +126,7 @@ impl Node {
             // The write was sent in the node's internal session, which has expired. The error does
             // not mention a session, since the client used none.
             Some(ClientAnswer::Outcome(Outcome::Unknown(Uncertainty::SessionExpired))) if !in_session => {
-                Err(Error::write_unknown("the node cannot determine whether the write was executed"))
+                Err(Error::unknown_write_outcome("the node cannot determine whether the write was executed"))
             }
             Some(ClientAnswer::Outcome(Outcome::Unknown(uncertainty))) => Err(uncertainty.into()),
             Some(ClientAnswer::Outcome(outcome @ (Outcome::Done(_) | Outcome::Answer { .. }))) => Ok(outcome),

@@ -161,14 +161,14 @@ impl Error {
     pub(crate) fn into_unknown_outcome(self) -> Error {
         match self {
             Error::Unavailable(..) => {
-                Error::write_unknown("the node could not determine in time whether the request was executed")
+                Error::unknown_write_outcome("the node could not determine in time whether the request was executed")
             }
             other => other,
         }
     }
 
     /// Returns the error for a write whose outcome is unknown.
-    pub(crate) fn write_unknown(why: &str) -> Error {
+    pub(crate) fn unknown_write_outcome(why: &str) -> Error {
         Unknown::NoAnswer.because(why)
     }
 
@@ -228,7 +228,7 @@ impl From<Refusal> for Error {
 impl From<Uncertainty> for Error {
     fn from(uncertainty: Uncertainty) -> Error {
         match uncertainty {
-            Uncertainty::Deadline => Error::write_unknown("no answer in time"),
+            Uncertainty::Deadline => Error::unknown_write_outcome("no answer in time"),
             Uncertainty::SessionExpired => {
                 Unknown::SessionLost.because("the session is not open: it has ended or never existed")
             }

@@ -21,7 +21,7 @@ impl UserChangeOutcome {
     pub(crate) fn into_result(self) -> Result<(), Error> {
         match self {
             UserChangeOutcome::Done => Ok(()),
-            UserChangeOutcome::Pending => Err(Error::write_unknown(
+            UserChangeOutcome::Pending => Err(Error::unknown_write_outcome(
                 "the change was applied, but may take another second to reach the other nodes",
             )),
             UserChangeOutcome::Unknown(error) => Err(error),

@@ -271,7 +271,7 @@ impl Store {
             Ok(value) => Ok(AtRevision { revision, repeated, value }),
             Err(error @ Error::Rejected(Rejection::IdempotencyKeyReused, _)) => Err(error),
             // The write was executed, so this failure must not look like a refusal to the client.
-            Err(error) => Err(Error::write_unknown(&format!(
+            Err(error) => Err(Error::unknown_write_outcome(&format!(
                 "the transaction was executed, but the records for the response could not be read ({error})"
             ))),
         }

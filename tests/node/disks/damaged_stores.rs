@@ -1,7 +1,7 @@
 //! Tests damaged data directories. `node` and `logcat` must refuse each with a clear error, without
 //! crashing and without changing a file.
 
-use paxos::private_files::is_unfinished;
+use paxos::private_files::is_temporary_file_name;
 use paxos::storage::disk::DiskStore;
 use paxos_harness::programs::program;
 use paxos_harness::{Cluster, until};
@@ -136,7 +136,7 @@ fn nobody_but_the_owner_of_a_data_directory_can_read_its_files() {
     let paths = || {
         let files = [&data, &trace].into_iter().filter_map(|directory| std::fs::read_dir(directory).ok()).flatten();
         // The kill may have left a temporary file, which was private from its creation.
-        let files = files.map(|file| file.expect("a file")).filter(|file| !is_unfinished(&file.file_name()));
+        let files = files.map(|file| file.expect("a file")).filter(|file| !is_temporary_file_name(&file.file_name()));
         files.map(|file| file.path()).chain([data.clone()])
     };
     paths().for_each(|path| std::fs::set_permissions(path, Permissions::from_mode(0o755)).expect("it is ours"));

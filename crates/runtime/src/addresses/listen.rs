@@ -23,7 +23,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(2);
 /// starts. The wait is bounded so that a wrong address is reported.
 const MISSING_ADDRESS_TIMEOUT: Duration = Duration::from_secs(30);
 /// While the node cannot listen, it logs an unchanged reason again only after this time.
-const LOG_INTERVAL: Duration = Duration::from_secs(30);
+const LISTEN_FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(30);
 /// How many connections may wait to be accepted.
 const BACKLOG: i32 = 1024;
 /// If the configured port is 0, how many times the node asks the system for a port until it gets
@@ -90,7 +90,7 @@ impl NodeSockets {
             let mut pause = BACKOFF_MIN;
             let mut logged: Option<(String, Instant)> = None;
             loop {
-                let why = match try_bind(config, index).await {
+                let why = match try_bind_node_sockets(config, index).await {
                     Ok(sockets) => return Ok(sockets),
                     Err(ListenError::Fatal(why)) => return Err(why),
                     Err(ListenError::AddressMissing(why)) if begun.elapsed() > MISSING_ADDRESS_TIMEOUT => {
@@ -98,7 +98,7 @@ impl NodeSockets {
                     }
                     Err(ListenError::AddressMissing(why) | ListenError::Unresolved(why)) => why,
                 };
-                if logged.as_ref().is_none_or(|(last, at)| *last != why || at.elapsed() > LOG_INTERVAL) {
+                if logged.as_ref().is_none_or(|(last, at)| *last != why || at.elapsed() > LISTEN_FAILURE_LOG_INTERVAL) {
                     tracing::warn!(%why, "cannot listen yet; trying again");
                     logged = Some((why, Instant::now()));
                 }
@@ -199,7 +199,7 @@ async fn try_bind_ports(ports: &[Port]) -> Result<NodeSockets, ListenError> {
     Ok(sockets)
 }
 
-async fn try_bind(config: &Options, index: usize) -> Result<NodeSockets, ListenError> {
+async fn try_bind_node_sockets(config: &Options, index: usize) -> Result<NodeSockets, ListenError> {
     let ports = config.serving.ports.clone();
     if !ports.is_empty() {
         return try_bind_ports(&ports).await;
@@ -243,7 +243,7 @@ type BoundSockets = (Listeners, Vec<Arc<UdpSocket>>);
 /// Listens at each address of `listen` that this host has. If the port is 0, it picks one port that
 /// is free at all of these addresses.
 fn listen_on(listen: &ListenAddress, whom: &str, datagrams: bool) -> Result<BoundSockets, ListenError> {
-    let mut listening = listen_once(listen, whom, datagrams);
+    let mut listening = try_listen_on_addresses(listen, whom, datagrams);
     if listen.addresses.iter().all(|address| address.port() == 0) {
         // Retry with another port if binding failed. The system picks a port that is free at the
         // first address, but that port may be in use at the other addresses.
@@ -251,13 +251,13 @@ fn listen_on(listen: &ListenAddress, whom: &str, datagrams: bool) -> Result<Boun
             if listening.is_ok() {
                 break;
             }
-            listening = listen_once(listen, whom, datagrams);
+            listening = try_listen_on_addresses(listen, whom, datagrams);
         }
     }
     listening
 }
 
-fn listen_once(listen: &ListenAddress, whom: &str, datagrams: bool) -> Result<BoundSockets, ListenError> {
+fn try_listen_on_addresses(listen: &ListenAddress, whom: &str, datagrams: bool) -> Result<BoundSockets, ListenError> {
     let mut addresses = listen.addresses.clone();
     // A configured `[::]` means all addresses of both IPv6 and IPv4, so bind `0.0.0.0` too.
     if let [SocketAddr::V6(only)] = *addresses

@@ -16,7 +16,7 @@ use tokio::time::sleep;
 /// The default quota leaves at least this many bytes of the machine's memory to other programs.
 const SYSTEM_RESERVE_BYTES: u64 = 384 << 20;
 /// How often the cgroup's limit is polled. The kernel sends no notification when it changes.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const CGROUP_LIMIT_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The limits that are in force, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -112,7 +112,7 @@ impl Gauge {
             // Use a blocking thread: to report a cgroup's statistics, the kernel sums them over all
             // descendant cgroups, which may be slow.
             let _ = spawn_blocking(move || self.update_limits()).await;
-            sleep(POLL_INTERVAL).await;
+            sleep(CGROUP_LIMIT_POLL_INTERVAL).await;
         }
     }
 
@@ -155,7 +155,7 @@ impl Gauge {
     /// for lack of memory.
     pub async fn wait_for_limit_above(self, bytes: u64) {
         while self.system_limit() <= bytes {
-            sleep(POLL_INTERVAL).await;
+            sleep(CGROUP_LIMIT_POLL_INTERVAL).await;
         }
         self.0.has_refused_load.store(false, Relaxed);
     }

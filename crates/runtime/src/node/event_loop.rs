@@ -375,7 +375,7 @@ impl<M: Hosted> EventLoop<M> {
                     )
                     .into());
                 }
-                Err(RecvTimeoutError::Timeout) => self.router.clients().end_overdue(now()),
+                Err(RecvTimeoutError::Timeout) => self.router.clients().time_out_overdue_requests(now()),
             }
         }
     }

@@ -170,7 +170,7 @@ impl<M: Hosted> NodeHandle<M> {
         request: RequestOf<M>,
         timeout_ms: u32,
     ) -> Result<oneshot::Receiver<ClientAnswer<M>>, Overloaded> {
-        let (number, answer) = self.clients.begin_for(waiter, &request, timeout_ms, now())?;
+        let (number, answer) = self.clients.begin_with_waiter(waiter, &request, timeout_ms, now())?;
         if is_alone
             && is_quick_request::<M>(&request)
             && let Some(idle_loop) = self.shared.try_lock_idle()

@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 
 /// The minimum age of a snapshot before it is replaced early. A busy node replaces it sooner
 /// anyway.
-const SNAPSHOT_AGE_MIN: Duration = Duration::from_secs(2);
+const STALE_SNAPSHOT_AGE_MIN: Duration = Duration::from_secs(2);
 /// The replica takes a snapshot ahead of schedule only if that frees at least this many bytes of
 /// memory, and at least a 16th of the state's size.
-const FREED_BYTES_MIN: u64 = 2 << 20;
+const EARLY_SNAPSHOT_FREED_BYTES_MIN: u64 = 2 << 20;
 
 /// Decides when a new snapshot would free enough memory to be worth taking early.
 pub(super) struct StaleSnapshotDetector {
@@ -48,12 +48,12 @@ impl StaleSnapshotDetector {
                 log_bytes: 0,
             };
         }
-        let is_old_enough = now >= self.seen_at + SNAPSHOT_AGE_MIN;
+        let is_old_enough = now >= self.seen_at + STALE_SNAPSHOT_AGE_MIN;
         let Some(needed_bytes) = applied.machine.state_bytes().filter(|_| is_old_enough) else { return false };
         let entries = state.durable.log.range(self.counted_slot..applied.applied);
         self.log_bytes += entries.map(|(_, entry)| entry_bytes::<M>(entry) as u64).sum::<u64>();
         self.counted_slot = applied.applied;
         let held_bytes = snapshot.machine.state_bytes().unwrap_or(0) + self.log_bytes;
-        held_bytes >= needed_bytes + FREED_BYTES_MIN.max(needed_bytes / 16)
+        held_bytes >= needed_bytes + EARLY_SNAPSHOT_FREED_BYTES_MIN.max(needed_bytes / 16)
     }
 }

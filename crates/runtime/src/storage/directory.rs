@@ -62,7 +62,7 @@ const DATA_DIRECTORY_FILES: [&str; 11] = [
 /// directory.
 pub(super) fn make_private(path: &Path) -> io::Result<()> {
     private_files::adopt(path, |name| {
-        DATA_DIRECTORY_FILES.contains(&name) || private_files::is_unfinished(name.as_ref())
+        DATA_DIRECTORY_FILES.contains(&name) || private_files::is_temporary_file_name(name.as_ref())
     })
 }
 

@@ -125,7 +125,7 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
         {
             return Ok(());
         }
-        self.files.lmdb.free_buffers();
+        self.files.lmdb.free_page_buffers();
         let committed = self.storage.commit(&mut self.files, value);
         self.last_committed = committed.is_ok().then(|| value.clone());
         committed.map_err(|fault| SaveError::from_fault(&self.files.path, fault))
@@ -187,7 +187,7 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
     }
 
     fn while_idle(&mut self) {
-        self.files.lmdb.free_buffers();
+        self.files.lmdb.free_page_buffers();
         if let Err(fault) = self.storage.while_idle(&mut self.files) {
             self.last_committed = None;
             tracing::error!(error = %SaveError::from_fault(&self.files.path, fault), "a checkpoint (a background write from the journal to LMDB) has failed");

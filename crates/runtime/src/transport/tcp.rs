@@ -50,10 +50,10 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The initial timeout for connecting and for the reply to the handshake. It is short, so that a
 /// lost reply leads to a quick retry. It doubles after each attempt that times out, up to
 /// [`HANDSHAKE_TIMEOUT`], so that a slow peer is still reached. Any other outcome resets it.
-const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
-/// The timeout for the reply to a handshake is [`ANSWER_TIMEOUT`] plus this many round-trip times,
+const INITIAL_HANDSHAKE_REPLY_TIMEOUT: Duration = Duration::from_millis(500);
+/// The timeout for the reply to a handshake is [`INITIAL_HANDSHAKE_REPLY_TIMEOUT`] plus this many round-trip times,
 /// as measured on the last connection to the peer.
-const HANDSHAKE_ROUND_TRIPS: u32 = 3;
+const HANDSHAKE_TIMEOUT_ROUND_TRIPS: u32 = 3;
 /// The first pause between two attempts to connect. It doubles up to [`BACKOFF_MAX`].
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
@@ -74,13 +74,13 @@ pub(crate) fn queues(book: &Arc<AddressBook>, pins: &Arc<Pins>, memory: Gauge) -
     let task_book = book.clone();
     let pins = pins.clone();
     PeerQueues::new(book, memory, move |node, address, end| {
-        tokio::spawn(send_to(node, address, end, task_book.clone(), pins.clone()));
+        tokio::spawn(run_peer_sender(node, address, end, task_book.clone(), pins.clone()));
     })
 }
 
 /// Connects to one peer, and sends what is queued for it. Connects again whenever the connection
 /// breaks. Ends when the queue is closed.
-async fn send_to(
+async fn run_peer_sender(
     node: u64,
     mut address: String,
     mut queue: PeerQueueReceiver,
@@ -89,7 +89,7 @@ async fn send_to(
 ) {
     let mut name = HostName::new(address.clone());
     let mut pause = BACKOFF_MIN;
-    let mut answer_timeout = ANSWER_TIMEOUT;
+    let mut answer_timeout = INITIAL_HANDSHAKE_REPLY_TIMEOUT;
     let mut reasons = DisconnectReasons::default();
     let arrived = pins.arrivals.signal_for(node);
     pins.roster.until_started().await;
@@ -101,11 +101,11 @@ async fn send_to(
     failures.increment(0);
     loop {
         let call = DialTarget { node, address: &address, is_probe: false };
-        let time = answer_timeout + HANDSHAKE_ROUND_TRIPS * links.round_trip(id(node));
+        let time = answer_timeout + HANDSHAKE_TIMEOUT_ROUND_TRIPS * links.round_trip(id(node));
         let dialed_at = Instant::now();
         let (why, moved_to) = match dial(call, &mut name, reached_at, time, &book, &pins).await {
             Ok(PeerConnection { stream, peer, at, failed }) => {
-                answer_timeout = ANSWER_TIMEOUT;
+                answer_timeout = INITIAL_HANDSHAKE_REPLY_TIMEOUT;
                 reasons.mark_connected();
                 reached_at = Some(at);
                 queue.connected_address.store(reached_at);
@@ -127,7 +127,7 @@ async fn send_to(
                 links.connected(id(node), peer.reads_probes);
                 let stalls = adjust_stall_timeout(stream.socket(), id(node), links.clone());
                 // Watch here for the peer's certificate or identity becoming invalid.
-                // `write_queued` cannot check that for each message, because other threads write to
+                // `write_queued_messages` cannot check that for each message, because other threads write to
                 // the connection while it sleeps.
                 let ended = tokio::select! {
                     biased;
@@ -135,7 +135,7 @@ async fn send_to(
                     refused = book.until_refused(&peer, &pins) => {
                         Err(io::Error::other(book.explain(&refused, &peer.hello, &pins)))
                     }
-                    ended = write_queued(stream, seal, &mut queue, peer.reads_delegations) => ended,
+                    ended = write_queued_messages(stream, seal, &mut queue, peer.reads_delegations) => ended,
                     never = stalls => match never {},
                 };
                 links.disconnected(id(node));
@@ -160,7 +160,7 @@ async fn send_to(
                 // even a distant peer. That matters if the peer has suspended its own work because
                 // of this node's handshakes: it resumes when they stop arriving.
                 answer_timeout = (2 * if timed_out { answer_timeout } else { dialed_at.elapsed() })
-                    .clamp(ANSWER_TIMEOUT, HANDSHAKE_TIMEOUT);
+                    .clamp(INITIAL_HANDSHAKE_REPLY_TIMEOUT, HANDSHAKE_TIMEOUT);
                 (why, pins.roster.address_after(node, &address, &book))
             }
         };
@@ -186,7 +186,7 @@ async fn send_to(
 /// Sends the messages in `queue` over `stream`. While the queue is empty, the threads that produce
 /// messages may write to the connection directly (see `direct_writer.rs`). Returns `Ok` when the
 /// queue is closed. Fails when the connection breaks.
-async fn write_queued(
+async fn write_queued_messages(
     stream: MaybeTlsStream<TcpStream>,
     seal: Seal,
     queue: &mut PeerQueueReceiver,
@@ -252,7 +252,7 @@ async fn write_queued(
 /// The incoming connections: one for each peer, and at most [`STRANGERS_MAX`] that have not
 /// completed their handshake.
 #[derive(Default)]
-struct Connections {
+struct IncomingConnections {
     next: u64,
     /// The connections that are still in their handshake, by number, so that the oldest comes
     /// first.
@@ -261,7 +261,7 @@ struct Connections {
     peers: BTreeMap<Id, (u64, JoinHandle<()>)>,
 }
 
-impl Connections {
+impl IncomingConnections {
     /// Adds a new incoming connection. If too many connections are still in their handshake, aborts
     /// the task of the oldest of them and returns that task.
     fn add(&mut self, number: u64, task: JoinHandle<()>) -> Option<JoinHandle<()>> {
@@ -295,7 +295,7 @@ impl Connections {
 }
 
 /// When the listener ends, all its connections are closed.
-impl Drop for Connections {
+impl Drop for IncomingConnections {
     fn drop(&mut self) {
         let tasks = self.in_handshake.values().chain(self.peers.values().map(|(_, task)| task));
         tasks.for_each(JoinHandle::abort);
@@ -307,7 +307,7 @@ struct ListenerState<M: Hosted> {
     book: Arc<AddressBook>,
     pins: Arc<Pins>,
     node: NodeHandle<M>,
-    connections: Mutex<Connections>,
+    connections: Mutex<IncomingConnections>,
 }
 
 /// Accepts connections from peers until the task is aborted.

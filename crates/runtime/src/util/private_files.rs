@@ -32,7 +32,7 @@ const TEMPORARY_SUFFIX: &str = ".part";
 /// Returns whether `name` is the temporary name that a [`NewFile`] has until it is complete. A
 /// killed process leaves such a file behind, and nothing depends on the file.
 #[doc(hidden)]
-pub fn is_unfinished(name: &OsStr) -> bool {
+pub fn is_temporary_file_name(name: &OsStr) -> bool {
     name.to_str().is_some_and(|name| name.starts_with(TEMPORARY_PREFIX) && name.ends_with(TEMPORARY_SUFFIX))
 }
 

@@ -500,7 +500,7 @@ impl<M: Hosted> ReplicaDriver<M> {
             }
         }
         self.raise_replies_max_if_needed(now);
-        self.router.clients().end_overdue(now);
+        self.router.clients().time_out_overdue_requests(now);
     }
 
     /// Postpones `timer` if the links or the disks need more time. Returns whether it did.
@@ -636,7 +636,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         let timer = if self.is_stalled() { None } else { self.timers.next_expiry() };
         let probe = self.space.next_probe().filter(|_| !self.awaits_disk);
         let heartbeat = self.router.outbound.lock().held_heartbeat_deadline();
-        [timer, probe, heartbeat, self.router.clients().next_due()].into_iter().flatten().min()
+        [timer, probe, heartbeat, self.router.clients().next_timeout_at()].into_iter().flatten().min()
     }
 
     pub(super) fn state(&self) -> &State<M> {

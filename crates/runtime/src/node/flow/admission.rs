@@ -109,11 +109,12 @@ impl WriteCapacity {
         let round = conditions.quorum_round_time(members);
         let speed = |peer| Reverse(conditions.link(peer).bandwidth_out().unwrap_or(u64::MAX));
         let peer = conditions
-            .limiting_peer(members, speed)
+            .quorum_bottleneck_peer(members, speed)
             .or(members.voters().all(|it| it == conditions.id).then_some(conditions.id))?;
         let options = &conditions.options;
-        let slowest_disk =
-            conditions.limiting_peer(members, |peer| Reverse(conditions.disk_budget_bytes(peer))).unwrap_or(peer);
+        let slowest_disk = conditions
+            .quorum_bottleneck_peer(members, |peer| Reverse(conditions.disk_budget_bytes(peer)))
+            .unwrap_or(peer);
         let disk_budget =
             conditions.disk_budget_bytes(slowest_disk).min(options.window_bytes_max.saturating_mul(3) / 2);
         let writes_max = options.batch_max.saturating_mul(UNANSWERED_WRITES_WINDOW_MULTIPLE * options.window as usize);

@@ -13,9 +13,9 @@ use std::time::{Duration, Instant};
 /// An idle node sends a probe to measure each link once per this many firings of the resend timer.
 pub(super) const IDLE_PROBE_INTERVAL_TICKS: u32 = 4;
 /// TCP needs about this many round trips to recover a packet that is lost twice.
-pub(super) const STALL_ROUND_TRIPS: u32 = 4;
+pub(super) const TCP_LOSS_RECOVERY_ROUND_TRIPS: u32 = 4;
 /// TCP's minimum retransmission timeout, plus a margin.
-const RETRANSMISSION_TIME: Duration = Duration::from_millis(300);
+const TCP_RETRANSMISSION_TIMEOUT: Duration = Duration::from_millis(300);
 /// The target for how long client data may wait in the send queues of a saturated link.
 const VALUE_QUEUE_TIME_MAX: Duration = Duration::from_millis(300);
 
@@ -39,7 +39,7 @@ impl LinkAndDiskConditions {
         self.commits.running_since.map_or(Duration::ZERO, |at| time_since(Some(at), self.now))
     }
 
-    pub(super) fn disk_hangs(&self) -> bool {
+    pub(super) fn is_disk_hung(&self) -> bool {
         self.running_commit_time() > self.commits.hang_timeout()
     }
 
@@ -48,7 +48,7 @@ impl LinkAndDiskConditions {
     pub(super) fn sync_time(&self, node: Id) -> Duration {
         let own = || {
             let peak = self.commits.peak.filter(|(_, until)| self.now < *until).map(|(time, _)| time);
-            let running = (!self.disk_hangs()).then(|| self.running_commit_time());
+            let running = (!self.is_disk_hung()).then(|| self.running_commit_time());
             self.commits.usual_duration().max(peak.max(running).unwrap_or_default())
         };
         self.link(node).probe().map_or_else(own, |probe| probe.load.sync.get()).min(COMMIT_TIME_MAX)
@@ -61,17 +61,17 @@ impl LinkAndDiskConditions {
     }
 
     /// Returns the longest time for which a healthy link to `peer` can be silent.
-    pub(super) fn silence_max(&self, peer: Id) -> Duration {
-        RETRANSMISSION_TIME
+    pub(super) fn healthy_link_silence_max(&self, peer: Id) -> Duration {
+        TCP_RETRANSMISSION_TIMEOUT
             + IDLE_PROBE_INTERVAL_TICKS * self.options.resend
-            + STALL_ROUND_TRIPS * self.link(peer).round_trip()
+            + TCP_LOSS_RECOVERY_ROUND_TRIPS * self.link(peer).round_trip()
     }
 
     /// Whether data gets through to and from `peer`, as far as this node can determine.
     pub(super) fn reaches(&self, peer: Id) -> bool {
         let link = self.link(peer);
         let quiet = link.probe().map(|probe| probe.quiet.get().max(time_since(link.last_byte_at, self.now)));
-        link.is_connected && quiet.is_none_or(|quiet| quiet < self.silence_max(peer))
+        link.is_connected && quiet.is_none_or(|quiet| quiet < self.healthy_link_silence_max(peer))
     }
 
     /// Returns the target latency of a write while the link to `peer` is saturated. Having this
@@ -99,14 +99,15 @@ impl LinkAndDiskConditions {
     /// Whether the queueing delay to `peer` exceeds the expected `backlog` by so much that further
     /// values should be held back.
     pub(super) fn is_congested(&self, peer: Id, backlog: Duration) -> bool {
-        self.link(peer).queue_time(self.now) > backlog + self.silence_max(peer) + 4 * self.target_latency(peer)
+        self.link(peer).queue_time(self.now)
+            > backlog + self.healthy_link_silence_max(peer) + 4 * self.target_latency(peer)
             && self.reaches(peer)
     }
 
     /// Returns the peer that limits the speed of the best quorum. That quorum consists of the
     /// reachable voters with the lowest `cost`, and the result is the one among them with the
     /// highest cost. Returns `None` if this node is a quorum by itself, or reaches no voter.
-    pub(super) fn limiting_peer<T: Ord>(&self, members: &Configuration, cost: impl Fn(Id) -> T) -> Option<Id> {
+    pub(super) fn quorum_bottleneck_peer<T: Ord>(&self, members: &Configuration, cost: impl Fn(Id) -> T) -> Option<Id> {
         let needed = members.voters().count() / 2 + usize::from(!members.is_voter(self.id));
         let mut peers: Vec<Id> = members.voters().filter(|peer| self.reaches(*peer)).collect();
         peers.sort_by_key(|peer| cost(*peer));
@@ -115,7 +116,7 @@ impl LinkAndDiskConditions {
 
     /// Returns the time of a round trip to the fastest quorum, plus a sync.
     pub(super) fn quorum_round_time(&self, members: &Configuration) -> Duration {
-        self.round_time(self.limiting_peer(members, |peer| self.round_time(peer)).unwrap_or(self.id))
+        self.round_time(self.quorum_bottleneck_peer(members, |peer| self.round_time(peer)).unwrap_or(self.id))
     }
 }
 

@@ -3,7 +3,7 @@
 //! does the [`Backoff`] after failed elections. The timer restarts while bytes keep arriving from
 //! the awaited leader or candidate.
 
-use super::conditions::{LinkAndDiskConditions, STALL_ROUND_TRIPS};
+use super::conditions::{LinkAndDiskConditions, TCP_LOSS_RECOVERY_ROUND_TRIPS};
 use super::links::time_since;
 use super::probe::PeerRole;
 use crate::machine::Hosted;
@@ -116,12 +116,13 @@ impl ElectionTimer {
             // A leader keeps sending heartbeats while it syncs its disk, so the timeout is extended
             // only by the network delay, not by the sync time.
             (Role::Following, Some(leader)) => {
-                with_backoff(STALL_ROUND_TRIPS * conditions.link(leader.node).round_trip())
+                with_backoff(TCP_LOSS_RECOVERY_ROUND_TRIPS * conditions.link(leader.node).round_trip())
             }
             (Role::Polling { .. }, _) => self.random_timeout + conditions.quorum_round_time(members),
             _ => {
                 let round_trip = |peer| conditions.link(peer).round_trip();
-                let with_queues = conditions.limiting_peer(members, round_trip).map(round_trip).unwrap_or_default();
+                let with_queues =
+                    conditions.quorum_bottleneck_peer(members, round_trip).map(round_trip).unwrap_or_default();
                 with_backoff(ELECTION_DURATION_IN_ROUNDS * conditions.quorum_round_time(members).max(with_queues))
             }
         };

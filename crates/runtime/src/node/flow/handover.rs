@@ -88,7 +88,7 @@ impl<M: Hosted> FlowControl<M> {
         // `LinkAndDiskConditions::reaches` would be misleading here: it relies on the voter's last
         // status report (probe), which may date from before the voter restarted.
         let is_down = !link.is_connected
-            || time_since(link.last_byte_at, conditions.now) >= conditions.silence_max(voter)
+            || time_since(link.last_byte_at, conditions.now) >= conditions.healthy_link_silence_max(voter)
             || link.role() == Some(PeerRole::Hanging);
         let is_behind = self.outbound.lock().peers_by_lag(true).any(|peer| peer == voter)
             || conditions.is_congested(voter, self.capacity.backlog);

@@ -169,7 +169,7 @@ impl<M: Hosted> FlowControl<M> {
         // writes waiting until they are refused.
         let bytes = if self.capacity.writes_min > 1 { bytes - largest } else { bytes };
         let fits = bytes < self.capacity.budget || writes < self.capacity.writes_min.into();
-        fits && !self.conditions.disk_hangs() && writes < writes_max
+        fits && !self.conditions.is_disk_hung() && writes < writes_max
     }
 
     /// Returns a change that raises the cluster setting `replies_max`, if the default is about to
@@ -193,7 +193,7 @@ impl<M: Hosted> FlowControl<M> {
         let is_sending = |peer| {
             links::time_since(conditions.link(peer).last_large_byte_at, conditions.now) <= 2 * conditions.options.resend
         };
-        let next_hop = self.route.next_hop.filter(|peer| conditions.reaches(*peer) && !conditions.disk_hangs());
+        let next_hop = self.route.next_hop.filter(|peer| conditions.reaches(*peer) && !conditions.is_disk_hung());
         next_hop.is_some_and(|peer| is_sending(peer) || state.source.is_some_and(is_sending))
     }
 
@@ -316,7 +316,8 @@ impl<M: Hosted> FlowControl<M> {
         self.capacity = measured.unwrap_or_else(|| WriteCapacity::leaderless(members, conditions));
         self.capacity.backlog = self.capacity.backlog.max(draining);
         let WriteCapacity { round, backlog, bandwidth, .. } = self.capacity;
-        let peer = conditions.limiting_peer(members, |peer| conditions.round_time(peer)).unwrap_or(conditions.id);
+        let peer =
+            conditions.quorum_bottleneck_peer(members, |peer| conditions.round_time(peer)).unwrap_or(conditions.id);
         let base_round_trip = conditions.link(peer).base_round_trip;
         let window = state.executor.window(&conditions.options);
         let sync = conditions.round_time(peer) - base_round_trip;
@@ -403,7 +404,7 @@ impl<M: Hosted> FlowControl<M> {
     /// probe.
     pub(super) fn due_probes(&mut self, state: &State<M>, now: Instant) -> Vec<(Id, Vec<u8>)> {
         let role = match (&state.role, state.following) {
-            _ if self.conditions.disk_hangs() => PeerRole::Hanging,
+            _ if self.conditions.is_disk_hung() => PeerRole::Hanging,
             (Role::Leading(leader), _) => PeerRole::Leader(leader.ballot),
             (Role::Preparing(proposer), _) => PeerRole::Candidate(proposer.ballot),
             (_, Some(leader)) if self.route.next_hop == Some(leader.node) && self.conditions.reaches(leader.node) => {

@@ -44,10 +44,10 @@ const OVERLOAD_WAIT_MAX: Duration = Duration::from_secs(2);
 ///
 /// This complements the count of refused writes, which reacts too slowly to large writes. Large
 /// writes have long deadlines, so the queue would be very long before the first one is refused.
-const LONG_WAIT_TIME: Duration = Duration::from_secs(8);
+const OVERLOAD_QUEUE_WAIT_THRESHOLD: Duration = Duration::from_secs(8);
 /// A write whose client no longer waits for the answer is dropped if it has been queued for this
 /// long. Before that, it is still passed to the replica.
-const ABANDONED_WAIT_MAX: Duration = Duration::from_millis(500);
+const ABANDONED_WRITE_QUEUE_TIME_MAX: Duration = Duration::from_millis(500);
 /// The maximum size of an urgent request: a read, lease renewal or administrative operation, which
 /// bypasses the queue of ordinary writes.
 const URGENT_BYTES_MAX: usize = 64 << 10;
@@ -104,7 +104,7 @@ struct PendingRequest<M: Hosted> {
     queued_at: Option<Instant>,
     bytes: usize,
     waiter: Waiter,
-    /// Whether the request was queued for at least [`ABANDONED_WAIT_MAX`] before it was passed to
+    /// Whether the request was queued for at least [`ABANDONED_WRITE_QUEUE_TIME_MAX`] before it was passed to
     /// the replica.
     has_waited_long: bool,
     /// When the request was passed to the replica. If `None`, it was certainly not executed.
@@ -211,7 +211,7 @@ impl<M: Hosted> RequestTable<M> {
         self.bytes_at_first_long_wait =
             self.bytes_at_first_long_wait.or(Some(queued_bytes)).filter(|_| waited > OVERLOAD_WAIT_MAX);
         if is_growing
-            && waited > LONG_WAIT_TIME.max(self.request_time)
+            && waited > OVERLOAD_QUEUE_WAIT_THRESHOLD.max(self.request_time)
             && self.bytes_at_first_long_wait.is_some_and(|before| queued_bytes > 2 * before)
         {
             self.count_refusals(OVERLOAD_REFUSALS_MIN);
@@ -240,7 +240,7 @@ impl<M: Hosted> RequestTable<M> {
 
     /// Whether `write`, which was queued at `since`, has waited so long that it would probably miss
     /// its deadline. Executing it would then waste capacity.
-    fn is_too_late(&self, write: &PendingRequest<M>, since: Instant, now: Instant) -> bool {
+    fn would_miss_deadline(&self, write: &PendingRequest<M>, since: Instant, now: Instant) -> bool {
         let is_half_over = |end: Instant| since + (end - since) / 2 <= now;
         let Waiter::Sliding(sliding) = write.waiter else { return is_half_over(write.deadline) };
         // Estimate how long this write would take from how long the replica has already been
@@ -300,13 +300,13 @@ impl<M: Hosted> PendingRequests<M> {
         timeout_ms: u32,
         now: Instant,
     ) -> Result<(u64, oneshot::Receiver<ClientAnswer<M>>), Overloaded> {
-        self.begin_for(Waiter::Detached, request, timeout_ms, now)
+        self.begin_with_waiter(Waiter::Detached, request, timeout_ms, now)
     }
 
     /// Like [`PendingRequests::begin`], but `waiter` says whether the request's deadline may move,
     /// and whether its client can give up.
     #[doc(hidden)]
-    pub fn begin_for(
+    pub fn begin_with_waiter(
         &self,
         waiter: Waiter,
         request: &RequestOf<M>,
@@ -416,8 +416,8 @@ impl<M: Hosted> PendingRequests<M> {
             table.record_dequeued(number);
             return None;
         };
-        let wait_max = if waiting.is_abandoned() { ABANDONED_WAIT_MAX } else { wait_max };
-        let has_waited_too_long = |since| now - since >= wait_max || table.is_too_late(waiting, since, now);
+        let wait_max = if waiting.is_abandoned() { ABANDONED_WRITE_QUEUE_TIME_MAX } else { wait_max };
+        let has_waited_too_long = |since| now - since >= wait_max || table.would_miss_deadline(waiting, since, now);
         if waiting.deadline <= now || waiting.queued_at.is_some_and(has_waited_too_long) {
             let waiting = table.remove(number)?;
             table.count_refusals(overload_weight(waiting.bytes));
@@ -433,7 +433,7 @@ impl<M: Hosted> PendingRequests<M> {
         let previous_due = waiting.due();
         waiting.admitted_at = Some(now);
         let waited = waiting.queued_at.map_or(Duration::ZERO, |at| now.saturating_duration_since(at));
-        waiting.has_waited_long = waited >= ABANDONED_WAIT_MAX;
+        waiting.has_waited_long = waited >= ABANDONED_WRITE_QUEUE_TIME_MAX;
         let due = waiting.due();
         let budgeted_bytes = waiting.budgeted_bytes();
         let queued_bytes = table.queued_bytes + table.api_queue_bytes;
@@ -478,15 +478,15 @@ impl<M: Hosted> PendingRequests<M> {
         }
     }
 
-    /// Returns the next time at which [`PendingRequests::end_overdue`] has a request to answer.
-    pub(crate) fn next_due(&self) -> Option<Instant> {
+    /// Returns the next time at which [`PendingRequests::time_out_overdue_requests`] has a request to answer.
+    pub(crate) fn next_timeout_at(&self) -> Option<Instant> {
         self.table.lock().due.first().map(|(at, _)| *at)
     }
 
     /// Answers the requests whose deadline has passed. A request that is still queued is refused.
     /// For an admitted one the outcome is unknown: it may have been executed while its answer still
     /// waits for the disk.
-    pub(crate) fn end_overdue(&self, now: Instant) {
+    pub(crate) fn time_out_overdue_requests(&self, now: Instant) {
         let mut table = self.table.lock();
         while let Some((at, number)) = table.due.first().copied()
             && at <= now

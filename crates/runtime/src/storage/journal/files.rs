@@ -127,7 +127,7 @@ impl<M: Hosted> Disk<M> for StoreFiles<M> {
     }
 
     fn commit(&mut self, value: &StoredOf<M>, class: SpaceClass, sectors: usize) -> Result<(), Fault> {
-        let committed = self.lmdb.commit_with_class(class, value, sectors);
+        let committed = self.lmdb.commit_with_space_class(class, value, sectors);
         #[cfg(test)]
         {
             self.skips_journal &= committed.is_err();

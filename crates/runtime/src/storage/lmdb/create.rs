@@ -13,7 +13,7 @@ use crate::storage::directory::{LOCK_FILE, sync};
 use crate::storage::identity::Identity;
 use crate::storage::space::reserve::SMALL_COMMIT_BYTES;
 use crate::storage::{BOOTSTRAP_FILE, NEW_TOKEN_FILE, OpenError, journal};
-use crate::util::private_files::{self, is_unfinished};
+use crate::util::private_files::{self, is_temporary_file_name};
 use std::fs;
 use std::io::{ErrorKind, Write};
 use std::path::Path;
@@ -73,7 +73,7 @@ pub(crate) fn check_no_leftover_files(path: &Path) -> Result<(), OpenError> {
         let is_expected = name == LOCK_FILE
             || name == NEW_TOKEN_FILE
             || name == BOOTSTRAP_FILE
-            || is_unfinished(&name)
+            || is_temporary_file_name(&name)
             || name == journal::FILE && journal::is_unused(path).map_err(unusable)?;
         if entry.file_type().map_err(unusable)?.is_file() && !is_expected {
             let why = format!(

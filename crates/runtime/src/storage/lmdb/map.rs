@@ -44,17 +44,21 @@ pub(crate) fn environment(path: &Path, bytes_max: Option<usize>) -> Result<Env<W
 
 /// Like [`environment`], but returns LMDB's error unchanged.
 pub(crate) fn map(path: &Path, bytes_max: Option<usize>) -> heed::Result<Env<WithoutTls>> {
-    map_with(path, bytes_max, !is_on_copy_on_write_file_system(path))
+    open_environment_with(path, bytes_max, !is_on_copy_on_write_file_system(path))
 }
 
 /// Opens the store in `path` for reading, and changes no file. The caller's lock on the directory
 /// keeps writers out.
-pub(crate) fn map_locked(path: &Path, _lock: &Lock) -> Result<Env<WithoutTls>, OpenError> {
-    map_with(path, None, false).map_err(|error| OpenError::from_lmdb(path, error))
+pub(crate) fn open_environment_under_lock(path: &Path, _lock: &Lock) -> Result<Env<WithoutTls>, OpenError> {
+    open_environment_with(path, None, false).map_err(|error| OpenError::from_lmdb(path, error))
 }
 
 #[allow(unsafe_code, reason = "LMDB maps its file, and the lock ensures that no other process changes it")]
-fn map_with(path: &Path, bytes_max: Option<usize>, has_reader_table: bool) -> heed::Result<Env<WithoutTls>> {
+fn open_environment_with(
+    path: &Path,
+    bytes_max: Option<usize>,
+    has_reader_table: bool,
+) -> heed::Result<Env<WithoutTls>> {
     let mut options = EnvOpenOptions::new().read_txn_without_tls();
     options.max_dbs(TABLES_MAX).max_readers(READERS_MAX);
     let mut flags = EnvFlags::empty();
@@ -98,7 +102,7 @@ pub(crate) fn commit_durably(env: &Env<WithoutTls>, txn: RwTxn) -> heed::Result<
 }
 
 /// Opens the store in `path` for reading, while another process may be writing it.
-pub(crate) fn map_concurrently(path: &Path) -> Result<Env<WithoutTls>, OpenError> {
+pub(crate) fn open_environment_for_concurrent_read(path: &Path) -> Result<Env<WithoutTls>, OpenError> {
     if !is_on_copy_on_write_file_system(path) {
         return environment(path, None);
     }
@@ -129,12 +133,12 @@ fn clone_data_file(path: &Path) -> io::Result<tempfile::TempDir> {
 /// so this function overwrites it. That is safe: no process can be using the page, and the table
 /// holds no stored data.
 pub(crate) fn allocate_reader_table(path: &Path) -> io::Result<()> {
-    const BYTES: usize = 8192;
+    const READER_TABLE_BYTES: usize = 8192;
     const PAGE_BYTES: usize = 4096;
     let mut options = fs::File::options();
     options.create(true).read(true).write(true).truncate(false);
     let file = private_files::open(&mut options, &path.join(READER_TABLE_FILE))?;
-    for at in (0..BYTES as u64).step_by(PAGE_BYTES) {
+    for at in (0..READER_TABLE_BYTES as u64).step_by(PAGE_BYTES) {
         if file.read_at(&mut [0; PAGE_BYTES], at).is_err_and(|error| error.raw_os_error() == Some(libc::EIO)) {
             tracing::warn!(
                 "an unreadable page of LMDB's reader table {READER_TABLE_FILE} is written again, with zeros. \
@@ -143,8 +147,10 @@ pub(crate) fn allocate_reader_table(path: &Path) -> io::Result<()> {
             file.write_all_at(&[0; PAGE_BYTES], at)?;
         }
     }
-    match platform::allocate(&file, 0, BYTES as u64) {
-        Err(Errno::OPNOTSUPP) if file.metadata()?.len() < BYTES as u64 => file.write_all_at(&[0; BYTES], 0),
+    match platform::allocate(&file, 0, READER_TABLE_BYTES as u64) {
+        Err(Errno::OPNOTSUPP) if file.metadata()?.len() < READER_TABLE_BYTES as u64 => {
+            file.write_all_at(&[0; READER_TABLE_BYTES], 0)
+        }
         Err(Errno::OPNOTSUPP) => Ok(()),
         allocated => Ok(allocated?),
     }

@@ -56,8 +56,8 @@ use upgrade::upgrade;
 /// A transaction is large if it changes the size of the store by at least this many bytes.
 const LARGE_TRANSACTION_BYTES: u64 = 16 << 20;
 /// How long LMDB may keep its page buffers after a large transaction, in case another follows.
-const BUFFER_RETENTION: Duration = Duration::from_secs(5);
-const CLOSED_MESSAGE: &str = "LMDB was closed, and could not be reopened yet";
+const PAGE_BUFFER_RETENTION_TIME: Duration = Duration::from_secs(5);
+const ENVIRONMENT_CLOSED_MESSAGE: &str = "LMDB was closed, and could not be reopened yet";
 
 /// The LMDB environment of a store, open for writing.
 struct Environment {
@@ -181,7 +181,7 @@ impl<M: Hosted> LmdbStore<M> {
     }
 
     fn environment(&self) -> Result<&Environment, OpenError> {
-        let closed = || OpenError::NoRoom(self.path.clone(), CLOSED_MESSAGE.into());
+        let closed = || OpenError::NoRoom(self.path.clone(), ENVIRONMENT_CLOSED_MESSAGE.into());
         self.environment.as_ref().ok_or_else(closed)
     }
 
@@ -283,7 +283,7 @@ impl<M: Hosted> LmdbStore<M> {
     /// (the write-ahead log) to LMDB do not count.
     ///
     /// The commit empties the journal. If the journal is a ring buffer, `sectors` is its new size.
-    pub(super) fn commit_with_class(
+    pub(super) fn commit_with_space_class(
         &mut self,
         class: SpaceClass,
         value: &StoredOf<M>,
@@ -301,7 +301,7 @@ impl<M: Hosted> LmdbStore<M> {
             Err(HandledFailure { has_deleted_reserve: true, .. })
                 if class < SpaceClass::Values && !self.is_unusable() =>
             {
-                self.commit_with_class(class, value, sectors)
+                self.commit_with_space_class(class, value, sectors)
             }
             Err(failure) => Err(failure.fault),
         }
@@ -429,8 +429,9 @@ impl<M: Hosted> LmdbStore<M> {
 
     /// Frees the page buffers of a large transaction. LMDB keeps up to 512 MiB of them for reuse,
     /// until its environment is closed.
-    pub(super) fn free_buffers(&mut self) {
-        if self.checkpoint.is_none() && self.last_large_commit.take_if(|at| at.elapsed() >= BUFFER_RETENTION).is_some()
+    pub(super) fn free_page_buffers(&mut self) {
+        if self.checkpoint.is_none()
+            && self.last_large_commit.take_if(|at| at.elapsed() >= PAGE_BUFFER_RETENTION_TIME).is_some()
         {
             // The store remembers the number of its last transaction, to notice if another process
             // changes the file. Reopening would replace that number with the one in the file and
@@ -453,7 +454,7 @@ impl<M: Hosted> LmdbStore<M> {
         self.measure_disk();
         // Report a closed environment as `Fault::Full`, because `Storage` handles that fault by
         // reopening the environment. Any other fault would stop the node.
-        let closed = || TransactionFailure::Other(Fault::Full(CLOSED_MESSAGE.into()));
+        let closed = || TransactionFailure::Other(Fault::Full(ENVIRONMENT_CLOSED_MESSAGE.into()));
         let Environment { env, tables } = self.environment.as_ref().ok_or_else(closed)?;
         let before = self.committed.clone().unwrap_or_default();
         let format = self.format_with(value);

@@ -1,7 +1,7 @@
 //! Reads a store that another process may be writing.
 
 use super::file_names::FILE;
-use super::map::{allocate_reader_table, map_concurrently, map_locked};
+use super::map::{allocate_reader_table, open_environment_for_concurrent_read, open_environment_under_lock};
 use super::open_check::{decode_identity, find_unnumbered_commit, verify_despite_concurrent_writer};
 use super::schema::{self, Tables};
 use crate::StoredOf;
@@ -70,7 +70,8 @@ fn try_read_store<M: Hosted, T>(
     read_journal: &mut impl FnMut(&Identity, Start, bool) -> Result<T, OpenError>,
 ) -> Result<Option<PeekedStore<M, T>>, OpenError> {
     let damaged = |why| OpenError::Damaged(path.into(), why);
-    let env = lock.map_or_else(|| map_concurrently(path), |lock| map_locked(path, lock))?;
+    let env = lock
+        .map_or_else(|| open_environment_for_concurrent_read(path), |lock| open_environment_under_lock(path, lock))?;
     let txn = env.read_txn().map_err(|error| OpenError::from_lmdb(path, error))?;
     // A node may start during this read and upgrade the store's format. The identity names the
     // format, so read it in the same transaction as the durable state.

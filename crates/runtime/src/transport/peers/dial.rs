@@ -34,10 +34,10 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
 /// The handshake timeout of a node that has restored a snapshot and has not voted yet.
 const INITIAL_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A connection is closed if sent data stays unacknowledged, or the peer's receive window stays
-/// full, for this time plus [`STALL_ROUND_TRIPS`] round trips. TCP by itself would retry for a
+/// full, for this time plus [`TCP_LOSS_RECOVERY_ROUND_TRIPS`] round trips. TCP by itself would retry for a
 /// quarter of an hour, with ever longer pauses, and so notice the end of an outage much too late.
 const STALL_TIMEOUT: Duration = Duration::from_secs(3);
-const STALL_ROUND_TRIPS: u32 = 10;
+const TCP_LOSS_RECOVERY_ROUND_TRIPS: u32 = 10;
 
 /// Returns a future that keeps adjusting, to the measured round trip to `peer`, how long data sent
 /// on `socket` may stay unacknowledged: see [`STALL_TIMEOUT`]. The future never completes.
@@ -49,7 +49,7 @@ pub(crate) fn adjust_stall_timeout(
     let socket = socket2::SockRef::from(socket).try_clone();
     async move {
         let error = loop {
-            let limit = STALL_TIMEOUT + STALL_ROUND_TRIPS * links.round_trip(peer);
+            let limit = STALL_TIMEOUT + TCP_LOSS_RECOVERY_ROUND_TRIPS * links.round_trip(peer);
             let set = |socket| platform::set_stall_timeout(socket, limit).map_err(|error| error.kind());
             match socket.as_ref().map_err(io::Error::kind).and_then(set) {
                 Ok(()) => sleep(STALL_TIMEOUT / 3).await,

@@ -20,7 +20,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             durable.arriving = None;
             self.state.to_mut().source = None;
         }
-        self.count_lag(slot, &entry);
+        self.add_entry_to_transfer_backlogs(slot, &entry);
         let (effective_from, _) = self.all_configurations().latest();
         let saves_permissions = self.replica.mode.saves_permissions && !self.replica.measured.is_full;
         let permissions = saves_permissions.then(|| self.permissions_version());

@@ -63,7 +63,7 @@ impl<S: StateMachine> Comparison<S> {
 /// not depend on the compiler, so nodes from different builds can compare theirs.
 fn digest<S: StateMachine>(state: &Executor<S>, after: Option<&SnapshotKeyOf<S>>) -> (u64, Option<SnapshotKeyOf<S>>) {
     if const { matches!(S::ENCODING_FORMAT, EncodingFormat::Nameless) } {
-        return nameless_digest(state, after);
+        return digest_without_field_names(state, after);
     }
     let mut hasher = FnvHasher::default();
     let mut bytes = 0;
@@ -83,7 +83,7 @@ fn digest<S: StateMachine>(state: &Executor<S>, after: Option<&SnapshotKeyOf<S>>
 /// Like [`digest`], but hashes an encoding without field names, and ends the range by the encoded
 /// size instead of an estimated size. So renaming a field or changing a size estimate does not
 /// change the digest.
-fn nameless_digest<S: StateMachine>(
+fn digest_without_field_names<S: StateMachine>(
     state: &Executor<S>,
     after: Option<&SnapshotKeyOf<S>>,
 ) -> (u64, Option<SnapshotKeyOf<S>>) {

@@ -188,7 +188,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         let bytes_max = self.replica.measured.tail_bytes.unwrap_or(self.replica.options.tail_bytes);
         LaterPoint::TailMeasured.hit_if(self.replica.measured.tail.is_some());
         LaterPoint::TailBytesMeasured.hit_if(self.replica.measured.tail_bytes.is_some());
-        let tail = self.tail_start(slots_max, bytes_max);
+        let tail = self.first_retained_slot(slots_max, bytes_max);
         if needed.is_some_and(|slot| slot < tail) {
             CoveragePoint::LogKeptForOther.hit();
         }
@@ -213,7 +213,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
 
     /// Adds the size of `entry`, newly decided in `slot`, to the log backlog (the field `behind`)
     /// of each outgoing snapshot transfer whose receiver will need that entry.
-    pub(crate) fn count_lag(&mut self, slot: Slot, entry: &Entry<S::Command>) {
+    pub(crate) fn add_entry_to_transfer_backlogs(&mut self, slot: Slot, entry: &Entry<S::Command>) {
         if !self.state.serving.is_empty() {
             let bytes = entry_bytes::<S>(entry);
             for transfer in self.state.to_mut().serving.values_mut().filter(|transfer| transfer.needs() <= slot) {
@@ -231,7 +231,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Returns the first slot that stays in the log when the log is truncated. Of the entries that
     /// the snapshot covers, the log keeps the newest: at most `slots_max` entries and `bytes_max`
     /// bytes.
-    fn tail_start(&self, slots_max: u64, bytes_max: usize) -> Slot {
+    fn first_retained_slot(&self, slots_max: u64, bytes_max: usize) -> Slot {
         let durable = &self.state.durable;
         let slot = durable.snapshot.applied;
         let entries = durable.log.range(slot.saturating_sub(slots_max)..slot).rev();
@@ -255,7 +255,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// `src` sends no answer if it has no more entries. So, unlike `fetch`, this does not mark a
     /// request as outstanding (the flag `fetching`), and the next heartbeat that shows missing
     /// entries triggers another `Fetch` at once.
-    pub(crate) fn fetch_next(&mut self, src: Id) {
+    pub(crate) fn fetch_more_entries(&mut self, src: Id) {
         self.state.to_mut().fetching = false;
         self.send_fetch(src);
     }
@@ -490,7 +490,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             self.save();
         }
         if last {
-            self.fetch_next(src);
+            self.fetch_more_entries(src);
             self.restart_candidacy_if_members_changed(before);
             self.lead_if_promised();
         } else {

@@ -223,9 +223,12 @@ impl<'a> World<'a> {
         let Some(process) = &mut self.processes[node] else { return };
         let timeout = self.timeout.for_request(process.driver.timeouts(), bytes);
         let now = instant(self.now);
-        let Ok((number, answer)) =
-            process.router.clients().begin_for(self.timeout.waiter(), &request, timeout.as_millis() as u32, now)
-        else {
+        let Ok((number, answer)) = process.router.clients().begin_with_waiter(
+            self.timeout.waiter(),
+            &request,
+            timeout.as_millis() as u32,
+            now,
+        ) else {
             return self.observed.calls.push(call);
         };
         if is_urgent::<Mvcc>(&request) {

@@ -20,13 +20,13 @@ fn each_request_is_answered_once_and_the_counts_return_to_zero() {
     let (third, mut third_answer) =
         clients.insert(Waiter::FixedDeadline, now + 3 * SECOND, Some(now + 3 * SECOND), 10).unwrap();
     assert_eq!(clients.admit(second, now), Some(2 * SECOND));
-    assert_eq!(clients.next_due(), Some(now + SECOND));
-    clients.end_overdue(now + SECOND);
+    assert_eq!(clients.next_timeout_at(), Some(now + SECOND));
+    clients.time_out_overdue_requests(now + SECOND);
     assert_eq!(first_answer.try_recv(), Ok(ClientAnswer::Outcome(Outcome::Refused(Refusal::Deadline))));
     assert_eq!(clients.admit(first, now), None, "a request that was refused must not be executed");
-    clients.end_overdue(now + 2 * SECOND);
+    clients.time_out_overdue_requests(now + 2 * SECOND);
     assert!(second_answer.try_recv().is_err(), "the replica has a little longer to answer");
-    clients.end_overdue(now + 2 * SECOND + REPLICA_GRACE_TIME);
+    clients.time_out_overdue_requests(now + 2 * SECOND + REPLICA_GRACE_TIME);
     assert_eq!(second_answer.try_recv(), Ok(ClientAnswer::Interrupted));
     clients.answer(second, ClientAnswer::Full);
     clients.interrupt_admitted();
@@ -90,8 +90,8 @@ fn a_default_deadline_is_extended_once_and_a_detached_write_is_not_abandoned() {
         [fixed.0, extendable.0, extendable.0].map(|it| clients.extend(it, now, Some(9 * SECOND)).is_some()),
         [false, true, false]
     );
-    clients.end_overdue(now + 8 * SECOND);
-    assert_eq!((clients.waiting(), clients.next_due()), (1, Some(now + 9 * SECOND)));
+    clients.time_out_overdue_requests(now + 8 * SECOND);
+    assert_eq!((clients.waiting(), clients.next_timeout_at()), (1, Some(now + 9 * SECOND)));
 }
 
 #[test]
@@ -103,7 +103,7 @@ fn a_sliding_deadline_moves_with_each_advance_up_to_its_limit() {
         (1..100).find(|second| {
             let now = start + *second * SECOND;
             clients.tick(Timeouts::default(), &WriteQueues::default(), *second <= last_advance, now);
-            clients.end_overdue(now);
+            clients.time_out_overdue_requests(now);
             clients.waiting() == 0
         })
     };
@@ -134,7 +134,7 @@ fn waiting_requests_are_bounded_in_bytes() {
     let (small, _answer) = clients.insert(Waiter::FixedDeadline, at, Some(at), 1).expect("there is space in the queue");
     // `small` times out while admission is paused. So it stays in the loop's queue, and its
     // bytes still count towards the queue's limit.
-    clients.end_overdue(at);
+    clients.time_out_overdue_requests(at);
     assert_eq!(clients.insert(Waiter::FixedDeadline, at, Some(at), QUEUED_BYTES_MAX).err(), Some(Overloaded));
     assert_eq!(clients.admit(small, Instant::now()), None);
     clients.insert(Waiter::FixedDeadline, at, Some(at), QUEUED_BYTES_MAX).expect("there is space again");
