@@ -147,7 +147,7 @@ impl Cluster {
     }
 
     /// Lets a timer fire, if it is set.
-    fn time_out(&mut self, node: usize, timer: Timer) {
+    fn fire_timer(&mut self, node: usize, timer: Timer) {
         if self.timers[node].remove(&timer) {
             self.input(node, Input::Timeout(timer));
         }
@@ -161,7 +161,7 @@ impl Cluster {
                 self.input(dst.into(), Input::Deliver { src, msg });
             }
             match (0..REPLICAS).find(|node| self.timers[*node].contains(&Timer::Flush)) {
-                Some(node) => self.time_out(node, Timer::Flush),
+                Some(node) => self.fire_timer(node, Timer::Flush),
                 None => return,
             }
         }
@@ -181,7 +181,7 @@ fn main() -> ExitCode {
 
     // No replica leads yet. The election timer of node 0 is the first to fire, so node 0 asks the
     // others for their promises and then leads.
-    cluster.time_out(0, Timer::Election);
+    cluster.fire_timer(0, Timer::Election);
     cluster.run();
 
     // Every node takes requests and forwards them to the leader.
@@ -198,7 +198,7 @@ fn main() -> ExitCode {
     println!("node 2: how many apples? -> {outcome:?}");
 
     // The leader's next heartbeat tells the other replicas how far the log is decided.
-    cluster.time_out(0, Timer::Resend);
+    cluster.fire_timer(0, Timer::Resend);
     cluster.run();
 
     let expected = BTreeMap::from([("apples".into(), 12), ("pears".into(), 3), ("plums".into(), 7)]);

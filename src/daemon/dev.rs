@@ -8,7 +8,7 @@ use super::signals::Signals;
 use super::started_with::absolute;
 use crate::checked_build;
 use crate::first_token;
-use crate::join_command::word;
+use crate::join_command::shell_quote;
 use crate::metrics;
 use crate::private_files::create_directory;
 use crate::server::{Server, Sockets};
@@ -196,7 +196,8 @@ impl DevCluster {
             return;
         }
         log.push(&format!(r#"Write a first key: curl {url}/kvstore/hello -X PUT -d '{{"val": "world"}}'"#));
-        let endpoint = if first == DEFAULT_ADDRESS { String::new() } else { format!(" --endpoint {}", word(&url)) };
+        let endpoint =
+            if first == DEFAULT_ADDRESS { String::new() } else { format!(" --endpoint {}", shell_quote(&url)) };
         // If the `kv` binary is installed under another name, such as `paxos-kv`, `log.push`
         // substitutes that name in this hint.
         log.push(&format!("Read it with `kv get hello{endpoint}`."));
@@ -204,7 +205,7 @@ impl DevCluster {
 
     fn print_credentials(&self, token: &str, root: &Path, addresses: &[SocketAddr]) {
         let ca = root.join(TLS_DIRECTORY).join("ca.pem");
-        let ca = word(&absolute(&ca).display().to_string());
+        let ca = shell_quote(&absolute(&ca).display().to_string());
         let urls: Vec<String> = addresses.iter().map(|address| self.url(*address)).collect();
         print_line(format_args!("export PAXOS_TOKEN={token} PAXOS_CA={ca} PAXOS_ENDPOINTS={}", urls.join(",")));
         print_line(format_args!("curl --cacert {ca} -H \"Authorization: Bearer {token}\" {}/kvstore/", urls[0]));

@@ -19,30 +19,30 @@ pub(super) const FIRST_LEVEL_WITH_PLACEHOLDERS: u32 = 4;
 
 /// The name of the first segment of a WAL.
 const FIRST_WAL_SEGMENT: &str = "0000000000000000-0000000000000000.wal";
-const SNAP_CONTENTS: &str = "This directory belongs to paxos-etcd. This file keeps etcd from starting on it.\n";
+const SNAP_PLACEHOLDER_TEXT: &str = "This directory belongs to paxos-etcd. This file keeps etcd from starting on it.\n";
 /// The contents of the placeholder for `snap/db`. The placeholder is recognised by this text, so
 /// the text must not change.
-const DB_CONTENTS: &str = "This file is not a database, and a copy of it is NOT A BACKUP.\n\
+const DB_PLACEHOLDER_TEXT: &str = "This file is not a database, and a copy of it is NOT A BACKUP.\n\
     This directory belongs to paxos-etcd, which keeps its data in member/paxos.\n\
     To back up a running member: etcdctl snapshot save FILE\n\
     To back up a stopped member: paxos-kv backup --data DATA-DIR FILE\n";
 
 /// Returns whether `file` is the placeholder for a `db` or for a WAL segment.
 pub fn is_placeholder(file: &Path) -> bool {
-    files::has_contents(file, DB_CONTENTS.as_bytes())
+    files::has_contents(file, DB_PLACEHOLDER_TEXT.as_bytes())
         || file.ends_with(FIRST_WAL_SEGMENT) && files::has_contents(file, b"")
 }
 
 /// Atomically writes a placeholder that makes etcd fail to start on the directory `member`. The
 /// placeholder replaces etcd's `snap/db`, if there is one.
-pub fn block_etcd(member: &Path) -> io::Result<()> {
+pub fn prevent_etcd_start(member: &Path) -> io::Result<()> {
     let snap = member.join("snap");
     // If etcd failed to start here, it may have left an empty `snap` directory.
     let _ = fs::remove_dir(&snap);
     if snap.is_dir() {
-        files::write(&snap.join("db"), DB_CONTENTS.as_bytes())
+        files::write(&snap.join("db"), DB_PLACEHOLDER_TEXT.as_bytes())
     } else {
-        files::write(&snap, SNAP_CONTENTS.as_bytes())
+        files::write(&snap, SNAP_PLACEHOLDER_TEXT.as_bytes())
     }
 }
 
@@ -53,7 +53,7 @@ pub(super) fn create(member: &Path) -> io::Result<()> {
     files::remove(&new)?;
     if !snap.is_dir() {
         files::create_folder(&new)?;
-        files::write(&new.join("db"), DB_CONTENTS.as_bytes())?;
+        files::write(&new.join("db"), DB_PLACEHOLDER_TEXT.as_bytes())?;
         match renameat_with(CWD, &new, CWD, &snap, RenameFlags::EXCHANGE) {
             Ok(()) => files::remove(&new)?,
             // Not every file system can swap two paths atomically. Fall back to removing the old

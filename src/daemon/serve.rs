@@ -19,7 +19,7 @@ use crate::trace::Trace;
 use crate::transport::pins::Pins;
 use clap::Args;
 use metrics_exporter_prometheus::PrometheusHandle;
-use paxos_runtime::advice::Setup;
+use paxos_runtime::advice::NodeSetup;
 use paxos_runtime::cluster::repair::Repair;
 use paxos_runtime::errors::Failure;
 use paxos_runtime::memory::Gauge;
@@ -170,7 +170,7 @@ pub async fn run_node_with_signals(
         check_start_preconditions(&config, local_node, overrides, false),
     )
     .await?;
-    let setup = Setup::from_options(
+    let setup = NodeSetup::from_options(
         &config,
         index,
         local_node.number(),

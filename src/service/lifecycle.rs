@@ -10,7 +10,7 @@ use super::assembly::Service;
 use super::node::{INTERNAL_OPERATION_TIMEOUT, Node};
 use paxos_model::identity::Fence;
 use paxos_model::mvcc::LabelKind;
-use paxos_runtime::advice::Setup;
+use paxos_runtime::advice::NodeSetup;
 use paxos_runtime::node::Consistency;
 use std::sync::Arc;
 use std::time::Duration;
@@ -115,7 +115,8 @@ impl Service {
         loop {
             let is_removed = node.is_removed();
             if is_removed && !was_removed {
-                let steps = node.deployment.refused_stores.setup.get().map(Setup::add).unwrap_or_default();
+                let steps =
+                    node.deployment.refused_stores.setup.get().map(NodeSetup::add_member_steps).unwrap_or_default();
                 tracing::warn!(
                     "the member has been permanently removed from the cluster. If you want it back, {steps}"
                 );

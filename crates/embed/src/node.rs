@@ -4,7 +4,7 @@ use crate::health::{HealthMonitor, describe_failure};
 use crate::shared::SharedMachine;
 use crate::{Config, Error, Handle, Session, Ticket};
 use paxos_runtime::addresses::NodeSockets;
-use paxos_runtime::advice::Setup;
+use paxos_runtime::advice::NodeSetup;
 use paxos_runtime::cluster::Member;
 use paxos_runtime::cluster::recovery::{RETIRED_FILE, retired_for};
 use paxos_runtime::machine::Hosted;
@@ -132,7 +132,7 @@ impl<M: Hosted> Node<M> {
             let (store, pins) = open_directory::<SharedMachine<M>>(&options, index, number, ticket.is_some(), false)
                 .map_err(|failure| StartError::Storage(describe_failure(failure)))?;
             ticket.map_or(Ok(()), |ticket| ticket.save(directory)).map_err(StartError::Storage)?;
-            let mut setup = Setup::unknown(number);
+            let mut setup = NodeSetup::unknown(number);
             setup.is_embedded = true;
             pins.refused.setup.get_or_init(|| setup);
             Running::launch(

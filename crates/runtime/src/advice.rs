@@ -22,7 +22,7 @@ pub const EMBEDDED_LOST_DISK_ADVICE: &str = "If the cluster serves your data wit
     the directory of a survivor, or `Node::restore` with a backup";
 
 /// Quotes `text`, if necessary, so that a shell reads it as one word.
-pub fn word(text: &str) -> String {
+pub fn shell_quote(text: &str) -> String {
     let is_plain = |char: char| char.is_ascii_alphanumeric() || "._:/-".contains(char);
     let needs_no_quotes = !text.is_empty() && text.chars().all(is_plain);
     if needs_no_quotes { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
@@ -33,7 +33,7 @@ pub fn word(text: &str) -> String {
 /// paths are unknown.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Setup {
+pub struct NodeSetup {
     pub node: u64,
     /// The address on which the node listens for peers.
     pub rpc: String,
@@ -60,11 +60,11 @@ pub struct Setup {
     pub is_embedded: bool,
 }
 
-impl Default for Setup {
-    fn default() -> Setup {
+impl Default for NodeSetup {
+    fn default() -> NodeSetup {
         let [rpc, http, endpoints, data] =
             ["HOST:PORT", "HOST:HTTP-PORT", MEMBER_URL_PLACEHOLDER, "DATA-DIR"].map(String::from);
-        Setup {
+        NodeSetup {
             node: 0,
             rpc,
             http,
@@ -80,16 +80,16 @@ impl Default for Setup {
     }
 }
 
-impl Setup {
+impl NodeSetup {
     /// Returns the settings of node `node` with placeholders, such as `HOST:PORT`, for all its
     /// addresses and paths.
-    pub fn unknown(node: u64) -> Setup {
-        Setup { node, ..Setup::default() }
+    pub fn unknown(node: u64) -> NodeSetup {
+        NodeSetup { node, ..NodeSetup::default() }
     }
 
     /// Returns the setup of node `node`, whose options are `config.nodes[index]`. `file` is the
     /// configuration file that lists the node.
-    pub fn from_options(config: &Options, index: usize, node: u64, file: Option<&Path>) -> Setup {
+    pub fn from_options(config: &Options, index: usize, node: u64, file: Option<&Path>) -> NodeSetup {
         let node_options = &config.nodes[index];
         let serving = &config.serving;
         let absolute = |path: &Path| {
@@ -102,7 +102,7 @@ impl Setup {
             let current_url = format!("{}://{}", urls.split(':').next().unwrap_or_default(), node_options.rpc);
             (name.to_owned(), if urls.split(',').any(|url| url == current_url) { urls.to_owned() } else { current_url })
         });
-        let mut setup = Setup {
+        let mut setup = NodeSetup {
             node,
             rpc: node_options.rpc.clone(),
             http: node_options.store.clone(),
@@ -114,7 +114,7 @@ impl Setup {
             file: file.map(absolute),
             nodes_in_file: file.map_or(0, |_| config.nodes.len() as u64),
             etcd,
-            ..Setup::default()
+            ..NodeSetup::default()
         };
         let peers = config.nodes.iter().filter(|peer| peer.rpc != node_options.rpc && !peer.store.ends_with(":0"));
         let urls: Vec<String> = peers.map(|peer| setup.url_of(&peer.store)).collect();
@@ -145,51 +145,53 @@ impl Setup {
 
     /// Returns the arguments that identify this node to the subcommands of `node`.
     fn node_arguments(&self) -> String {
-        self.file.as_ref().map_or_else(|| word(&self.data), |file| format!("{} {}", word(file), self.node))
+        self.file
+            .as_ref()
+            .map_or_else(|| shell_quote(&self.data), |file| format!("{} {}", shell_quote(file), self.node))
     }
 
     /// Returns the command that prints the keys in the data directory.
     pub fn show_keys_command(&self) -> String {
-        format!("`kv backup --data {} -`", word(&self.data))
+        format!("`kv backup --data {} -`", shell_quote(&self.data))
     }
 
     /// Returns instructions for the operator to initialize this node's data directory.
-    pub fn init(&self) -> String {
+    pub fn init_steps(&self) -> String {
         format!("stop it, run `node init {}`, and start it", self.node_arguments())
     }
 
     /// Returns the steps that force this node to vote and serve again after it was fenced (barred
     /// from doing so).
-    pub fn unfence(&self) -> String {
-        format!("stop this node, run `node init {} --force`, and start it", word(&self.data))
+    pub fn unfence_steps(&self) -> String {
+        format!("stop this node, run `node init {} --force`, and start it", shell_quote(&self.data))
     }
 
     /// Returns the command that renames the data directory, so that the node starts with an empty
     /// one.
     pub fn move_aside_command(&self) -> String {
         let from = format!("{}{}", self.data, if self.is_etcd() { "/member" } else { "" });
-        format!("`mv {} {}`", word(&from), word(&self.new_directory("aside")))
+        format!("`mv {} {}`", shell_quote(&from), shell_quote(&self.new_directory("aside")))
     }
 
     /// Returns the first command for building a new cluster from this node's data. That command
     /// changes nothing, and only prints the command to run next.
-    pub fn recover(&self) -> String {
-        format!("`node recover {} --into {}`", self.node_arguments(), word(&self.new_directory("recovered")))
+    pub fn recover_command(&self) -> String {
+        format!("`node recover {} --into {}`", self.node_arguments(), shell_quote(&self.new_directory("recovered")))
     }
 
-    pub fn renew_certificates(&self) -> String {
-        format!("`node certs {} --renew`", word(self.file.as_deref().unwrap_or("CONFIG")))
+    pub fn renew_certificates_command(&self) -> String {
+        format!("`node certs {} --renew`", shell_quote(self.file.as_deref().unwrap_or("CONFIG")))
     }
 
     /// Returns instructions for the operator to remove this member and add the node as a new
     /// member.
-    pub fn replace(&self) -> String {
+    pub fn replace_member_steps(&self) -> String {
         self.join_steps(true)
     }
 
     /// Returns the steps that add this node to the cluster as a new member. No current member may
     /// have this node's addresses.
-    pub fn add(&self) -> String {
+    pub fn add_member_steps(&self) -> String {
         self.join_steps(false)
     }
 
@@ -197,34 +199,34 @@ impl Setup {
     /// also remove the node's old membership. The data directory is moved aside last, so that it
     /// stays in place if no quorum agrees to the membership change.
     fn join_steps(&self, replaces: bool) -> String {
-        let endpoints_argument = word(&self.endpoints);
+        let endpoints_argument = shell_quote(&self.endpoints);
         let move_aside_command = self.move_aside_command();
         let Some((name, urls)) = &self.etcd else {
             let verb = if replaces { format!("replace {}", self.node) } else { "add".into() };
             let change = format!(
                 "`kv --endpoint {endpoints_argument} member {verb} {} --http {}`",
-                word(&self.rpc),
-                word(&self.http)
+                shell_quote(&self.rpc),
+                shell_quote(&self.http)
             );
             return format!("stop it, run {change} and {move_aside_command}, and start it with the printed command");
         };
         let member = format!("etcdctl --endpoints {endpoints_argument} member");
         // A member whose disk was wiped may not know its own number, so the command looks up the
         // member's ID by its peer address.
-        let id = format!("$({member} list | grep -F {} | cut -d, -f1)", word(&format!("//{},", self.rpc)));
+        let id = format!("$({member} list | grep -F {} | cut -d, -f1)", shell_quote(&format!("//{},", self.rpc)));
         let remove = if replaces { format!("`{member} remove {id}`, ") } else { String::new() };
         format!(
             "stop it, run {remove}`{member} add {} --peer-urls {}` and {move_aside_command}, and start it with the printed \
              --initial-cluster and --initial-cluster-state",
-            word(name),
-            word(urls)
+            shell_quote(name),
+            shell_quote(urls)
         )
     }
 
     /// Returns instructions for the operator to give this node a new disk while it keeps its node
     /// number, so that no membership change is needed.
-    pub fn replace_keeping_number(&self) -> String {
-        let file = word(self.file.as_deref().unwrap_or("CONFIG"));
+    pub fn replace_disk_steps(&self) -> String {
+        let file = shell_quote(self.file.as_deref().unwrap_or("CONFIG"));
         let node = self.node;
         let peers = (0..self.nodes_in_file).filter(|peer| *peer != node);
         let commands = peers.map(|peer| format!("`node replace {file} {peer} {node}`"));
@@ -240,16 +242,16 @@ impl Setup {
     /// used.
     pub fn lost_disk_advice(&self, may_be_level_0: bool) -> String {
         let alternative = match self.nodes_in_file {
-            2 => format!(" If there are only two voters, {}.", self.replace_keeping_number()),
+            2 => format!(" If there are only two voters, {}.", self.replace_disk_steps()),
             3.. if may_be_level_0 => {
-                format!(" If it has feature level 0, instead {}.", self.replace_keeping_number())
+                format!(" If it has feature level 0, instead {}.", self.replace_disk_steps())
             }
             _ => String::new(),
         };
         format!(
             "If the cluster serves your data without this node, {}.{alternative} If most voters are lost or fenced, \
              replace none: run `kv doctor`, which names the node on which to run `node recover`",
-            self.replace()
+            self.replace_member_steps()
         )
     }
 }

@@ -204,7 +204,7 @@ impl<M: Hosted> Running<M> {
             snapshot_every_max: config.snapshot_every_max(),
             peer_hosts: config.peer_hosts.clone(),
             founders: serving.initial_members_digest,
-            keeps_address: serving.is_like_etcd,
+            leaves_address_to_operator: serving.is_like_etcd,
         });
         pins.versions.update_capabilities(number, |it| it.snapshot_every_max = Some(config.snapshot_every_max()));
         pins.versions.update_capabilities(number, |it| it.digests = digest_kind::<M>());

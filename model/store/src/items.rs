@@ -227,7 +227,7 @@ pub(super) fn size(place: &ItemKey, item: &Item) -> usize {
 
 /// Two functions that convert an entry of one of the store's maps to the key and the value under
 /// which a snapshot stores that entry.
-struct RowToItem<K, V> {
+struct SnapshotItemConverter<K, V> {
     place: fn(K) -> ItemKey,
     item: fn(V) -> TableItem,
 }
@@ -235,9 +235,9 @@ struct RowToItem<K, V> {
 /// Returns the entries of `table` in snapshot form, skipping those up to and including the snapshot
 /// key `after`. If `after` belongs to this table, pass the corresponding table key as `key`.
 /// Otherwise pass `None`.
-fn rows_after<'a, K: Ord + Clone, V: Clone>(
+fn table_items_after<'a, K: Ord + Clone, V: Clone>(
     table: &'a OrdMap<K, V>,
-    RowToItem { place, item }: RowToItem<K, V>,
+    SnapshotItemConverter { place, item }: SnapshotItemConverter<K, V>,
     after: Option<&ItemKey>,
     key: Option<&K>,
 ) -> impl Iterator<Item = (ItemKey, Item)> + use<'a, K, V> {
@@ -246,10 +246,10 @@ fn rows_after<'a, K: Ord + Clone, V: Clone>(
     rows.into_iter().flatten().map(move |(key, row)| (place(key.clone()), Item::Table(item(row.clone()))))
 }
 
-fn changed_rows<'a, K: Ord + Clone, V: Clone + PartialEq>(
+fn changed_table_items<'a, K: Ord + Clone, V: Clone + PartialEq>(
     before: &'a OrdMap<K, V>,
     after: &'a OrdMap<K, V>,
-    RowToItem { place, item }: RowToItem<K, V>,
+    SnapshotItemConverter { place, item }: SnapshotItemConverter<K, V>,
 ) -> impl Iterator<Item = (ItemKey, Option<Item>)> + 'a {
     before.diff(after).map(move |change| match change {
         DiffItem::Add(key, row) | DiffItem::Update { new: (key, row), .. } => {
@@ -263,12 +263,14 @@ fn record_item(version: &SharedVersion) -> Item {
     Item::Table(TableItem::Record(version.record.clone().into()))
 }
 
-const TOMBSTONE_TO_ITEM: RowToItem<Bytes, u64> = RowToItem { place: ItemKey::Deleted, item: TableItem::Deleted };
-const LEASE_TO_ITEM: RowToItem<LeaseId, Lease> = RowToItem { place: ItemKey::Lease, item: TableItem::Lease };
-const REMEMBERED_TO_ITEM: RowToItem<u64, Arc<Remembered>> =
-    RowToItem { place: ItemKey::Remembered, item: TableItem::Remembered };
-const OWNERSHIP_TO_ITEM: RowToItem<LeaseId, Ownership> =
-    RowToItem { place: ItemKey::Ownership, item: TableItem::Ownership };
+const TOMBSTONE_TO_ITEM: SnapshotItemConverter<Bytes, u64> =
+    SnapshotItemConverter { place: ItemKey::Deleted, item: TableItem::Deleted };
+const LEASE_TO_ITEM: SnapshotItemConverter<LeaseId, Lease> =
+    SnapshotItemConverter { place: ItemKey::Lease, item: TableItem::Lease };
+const REMEMBERED_TO_ITEM: SnapshotItemConverter<u64, Arc<Remembered>> =
+    SnapshotItemConverter { place: ItemKey::Remembered, item: TableItem::Remembered };
+const OWNERSHIP_TO_ITEM: SnapshotItemConverter<LeaseId, Ownership> =
+    SnapshotItemConverter { place: ItemKey::Ownership, item: TableItem::Ownership };
 
 impl Mvcc {
     /// Returns the two items that precede the records in a snapshot: [`ItemKey::Head`] and
@@ -321,10 +323,10 @@ impl Mvcc {
         base.map(|(key, item)| (key.into(), Item::Released(item)))
             .chain(leading.filter_map(|(place, item)| Some((place, item?))))
             .chain(records.skip_while(move |(place, _)| Some(place) == after))
-            .chain(rows_after(&self.keyspace.deleted, TOMBSTONE_TO_ITEM, after, key))
-            .chain(rows_after(&self.leases, LEASE_TO_ITEM, after, lease))
-            .chain(rows_after(&self.remembered.requests, REMEMBERED_TO_ITEM, after, serial))
-            .chain(rows_after(&self.owners.leases, OWNERSHIP_TO_ITEM, after, owned_lease))
+            .chain(table_items_after(&self.keyspace.deleted, TOMBSTONE_TO_ITEM, after, key))
+            .chain(table_items_after(&self.leases, LEASE_TO_ITEM, after, lease))
+            .chain(table_items_after(&self.remembered.requests, REMEMBERED_TO_ITEM, after, serial))
+            .chain(table_items_after(&self.owners.leases, OWNERSHIP_TO_ITEM, after, owned_lease))
             .chain(trailing.filter_map(|(place, item)| Some((place, item?))))
     }
 
@@ -338,10 +340,10 @@ impl Mvcc {
         base.map(|(key, item)| (key.into(), item.map(Item::Released)))
             .chain(leading.filter_map(|(now, before)| (now != before).then_some(now)))
             .chain(records.map(|(position, version)| (ItemKey::Record(position), version.map(record_item))))
-            .chain(changed_rows(&before.keyspace.deleted, &self.keyspace.deleted, TOMBSTONE_TO_ITEM))
-            .chain(changed_rows(&before.leases, &self.leases, LEASE_TO_ITEM))
-            .chain(changed_rows(&before.remembered.requests, &self.remembered.requests, REMEMBERED_TO_ITEM))
-            .chain(changed_rows(&before.owners.leases, &self.owners.leases, OWNERSHIP_TO_ITEM))
+            .chain(changed_table_items(&before.keyspace.deleted, &self.keyspace.deleted, TOMBSTONE_TO_ITEM))
+            .chain(changed_table_items(&before.leases, &self.leases, LEASE_TO_ITEM))
+            .chain(changed_table_items(&before.remembered.requests, &self.remembered.requests, REMEMBERED_TO_ITEM))
+            .chain(changed_table_items(&before.owners.leases, &self.owners.leases, OWNERSHIP_TO_ITEM))
             .chain(trailing.filter_map(|(now, before)| (now != before).then_some(now)))
     }
 

@@ -26,7 +26,7 @@ const ATTEMPTS_MAX: u32 = 6;
 /// The pause between two attempts.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// How many characters of an unexpected answer an error message shows.
-const SHOWN_CHARS_MAX: usize = 200;
+const ANSWER_EXCERPT_CHARS_MAX: usize = 200;
 /// The workaround that error messages suggest if the gateway cannot be used.
 const SNAPSHOT_WORKAROUND_HINT: &str = "Alternatively, save a snapshot of etcd, and load it with `kv restore`";
 
@@ -223,7 +223,7 @@ impl EtcdClient {
             (Some(_), Some(why)) => Err(RequestError::Refused(why.to_owned())),
             _ => Err(RequestError::NotFromGateway(
                 status,
-                String::from_utf8_lossy(&bytes).trim().chars().take(SHOWN_CHARS_MAX).collect(),
+                String::from_utf8_lossy(&bytes).trim().chars().take(ANSWER_EXCERPT_CHARS_MAX).collect(),
             )),
         }
     }

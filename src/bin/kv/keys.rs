@@ -29,7 +29,7 @@ pub(crate) fn run(client: &Client, prefix: &str, start: &str, limit: Option<u64>
         Err(error) => return Err(error.into()),
     };
     let keys: Result<Vec<&str>, _> = keys.iter().map(|key| str::from_utf8(key)).collect();
-    Ok(output::print_lines(keys.map_err(|_| Exit::new(2, output::NOT_TEXT_MESSAGE))?)?)
+    Ok(output::print_lines(keys.map_err(|_| Exit::new(2, output::NOT_UTF8_MESSAGE))?)?)
 }
 
 fn lacks_range_route(why: &str) -> bool {

@@ -70,7 +70,7 @@ impl Exit {
     }
 }
 
-pub(crate) const NOT_TEXT_MESSAGE: &str = "a key or a value is not UTF-8. `kv list`, `kv get`, `kv watch --prefix` and `kv txn --base64` can show binary data";
+pub(crate) const NOT_UTF8_MESSAGE: &str = "a key or a value is not UTF-8. `kv list`, `kv get`, `kv watch --prefix` and `kv txn --base64` can show binary data";
 
 impl From<Failure> for Exit {
     /// Maps a failure to its exit status. For a conflict, also prints the key's current entry.
@@ -79,7 +79,7 @@ impl From<Failure> for Exit {
             Failure::Refused(why) | Failure::Declined(why) => Exit::new(1, why),
             // The node's message suggests `?encoding=base64`, which helps only HTTP clients. Name
             // the commands of `kv` that print binary data instead.
-            Failure::Usage(why) if Refusal::NotText.matches(&why) => Exit::new(2, NOT_TEXT_MESSAGE),
+            Failure::Usage(why) if Refusal::NotText.matches(&why) => Exit::new(2, NOT_UTF8_MESSAGE),
             Failure::Usage(why) => Exit::new(2, why),
             Failure::Conflict(entry) => {
                 let _ = write_line(&entry.to_string());

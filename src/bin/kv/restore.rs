@@ -8,7 +8,7 @@ use super::{backup, output, process};
 use paxos::RESTORE_MAX;
 use paxos::backup::Head;
 use paxos::backup::format2::{Line, Reader, State, Users};
-use paxos::join_command::word;
+use paxos::join_command::shell_quote;
 use paxos::model::mvcc;
 use paxos::model::mvcc::RequestLimits;
 use paxos::model::mvcc::limits::{HISTORY_BYTES, LEASE_BATCH_MAX, REQUEST_BYTES_MAX, RESTORE_BATCH_MAX};
@@ -76,7 +76,7 @@ pub(crate) fn restore(client: &Client, path: &Path, resume: bool) -> Result<Valu
     let bad_file = |why: String| Failure::Refused(format!("nothing was written, since {} {why}", path.display()));
     // Build the command that resumes this restore: the same arguments, with `--resume`. They are
     // safe to print, since no option contains a secret.
-    let mut words: Vec<String> = std::env::args_os().skip(1).map(|it| word(&it.to_string_lossy())).collect();
+    let mut words: Vec<String> = std::env::args_os().skip(1).map(|it| shell_quote(&it.to_string_lossy())).collect();
     if let Some(at) = words.iter().position(|it| it == "restore").filter(|_| !resume) {
         words.insert(at + 1, "--resume".into());
     }

@@ -10,7 +10,7 @@ use super::recovered_members::{self, Addresses};
 use crate::daemon::directory::{Inspection, OldStore, PlanInputs, Settings, StorePaths, apply, inspect};
 use crate::daemon::output::print_line;
 use crate::daemon::started_with::{LastStartOptions, absolute};
-use crate::join_command::{option, word};
+use crate::join_command::{option, shell_quote};
 use crate::transport::pins::{fence_in, joined_existing_cluster, last_peer_address};
 use commands::StartCommands;
 use futures_util::FutureExt;
@@ -163,7 +163,8 @@ impl Recovery {
     /// Prints the `node recover` command that actually creates the cluster, with the `added` nodes.
     fn print_next_command(&self, added: &[Addresses], jump: RevisionJump) {
         let path = |path: &Path| path.display().to_string();
-        let mut next = format!("{} {}", recovered_members::node_command_line("recover"), word(&path(&self.from)));
+        let mut next =
+            format!("{} {}", recovered_members::node_command_line("recover"), shell_quote(&path(&self.from)));
         next.extend(self.index.map(|index| format!(" {index}")));
         next += &option("into", &path(&self.into));
         next.extend(self.config.as_ref().map(|config| option("config", &path(config))));

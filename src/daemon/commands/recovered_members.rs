@@ -2,7 +2,7 @@
 //! certificates, and the commands that start them.
 
 use crate::daemon::output::print_line;
-use crate::join_command::{guess_client_address, option, with_installed_binary_names, word};
+use crate::join_command::{guess_client_address, option, shell_quote, with_installed_binary_names};
 use crate::tls::authority::{Authority, Wanted};
 use paxos_model::replica::registration::TEXT_MAX;
 use paxos_runtime::options::{Options, check_advertised, split};
@@ -103,7 +103,7 @@ pub fn create_certificates(
             "Create the new nodes' certificates on the host that has ca.key, with --into naming the key's directory. Copy to each host its own node \
              files, ca.pem, revoked.pem and {file}:"
         ));
-        print_line(format_args!("{} {}{}", node_command_line("certs"), word(file), hosts.concat()));
+        print_line(format_args!("{} {}{}", node_command_line("certs"), shell_quote(file), hosts.concat()));
     }
     Ok(())
 }

@@ -8,7 +8,7 @@
 use crate::daemon::output::print_line;
 use crate::daemon::serve::{LocalNode, open_store};
 use crate::daemon::started_with::LastStartOptions;
-use crate::join_command::word;
+use crate::join_command::shell_quote;
 use crate::replacement::StoppedNode;
 use crate::storage::{Store, identity_in};
 use crate::transport::pins::joined_existing_cluster;
@@ -114,7 +114,7 @@ pub fn replace(
                 false => format!(
                     "If a majority is lost for good, run `node recover {}{} --into DIRECTORY`. At this feature level \
                      --accept-lost-writes has no effect here: the cluster would reuse revisions and fencing tokens",
-                    word(&from.display().to_string()),
+                    shell_quote(&from.display().to_string()),
                     if has_joined { String::new() } else { format!(" {index}") }
                 ),
             };

@@ -245,14 +245,14 @@ impl PlanExecution<'_> {
             }
             Step::ForgetSurvivor => files::remove(&new.join(ORIGIN_FILE))?,
             Step::LinkSeed => self.etcd_data().link_db_into_restore_directory(self.etcd_directory())?,
-            Step::BlockEtcd => placeholders::block_etcd(self.target_directory())?,
+            Step::BlockEtcd => placeholders::prevent_etcd_start(self.target_directory())?,
             Step::ClearEtcd => self.etcd_data().remove_original_files(self.etcd_directory())?,
             Step::DiscardSeed => {
                 etcd.iter().flat_map(|it| it.seed().leftovers).try_for_each(|it| files::remove(&it))?
             }
             Step::RecordMember => {
                 crate::private_files::create_directory(store)?;
-                placeholders::block_etcd(self.target_directory())?;
+                placeholders::prevent_etcd_start(self.target_directory())?;
                 files::write(&store.join(BOOTSTRAP_FILE), &self.inputs.bootstrap)?;
             }
             Step::RecordFlag(true) => files::write(&self.target_directory().join(FORCE_NEW_CLUSTER_MARKER_FILE), b"")?,

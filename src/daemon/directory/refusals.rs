@@ -3,7 +3,7 @@
 
 use super::inspect::Inspection;
 use super::origin::retirement_message;
-use crate::join_command::word;
+use crate::join_command::shell_quote;
 use crate::storage::OpenError;
 use paxos_model::storage::planner::{NewStore, Plan, Refusal, Request, plan};
 use paxos_runtime::storage::STORE_FILE;
@@ -33,7 +33,7 @@ impl Inspection {
             Refusal::NewStoreIsUsed if self.paths.new.join(STORE_FILE).exists() => format!(
                 "nothing was changed: {new} holds a store that has run. Give --into an unused directory. If that store \
                  has the latest data, recover from it: `node recover {} --into DIRECTORY`",
-                word(&new.to_string())
+                shell_quote(&new.to_string())
             ),
             Refusal::NewStoreIsUsed => {
                 format!(

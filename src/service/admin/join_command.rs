@@ -2,7 +2,7 @@
 //! starts a newly added node.
 
 #[doc(hidden)]
-pub use paxos_runtime::advice::word;
+pub use paxos_runtime::advice::shell_quote;
 use paxos_runtime::options::split;
 use std::borrow::Cow;
 use std::net::IpAddr;
@@ -43,7 +43,7 @@ pub fn with_installed_binary_names(text: &str) -> Cow<'_, str> {
 pub fn option(name: &str, value: &str) -> String {
     // As a separate argument, a value that begins with `-` would be parsed as an option.
     let separator = if value.starts_with('-') { '=' } else { ' ' };
-    format!(" --{name}{separator}{}", word(value))
+    format!(" --{name}{separator}{}", shell_quote(value))
 }
 
 /// Returns the shell command that starts node `node` and joins it to `cluster`, given as its name
@@ -60,10 +60,10 @@ pub fn join_command(cluster: (&str, u64), node: u64, rpc: &str, http: &str, data
 /// `addresses`. `addresses` may be empty if the configuration `file` lists the node.
 #[doc(hidden)]
 pub fn certs_command(file: Option<&Path>, node: u64, addresses: &[&str]) -> String {
-    let host = |address: &&str| word(split(address).map_or(*address, |(host, _)| host));
+    let host = |address: &&str| shell_quote(split(address).map_or(*address, |(host, _)| host));
     let mut hosts: Vec<String> = addresses.iter().map(|it| format!(" --node {node}={}", host(it))).collect();
     hosts.dedup();
-    let file = file.map_or("CONFIG".into(), |file| word(&file.to_string_lossy()));
+    let file = file.map_or("CONFIG".into(), |file| shell_quote(&file.to_string_lossy()));
     format!("{}node certs {file}{}", *INSTALLED_NAME_PREFIX, hosts.concat())
 }
 
@@ -113,7 +113,7 @@ mod tests {
             ("it's", r"'it'\''s'"),
             ("", "''"),
         ] {
-            assert_eq!(word(text), expected);
+            assert_eq!(shell_quote(text), expected);
         }
         assert_eq!(option("cluster", "-a b"), " --cluster='-a b'");
     }

@@ -4,7 +4,7 @@
 //! request is therefore always safe to repeat, at any node.
 
 use super::cluster::Cluster;
-use super::join_command::{ExampleAddresses, guess_client_address, is_loopback, join_command, word};
+use super::join_command::{ExampleAddresses, guess_client_address, is_loopback, join_command, shell_quote};
 use super::members::{ListedMember, MemberState, member_state, to_node_id};
 use super::unfinished::PendingMembershipChange;
 use crate::service::auth::AuditRecord;
@@ -531,7 +531,8 @@ impl Cluster {
         // from which to learn these names, so pass them on the command line.
         if self.node.deployment.tls.as_ref().is_some_and(|tls| !tls.certificate_has_node_name()) {
             for (peer, member) in self.node.members.of(Some(settings)).into_iter().filter(|(peer, _)| *peer != number) {
-                command.extend(split(&member.rpc).map(|(host, _)| format!(" --peer-host {peer}={}", word(host))));
+                command
+                    .extend(split(&member.rpc).map(|(host, _)| format!(" --peer-host {peer}={}", shell_quote(host))));
             }
         }
         Some(command + option)

@@ -57,7 +57,7 @@ impl Authorizer {
     /// Determines which of `users` the caller's credentials belong to. Returns `None` if
     /// permissions are not enforced.
     fn identify(&self, context: &Context<'_>, users: &Arc<Users>) -> Result<Option<Arc<Identity>>, Error> {
-        self.logins.authenticate_login(&self.node, context.caller, users);
+        self.logins.set_verified_login(&self.node, context.caller, users);
         context.caller.identify(users)
     }
 
@@ -65,7 +65,7 @@ impl Authorizer {
     /// caller's login token against the users in `state`, because the token's user may have been
     /// unknown to this node when the request arrived.
     pub(crate) fn caller_for_state_machine(&self, context: &Context<'_>, state: &State) -> Caller {
-        self.logins.authenticate_login(&self.node, context.caller, state.machine.users());
+        self.logins.set_verified_login(&self.node, context.caller, state.machine.users());
         context.caller.to_store_caller()
     }
 

@@ -175,14 +175,14 @@ impl Logins {
 
     /// Sets the identity of `caller`, if it is not identified yet and has a valid, unexpired login
     /// token.
-    pub(super) fn authenticate_login(&self, node: &Node, caller: &Caller, users: &Users) {
+    pub(super) fn set_verified_login(&self, node: &Node, caller: &Caller, users: &Users) {
         if caller.unverified_token().is_some() {
             self.record_use(node, caller, users);
         }
     }
 
     /// If `caller` has a valid, unexpired login token, sets the caller's identity and records that
-    /// the token was used now. Unlike [`Logins::authenticate_login`], this also checks a token that was
+    /// the token was used now. Unlike [`Logins::set_verified_login`], this also checks a token that was
     /// verified before. Using an expired token does not make it valid again.
     pub(super) fn record_use(&self, node: &Node, caller: &Caller, users: &Users) {
         let token = caller.token().filter(|_| self.accepts_tokens);
@@ -199,7 +199,7 @@ impl Logins {
         if !self.lifetime.is_token_valid(age, usage.last_use.get(&key).and_then(idle_ms)) {
             return;
         }
-        caller.authenticate_login(mvcc::Caller::Login(holder.name.clone(), holder.serial));
+        caller.set_verified_login(mvcc::Caller::Login(holder.name.clone(), holder.serial));
         if (now - usage.swept_at).as_secs() >= 10 {
             usage.last_use.retain(|_, last| self.lifetime.is_token_valid(u64::MAX, idle_ms(last)));
             usage.swept_at = now;

@@ -69,7 +69,7 @@ impl Caller {
 
     /// Marks the caller as the logged-in user `login`. Call this after verifying the caller's
     /// token.
-    pub(crate) fn authenticate_login(&self, login: mvcc::Caller) {
+    pub(crate) fn set_verified_login(&self, login: mvcc::Caller) {
         let _ = self.login.set(login);
     }
 

@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep};
 const ESTIMATE_INTERVAL: Duration = Duration::from_millis(250);
 /// The estimates of upcoming compactions may use at most 1/50 of a CPU. They need a limit because
 /// each estimate visits up to half of the history.
-const CPU_SHARE_DIVISOR: u32 = 50;
+const ESTIMATE_CPU_SHARE_DIVISOR: u32 = 50;
 /// How long a revision is kept if no retention is configured.
 const DEFAULT_RETENTION_TIME: Duration = Duration::from_secs(300);
 
@@ -91,7 +91,7 @@ pub(super) async fn publish_expiring_revision(node: Arc<Node>, expiring: watch::
             };
             let Ok((revision, time)) = spawn_blocking(work).await else { return };
             expiring.send_if_modified(|known| std::mem::replace(known, revision) < revision);
-            sleep((CPU_SHARE_DIVISOR * time).saturating_sub(ESTIMATE_INTERVAL)).await;
+            sleep((ESTIMATE_CPU_SHARE_DIVISOR * time).saturating_sub(ESTIMATE_INTERVAL)).await;
         }
         sleep(ESTIMATE_INTERVAL).await;
     }

@@ -40,7 +40,7 @@ pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, id: Id, own: Registratio
     let is_registering = &node.health_samples().is_registering;
     is_registering.send_replace(true);
     let mut common = node.common();
-    let keeps_rpc = pins.roster.keeps_address().await;
+    let keeps_rpc = pins.roster.leaves_address_to_operator().await;
     let is_member =
         |common: &Common| common.settings.as_ref().is_some_and(|all| all.latest().members.contains_key(&id));
     while common.wait_for(is_member).await.is_ok() {
@@ -49,7 +49,7 @@ pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, id: Id, own: Registratio
         });
         let Some((based_on, registration)) = needed else {
             is_registering.send_replace(false);
-            return pins.roster.mark_registered();
+            return pins.roster.mark_own_address_registered();
         };
         if may_register {
             submit_in_own_session(&node, Act::Register { based_on, node: id, registration: registration.into() }).await;

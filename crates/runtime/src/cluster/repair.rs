@@ -2,7 +2,7 @@
 //! its peers. `paxos_model::identity::repair` decides when a repair is allowed. This module
 //! collects the facts for that decision, and moves the damaged files aside.
 
-use crate::advice::Setup;
+use crate::advice::NodeSetup;
 use crate::cluster::maintenance::submit_in_own_session;
 use crate::errors::{Failure, LOST_VOTES_EXPLANATION};
 use crate::identity::identity_files::{self, IdentityContent, IdentityFiles, binary_version};
@@ -54,7 +54,7 @@ impl Repair {
         number: u64,
         is_enabled: bool,
         mut failure: Failure,
-        setup: &Setup,
+        setup: &NodeSetup,
     ) -> Result<StartedRepair<M>, String> {
         let data = &config.nodes[index].data;
         let cause = failure.message_mut().clone();

@@ -2,7 +2,7 @@
 //! handshake was refused, and what to do about it.
 
 use crate::advice::EMBEDDED_LOST_DISK_ADVICE;
-use crate::advice::Setup;
+use crate::advice::NodeSetup;
 use crate::wire::rejection::Rejection;
 use paxos_model::identity::{Fence, History, Holder, Identity, Origin, Refusal, View};
 
@@ -12,7 +12,7 @@ const JOIN_AGAIN_ADVICE: &str =
 
 /// If this node is excluded from voting and from serving clients, returns a message with the reason
 /// and the remedy.
-pub(crate) fn explain_exclusion(identity: &Identity, view: &View, setup: &Setup) -> Option<String> {
+pub(crate) fn explain_exclusion(identity: &Identity, view: &View, setup: &NodeSetup) -> Option<String> {
     let record = identity.record();
     if let Some(founder) = record.member_restored_alone.map(usize::from) {
         return Some(format!(
@@ -20,7 +20,7 @@ pub(crate) fn explain_exclusion(identity: &Identity, view: &View, setup: &Setup)
              --force-new-cluster. If that flag was forgotten, stop that member, move its directory aside, restore \
              the snapshot there again, and start it without the flag: the writes since its restore are then lost. If \
              you want this node in its cluster, {}",
-            setup.add()
+            setup.add_member_steps()
         ));
     }
     if let Some(witness) = identity.paused_by_peer().map(usize::from) {
@@ -28,7 +28,7 @@ pub(crate) fn explain_exclusion(identity: &Identity, view: &View, setup: &Setup)
             "it waits with its restored snapshot, because node {witness} of an earlier restore of that snapshot \
              still runs. If you want the new restore, stop all such nodes, and this one continues automatically. If \
              you want this node in their cluster, {}",
-            setup.replace()
+            setup.replace_member_steps()
         ));
     }
     let Some(fence) = record.fence else {
@@ -36,7 +36,7 @@ pub(crate) fn explain_exclusion(identity: &Identity, view: &View, setup: &Setup)
             format!(
                 "its store is empty, and --require-init keeps it from bootstrapping a cluster. If this is the first \
                  start of a new cluster, {}. If its disk is not mounted, mount it. Otherwise the disk is lost. {}",
-                setup.init(),
+                setup.init_steps(),
                 setup.lost_disk_advice(true)
             )
         });
@@ -51,7 +51,7 @@ pub(crate) fn explain_exclusion(identity: &Identity, view: &View, setup: &Setup)
             "Either cluster may have your data: {} prints the keys of this node. If this node has your data, switch \
              the other cluster off, {}",
             setup.show_keys_command(),
-            setup.unfence()
+            setup.unfence_steps()
         )
     };
     let remedy = match fence {
@@ -74,7 +74,7 @@ pub(crate) fn explain_exclusion(identity: &Identity, view: &View, setup: &Setup)
              its identity.json. If the original exists, use only that. Otherwise the disk is lost. {}",
             how_to_replace()
         ),
-        Fence::Removed => format!("If you want to add it again, under a new number, {}", setup.add()),
+        Fence::Removed => format!("If you want to add it again, under a new number, {}", setup.add_member_steps()),
         Fence::Damaged { .. } => format!(
             "The peers repair one node at a time. They repair this node only if most voters are healthy and reach it \
              at its registered address, and if its data directory is not an old copy. Otherwise the disk is lost. \
@@ -82,7 +82,7 @@ pub(crate) fn explain_exclusion(identity: &Identity, view: &View, setup: &Setup)
             how_to_replace()
         ),
         Fence::Succeeded { .. } => {
-            format!("{}. If you want this node in the new cluster, {}", how_to_keep_data(), setup.add())
+            format!("{}. If you want this node in the new cluster, {}", how_to_keep_data(), setup.add_member_steps())
         }
         _ => how_to_replace(),
     };
@@ -92,7 +92,7 @@ pub(crate) fn explain_exclusion(identity: &Identity, view: &View, setup: &Setup)
     let as_new = may_be_new.then(|| {
         format!(
             ". Only if you are bootstrapping a new cluster, and the other node is left from an old one, {}",
-            setup.unfence()
+            setup.unfence_steps()
         )
     });
     Some(format!("{}. {remedy}{}", describe_cause(fence, false), as_new.unwrap_or_default()))
@@ -179,7 +179,7 @@ fn explain_embedded_fence(fence: Fence, is_paused: bool) -> String {
 
 /// Explains why a peer connection was rejected. A server gets the `Display` text of `rejection`,
 /// which suggests commands. An embedded node gets a text that names library functions instead.
-pub(crate) fn explain_rejection(rejection: &Rejection, setup: &Setup) -> String {
+pub(crate) fn explain_rejection(rejection: &Rejection, setup: &NodeSetup) -> String {
     match rejection {
         _ if !setup.is_embedded => rejection.to_string(),
         Rejection::Certificate(node) => format!(

@@ -3,7 +3,7 @@
 //! sides, from which the operator can see which cluster has the right data.
 
 use super::refused_stores::REFUSAL_TTL;
-use crate::advice::Setup;
+use crate::advice::NodeSetup;
 use crate::machine::{DataSummary, Hosted};
 use crate::node::NodeHandle;
 use crate::util::mutex::Mutex;
@@ -91,7 +91,7 @@ impl OtherClusters {
 
     /// Records a handshake with `other`, a node of another cluster. Warns when that node is first
     /// seen, and again when it first reports its data.
-    pub(crate) fn record_handshake(&self, setup: Option<&Setup>, own: ClusterSummary, other: ClusterSummary) {
+    pub(crate) fn record_handshake(&self, setup: Option<&NodeSetup>, own: ClusterSummary, other: ClusterSummary) {
         let summaries = &mut *self.recent();
         let before = summaries.others.extract_if(.., |(_, known)| known.address == other.address).last();
         if summaries.others.len() < FOREIGN_NODES_MAX {

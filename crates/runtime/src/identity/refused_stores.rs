@@ -10,7 +10,7 @@
 //! two nodes has presumably stopped.
 
 use super::other_clusters::OtherClusters;
-use crate::advice::Setup;
+use crate::advice::NodeSetup;
 use crate::util::mutex::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -91,15 +91,15 @@ pub struct RefusedStores {
     removed: watch::Sender<bool>,
     /// This node's addresses and paths. Error messages fill them into the commands that they
     /// suggest to the operator. Set before the node starts.
-    pub setup: OnceLock<Setup>,
+    pub setup: OnceLock<NodeSetup>,
 }
 
 impl RefusedStores {
     /// Returns this node's addresses and paths, for the commands that error messages suggest to the
     /// operator. Returns placeholders if they were never set, as in a node that is embedded as a
     /// library.
-    pub(crate) fn setup_for_advice(&self, this_node: u64) -> &Setup {
-        self.setup.get_or_init(|| Setup::unknown(this_node))
+    pub(crate) fn setup_for_advice(&self, this_node: u64) -> &NodeSetup {
+        self.setup.get_or_init(|| NodeSetup::unknown(this_node))
     }
 
     /// Records that a peer has reported that this node was removed from the cluster.
@@ -182,7 +182,7 @@ impl RefusedStores {
 }
 
 /// Explains why this node refuses the disk of `peer`, and what the operator can do.
-fn refusal_advice(setup: &Setup, peer: u64, reason: RefusalReason) -> String {
+fn refusal_advice(setup: &NodeSetup, peer: u64, reason: RefusalReason) -> String {
     let this_node = setup.node;
     match reason {
         RefusalReason::Unexpected | RefusalReason::NotEmpty | RefusalReason::Copy if setup.is_embedded => format!(

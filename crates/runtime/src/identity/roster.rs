@@ -31,7 +31,7 @@ pub(crate) type Hosts = BTreeMap<u64, String>;
 /// The information from which this node finds its peers' addresses: the replicated log, the peers'
 /// handshakes and the configuration.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct PeerSources {
+pub(crate) struct PeerAddressSources {
     pub(crate) log: Common,
     /// The addresses that peers advertised in their handshakes.
     advertised: BTreeMap<u64, AdvertisedAddress>,
@@ -63,7 +63,7 @@ struct AdvertisedAddress {
 /// Tracks which nodes are this node's peers, and at which addresses they can be reached.
 #[derive(Debug, Default)]
 pub struct Roster {
-    pub(crate) known: watch::Sender<PeerSources>,
+    pub(crate) known: watch::Sender<PeerAddressSources>,
     own: OwnNode,
     /// Whether the log has this node's address.
     is_registered: AtomicBool,
@@ -90,7 +90,7 @@ pub(crate) struct OwnNode {
     pub(crate) founders: u64,
     /// Whether only the operator may change this node's peer address in the log, as in etcd. If
     /// false, the node registers a new address by itself.
-    pub(crate) keeps_address: bool,
+    pub(crate) leaves_address_to_operator: bool,
 }
 
 /// What a node advertises about itself in its handshake, besides its versions.
@@ -115,7 +115,7 @@ impl Roster {
 
     /// Waits until the node has applied the log that it has stored. Before that it does not know
     /// its cluster's ID, and a handshake would admit a node of another cluster.
-    pub(crate) async fn until_started(&self) {
+    pub(crate) async fn wait_until_log_applied(&self) {
         if self.own.follows_log {
             let _ = self.known.subscribe().wait_for(|known| known.log != Common::default()).await;
         }
@@ -128,7 +128,7 @@ impl Roster {
     }
 
     /// Notes that the log has the address of this node.
-    pub(crate) fn mark_registered(&self) {
+    pub(crate) fn mark_own_address_registered(&self) {
         self.is_registered.store(true, Ordering::Relaxed);
     }
 
@@ -136,7 +136,7 @@ impl Roster {
     /// a node may run on a copy of another node's data directory. This applies only if address
     /// changes are left to the operator, as in etcd.
     pub(crate) fn wait_for_dial_if_moved(&self, dialing: &mut Calling, stored: &Common) {
-        if let Some(log) = stored.settings.as_ref().filter(|_| self.own.keeps_address) {
+        if let Some(log) = stored.settings.as_ref().filter(|_| self.own.leaves_address_to_operator) {
             dialing.require_dial_after_move(id(self.own.number), log);
         }
     }
@@ -144,11 +144,11 @@ impl Roster {
     /// Whether this node must leave its peer address in the log unchanged, for the operator to
     /// update. The exception is a cluster in which all nodes have new addresses: there each node
     /// registers its own. This function waits until the node knows whether that exception applies.
-    pub(crate) async fn keeps_address(&self) -> bool {
-        if !self.own.keeps_address {
+    pub(crate) async fn leaves_address_to_operator(&self) -> bool {
+        if !self.own.leaves_address_to_operator {
             return false;
         }
-        self.until_started().await;
+        self.wait_until_log_applied().await;
         let _ = self.known.subscribe().wait_for(|known| !known.dialing.awaits_dial()).await;
         let known = self.known.borrow();
         let own = self.own.number;
@@ -184,7 +184,7 @@ impl Roster {
             is_new,
             snapshot_every_max: *snapshot_every_max,
             cluster_id,
-            since: known.settings_since(),
+            since: known.settings_start_slot(),
         }
     }
 
@@ -201,14 +201,14 @@ impl Roster {
     }
 
     /// Returns the address to try next after `node` did not answer at `tried`.
-    pub(crate) fn address_after(&self, node: u64, tried: &str, book: &AddressBook) -> Option<String> {
+    pub(crate) fn next_address_to_try(&self, node: u64, tried: &str, book: &AddressBook) -> Option<String> {
         let all = self.addresses_of(node, book);
         let next = all.iter().position(|address| address == tried).map_or(0, |at| at + 1);
         all.into_iter().cycle().nth(next)
     }
 
     /// Whether the list of members comes from the log rather than from the configuration file.
-    pub(crate) fn is_in_log(&self) -> bool {
+    pub(crate) fn has_members_from_log(&self) -> bool {
         self.own.joins || self.known.borrow().log.settings.is_some()
     }
 
@@ -240,7 +240,7 @@ impl Roster {
     }
 
     /// Records the address that the peer `node` has advertised in an accepted handshake.
-    pub(crate) fn record_advertised(&self, node: u64, advertised: &Advertisement, book: &AddressBook) {
+    pub(crate) fn record_advertised_address(&self, node: u64, advertised: &Advertisement, book: &AddressBook) {
         if advertised.address.is_empty() {
             return;
         }
@@ -262,7 +262,7 @@ impl Roster {
     }
 }
 
-impl PeerSources {
+impl PeerAddressSources {
     /// Returns the numbers of the members, and of the nodes that the latest membership change has
     /// removed. This node still dials removed nodes, so that the handshake tells them of their
     /// removal.
@@ -274,7 +274,7 @@ impl PeerSources {
 
     /// Returns the slot at which this node's current cluster settings took effect, or 0 if the log
     /// has no settings.
-    fn settings_since(&self) -> Slot {
+    fn settings_start_slot(&self) -> Slot {
         self.log.settings.as_ref().map_or(0, |settings| settings.since)
     }
 
@@ -298,7 +298,7 @@ impl PeerSources {
             && registered.as_ref().is_some_and(|address| !self.dialing.calls(node, address));
         let since = self.reported_since;
         let vouched = self.reported_hosts.get(&node).cloned();
-        let newer = vouched.clone().filter(|_| since > self.settings_since());
+        let newer = vouched.clone().filter(|_| since > self.settings_start_slot());
         let moved = in_file.clone().filter(|_| has_moved);
         moved.or(newer).or(registered.as_ref().and_then(host)).or(in_file).or(vouched)
     }
@@ -307,11 +307,11 @@ impl PeerSources {
     /// newer than the one in the local log. There are two such cases. Either the peer has applied
     /// newer cluster settings than this node. Or the peer said that its address is not in the log
     /// yet, and this node has not seen the log's address for the peer change since then.
-    fn advertised_if_newer(&self, node: u64) -> Option<String> {
+    fn advertised_address_if_newer(&self, node: u64) -> Option<String> {
         let advertised = self.advertised.get(&node)?;
-        let is_older = self.settings_since() < advertised.since;
+        let is_older = self.settings_start_slot() < advertised.since;
         let is_awaited = advertised.is_new
-            && (self.settings_since() == advertised.since || self.registered_address(node) == advertised.before);
+            && (self.settings_start_slot() == advertised.since || self.registered_address(node) == advertised.before);
         (is_older || is_awaited).then(|| advertised.address.clone())
     }
 
@@ -319,8 +319,12 @@ impl PeerSources {
     fn all_addresses(&self, node: u64, book: &AddressBook) -> Vec<String> {
         let advertised = self.advertised.get(&node).map(|advertised| advertised.address.clone());
         let registered = self.registered_address(node).filter(|address| self.dialing.calls(node, address));
-        let known =
-            [self.advertised_if_newer(node), registered, self.configured_address(node, book).cloned(), advertised];
+        let known = [
+            self.advertised_address_if_newer(node),
+            registered,
+            self.configured_address(node, book).cloned(),
+            advertised,
+        ];
         let mut all: Vec<String> = Vec::new();
         for address in known.into_iter().flatten() {
             if !all.contains(&address) {
@@ -379,7 +383,7 @@ mod tests {
         roster.known.send_modify(|known| known.log = log(3));
         assert_eq!(addresses(), ["file:1", "log:2"]);
         let advertise = |node, is_new| {
-            roster.record_advertised(
+            roster.record_advertised_address(
                 node,
                 &Advertisement { address: format!("advertised:{node}"), is_new, ..Advertisement::default() },
                 &book,
@@ -390,11 +394,11 @@ mod tests {
         assert_eq!(addresses(), ["file:1", "log:2", "advertised:3"]);
         advertise(2, true);
         assert_eq!(addresses(), ["file:1", "advertised:2", "advertised:3"], "it has moved");
-        assert_eq!(roster.address_after(2, "advertised:2", &book).as_deref(), Some("log:2"));
-        assert_eq!(roster.address_after(2, "file:2", &book).as_deref(), Some("advertised:2"));
+        assert_eq!(roster.next_address_to_try(2, "advertised:2", &book).as_deref(), Some("log:2"));
+        assert_eq!(roster.next_address_to_try(2, "file:2", &book).as_deref(), Some("advertised:2"));
         // The peer has since registered a new address, and this node has not applied that entry
         // yet.
-        roster.record_advertised(
+        roster.record_advertised_address(
             2,
             &Advertisement { address: "later:2".into(), since: 9, ..Advertisement::default() },
             &book,
@@ -419,7 +423,7 @@ mod tests {
         let hosts = |node, host: &str| Hosts::from([(node, host.to_owned())]);
         let roster = Roster::new(OwnNode { joins: true, peer_hosts: hosts(2, "command"), ..OwnNode::default() });
         let host = |node| roster.host(node, &book(0));
-        roster.record_advertised(
+        roster.record_advertised_address(
             3,
             &Advertisement { address: "claimed:1".into(), ..Advertisement::default() },
             &book(0),
@@ -438,9 +442,9 @@ mod tests {
     fn a_joining_node_accepts_advertised_addresses_up_to_a_limit() {
         let roster = Roster::new(OwnNode { joins: true, ..OwnNode::default() });
         let book = AddressBook { addresses: BTreeMap::new(), ..book(0) };
-        assert!(roster.is_in_log());
+        assert!(roster.has_members_from_log());
         for node in 1..100 {
-            roster.record_advertised(
+            roster.record_advertised_address(
                 node,
                 &Advertisement { address: "advertised:1".into(), ..Advertisement::default() },
                 &book,

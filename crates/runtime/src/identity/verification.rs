@@ -105,7 +105,7 @@ impl AddressBook {
         if hello.cluster != self.me.cluster {
             return Err(Rejection::Cluster(hello.cluster.clone()));
         }
-        if hello.nodes != self.me.nodes && !pins.roster.is_in_log() && !knows_cluster {
+        if hello.nodes != self.me.nodes && !pins.roster.has_members_from_log() && !knows_cluster {
             return Err(Rejection::Members(hello.nodes, self.me.nodes));
         }
         if hello.to != self.me.from {
@@ -160,7 +160,7 @@ impl AddressBook {
             adopt_abandoned_addresses(hello.from, &advertised.address, &identity_part.abandoned, pins);
         }
         pins.roster.record_hosts(advertised.since, &peer.hosts);
-        pins.roster.record_advertised(hello.from, advertised, self);
+        pins.roster.record_advertised_address(hello.from, advertised, self);
         if *versions != Versions::RELEASED {
             pins.versions
                 .update_capabilities(hello.from, |it| it.snapshot_every_max = Some(advertised.snapshot_every_max));

@@ -25,7 +25,7 @@ const PERMISSIONS_MAX: usize = 64;
 ///
 /// The serial numbers are kept in that map for compatibility with release 0.2.0, which would reject
 /// a new field but preserves `first_tokens`.
-const SERIALS_KEY: u64 = u64::MAX;
+const USER_SERIAL_NUMBERS_KEY: u64 = u64::MAX;
 /// The longest name of a user, in bytes.
 const USER_NAME_BYTES_MAX: usize = 64;
 /// The size of the HMAC tag that proves who owns a session, in bytes. The tag is part of the
@@ -33,7 +33,7 @@ const USER_NAME_BYTES_MAX: usize = 64;
 const OWNER_TAG_BYTES: usize = 16;
 /// The pseudo user name from which the token for requests between nodes is derived. No real user
 /// can have this name, because it contains a slash.
-pub const NODES_OWNER_NAME: &str = "nodes/";
+pub const PEER_TOKEN_OWNER_NAME: &str = "nodes/";
 /// The prefix of every token, by which secret scanners can recognize it.
 const TOKEN_PREFIX: &str = "pxs_";
 
@@ -74,7 +74,7 @@ impl Users {
             return Ok(Users::default());
         }
         let mut users: Users = serde_json::from_str(value).map_err(|error| error.to_string())?;
-        if let Some(serials) = users.first_tokens.remove(&SERIALS_KEY) {
+        if let Some(serials) = users.first_tokens.remove(&USER_SERIAL_NUMBERS_KEY) {
             users.serials = serde_json::from_str(&serials).map_err(|error| error.to_string())?;
         }
         Ok(users)
@@ -85,7 +85,7 @@ impl Users {
         let mut stored = self.clone();
         if self.serials != UserSerials::default() {
             let serials = serde_json::to_string(&self.serials).expect("serial numbers should always serialize as JSON");
-            stored.first_tokens.insert(SERIALS_KEY, serials);
+            stored.first_tokens.insert(USER_SERIAL_NUMBERS_KEY, serials);
         }
         serde_json::to_string(&stored).expect("users should always serialize as JSON")
     }
@@ -198,7 +198,7 @@ pub fn owner_tag(secret: &str, owner: &str, session: &str) -> String {
 /// Returns the token that authenticates HTTP requests between nodes, derived from the cluster's
 /// `secret`.
 pub fn peer_token(secret: &str) -> String {
-    format!("{TOKEN_PREFIX}node_{}", owner_tag(secret, NODES_OWNER_NAME, ""))
+    format!("{TOKEN_PREFIX}node_{}", owner_tag(secret, PEER_TOKEN_OWNER_NAME, ""))
 }
 
 /// Whether `text` has the format of a session tag. See [`Users::owner_tag`].

@@ -6,7 +6,7 @@ use super::driver::disk::{Completion, Job, Outcome};
 use super::driver::output_router::OutputRouter;
 use super::driver::timers::now;
 use super::driver::{ReplicaDriver, Settings};
-use super::health::cluster_settings::DifferenceLog;
+use super::health::cluster_settings::SettingsMismatchLogger;
 use super::health::differing_state;
 use super::health::health_samples::{EventKind, LoopSample};
 use super::health::leadership::LeadershipLog;
@@ -64,7 +64,7 @@ pub(super) struct EventLoop<M: Hosted> {
     status: Status,
     leadership: LeadershipLog,
     contact: PeerContact,
-    differences: DifferenceLog,
+    differences: SettingsMismatchLogger,
     next_health_sample_at: Instant,
     next_memory_check_at: Instant,
     memory_guard: MemoryGuard,
@@ -109,7 +109,7 @@ impl<M: Hosted> EventLoop<M> {
             status: Status::default(),
             leadership: LeadershipLog::new(*id, begin),
             contact: PeerContact::new(*id, configuration.members.keys().copied(), options.election.end, begin),
-            differences: DifferenceLog::new(CommonSettings::of_file(configuration, options)),
+            differences: SettingsMismatchLogger::new(CommonSettings::of_file(configuration, options)),
             next_health_sample_at: begin,
             next_memory_check_at: begin,
             stale_snapshot: StaleSnapshotDetector::new(begin),

@@ -66,7 +66,8 @@ pub(crate) fn launch<M: Hosted, E: From<Failure> + Send + 'static>(
     let (jobs, job_receiver) = bounded(1);
     let (completion_sender, completions) = bounded(1);
     let shared = handle.shared.clone();
-    let disk = spawn("disk", move || run_disk(&mut *store, &disk_router, &shared, &job_receiver, &completion_sender))?;
+    let disk =
+        spawn("disk", move || run_disk_thread(&mut *store, &disk_router, &shared, &job_receiver, &completion_sender))?;
     // The keepalive thread ends when the actor thread drops `keepalive_guard`.
     let (keepalive_guard, actor_ended) = bounded::<()>(0);
     let pause = settings.options.resend;
@@ -77,7 +78,7 @@ pub(crate) fn launch<M: Hosted, E: From<Failure> + Send + 'static>(
         }
     })?;
     let actor = spawn("actor", move || {
-        let closing = (CloseOnDrop { shared: &shared, router: router.clone() }, keepalive_guard);
+        let closing = (NodeShutdownGuard { shared: &shared, router: router.clone() }, keepalive_guard);
         let mut driver = ReplicaDriver::new(&settings, stored, usage, router.clone(), rand::random(), now());
         pipeline.into_iter().for_each(|_| driver.use_fixed_pipeline());
         let lock = || shared.event_loop.lock().expect("the node loop's mutex should not be poisoned");
@@ -102,7 +103,7 @@ pub(crate) fn launch<M: Hosted, E: From<Failure> + Send + 'static>(
 }
 
 /// Runs the disk thread: carries out each job on `store`, until the node loop has ended.
-fn run_disk<M: Hosted>(
+fn run_disk_thread<M: Hosted>(
     store: &mut dyn Store<M>,
     router: &OutputRouter<M>,
     shared: &SharedLoop<M>,
@@ -162,12 +163,12 @@ pub(crate) fn thread_spawn_error(error: &std::io::Error) -> String {
 }
 
 /// Ends the loop and answers all waiting clients when the actor thread ends, even if it panics.
-struct CloseOnDrop<'a, M: Hosted> {
+struct NodeShutdownGuard<'a, M: Hosted> {
     shared: &'a SharedLoop<M>,
     router: Arc<OutputRouter<M>>,
 }
 
-impl<M: Hosted> Drop for CloseOnDrop<'_, M> {
+impl<M: Hosted> Drop for NodeShutdownGuard<'_, M> {
     fn drop(&mut self) {
         *self.shared.event_loop.lock().unwrap_or_else(PoisonError::into_inner) = None;
         self.shared.signals.disk.ring();

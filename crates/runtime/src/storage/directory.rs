@@ -71,7 +71,7 @@ pub(super) fn make_private(path: &Path) -> io::Result<()> {
 /// The entry of `path` itself is synced even if the directory exists: the process that created it
 /// may have died before its own sync.
 pub(super) fn create(path: &Path) -> io::Result<()> {
-    const IGNORED_ERRORS: [ErrorKind; 3] =
+    const IGNORED_PARENT_SYNC_ERRORS: [ErrorKind; 3] =
         [ErrorKind::PermissionDenied, ErrorKind::ReadOnlyFilesystem, ErrorKind::InvalidInput];
     let is_missing = |part: &&Path| !part.as_os_str().is_empty() && !part.exists();
     let missing = path.ancestors().take_while(is_missing).count();
@@ -81,7 +81,7 @@ pub(super) fn create(path: &Path) -> io::Result<()> {
         match sync(parent) {
             // Tolerate a parent that cannot be synced. It may be unreadable for this process or on
             // a read-only file system, and some file systems cannot sync directories.
-            Err(error) if IGNORED_ERRORS.contains(&error.kind()) => {}
+            Err(error) if IGNORED_PARENT_SYNC_ERRORS.contains(&error.kind()) => {}
             synced => synced?,
         }
     }

@@ -92,7 +92,7 @@ async fn run_peer_sender(
     let mut answer_timeout = INITIAL_HANDSHAKE_REPLY_TIMEOUT;
     let mut reasons = DisconnectReasons::default();
     let arrived = pins.arrivals.signal_for(node);
-    pins.roster.until_started().await;
+    pins.roster.wait_until_log_applied().await;
     let mut reached_at = None;
     let links = queue.links.clone();
     let [own, peer] = [book.me.from, node].map(|number| number.to_string());
@@ -161,7 +161,7 @@ async fn run_peer_sender(
                 // of this node's handshakes: it resumes when they stop arriving.
                 answer_timeout = (2 * if timed_out { answer_timeout } else { dialed_at.elapsed() })
                     .clamp(INITIAL_HANDSHAKE_REPLY_TIMEOUT, HANDSHAKE_TIMEOUT);
-                (why, pins.roster.address_after(node, &address, &book))
+                (why, pins.roster.next_address_to_try(node, &address, &book))
             }
         };
         if reasons.should_log(&why) {
@@ -318,7 +318,7 @@ pub async fn listen<M: Hosted>(
     node: NodeHandle<M>,
 ) {
     let listeners = listeners.into();
-    pins.roster.until_started().await;
+    pins.roster.wait_until_log_applied().await;
     let listening = Arc::new(ListenerState { book, pins, node, connections: Mutex::default() });
     loop {
         let (stream, from) = match listeners.accept().await {

@@ -15,7 +15,7 @@ use std::os::unix::fs::FileExt;
 
 /// The maximum size of a B+tree node (a page with its overflow pages) that is read, in bytes. The
 /// limit is high because a single leaf can hold up to four very large values.
-const NODE_BYTES_MAX: u64 = 128 << 20;
+const TREE_NODE_BYTES_MAX: u64 = 128 << 20;
 const TREE_DEPTH_MAX: usize = 32;
 const BUCKETS_MAX: usize = 1024;
 
@@ -150,7 +150,7 @@ impl<S: ReadAt> Reader<S> {
         }
         let header = self.read_bytes(page * self.page_bytes, HEADER_BYTES)?;
         let count = 1 + read_number(&header, 12, 4)?;
-        let fits = count <= (self.pages - page).min(walk.pages_left).min(NODE_BYTES_MAX / self.page_bytes);
+        let fits = count <= (self.pages - page).min(walk.pages_left).min(TREE_NODE_BYTES_MAX / self.page_bytes);
         if read_number(&header, 0, 8)? != page || !fits {
             return Err(damage_error(&format!("the header of page {page} has a wrong page number or length")));
         }

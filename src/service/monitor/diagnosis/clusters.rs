@@ -130,12 +130,12 @@ impl Cluster<'_> {
         };
         let Some(serving) = self.answered.iter().find(|it| it.can_serve_clients()) else {
             for fenced in self.answered.iter().filter(|it| it.can_unfence()) {
-                steps += &format!("; at {} {}", fenced.setup().rpc, fenced.setup().unfence());
+                steps += &format!("; at {} {}", fenced.setup().rpc, fenced.setup().unfence_steps());
             }
             return format!(
                 "{steps}; start this cluster's other members on their own disks; only if most of these are lost for \
                  good, stop its nodes, and run {} at {}.",
-                best.setup().recover(),
+                best.setup().recover_command(),
                 best.setup().rpc
             );
         };
@@ -147,7 +147,8 @@ impl Cluster<'_> {
             };
             setup.node = node;
             setup.endpoints = serving.url();
-            steps += &if serving.level.present == 0 { setup.replace_keeping_number() } else { setup.replace() };
+            steps +=
+                &if serving.level.present == 0 { setup.replace_disk_steps() } else { setup.replace_member_steps() };
         }
         steps + "."
     }

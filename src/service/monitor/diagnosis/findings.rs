@@ -6,7 +6,7 @@ use super::status::{CertificateExpiry, Memory, ReportedHealth, Status};
 use super::{ClusterOverview, Member};
 use crate::service::level::highest_released_level;
 use Severity::{Critical, Note, Warning};
-use paxos_runtime::advice::{MEMBER_URL_PLACEHOLDER, word};
+use paxos_runtime::advice::{MEMBER_URL_PLACEHOLDER, shell_quote};
 use paxos_runtime::node::health_samples::{EventKind, LAG_TIME, LinkReading, SLOW_SYNC, in_ms};
 use paxos_runtime::tls::EXPIRY_WARNING_DAYS;
 use serde::Serialize;
@@ -315,7 +315,7 @@ impl FindingCollector<'_> {
             self.append_to_remedy(&format!(
                 "If a majority is lost for good, stop all nodes, and run {} at node {}, the most up-to-date node that \
                  responds ({}).",
-                best.setup().recover(),
+                best.setup().recover_command(),
                 best.node,
                 best.node_summary().describe_data()
             ));
@@ -440,7 +440,7 @@ impl FindingCollector<'_> {
         let url = overview
             .statuses()
             .find(|it| it.can_serve_clients())
-            .map_or(MEMBER_URL_PLACEHOLDER.into(), |it| word(&it.url()));
+            .map_or(MEMBER_URL_PLACEHOLDER.into(), |it| shell_quote(&it.url()));
         let fenced = overview.voters().flat_map(|it| &it.status).filter(|it| it.fenced.is_some()).count();
         for (_, status) in overview.answered.iter().filter(|(_, it)| !it.removed && !it.memory.stays_out) {
             let rpc = status.setup().rpc;
@@ -475,7 +475,7 @@ impl FindingCollector<'_> {
     /// rejects because they have an unexpected data directory.
     fn check_store(&mut self, status: &Status) {
         let node = status.node;
-        let kv = format!("kv --endpoint {}", word(&status.url()));
+        let kv = format!("kv --endpoint {}", shell_quote(&status.url()));
         if status.restoring && self.overview.statuses().find(|it| it.restoring).is_some_and(|it| it.node == node) {
             self.add(
                 RESTORE_UNFINISHED,
@@ -782,7 +782,7 @@ impl FindingCollector<'_> {
                 "certificate" => format!(
                     "If you have tls/ca.key, run {} in the directory that contains tls, and copy the new files to \
                      the hosts.",
-                    setup.renew_certificates()
+                    setup.renew_certificates_command()
                 ),
                 _ => "Replacing the CA takes several steps, which begin with `--new-authority`: see \
                      docs/operate/replace-ca.md."

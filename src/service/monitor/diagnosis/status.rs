@@ -1,7 +1,7 @@
 //! The parts of a node's `/status` response that a diagnosis reads. Older releases omit many of the
 //! fields.
 
-use paxos_runtime::advice::Setup;
+use paxos_runtime::advice::NodeSetup;
 use paxos_runtime::node::health_samples::{Contact, HealthReading};
 use serde::{Deserialize, Serialize};
 
@@ -105,7 +105,7 @@ pub(crate) struct ReportedHealth {
     pub(crate) gateway_certificate_login: bool,
     pub(crate) users: bool,
     pub(crate) keys: Option<u64>,
-    pub(crate) setup: Option<Setup>,
+    pub(crate) setup: Option<NodeSetup>,
     pub(crate) can_unfence: Option<bool>,
     pub(crate) traffic: Traffic,
 }
@@ -166,9 +166,9 @@ impl Status {
         reported.unwrap_or_else(|| self.fenced.as_ref().is_some_and(|why| why.contains("--force`")))
     }
 
-    pub(super) fn setup(&self) -> Setup {
+    pub(super) fn setup(&self) -> NodeSetup {
         self.health_samples.as_ref().and_then(|it| it.setup.clone()).unwrap_or_else(|| {
-            let mut setup = Setup::unknown(self.node);
+            let mut setup = NodeSetup::unknown(self.node);
             setup.rpc = self.own_member_entry().map_or(setup.rpc, |it| it.rpc.clone());
             setup
         })

@@ -34,15 +34,15 @@ pub fn differences(settings: &Settings, file: &Settings) -> Map<String, Value> {
 
 /// Logs a warning if settings in this node's configuration file differ from the cluster's settings.
 /// It warns again only when the differences change.
-pub(crate) struct DifferenceLog {
+pub(crate) struct SettingsMismatchLogger {
     file: Settings,
     /// The differing settings, with the file's values, as of the last comparison.
     logged: Map<String, Value>,
 }
 
-impl DifferenceLog {
+impl SettingsMismatchLogger {
     pub(crate) fn new(file: Settings) -> Self {
-        DifferenceLog { file, logged: Map::new() }
+        SettingsMismatchLogger { file, logged: Map::new() }
     }
 
     /// Compares the replicated settings with the file, and logs any new difference.
@@ -66,7 +66,7 @@ impl DifferenceLog {
 /// The lowest session limit that an operator may set. The limit must leave sessions for clients, in
 /// addition to those that nodes and idempotency keys use. Once the limit is reached, each new
 /// session evicts an existing one.
-const SESSIONS_MIN: u64 = 1024;
+const SESSION_LIMIT_MIN: u64 = 1024;
 
 /// Validates the settings that an operator asks for, and returns them as changes. An error names a
 /// change that cannot be made. `snapshot_every_max` is the largest snapshot interval, in slots, for
@@ -89,7 +89,7 @@ pub fn parse(
             // Limit the interval, because a cluster that never took a snapshot would keep its whole
             // log.
             Change::SnapshotEvery(_) => 1..=snapshot_every_max.min(*change.range().end()),
-            Change::SessionsMax(_) => SESSIONS_MIN..=*change.range().end(),
+            Change::SessionsMax(_) => SESSION_LIMIT_MIN..=*change.range().end(),
             Change::Window(_) | Change::RepliesMax(_) => change.range(),
         };
         if !range.contains(value) {

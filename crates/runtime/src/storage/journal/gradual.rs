@@ -16,7 +16,7 @@ const PARTS_PER_SNAPSHOT: u64 = 8;
 ///
 /// Writing in parts applies every operation a second time, which would take too long for many small
 /// operations.
-const OPERATION_BYTES_DIVISOR: u64 = 1024;
+const AVERAGE_OPERATION_BYTES_MIN_DIVISOR: u64 = 1024;
 
 /// Decides whether the snapshot of `value` is written in parts, on top of the older one in
 /// `stored`. Returns how many bytes of log entries each part applies, or `None` to write the
@@ -36,7 +36,7 @@ pub(crate) fn log_bytes_per_part<M: Hosted>(stored: &Durable<M>, value: &Durable
     // much larger than the snapshot written at once.
     let mut changed_bytes = 0;
     let is_gradual = bytes >= bytes_min
-        && bytes >= operations * (bytes_min / OPERATION_BYTES_DIVISOR)
+        && bytes >= operations * (bytes_min / AVERAGE_OPERATION_BYTES_MIN_DIVISOR)
         && value.snapshot.machine.changes(&stored.snapshot.machine).any(|(place, item)| {
             changed_bytes += item.map_or(0, |item| M::item_size(&place, &item) as u64);
             2 * changed_bytes >= bytes

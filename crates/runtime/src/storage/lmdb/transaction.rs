@@ -64,7 +64,7 @@ pub(crate) struct CommittedState<M: Hosted> {
 }
 
 /// The space that a commit would need.
-pub(crate) struct DryRun {
+pub(crate) struct CommitSpaceEstimate {
     /// The size of the tables after the commit.
     pub(crate) used_bytes: u64,
     /// The total size of the keys and records that the commit would write.
@@ -98,8 +98,9 @@ impl<M: Hosted> Transaction<M> {
 
     /// Writes the changes and aborts the transaction, to measure how much space a commit would
     /// need.
-    pub(crate) fn dry_run(self) -> Result<DryRun, TransactionFailure> {
-        self.write(false).map(|(committed, written_bytes)| DryRun { used_bytes: committed.used.all, written_bytes })
+    pub(crate) fn dry_run(self) -> Result<CommitSpaceEstimate, TransactionFailure> {
+        self.write(false)
+            .map(|(committed, written_bytes)| CommitSpaceEstimate { used_bytes: committed.used.all, written_bytes })
     }
 
     fn write(self, should_commit: bool) -> Result<(CommittedState<M>, u64), TransactionFailure> {

@@ -32,7 +32,7 @@ use tokio::time::{sleep, timeout};
 /// resend one lost SYN.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
 /// The handshake timeout of a node that has restored a snapshot and has not voted yet.
-const INITIAL_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+const RESTORED_NODE_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A connection is closed if sent data stays unacknowledged, or the peer's receive window stays
 /// full, for this time plus [`TCP_LOSS_RECOVERY_ROUND_TRIPS`] round trips. TCP by itself would retry for a
 /// quarter of an hour, with ever longer pauses, and so notice the end of an outage much too late.
@@ -133,7 +133,7 @@ pub(crate) async fn dial(
     let is_listening =
         pins.is_restored && !call.is_probe && pins.admission.borrow().participation == Participation::Listening;
     let (connect_timeout, time_limit) =
-        if is_listening { (CONNECT_TIMEOUT, INITIAL_HANDSHAKE_TIMEOUT) } else { (connect_timeout, time_limit) };
+        if is_listening { (CONNECT_TIMEOUT, RESTORED_NODE_HANDSHAKE_TIMEOUT) } else { (connect_timeout, time_limit) };
     let mut failed = Vec::new();
     let mut timed_out = false;
     for at in addresses {
@@ -267,7 +267,7 @@ async fn perform_handshake(
         if matches!(verdict, Err(Rejection::Removed(_))) {
             pins.refused.record_own_removal();
         }
-        note_verdict(node, &verdict, &checked, peer.is_some(), pins);
+        record_handshake_verdict(node, &verdict, &checked, peer.is_some(), pins);
         pins.wait_until_identity_saved().await;
     }
     verdict.map_err(|rejection| {
@@ -284,7 +284,7 @@ async fn perform_handshake(
 /// Records whether the peer `node` has accepted this node (`verdict`). `own_verdict` says whether
 /// this node accepts the peer. `has_handshake` is false if the peer sent no handshake with its
 /// rejection, as earlier releases do.
-fn note_verdict(
+fn record_handshake_verdict(
     node: u64,
     verdict: &Result<(), Rejection>,
     own_verdict: &Result<(), Refused>,

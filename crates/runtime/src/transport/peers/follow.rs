@@ -134,7 +134,7 @@ fn end_wait_for_incoming_peer(pins: &Pins) {
 /// state, and saves any changes. Also drives the identity's two timers, [`STARTUP_WAIT_FOR_PEERS`] and
 /// [`OTHER_CLUSTER_SILENCE_BEFORE_RESUME`]. Runs until the task is aborted.
 pub(crate) async fn maintain_identity(pins: Arc<Pins>) {
-    pins.roster.until_started().await;
+    pins.roster.wait_until_log_applied().await;
     // Count intervals instead of reading the clock, so that time in which the process is suspended
     // does not count.
     let mut intervals = interval_at(Instant::now() + IDENTITY_UPDATE_INTERVAL, IDENTITY_UPDATE_INTERVAL);

@@ -25,7 +25,7 @@ async fn a_peer_is_dialed_first_at_the_address_that_worked_last() {
     let book = Arc::new(AddressBook { me: hello(0, 0), addresses: BTreeMap::from([(1, in_file.to_string())]) });
     let mut pins = Pins::open(None, 2, false).unwrap();
     pins.roster = Roster::new(OwnNode { joins: true, ..OwnNode::default() });
-    pins.roster.record_advertised(
+    pins.roster.record_advertised_address(
         1,
         &Advertisement { address: advertised.to_string(), ..Advertisement::default() },
         &book,
