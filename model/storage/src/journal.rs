@@ -165,7 +165,7 @@ impl Journal {
     }
 
     /// Returns the number and the size of the records that are not yet in the database.
-    pub(crate) fn records_and_bytes(&self) -> (u64, usize) {
+    pub(crate) fn record_count_and_bytes(&self) -> (u64, usize) {
         ((self.next_record - self.start.record).into(), self.used_bytes())
     }
 

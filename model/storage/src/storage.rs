@@ -177,7 +177,7 @@ impl<S: StateMachine> Storage<S> {
 
     /// Returns the number and the size of the journal's records that are not yet in the database.
     pub fn records_and_bytes(&self) -> (u64, usize) {
-        self.journal.records_and_bytes()
+        self.journal.record_count_and_bytes()
     }
 
     /// Returns the state stored by the last commit, which may differ from what the replica saved.
@@ -271,8 +271,10 @@ impl<S: StateMachine> Storage<S> {
             disk.note(Event::LongCommit);
         }
         let class = disk.class(&before, &next);
-        let advanced =
-            self.compaction.as_ref().and_then(|compaction| compaction.with_advanced_snapshot(&next, self.pace(disk)));
+        let advanced = self
+            .compaction
+            .as_ref()
+            .and_then(|compaction| compaction.with_advanced_snapshot(&next, self.snapshot_pace(disk)));
         let mut written = self.write_to_database(disk, class, advanced.as_ref().unwrap_or(&next));
         if is_out_of_space(&written) && self.compact(disk)? {
             next = self.state_to_store(disk, value);
@@ -419,9 +421,9 @@ impl<S: StateMachine> Storage<S> {
     /// Returns the state to write to the disk when the replica saves `value`. With log compaction
     /// enabled, that state may have a different snapshot and a shorter log than `value`.
     fn state_to_store(&mut self, disk: &dyn Disk<S>, value: &Stored<S>) -> Stored<S> {
-        let pace = self.pace(disk);
+        let snapshot_pace = self.snapshot_pace(disk);
         match (&mut self.compaction, &self.committed) {
-            (Some(compaction), Some(stored)) => compaction.state_to_store(disk, stored, value, pace),
+            (Some(compaction), Some(stored)) => compaction.state_to_store(disk, stored, value, snapshot_pace),
             _ => value.clone(),
         }
     }
@@ -432,7 +434,7 @@ impl<S: StateMachine> Storage<S> {
         self.compaction.as_ref()?.compacted(value, u64::MAX)
     }
 
-    fn pace(&self, disk: &dyn Disk<S>) -> SnapshotWriteMode {
+    fn snapshot_pace(&self, disk: &dyn Disk<S>) -> SnapshotWriteMode {
         match disk.tight_step() {
             Some(bytes) => SnapshotWriteMode::Compacting(bytes),
             None if disk.space(self.records_and_bytes()) == Space::NearlyFull || self.can_checkpoint(disk) => {

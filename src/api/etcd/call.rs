@@ -8,8 +8,8 @@ use super::methods::{Admission, Method, ResponseShape};
 use super::metrics::RpcMetrics;
 use super::outbox::Outbox;
 use super::status::{
-    CLIENT_GONE, Code, DEADLINE_EXCEEDED, DENIED, INVALID_TOKEN, NO_CREDENTIALS, NO_LEADER, STOPPED, STREAM_OVERLOADED,
-    Status, TOO_MANY_REQUESTS,
+    CLIENT_GONE, Code, DEADLINE_EXCEEDED, INVALID_TOKEN, NO_CREDENTIALS, NO_LEADER, PERMISSION_DENIED, SERVER_STOPPED,
+    STREAM_OVERLOADED, Status, TOO_MANY_REQUESTS,
 };
 use crate::api::listener::{ConnectionActivity, LongLivedMarker, stopped};
 use crate::api::shares::ConnectionMemoryShare;
@@ -281,7 +281,7 @@ impl Call {
     /// token. Clients react to "invalid auth token" by logging in and retrying, so a client that
     /// has only a certificate would retry for ever.
     pub(super) fn adjust_error_for_caller(&self, error: Status) -> Status {
-        if error == INVALID_TOKEN && !self.caller.has_token() { DENIED } else { error }
+        if error == INVALID_TOKEN && !self.caller.has_token() { PERMISSION_DENIED } else { error }
     }
 
     pub(super) fn audit_if_denied(&self, path: &str, error: &Status) {
@@ -389,7 +389,7 @@ impl Call {
                 Err(error) if error == TOO_MANY_REQUESTS => Err(STREAM_OVERLOADED),
                 result => result,
             },
-            () = stopped(&mut stop) => Err(STOPPED),
+            () = stopped(&mut stop) => Err(SERVER_STOPPED),
             Some(()) = OptionFuture::from(leaderless) => Err(NO_LEADER),
             Some(()) = OptionFuture::from(self.deadline.map(sleep_until)) => Err(DEADLINE_EXCEEDED),
         }

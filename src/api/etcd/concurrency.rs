@@ -8,7 +8,7 @@ use super::messages::{
     LockResponse, ProclaimRequest, UnlockRequest,
 };
 use super::outbox::Outbox;
-use super::status::{COMPACTED, Code, OUTCOME_UNKNOWN, Status};
+use super::status::{Code, OUTCOME_UNKNOWN, REVISION_COMPACTED, Status};
 use super::watch_requests::wait_for_read_barrier;
 use crate::api::body::to_shared_bytes;
 use crate::service::{AtRevision, Consistency, DeferredRecords, Error, Events, Paged};
@@ -208,7 +208,7 @@ pub(super) async fn observe(call: &Call, inbox: &mut RequestReceiver, outbox: &O
         // If the observer fell so far behind that its next events were compacted, start again from
         // the current leader.
         match Box::pin(stream_leaders(call, &name, &mut last_sent, outbox)).await {
-            Err(error) if error == COMPACTED => {}
+            Err(error) if error == REVISION_COMPACTED => {}
             ended => return ended,
         }
     }

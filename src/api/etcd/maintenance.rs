@@ -10,7 +10,7 @@ use super::messages::{
 };
 use super::outbox::Outbox;
 use super::slow_reader::{READ_TIMEOUT, wait_for_large_compaction};
-use super::status::{Code, STOPPED, Status};
+use super::status::{Code, SERVER_STOPPED, Status};
 use super::{MINOR_VERSION, VERSION};
 use crate::service::{BackupFormat, Consistency, MemberState};
 use paxos_model::mvcc::{Alarm, AlarmKind, Revision};
@@ -174,7 +174,7 @@ async fn send_etcd_snapshot(call: &Call, outbox: &Outbox) -> Result<(), Status> 
     let (mut remaining_bytes, mut parts) = call.service().backups.etcd_snapshot(&call.context()).await?;
     let mut sum = Sha256::new();
     while remaining_bytes > 0 {
-        let part = parts.recv().await.ok_or(STOPPED)?;
+        let part = parts.recv().await.ok_or(SERVER_STOPPED)?;
         sum.update(&part);
         for blob in part.chunks(SNAPSHOT_MESSAGE_BYTES_MAX) {
             remaining_bytes -= blob.len() as u64;

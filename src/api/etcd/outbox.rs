@@ -5,7 +5,7 @@ use super::encoding::{EncodeResponse, WireFormat};
 use super::inbox::GRPC_PREFIX_BYTES;
 use super::response_stream::ResponseStream;
 use super::slow_reader::guard_against_slow_reader;
-use super::status::{CLIENT_GONE, Code, STALLED, Status};
+use super::status::{CLIENT_GONE, CLIENT_STALLED, Code, Status};
 use crate::api::body::{Body, CHUNK_BYTES};
 use crate::api::shares::ConnectionMemoryShare;
 use crate::service::Service;
@@ -133,7 +133,7 @@ impl Outbox {
     /// Aborts the gRPC call, even if a response message is only partly sent. Returns the error that
     /// the call's handler should return.
     pub(super) fn abort(&self) -> Status {
-        if let ResponseSink::Grpc(stream) = &self.sink { stream.reset() } else { STALLED }
+        if let ResponseSink::Grpc(stream) = &self.sink { stream.reset() } else { CLIENT_STALLED }
     }
 
     /// Resolves when the client has canceled the call or disconnected.

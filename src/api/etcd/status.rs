@@ -34,7 +34,7 @@ pub(super) struct Status {
 }
 
 pub(super) const NO_LEADER: Status = Code::Unavailable.with_text("etcdserver: no leader");
-pub(super) const STOPPED: Status = Code::Unavailable.with_text("etcdserver: server stopped");
+pub(super) const SERVER_STOPPED: Status = Code::Unavailable.with_text("etcdserver: server stopped");
 pub(super) const TOO_MANY_REQUESTS: Status = Code::ResourceExhausted.with_text("etcdserver: too many requests");
 /// Replaces [`TOO_MANY_REQUESTS`] in a stream, because clients resume a watch only after the code
 /// `Unavailable`.
@@ -44,16 +44,16 @@ pub(super) const DEADLINE_EXCEEDED: Status = Code::DeadlineExceeded.with_text("c
 pub(super) const KEY_NOT_FOUND: Status = Code::InvalidArgument.with_text("etcdserver: key not found");
 pub(super) const LEASE_NOT_FOUND: Status = Code::NotFound.with_text("etcdserver: requested lease not found");
 pub(super) const MEMBER_NOT_FOUND: Status = Code::NotFound.with_text("etcdserver: member not found");
-pub(super) const COMPACTED: Status =
+pub(super) const REVISION_COMPACTED: Status =
     Code::OutOfRange.with_text("etcdserver: mvcc: required revision has been compacted");
 pub(super) const NO_CREDENTIALS: Status = Code::InvalidArgument.with_text("etcdserver: user name is empty");
 pub(super) const WRONG_PASSWORD: Status =
     Code::InvalidArgument.with_text("etcdserver: authentication failed, invalid user ID or password");
 pub(super) const INVALID_TOKEN: Status = Code::Unauthenticated.with_text("etcdserver: invalid auth token");
-pub(super) const DENIED: Status = Code::PermissionDenied.with_text("etcdserver: permission denied");
+pub(super) const PERMISSION_DENIED: Status = Code::PermissionDenied.with_text("etcdserver: permission denied");
 /// The error for a call that is ended because its client has stopped sending or reading while the
 /// node is short of memory. See `listener/stalls.rs`.
-pub(super) const STALLED: Status = Code::Unavailable.with_text(
+pub(super) const CLIENT_STALLED: Status = Code::Unavailable.with_text(
     "the node is short of memory, and ended this call because the client has stalled; any incompletely received \
      request was not carried out",
 );
@@ -120,7 +120,7 @@ impl From<mvcc::Error> for Status {
             E::LeaseNotFound => LEASE_NOT_FOUND,
             E::LeaseExists => Code::FailedPrecondition.with_text("etcdserver: lease already exists"),
             E::TtlTooLarge => Code::OutOfRange.with_text("etcdserver: too large lease TTL"),
-            E::Compacted(_) => COMPACTED,
+            E::Compacted(_) => REVISION_COMPACTED,
             E::FutureRevision => Code::OutOfRange.with_text("etcdserver: mvcc: required revision is a future revision"),
             E::Alarm(_) => Code::DataLoss.with_text("etcdserver: corrupt cluster"),
             E::Roles(RoleError::EmptyUser | RoleError::EmptyRole | RoleError::Invalid) => {
@@ -142,7 +142,7 @@ impl From<Error> for Status {
             Error::Rejected(rejection, why) => match rejection {
                 Rejection::NoCredentials => NO_CREDENTIALS,
                 Rejection::UnknownCaller => INVALID_TOKEN,
-                Rejection::Denied => DENIED,
+                Rejection::Denied => PERMISSION_DENIED,
                 Rejection::LevelTooLow => Code::FailedPrecondition.with_message(why),
                 Rejection::NoSuchUser => Code::FailedPrecondition.with_text("etcdserver: user name not found"),
                 Rejection::NoUsers => Code::FailedPrecondition
@@ -153,7 +153,7 @@ impl From<Error> for Status {
             Error::Unavailable(kind, why) => match kind {
                 Unavailable::Busy => TOO_MANY_REQUESTS,
                 Unavailable::NoLeader => NO_LEADER,
-                Unavailable::Stopping => STOPPED,
+                Unavailable::Stopping => SERVER_STOPPED,
                 Unavailable::StoreFull => {
                     Code::ResourceExhausted.with_text("etcdserver: mvcc: database space exceeded")
                 }

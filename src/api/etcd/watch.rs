@@ -13,7 +13,7 @@ use super::kv::key_range;
 use super::messages::{WatchCreateRequest, WatchResponse};
 use super::outbox::Outbox;
 use super::slow_reader::{READ_TIMEOUT, wait_for_large_compaction};
-use super::status::{COMPACTED, STALLED, Status};
+use super::status::{CLIENT_STALLED, REVISION_COMPACTED, Status};
 use super::watch_requests::{Request, RequestQueue};
 use crate::api::body;
 use crate::api::shares::Reservation;
@@ -193,7 +193,7 @@ pub(super) async fn watch(call: &Call, inbox: &mut RequestReceiver, outbox: &Out
             (numbers, batch) = stream.group.next() => stream.deliver_to_watches(numbers, batch).await?,
             _ = ticks.tick(), if needs_ticks => stream.send_progress_notifications(|watch| replace(&mut watch.is_quiet, true)).await?,
             Some(revision) = next_changed_revision(&mut expiring) => stream.send_progress_notifications(|watch| watch.reported_revision < revision).await?,
-            Some(()) = OptionFuture::from(idle_eviction.as_mut()) => return Err(STALLED),
+            Some(()) = OptionFuture::from(idle_eviction.as_mut()) => return Err(CLIENT_STALLED),
         }
     }
     Ok(())
@@ -260,7 +260,7 @@ impl WatchStream<'_> {
     ) -> Result<(), Status> {
         let keys = key_range(if request.key.is_empty() { &[0] } else { &request.key }, &request.range_end);
         let invalid_reason = match () {
-            () if request.start_revision < 0 => Some(COMPACTED.message),
+            () if request.start_revision < 0 => Some(REVISION_COMPACTED.message),
             () if !keys.contains(&keys.key) => Some("mvcc: watcher range is empty".into()),
             () if request.watch_id != 0 && self.numbers.contains_key(&request.watch_id) => {
                 Some("mvcc: duplicate watch ID provided on the WatchStream".into())

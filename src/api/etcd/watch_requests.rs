@@ -76,7 +76,7 @@ impl<'a> RequestQueue<'a> {
             };
             tokio::select! {
                 Some(Some(passed)) = OptionFuture::from(barrier) => {
-                    self.last_barrier = Some(passed.unwrap_or(Err(super::status::STOPPED))?);
+                    self.last_barrier = Some(passed.unwrap_or(Err(super::status::SERVER_STOPPED))?);
                     self.waiting.pop_front();
                 }
                 first = self.inbox.receive(), if reads => self.queue_arrived_requests(first),

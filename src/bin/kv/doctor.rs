@@ -2,7 +2,7 @@
 
 use super::accept;
 use super::output::{self, Exit};
-use super::status::{get_from_node, in_parallel, listed_members};
+use super::status::{get_from_node, listed_members, query_in_parallel};
 use paxos::diagnosis::{self, Answer, Diagnosis, Finding, Severity};
 use paxos::join_command::with_installed_binary_names;
 use paxos_client::answer;
@@ -21,7 +21,7 @@ fn query_all_nodes(client: &Client) -> Vec<Answer> {
     // A lagging endpoint may not know all members, so several rounds may be needed. Each round
     // queries all nodes again, so that the answers are equally fresh.
     for _ in 0..3 {
-        answers = in_parallel(&Vec::from_iter(nodes_by_address.clone()), |(address, node)| {
+        answers = query_in_parallel(&Vec::from_iter(nodes_by_address.clone()), |(address, node)| {
             let endpoint = client.endpoint(address);
             let status =
                 diagnosis::ask(|path| get_from_node(client, &endpoint, path, answer::is_status, extra_timeout));

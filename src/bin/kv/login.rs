@@ -15,7 +15,7 @@ const PASSWORD_VARIABLE: &str = "PAXOS_PASSWORD";
 /// How long to wait for one endpoint's answer before also trying the next endpoint. The wait is
 /// long because a node checks a password slowly.
 const NEXT_ENDPOINT_DELAY: Duration = Duration::from_secs(1);
-const ANSWER_BYTES_MAX: u64 = 64 << 10;
+const LOGIN_RESPONSE_BYTES_MAX: u64 = 64 << 10;
 /// The gRPC status code with which a login fails if the password is wrong.
 const INVALID_ARGUMENT: u64 = 3;
 /// The gRPC status code with which a login fails if authentication is disabled.
@@ -26,7 +26,7 @@ pub(crate) struct Login {
     password: String,
 }
 
-fn read_variable(name: &str) -> Result<Option<String>, String> {
+fn read_environment_variable(name: &str) -> Result<Option<String>, String> {
     match env::var(name) {
         Ok(text) => Ok(Some(text)),
         Err(VarError::NotPresent) => Ok(None),
@@ -36,8 +36,8 @@ fn read_variable(name: &str) -> Result<Option<String>, String> {
 
 impl Login {
     pub(crate) fn from_environment() -> Result<Option<Login>, String> {
-        let user = read_variable(USER_VARIABLE)?.filter(|user| !user.is_empty());
-        match (user, read_variable(PASSWORD_VARIABLE)?) {
+        let user = read_environment_variable(USER_VARIABLE)?.filter(|user| !user.is_empty());
+        match (user, read_environment_variable(PASSWORD_VARIABLE)?) {
             // Strip a final line break, which the password has if it was copied from a file. The
             // nodes strip it from their own copy, too.
             (Some(user), Some(password)) => {
@@ -103,7 +103,7 @@ enum LoginOutcome {
 
 fn authenticate(endpoint: &Endpoint, request: &Request) -> LoginOutcome {
     let undecided = |why: &str| LoginOutcome::Undecided(format!("{}: {why}", endpoint.address));
-    let (status, body) = match endpoint.fetch(request, ANSWER_BYTES_MAX) {
+    let (status, body) = match endpoint.fetch(request, LOGIN_RESPONSE_BYTES_MAX) {
         Ok(answer) => answer,
         Err(failure) => return undecided(&Exit::from(failure).why.unwrap_or_default()),
     };

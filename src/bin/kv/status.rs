@@ -38,7 +38,7 @@ pub(crate) fn get_from_node(
 }
 
 /// Calls `query` for each element of `targets`, in parallel.
-pub(crate) fn in_parallel<A: Sync, T: Send>(targets: &[A], query: impl Fn(&A) -> T + Sync) -> Vec<T> {
+pub(crate) fn query_in_parallel<A: Sync, T: Send>(targets: &[A], query: impl Fn(&A) -> T + Sync) -> Vec<T> {
     let query = &query;
     thread::scope(|scope| {
         let answers: Vec<_> = targets.iter().map(|target| scope.spawn(move || query(target))).collect();
@@ -60,7 +60,7 @@ fn fail_if_unanswered(silent: usize, nodes: usize) -> Result<(), Failure> {
 
 /// Prints a line for each endpoint: its address, and its status as JSON.
 pub(crate) fn print_json_lines(client: &Client) -> Result<(), Failure> {
-    let statuses = in_parallel(&client.endpoints, |endpoint| {
+    let statuses = query_in_parallel(&client.endpoints, |endpoint| {
         get_from_node(client, endpoint, "/status", answer::is_status, Duration::ZERO)
     });
     let line = |(endpoint, status): (&Endpoint, &Result<Value, String>)| {
@@ -155,7 +155,7 @@ pub(crate) fn listed_members<'a>(client: &Client, mut statuses: impl Iterator<It
 
 /// Queries every member of the cluster, and every endpoint that is not a member.
 pub(crate) fn query_every_node(client: &Client) -> Vec<NodeStatus> {
-    let mut nodes = in_parallel(&client.endpoints, |endpoint| NodeStatus::fetch(client, endpoint, None));
+    let mut nodes = query_in_parallel(&client.endpoints, |endpoint| NodeStatus::fetch(client, endpoint, None));
     let mut others = Vec::new();
     for (number, address) in members(client, &nodes) {
         if let Some(silent) = nodes.iter_mut().find(|node| node.number.is_none() && node.endpoint.address == address) {
@@ -164,7 +164,7 @@ pub(crate) fn query_every_node(client: &Client) -> Vec<NodeStatus> {
             others.push((number, client.endpoint(&address)));
         }
     }
-    nodes.extend(in_parallel(&others, |(number, endpoint)| NodeStatus::fetch(client, endpoint, Some(*number))));
+    nodes.extend(query_in_parallel(&others, |(number, endpoint)| NodeStatus::fetch(client, endpoint, Some(*number))));
     // Two endpoints may be addresses of the same node, which gets only one row.
     nodes.sort_by_key(|node| (node.number.is_none(), node.number));
     nodes.dedup_by(|later, first| later.number.is_some() && later.number == first.number);
@@ -176,10 +176,10 @@ pub(crate) fn print_table(client: &Client, wide: bool) -> Result<(), Failure> {
     let nodes = query_every_node(client);
     let more: &[&str] = if wide { &WIDE_COLUMNS } else { &[] };
     let mut rows = vec![[&COLUMNS[..7], more, &COLUMNS[7..]].concat().into_iter().map(str::to_owned).collect()];
-    let ready = in_parallel(&nodes, |node| node.check_ready(client));
+    let ready = query_in_parallel(&nodes, |node| node.check_ready(client));
     // Fetch the statuses again. A node may have become ready since the first query, and its row
     // would then show `ready` beside an outdated status.
-    let nodes = in_parallel(&nodes, |node| NodeStatus::fetch(client, &node.endpoint, node.number));
+    let nodes = query_in_parallel(&nodes, |node| NodeStatus::fetch(client, &node.endpoint, node.number));
     rows.extend(nodes.iter().zip(&ready).map(|(node, ready)| node.cells(ready, wide)));
     output::print_lines(output::format_table(&rows).iter().map(String::as_str))?;
     require_all_answered(&nodes)

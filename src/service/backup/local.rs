@@ -51,7 +51,7 @@ impl LocalBackups {
         let mut has_caught_up = false;
         loop {
             let serving = self.node.check_serving();
-            match self.facts(serving.is_err(), has_caught_up, uptime()).decide() {
+            match self.current_backup_conditions(serving.is_err(), has_caught_up, uptime()).decide() {
                 LocalBackupDecision::Serve => return Ok(()),
                 LocalBackupDecision::Refuse => return serving,
                 LocalBackupDecision::Wait if Instant::now() >= deadline => {
@@ -65,7 +65,12 @@ impl LocalBackups {
         }
     }
 
-    fn facts(&self, is_excluded: bool, has_caught_up: bool, uptime: Duration) -> LocalBackupConditions {
+    fn current_backup_conditions(
+        &self,
+        is_excluded: bool,
+        has_caught_up: bool,
+        uptime: Duration,
+    ) -> LocalBackupConditions {
         let node = &self.node;
         let leader_known_until = match node.status().borrow().leader {
             Some(_) => uptime,

@@ -24,7 +24,7 @@ const READS_BETWEEN_CLEANUPS: usize = 1024;
 const CONCURRENT_BARRIERS_MAX: usize = 64;
 /// How long a request that can fall back to a local read waits for a quorum. This time is extended
 /// if links or disks are slow.
-const QUORUM_WAIT: Duration = Duration::from_secs(1);
+const QUORUM_WAIT_BEFORE_LOCAL_READ: Duration = Duration::from_secs(1);
 
 /// The task that runs one read barrier. Dropping it sends the barrier's result to the reads that
 /// wait for the barrier. If the task was cancelled before it had a result, those reads fail.
@@ -39,7 +39,7 @@ struct BarrierTask {
 
 impl BarrierTask {
     async fn run(mut self) {
-        self.until_due().await;
+        self.wait_until_barrier_may_begin().await;
         // Yield, so that other ready tasks can add their reads to this barrier. Skip the yield if
         // reads have been arriving one at a time, because it costs a system call and wakes another
         // thread.
@@ -53,7 +53,7 @@ impl BarrierTask {
 
     /// Waits until the next barrier may begin. Normally, the barriers in progress must end first.
     /// On high-latency links, barriers overlap, and begin at least `read_spacing` apart.
-    async fn until_due(&self) {
+    async fn wait_until_barrier_may_begin(&self) {
         let (mut running_barriers, last_begun) = {
             let reads = self.node.lock_read_queue(self.consistency);
             (reads.running_barriers.subscribe(), reads.last_begun)
@@ -109,7 +109,7 @@ impl Node {
         if context.latest_deadline() > context.deadline {
             // If no other read is waiting, run the barrier in this task, since spawning a task
             // would wake another thread.
-            if let Some(_guard) = self.try_single_read(consistency) {
+            if let Some(_guard) = self.try_begin_unbatched_read(consistency) {
                 self.check_serving()?;
                 let state = Box::pin(self.state_after_barrier(context.latest_deadline(), consistency));
                 return self.within_sliding_deadline(context, state).await.ok_or(Refusal::Deadline)?;
@@ -141,7 +141,7 @@ impl Node {
         // If the first attempt fails but this node still has a leader, the cluster is probably just
         // slow, so try again for longer.
         let has_leader = || self.status().borrow().leader.is_some();
-        let has_quorum = quorum_responds_by(halfway.min(self.deadline_after(QUORUM_WAIT))).await
+        let has_quorum = quorum_responds_by(halfway.min(self.deadline_after(QUORUM_WAIT_BEFORE_LOCAL_READ))).await
             || has_leader() && quorum_responds_by(halfway).await;
         // A node that was removed or is fenced (barred from voting and serving clients) must refuse
         // the request. Choose `Linearizable` for it, because the linearizable barrier then reports
@@ -151,7 +151,7 @@ impl Node {
 
     /// Returns a guard that lets a read run its barrier in its own task. Returns `None` if other
     /// requests are in progress or have recently shared a barrier.
-    fn try_single_read(&self, consistency: Consistency) -> Option<Arc<()>> {
+    fn try_begin_unbatched_read(&self, consistency: Consistency) -> Option<Arc<()>> {
         let reads = self.lock_read_queue(consistency);
         let is_idle = reads.next_barrier_reads == 0
             && reads.running_barriers.borrow().is_empty()

@@ -10,7 +10,7 @@ use std::cmp::Reverse;
 const REPORT_ENTRIES_MAX: usize = 100;
 /// The maximum length of a name in the usage report, in bytes after the prefix. Longer names are
 /// truncated, and all keys with the same truncated name are reported as one entry.
-const NAME_BYTES_MAX: usize = 512;
+const REPORTED_NAME_BYTES_MAX: usize = 512;
 
 /// The number and size of the current keys below a prefix. Sizes include both keys and values.
 #[derive(Default)]
@@ -67,8 +67,8 @@ fn usage(store: &Mvcc, prefix: &[u8]) -> Usage {
     for record in store.records(&keys) {
         let rest = &record.key[prefix.len()..];
         let bytes = (record.key.len() + record.value.len()) as u64;
-        let folder = rest.iter().take(NAME_BYTES_MAX).position(|byte| *byte == b'/').map(|slash| slash + 1);
-        let cut = folder.or((rest.len() >= NAME_BYTES_MAX).then_some(NAME_BYTES_MAX));
+        let folder = rest.iter().take(REPORTED_NAME_BYTES_MAX).position(|byte| *byte == b'/').map(|slash| slash + 1);
+        let cut = folder.or((rest.len() >= REPORTED_NAME_BYTES_MAX).then_some(REPORTED_NAME_BYTES_MAX));
         let name = &record.key[..prefix.len() + cut.unwrap_or(rest.len())];
         usage.keys += 1;
         usage.bytes += bytes;

@@ -12,7 +12,7 @@
 //! The leader also frees the records of compacted revisions (a *sweep*), and makes the store forget
 //! old idempotency keys.
 
-use super::maintenance::{Limits, Samples, submit, until_level};
+use super::maintenance::{CounterSamples, Limits, submit, wait_for_feature_level};
 use crate::memory::{Headroom, Pressure};
 use crate::node::NodeHandle;
 use crate::telemetry::log_throttle;
@@ -137,8 +137,9 @@ impl Policy {
         self.ages.observe(now_ms, store.revision());
         let due = self.auto_compaction.as_mut().and_then(|it| it.due(now_ms, store));
         let oldest_revision_to_keep = self.auto_compaction.as_ref().map(|it| it.oldest_revision_to_keep(now_ms, store));
-        node.health_samples()
-            .set_retention(oldest_revision_to_keep.or((store.history_bytes_max() != RETAIN_BY_AGE).then_some(0)));
+        node.health_samples().set_oldest_revision_to_keep(
+            oldest_revision_to_keep.or((store.history_bytes_max() != RETAIN_BY_AGE).then_some(0)),
+        );
         Some((due.filter(|_| self.is_leader)?, None))
     }
 
@@ -190,7 +191,7 @@ impl Policy {
             && !(is_full_follower && store.current_keys_disk_bytes() > usage.limit);
         let last = self.earlier_revision.replace(store.revision()).filter(|_| may_help && store.history_bytes() > 0)?;
         let lacks_disk = is_tight && (usage.limit < self.store_bytes_max || !usage.is_nearly_full());
-        let revision = if node.health_samples().has_retention() && !is_full && !lacks_disk {
+        let revision = if node.health_samples().has_oldest_revision_to_keep() && !is_full && !lacks_disk {
             // A nearly full store may free enough space by truncating its log, so wait for that
             // unless the size limit is already exceeded. Then compact enough history to leave a
             // fifth of the size limit free.
@@ -225,15 +226,15 @@ impl Policy {
 /// Periodically proposes the compactions and other maintenance commands that are due under
 /// `policy`. Runs until the task is aborted or the node stops.
 pub async fn run(node: &NodeHandle<Mvcc>, mut policy: Policy, limits: Limits) -> Option<()> {
-    until_level(node, LEVEL).await?;
+    wait_for_feature_level(node, LEVEL).await?;
     let begun = Instant::now();
-    let mut serials = Samples::default();
+    let mut serials = CounterSamples::default();
     let mut memory_checked_at = begun;
     let mut space_checked_at = begun;
     let mut has_swept = false;
     loop {
         if !has_swept {
-            sleep(COMPACTION_CHECK_INTERVAL.min(Samples::check_interval(&limits))).await;
+            sleep(COMPACTION_CHECK_INTERVAL.min(CounterSamples::check_interval(&limits))).await;
         }
         let state = node.applied_states().next().await.ok()?;
         let now = Instant::now();
@@ -249,12 +250,13 @@ pub async fn run(node: &NodeHandle<Mvcc>, mut policy: Policy, limits: Limits) ->
             node.health_samples().space().1.is_some_and(|reserve| reserve.is_tight && reserve.free > 0);
         if now
             >= space_checked_at
-                + if writes_wait_for_space { LOW_SPACE_CHECK_INTERVAL } else { Samples::check_interval(&limits) }
+                + if writes_wait_for_space { LOW_SPACE_CHECK_INTERVAL } else { CounterSamples::check_interval(&limits) }
         {
             space_checked_at = now;
             let is_remembered =
                 |serial: &_| policy.is_leader && store.oldest_remembered().is_some_and(|it| it <= *serial);
-            let forgotten = serials.value_at_timeout(now, store.last_serial(), &limits).filter(is_remembered);
+            let forgotten =
+                serials.record_and_get_value_one_timeout_ago(now, store.last_serial(), &limits).filter(is_remembered);
             due.extend(forgotten.map(|serial| (Maintenance::Forget(serial), None)));
             due.extend(policy.compaction_for_deleted_values(state.clone(), now).await);
             due.extend(if has_swept { None } else { policy.compaction_for_disk_space(node, store, now) });

@@ -1,7 +1,7 @@
 //! Drives [`LeaseTimers`] with a clock. Proposes the expiry of leases that have run out, and the
 //! reports by which nodes exchange the remaining times of leases.
 
-use super::maintenance::{submit, until_level};
+use super::maintenance::{submit, wait_for_feature_level};
 pub use crate::compat::start::maintain as run;
 use crate::node::{Consistency, NodeHandle, Status, Timeouts};
 use crate::util::mutex::Mutex;
@@ -170,7 +170,7 @@ impl Ticker {
 /// times that are due. Runs until the task is aborted.
 #[doc(hidden)]
 pub async fn expire(node: &NodeHandle<Mvcc>, timers: &Timers) -> Option<()> {
-    until_level(node, LEVEL).await?;
+    wait_for_feature_level(node, LEVEL).await?;
     let mut proposal: Option<BoxFuture<'_, bool>> = None;
     let mut barrier = None;
     let mut report = None;

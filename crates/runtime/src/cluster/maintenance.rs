@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep};
 
 /// How often the node checks whether a maintenance job is due. It checks more often if
 /// [`Limits::session_timeout`] is short.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 /// Sets how precisely unused sessions expire: a higher number ends them closer to their timeout.
 ///
 /// A session records the slot of its last use, not the time. To relate slots to time, the node
@@ -31,8 +31,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// sample that is at least one session timeout old.
 ///
 /// The minimum time between two samples is the session timeout divided by this number. A session
-/// can outlive its timeout by about that time, plus up to [`CHECK_INTERVAL`] until the next check.
-const SAMPLES_PER_TIMEOUT: u32 = 16;
+/// can outlive its timeout by about that time, plus up to [`MAINTENANCE_INTERVAL`] until the next check.
+const SAMPLES_PER_SESSION_TIMEOUT: u32 = 16;
 /// The lower bound on the time between two samples of the applied slot.
 const SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(50);
 /// The maximum number of tombstones (deleted keys) that one command removes. A larger command would
@@ -52,24 +52,31 @@ const COMMAND_TIMEOUT_MS: u32 = 5000;
 
 /// Timestamped samples of a number that grows as this node applies the log, such as a slot.
 #[derive(Debug, Default)]
-pub(super) struct Samples(VecDeque<(Instant, Slot)>);
+pub(super) struct CounterSamples(VecDeque<(Instant, Slot)>);
 
-impl Samples {
+impl CounterSamples {
     fn sample_interval(timeout: Duration) -> Duration {
-        (timeout / SAMPLES_PER_TIMEOUT).max(SAMPLE_INTERVAL_MIN)
+        (timeout / SAMPLES_PER_SESSION_TIMEOUT).max(SAMPLE_INTERVAL_MIN)
     }
 
     /// Returns the interval between two rounds of maintenance.
     pub(super) fn check_interval(limits: &Limits) -> Duration {
-        limits.session_timeout.map_or(CHECK_INTERVAL, |time| Samples::sample_interval(time).min(CHECK_INTERVAL))
+        limits
+            .session_timeout
+            .map_or(MAINTENANCE_INTERVAL, |time| CounterSamples::sample_interval(time).min(MAINTENANCE_INTERVAL))
     }
 
     /// Adds `present` as the current sample of the counter. Returns the value that the counter had
     /// one session timeout ago, or `None` if there is no session timeout or no sample is that old.
-    pub(super) fn value_at_timeout(&mut self, now: Instant, present: u64, limits: &Limits) -> Option<u64> {
+    pub(super) fn record_and_get_value_one_timeout_ago(
+        &mut self,
+        now: Instant,
+        present: u64,
+        limits: &Limits,
+    ) -> Option<u64> {
         let time = limits.session_timeout?;
-        self.record(now, present, Samples::sample_interval(time));
-        self.value_ago(now, time)
+        self.record(now, present, CounterSamples::sample_interval(time));
+        self.value_at_age(now, time)
     }
 
     /// Records `applied` as a new sample, unless less time than `step` has passed since the
@@ -82,7 +89,7 @@ impl Samples {
 
     /// Returns the value of the latest sample whose age is at least the duration `time`. Returns
     /// `None` if this node has not run for that long.
-    fn value_ago(&mut self, now: Instant, time: Duration) -> Option<Slot> {
+    fn value_at_age(&mut self, now: Instant, time: Duration) -> Option<Slot> {
         let old = |sample: Option<&(Instant, Slot)>| sample.is_some_and(|(at, _)| now.duration_since(*at) >= time);
         while old(self.0.get(1)) {
             self.0.pop_front();
@@ -94,10 +101,10 @@ impl Samples {
 /// Periodically expires unused sessions, removes excess tombstones and frees log space, whenever
 /// this node is the leader. Runs until the task is aborted.
 pub async fn run<M: Hosted>(node: NodeHandle<M>, limits: Limits) {
-    let mut samples = Samples::default();
+    let mut samples = CounterSamples::default();
     let mut last_fill = None;
     loop {
-        sleep(Samples::check_interval(&limits)).await;
+        sleep(CounterSamples::check_interval(&limits)).await;
         let (applied, is_leader, tombstones, full) = {
             let status = node.status();
             let status = status.borrow();
@@ -105,7 +112,7 @@ pub async fn run<M: Hosted>(node: NodeHandle<M>, limits: Limits) {
         };
         let now = Instant::now();
         // Followers sample their applied slot too, since any of them may become the next leader.
-        let unused = samples.value_at_timeout(now, applied, &limits);
+        let unused = samples.record_and_get_value_one_timeout_ago(now, applied, &limits);
         if !is_leader {
             continue;
         }
@@ -193,15 +200,17 @@ async fn force_snapshot<M: Hosted>(node: &NodeHandle<M>, every: Slot) -> Option<
 /// It is not retried here: callers try again in their next round.
 #[doc(hidden)]
 pub async fn submit<M: Hosted>(node: &NodeHandle<M>, act: Act<M::Command>) -> Option<Done<M::Reply>> {
-    submit_in(node, None, act).await
+    submit_in_session(node, None, act).await
 }
 
 /// Like [`submit`], but in a temporary session: see [`in_temporary_session`].
 #[doc(hidden)]
 pub async fn submit_in_own_session<M: Hosted>(node: &NodeHandle<M>, act: Act<M::Command>) -> Option<Done<M::Reply>> {
-    in_temporary_session(node, act, |session, act| async move { submit_in(node, session, act).await.ok_or(()) }.boxed())
-        .await
-        .ok()
+    in_temporary_session(node, act, |session, act| {
+        async move { submit_in_session(node, session, act).await.ok_or(()) }.boxed()
+    })
+    .await
+    .ok()
 }
 
 /// The session in which to submit an operation: the operation's ID, and the sequence number below
@@ -230,7 +239,7 @@ pub async fn in_temporary_session<'a, M: Hosted, E>(
     done
 }
 
-async fn submit_in<M: Hosted>(
+async fn submit_in_session<M: Hosted>(
     node: &NodeHandle<M>,
     session: SessionPosition,
     act: Act<M::Command>,
@@ -245,7 +254,7 @@ async fn submit_in<M: Hosted>(
 }
 
 /// Waits until the cluster has reached feature `level`. Returns `None` if the node stops first.
-pub(super) async fn until_level<M: Hosted>(node: &NodeHandle<M>, level: u32) -> Option<()> {
+pub(super) async fn wait_for_feature_level<M: Hosted>(node: &NodeHandle<M>, level: u32) -> Option<()> {
     node.common().wait_for(|it| it.settings.as_ref().is_some_and(|it| it.level >= level)).await.ok().map(drop)
 }
 #[cfg(test)]
@@ -257,11 +266,11 @@ mod tests {
     fn a_returned_sample_is_at_least_as_old_as_requested() {
         let begin = Instant::now();
         let second = Duration::from_secs(1);
-        let mut samples = Samples::default();
+        let mut samples = CounterSamples::default();
         for ms in 0..100_000 {
             let now = begin + Duration::from_millis(ms);
             samples.record(now, ms, second);
-            let ago = samples.value_ago(now, 16 * second);
+            let ago = samples.value_at_age(now, 16 * second);
             assert_eq!(ago, (ms >= 16_000).then(|| ms / 1000 * 1000 - 16_000), "at {ms}");
             assert!(samples.0.len() <= 18, "{}", samples.0.len());
         }

@@ -3,7 +3,7 @@
 //! The node records its memory quota and its request size limit in the log. A leader that runs out
 //! of memory hands the leadership over to a voter with a larger quota.
 
-use super::maintenance::{submit, until_level};
+use super::maintenance::{submit, wait_for_feature_level};
 use crate::machine::Hosted;
 use crate::memory::Gauge;
 use crate::memory::Headroom;
@@ -81,7 +81,7 @@ async fn hand_over_when_out_of_memory(node: &NodeHandle<Mvcc>, this_node: u64) {
 /// Keeps the log's record of this node's memory quota and request size limit up to date. Also
 /// reserves the memory needed to delete the keys of an expiring lease.
 async fn record_node_limits_in_log(node: &NodeHandle<Mvcc>, number: u64, limits: RequestLimitOverrides) -> Option<()> {
-    until_level(node, LEVEL_3).await?;
+    wait_for_feature_level(node, LEVEL_3).await?;
     loop {
         let state = node.applied_states().next().await.ok()?;
         let memory = node.memory;

@@ -61,7 +61,7 @@ impl ScrubThread {
 
 fn run(scrub: &Scrub, health_samples: &HealthSamples, remedy: &str, passes: &metrics::Counter, stop: &Receiver<()>) {
     let pause = |time| {
-        health_samples.set_has_files_aside(scrub.has_files_aside());
+        health_samples.set_has_quarantined_files(scrub.has_files_aside());
         stop.recv_timeout(time) == Err(RecvTimeoutError::Timeout)
     };
     let mut wait = SCRUB_PAUSE_MIN;
@@ -88,7 +88,7 @@ fn run(scrub: &Scrub, health_samples: &HealthSamples, remedy: &str, passes: &met
                 continue;
             }
         };
-        match (health_samples.set_damage(damage.clone()), damage) {
+        match (health_samples.replace_scrub_damage(damage.clone()), damage) {
             (None, Some(why)) => tracing::error!(why, "the data directory is damaged: {remedy}"),
             (Some(_), None) => tracing::warn!(
                 "the data directory shows no damage any more: the damaged data has been overwritten or dropped. \

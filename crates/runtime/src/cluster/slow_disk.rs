@@ -7,7 +7,7 @@
 
 use crate::machine::Hosted;
 use crate::node::NodeHandle;
-use crate::node::health::health_samples::{Contact, EventKind, SLOW_SYNC, in_ms};
+use crate::node::health::health_samples::{Contact, EventKind, SLOW_SYNC_THRESHOLD, in_ms};
 use paxos_model::replica::configuration::Configuration;
 use stateright::actor::Id;
 use std::time::Duration;
@@ -38,7 +38,8 @@ fn successor_with_faster_disk(sync_ms: f64, peers: &[Contact], members: &Configu
     let responsive = peers.iter().filter(|peer| !peer.silent);
     let timed = responsive.filter_map(|peer| Some((Id::from(peer.node as usize), peer.round_trip_ms?)));
     let faster = timed.filter(|(peer, ms)| members.is_voter(*peer) && *ms <= FAST_PEER_ROUND_TRIP_RATIO_MAX * sync_ms);
-    let is_due = sync_ms >= in_ms(SLOW_SYNC) && members.is_quorum(&faster.clone().map(|(peer, _)| peer).collect());
+    let is_due =
+        sync_ms >= in_ms(SLOW_SYNC_THRESHOLD) && members.is_quorum(&faster.clone().map(|(peer, _)| peer).collect());
     faster.min_by(|a, b| a.1.total_cmp(&b.1)).map(|(peer, _)| peer).filter(|_| is_due)
 }
 
@@ -52,7 +53,7 @@ struct DiskSpeed {
 impl DiskSpeed {
     /// Records one sync time, and returns whether `is_slow` has changed.
     fn check(&mut self, sync_ms: f64) -> bool {
-        let is_contrary = (sync_ms >= in_ms(SLOW_SYNC)) != self.is_slow;
+        let is_contrary = (sync_ms >= in_ms(SLOW_SYNC_THRESHOLD)) != self.is_slow;
         self.contrary_checks = if is_contrary { self.contrary_checks + 1 } else { 0 };
         let changes = self.contrary_checks == if self.is_slow { CHECKS_UNTIL_FAST } else { CHECKS_UNTIL_SLOW };
         if changes {

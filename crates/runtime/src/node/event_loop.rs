@@ -8,8 +8,8 @@ use super::driver::timers::now;
 use super::driver::{ReplicaDriver, Settings};
 use super::health::cluster_settings::SettingsMismatchLogger;
 use super::health::differing_state;
-use super::health::health_samples::{EventKind, LoopSample};
-use super::health::leadership::LeadershipLog;
+use super::health::health_samples::{EventKind, EventLoopHealthSample};
+use super::health::leadership::LeaderChangeLogger;
 use super::health::member_events;
 use super::health::peer_contact::PeerContact;
 use super::kept_log::LogLimiter;
@@ -62,7 +62,7 @@ pub(super) struct EventLoop<M: Hosted> {
     current_admission: Admission,
     /// The status that was last published, copied so that the loop can read it without a lock.
     status: Status,
-    leadership: LeadershipLog,
+    leadership: LeaderChangeLogger,
     contact: PeerContact,
     differences: SettingsMismatchLogger,
     next_health_sample_at: Instant,
@@ -107,7 +107,7 @@ impl<M: Hosted> EventLoop<M> {
             wakes_at: begin,
             current_admission: Admission::default(),
             status: Status::default(),
-            leadership: LeadershipLog::new(*id, begin),
+            leadership: LeaderChangeLogger::new(*id, begin),
             contact: PeerContact::new(*id, configuration.members.keys().copied(), options.election.end, begin),
             differences: SettingsMismatchLogger::new(CommonSettings::of_file(configuration, options)),
             next_health_sample_at: begin,
@@ -392,7 +392,7 @@ impl<M: Hosted> EventLoop<M> {
             return;
         }
         self.leadership.observe(self.driver.leadership(), &self.router.health_samples, now);
-        self.contact.log_silent_peers(self.leadership.expects_all_peers(), now);
+        self.contact.log_silent_peers(self.leadership.expects_messages_from_all_peers(), now);
     }
 
     fn publish_health_samples(&mut self, now: Instant) {
@@ -409,7 +409,13 @@ impl<M: Hosted> EventLoop<M> {
             let silent_time = self.contact.silent_time;
             let votes = durable.accepted.iter().map(|(slot, ballot)| (*slot, *ballot)).collect();
             self.router.health_samples.record_loop_sample(
-                LoopSample { heard, silent_time, resend: self.options.resend, decided: durable.decided, votes },
+                EventLoopHealthSample {
+                    heard,
+                    silent_time,
+                    resend: self.options.resend,
+                    decided: durable.decided,
+                    votes,
+                },
                 now,
             );
         }

@@ -12,7 +12,7 @@ use super::lmdb::direct_file::DirectFile;
 use super::lmdb::file_names;
 use super::lmdb::layout::{CheckResult, FileReader};
 use super::lmdb::open_check::{verify_commit_headers, verify_file};
-use super::lmdb::schema::{self, JOURNAL_KEY, rest_table_of};
+use super::lmdb::schema::{self, JOURNAL_KEY, record_tail_table_of};
 use super::lmdb::split_table::may_be_split;
 use super::lmdb::transaction::WriterLock;
 use super::lmdb::verify::{verify_free_lists, visit_records_from};
@@ -154,8 +154,10 @@ impl Scrub {
         {
             return Err(ScrubError::Damaged(format!("{}: {why}", journal::FILE)));
         }
-        for table in schema::table_names(identity.format).into_iter().filter(|table| !schema::is_rest_table(table)) {
-            let rests = rest_table_of(table, identity.format);
+        for table in
+            schema::table_names(identity.format).into_iter().filter(|table| !schema::is_record_tail_table(table))
+        {
+            let rests = record_tail_table_of(table, identity.format);
             let mut next = Some(Vec::new());
             while let Some(from) = next {
                 next = self.read_and_confirm_damage(|| check_next_records(&file, table, rests, &from))?;

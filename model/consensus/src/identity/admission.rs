@@ -239,7 +239,7 @@ impl Identity {
     pub(super) fn is_of_other_cluster(&self, peer: &Greeting, view: &View) -> bool {
         match (self.record.cluster, peer.cluster) {
             (Some(own), Some(other)) => own != other,
-            _ => self.began_at_another_level(peer, view),
+            _ => self.peer_cluster_began_at_another_feature_level(peer, view),
         }
     }
 

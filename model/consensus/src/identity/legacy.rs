@@ -58,7 +58,9 @@ impl Pin {
 impl Identity {
     pub(super) fn apply_legacy_rule(&mut self, legacy: LegacyEvidence<'_>, view: &View) {
         match legacy {
-            LegacyEvidence::Witness(peer, evidence, dial) => self.handle_witness_at_level_0(peer, evidence, dial, view),
+            LegacyEvidence::Witness(peer, evidence, dial) => {
+                self.handle_identity_dispute_at_level_0(peer, evidence, dial, view)
+            }
             LegacyEvidence::Verdict(peer, verdict) => self.handle_legacy_verdict(peer, verdict, view),
             LegacyEvidence::ReplacementClaim(peer, evidence) => {
                 let Some(pin) = self.record.pins.get_mut(&peer.node) else { return };
@@ -101,7 +103,13 @@ impl Identity {
         2 * (0..nodes).map(Id::from).filter(is_known).count() >= nodes
     }
 
-    fn handle_witness_at_level_0(&mut self, peer: &Greeting, evidence: &Testimony, dial: DialKind, view: &View) {
+    fn handle_identity_dispute_at_level_0(
+        &mut self,
+        peer: &Greeting,
+        evidence: &Testimony,
+        dial: DialKind,
+        view: &View,
+    ) {
         // The peer may belong to a newer cluster that reuses the same addresses. This node can be a
         // member of the peer's cluster that has lost its data only if the peer's disk is older than
         // this node's disk.
@@ -122,9 +130,9 @@ impl Identity {
                 let is_in_its_place = evidence.is_at_its_address || contact.is_at_its_address;
                 // The peer may belong to an older cluster. Or it belongs to this node's own
                 // cluster, which removed this node while it lagged. This node must stop either way.
-                second_cluster
-                    .or(Some(Fence::Removed))
-                    .filter(|_| is_in_its_place && is_peer_older && self.gives_way_to_peer(peer, evidence, contact))
+                second_cluster.or(Some(Fence::Removed)).filter(|_| {
+                    is_in_its_place && is_peer_older && self.loses_identity_dispute_with(peer, evidence, contact)
+                })
             }
         };
         self.record.fence = self.record.fence.or(fence);
@@ -133,7 +141,7 @@ impl Identity {
     /// Whether `peer` certainly belongs to another cluster, in the case that only one of the two
     /// nodes has a cluster ID. The proof is that one node's cluster was created at feature level 1,
     /// while the other node has applied slots at feature level 0.
-    pub(super) fn began_at_another_level(&self, peer: &Greeting, view: &View) -> bool {
+    pub(super) fn peer_cluster_began_at_another_feature_level(&self, peer: &Greeting, view: &View) -> bool {
         let Some(evidence) = &peer.testimony else { return false };
         self.record.cluster.is_some() && self.record.begins_at_level_1 && evidence.history == History::AtLevel0
             || peer.cluster.is_some() && evidence.begins_at_level_1 && view.history == History::AtLevel0
@@ -143,7 +151,7 @@ impl Identity {
     /// node's number belongs to another disk or was removed. The peer may belong to another
     /// cluster. Only a node that bootstrapped by itself stops. Even that node continues if it also
     /// knows a different disk ID for the peer, and its own disk is the older of the two.
-    fn gives_way_to_peer(&self, peer: &Greeting, evidence: &Testimony, contact: Contact) -> bool {
+    fn loses_identity_dispute_with(&self, peer: &Greeting, evidence: &Testimony, contact: Contact) -> bool {
         let record = &self.record;
         let has_counter_evidence = contact.is_at_its_address
             && record.pins.get(&peer.node).is_some_and(|pin| pin.holder.store() != Some(peer.store));
@@ -165,7 +173,7 @@ impl Identity {
         let record = &self.record;
         let witness = peer.node;
         let other_store = Fence::OtherStore { witness, holder: Some(holder) };
-        if !evidence.is_at_its_address || !self.gives_way_to_peer(peer, evidence, contact) {
+        if !evidence.is_at_its_address || !self.loses_identity_dispute_with(peer, evidence, contact) {
             return None;
         }
         if self.is_of_other_cluster(peer, view) {

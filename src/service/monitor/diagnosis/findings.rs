@@ -7,7 +7,7 @@ use super::{ClusterOverview, Member};
 use crate::service::level::highest_released_level;
 use Severity::{Critical, Note, Warning};
 use paxos_runtime::advice::{MEMBER_URL_PLACEHOLDER, shell_quote};
-use paxos_runtime::node::health_samples::{EventKind, LAG_TIME, LinkReading, SLOW_SYNC, in_ms};
+use paxos_runtime::node::health_samples::{APPLY_LAG_THRESHOLD, EventKind, LinkReading, SLOW_SYNC_THRESHOLD, in_ms};
 use paxos_runtime::tls::EXPIRY_WARNING_DAYS;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -547,7 +547,7 @@ impl FindingCollector<'_> {
             }
         }
         let Some(health_samples) = &status.health_samples else { return };
-        let limit = in_ms(SLOW_SYNC);
+        let limit = in_ms(SLOW_SYNC_THRESHOLD);
         if let Some(why) = &health_samples.reading.damage {
             self.add(STORE_DAMAGED, &[node], format!("node {node} has damaged files"), why);
             self.append_to_remedy(&format!(
@@ -614,7 +614,7 @@ impl FindingCollector<'_> {
         }
         if member.lags {
             let slots = member.lag_slots.unwrap_or(0);
-            let seconds = LAG_TIME.as_secs();
+            let seconds = APPLY_LAG_THRESHOLD.as_secs();
             self.add(
                 NODE_LAGGING,
                 &[node],

@@ -17,7 +17,7 @@ mod tests;
 pub use findings::{Finding, Severity};
 
 use paxos_model::replica::configuration::Configuration;
-use paxos_runtime::node::health_samples::{Event, EventKind, LAG_TIME};
+use paxos_runtime::node::health_samples::{APPLY_LAG_THRESHOLD, Event, EventKind};
 use paxos_runtime::options::WINDOW_MAX;
 use serde::Serialize;
 use serde_json::Value;
@@ -149,9 +149,9 @@ impl ClusterOverview {
         let allowance_ms = leader_status.map_or(0, |it| it.allowance_ms);
         let grace_ms = CONTACT_GRACE_MS.saturating_add(allowance_ms);
         // On slow links or disks, the leader extends request timeouts by `allowance_ms`. If that
-        // exceeds `LAG_TIME`, even a healthy follower may still be waiting for as many slots as the
+        // exceeds `APPLY_LAG_THRESHOLD`, even a healthy follower may still be waiting for as many slots as the
         // leader may have in flight (`WINDOW_MAX`). Do not count those slots as lag.
-        let expected_applied = if u128::from(allowance_ms) > LAG_TIME.as_millis() {
+        let expected_applied = if u128::from(allowance_ms) > APPLY_LAG_THRESHOLD.as_millis() {
             expected_applied.saturating_sub(WINDOW_MAX)
         } else {
             expected_applied

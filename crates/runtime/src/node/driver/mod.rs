@@ -29,7 +29,7 @@ use batch::Batch;
 use disk::{Completion, Job, Outcome};
 use disk_space::DiskSpace;
 use output_router::{Envelope, OutputRouter};
-use own_messages::OwnMessages;
+use own_messages::SelfMessageQueue;
 use paxos_model::identity::Participation;
 use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::Configuration;
@@ -91,7 +91,7 @@ pub struct ReplicaDriver<M: Hosted = Kv> {
     /// Flow control. `None` if the transport does not measure its links.
     flow: Option<FlowControl<M>>,
     batch: Batch<M>,
-    to_self: OwnMessages<M>,
+    to_self: SelfMessageQueue<M>,
     awaits_disk: bool,
     space: DiskSpace<M>,
     /// The latest free-space report of each node.
@@ -165,7 +165,7 @@ impl<M: Hosted> ReplicaDriver<M> {
             timers: Timers::new(seed),
             flow,
             batch: Batch::default(),
-            to_self: OwnMessages::default(),
+            to_self: SelfMessageQueue::default(),
             awaits_disk: false,
             space: DiskSpace::new(space_credit, now),
             reports: SpaceReports::default(),
@@ -213,7 +213,7 @@ impl<M: Hosted> ReplicaDriver<M> {
             "the store is full: the replica restarts from its saved state, and drops inputs that cannot be saved"
         );
         self.batch = Batch::default();
-        self.to_self = OwnMessages::default();
+        self.to_self = SelfMessageQueue::default();
         self.retained.keep(
             self.state.as_ref().expect("the replica's state should be present, because no input is being handled"),
         );
@@ -305,7 +305,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.space.space_credit = *self.router.space_credit();
         self.reports.record_report(self.id, self.space.space_credit.grant.report);
         self.free_at_quorum = None;
-        self.router.health_samples.set_space(usage, self.space.space_credit.room);
+        self.router.health_samples.set_disk_space(usage, self.space.space_credit.room);
     }
 
     /// Sets the replica's `mode`, which selects the protocol variant. Tests use this to reproduce a
@@ -449,7 +449,7 @@ impl<M: Hosted> ReplicaDriver<M> {
 
     /// Drops the node's messages to itself. Call this when the node stops.
     pub(super) fn drop_own_messages(&mut self) {
-        self.to_self = OwnMessages::default();
+        self.to_self = SelfMessageQueue::default();
     }
 
     /// Handles a message from node `src`.
@@ -465,7 +465,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         if room::Report::goes_with::<M>(&message) {
             self.reports.record_report(src, report.unwrap_or(room::Report::UNLIMITED));
             if is_learner(self.state(), src) {
-                self.router.health_samples.note_learner(src, report.is_some_and(|report| report.free == 0));
+                self.router.health_samples.set_learner_is_full(src, report.is_some_and(|report| report.free == 0));
             }
             self.free_at_quorum = None;
         }

@@ -9,7 +9,7 @@ use stateright::actor::Id;
 use std::collections::{BTreeMap, VecDeque};
 
 #[derive(Default)]
-pub(super) struct OwnMessages<M: Hosted> {
+pub(super) struct SelfMessageQueue<M: Hosted> {
     pub(super) ready: VecDeque<MessageOf<M>>,
     /// The leader's votes for slots beyond the first undecided slot. Their number is bounded by how
     /// far ahead a node accepts proposals. The replica would ignore them now, so each waits here
@@ -18,7 +18,7 @@ pub(super) struct OwnMessages<M: Hosted> {
     early_votes: BTreeMap<Slot, MessageOf<M>>,
 }
 
-impl<M: Hosted> OwnMessages<M> {
+impl<M: Hosted> SelfMessageQueue<M> {
     /// Returns the next message to handle at node `id`, which has decided the slots below
     /// `decided`.
     pub(super) fn pop(&mut self, id: Id, decided: Slot) -> Option<MessageOf<M>> {
@@ -48,7 +48,7 @@ mod tests {
     #[test]
     fn a_vote_waits_for_its_slot_only_if_another_node_leads() {
         let vote = |slot| Message::Accepted { ballot: Default::default(), slot };
-        let mut own = OwnMessages::<paxos_model::kv::Kv>::default();
+        let mut own = SelfMessageQueue::<paxos_model::kv::Kv>::default();
         own.ready.extend([vote(5), vote(1), vote(2)]);
         assert_eq!([own.pop(0.into(), 0), own.pop(1.into(), 0)], [Some(vote(5)), None]);
         own.release_early_votes(1);

@@ -1,7 +1,7 @@
 //! Limits the chunks of log entries or snapshot items that are in flight to a lagging member.
 
 use super::conditions::{LinkAndDiskConditions, bytes_transferred};
-use super::retry::Retry;
+use super::retry::ResendTimer;
 use crate::MessageOf;
 use crate::machine::Hosted;
 use crate::machine::sizes;
@@ -48,7 +48,7 @@ struct Chunk<M: Hosted> {
 pub(super) struct CatchUpTransfer<M: Hosted> {
     in_flight: VecDeque<Chunk<M>>,
     /// The timer that decides when the oldest chunk in flight counts as lost.
-    retry: Option<Retry>,
+    retry: Option<ResendTimer>,
     /// Whether more data remains to be sent after the last chunk.
     has_more: bool,
     /// How many chunks have arrived since the member last dropped one on this connection. `None` if
@@ -90,7 +90,7 @@ impl<M: Hosted> CatchUpTransfer<M> {
         });
         self.chunks_since_loss = self.chunks_since_loss.map(|count| count + chunks_before - self.in_flight.len());
         if self.in_flight.len() < chunks_before {
-            self.retry = (!self.in_flight.is_empty()).then(|| Retry::new(member, conditions));
+            self.retry = (!self.in_flight.is_empty()).then(|| ResendTimer::new(member, conditions));
         } else if chunks_before > 0 {
             return Window::default();
         }
@@ -145,7 +145,7 @@ impl<M: Hosted> CatchUpTransfer<M> {
             self.in_flight.retain(|chunk| chunk.items.is_some() && chunk.end == end);
         }
         if self.in_flight.is_empty() {
-            self.retry.get_or_insert_with(|| Retry::new(member, conditions)).restart(conditions);
+            self.retry.get_or_insert_with(|| ResendTimer::new(member, conditions)).restart(conditions);
         }
         self.has_more = items.is_some() || end < decided;
         self.in_flight.push_back(Chunk { end, items, bytes: sizes::message_memory::<M>(message) });
@@ -160,7 +160,7 @@ impl<M: Hosted> CatchUpTransfer<M> {
         );
         let bytes = self.bytes_in_flight();
         if self.retry.as_mut().is_some_and(|retry| retry.is_due(conditions, bytes, conditions.options.resend)) {
-            self.chunks_since_loss = self.retry.as_ref().is_some_and(Retry::was_ignored).then_some(0);
+            self.chunks_since_loss = self.retry.as_ref().is_some_and(ResendTimer::was_ignored).then_some(0);
             self.in_flight.clear();
         }
     }

@@ -18,7 +18,7 @@ pub(super) const DISK_BANDWIDTH_MIN: u64 = 2 << 20;
 const BANDWIDTH_AVERAGING_SECONDS: f64 = 10.0;
 /// The prior of the bandwidth estimate: 8 MB of imaginary writes at 80 MB/s. They are added to the
 /// measured writes, so that a few small commits barely change the estimate.
-const PRIOR_WRITES: WriteTotals = WriteTotals { bytes: 8e6, seconds: 0.1 };
+const BANDWIDTH_ESTIMATE_PRIOR: WriteTotals = WriteTotals { bytes: 8e6, seconds: 0.1 };
 
 /// An amount of written data, and the time that it took beyond the disk's latency.
 #[derive(Default)]
@@ -66,7 +66,8 @@ impl CommitStats {
     }
 
     pub(super) fn speed(&self) -> DiskSpeed {
-        let bandwidth = (self.written.bytes + PRIOR_WRITES.bytes) / (self.written.seconds + PRIOR_WRITES.seconds);
+        let bandwidth = (self.written.bytes + BANDWIDTH_ESTIMATE_PRIOR.bytes)
+            / (self.written.seconds + BANDWIDTH_ESTIMATE_PRIOR.seconds);
         DiskSpeed { latency: Micros::saturating(self.latency), bandwidth: bandwidth as u32 }
     }
 

@@ -17,7 +17,7 @@ use super::conditions::LinkAndDiskConditions;
 use super::links::time_since;
 use super::overlap::LONG_ROUND_TRIP;
 use super::proposals::ProposalTracker;
-use super::retry::Retry;
+use super::retry::ResendTimer;
 use crate::MessageOf;
 use crate::machine::{Hosted, sizes};
 use crate::util::mutex::Mutex;
@@ -70,7 +70,7 @@ struct PeerProgress<M: Hosted> {
 /// the decided entries only if the leader makes no progress.
 struct LeaderLag {
     decided: Slot,
-    retry: Retry,
+    retry: ResendTimer,
     is_due: bool,
 }
 
@@ -79,7 +79,7 @@ struct LeaderLag {
 struct SentPromise {
     ballot: Ballot,
     bytes: usize,
-    retry: Retry,
+    retry: ResendTimer,
     is_due: bool,
 }
 
@@ -192,7 +192,7 @@ impl<M: Hosted> Outbound<M> {
             Message::Fetch { from, arriving } => (*from, arriving.as_ref()),
             Message::Heartbeat { decided, .. } if *decided < state.durable.decided => {
                 let lag = &mut self.peers.entry(src).or_default().lag;
-                let retry = Retry::new(src, conditions);
+                let retry = ResendTimer::new(src, conditions);
                 lag.take_if(|lag| lag.decided != *decided);
                 if !lag.get_or_insert(LeaderLag { decided: *decided, retry, is_due: false }).is_due {
                     return Some(Window::default());
@@ -245,7 +245,7 @@ impl<M: Hosted> Outbound<M> {
                 Some(promise) if promise.ballot == *ballot => return std::mem::take(&mut promise.is_due),
                 promise => {
                     let bytes = sizes::message_memory::<M>(message);
-                    let retry = Retry::new(dst, conditions);
+                    let retry = ResendTimer::new(dst, conditions);
                     *promise = Some(SentPromise { ballot: *ballot, bytes, retry, is_due: false });
                 }
             },

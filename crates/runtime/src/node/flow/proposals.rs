@@ -1,7 +1,7 @@
 //! Decides which proposals a leader withholds from a voter, and which it sends again.
 
 use super::conditions::LinkAndDiskConditions;
-use super::retry::Retry;
+use super::retry::ResendTimer;
 use paxos_model::machine::Value;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::inputs::Proposals;
@@ -15,7 +15,7 @@ use std::time::Duration;
 pub(super) struct ProposalTracker {
     /// The slot below which the leader is waiting for this voter's votes, and the state that
     /// decides when to repeat those proposals.
-    awaited: Option<(Slot, Retry)>,
+    awaited: Option<(Slot, ResendTimer)>,
     /// The first slot for which this voter had not voted when the proposals were last resent.
     repeated_from: Option<Slot>,
     /// The first and the last slot whose proposal the leader has held back from this voter. The
@@ -49,7 +49,7 @@ impl ProposalTracker {
                 // longer for the next one.
                 let first = unvoted(*below).next().map(|(slot, _)| *slot);
                 if std::mem::replace(&mut self.repeated_from, first).is_some_and(|before| Some(before) < first) {
-                    *retry = Retry::new(voter, conditions);
+                    *retry = ResendTimer::new(voter, conditions);
                 }
                 // Extend the awaited range to all proposals made so far. The newer proposals can
                 // then be resent even if the votes on the older ones are still missing.
@@ -57,7 +57,7 @@ impl ProposalTracker {
             });
         }
         self.repeated_from = None;
-        self.awaited = unvoted(leader.next).next().map(|_| (leader.next, Retry::new(voter, conditions)));
+        self.awaited = unvoted(leader.next).next().map(|_| (leader.next, ResendTimer::new(voter, conditions)));
         None
     }
 }

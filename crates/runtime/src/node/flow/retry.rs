@@ -17,13 +17,13 @@ use std::time::{Duration, Instant};
 const BACKOFF_GROWTH_MAX: Duration = Duration::from_secs(2);
 /// A peer counts as unresponsive once messages have been resent to it more than this many times
 /// without an answer.
-const REPEATS_UNTIL_UNRESPONSIVE: u32 = 2;
+const RESENDS_UNTIL_UNRESPONSIVE: u32 = 2;
 /// The lowest rate at which a busy peer is assumed to decode and store messages. The timeout for an
 /// answer grows with the messages' size at this rate.
-const PROCESSED_BYTES_PER_SECOND: u64 = 10 << 20;
+const PEER_PROCESSING_BYTES_PER_SECOND: u64 = 10 << 20;
 
 /// The retry state of unanswered messages to one peer.
-pub(super) struct Retry {
+pub(super) struct ResendTimer {
     peer: Id,
     connection: u64,
     stage: DeliveryStage,
@@ -46,24 +46,24 @@ enum DeliveryStage {
     Arrived(u64),
 }
 
-impl Retry {
+impl ResendTimer {
     /// Starts to track the messages that the replica has sent to `peer` so far.
-    pub(super) fn new(peer: Id, conditions: &LinkAndDiskConditions) -> Retry {
+    pub(super) fn new(peer: Id, conditions: &LinkAndDiskConditions) -> ResendTimer {
         // The messages are sent only after the state on which they depend is synced. That may take
         // the running commit and the next one.
         let stage = DeliveryStage::AwaitingCommit(conditions.commits.completed + 2);
-        Retry { peer, connection: conditions.link(peer).connections, stage, timeout: Duration::ZERO, repeats: 0 }
+        ResendTimer { peer, connection: conditions.link(peer).connections, stage, timeout: Duration::ZERO, repeats: 0 }
     }
 
     /// Records that the messages are sent again now. The backoff keeps its length.
     pub(super) fn restart(&mut self, conditions: &LinkAndDiskConditions) {
-        *self = Retry { repeats: self.repeats, ..Retry::new(self.peer, conditions) };
+        *self = ResendTimer { repeats: self.repeats, ..ResendTimer::new(self.peer, conditions) };
     }
 
     /// Whether an answer can still be expected: the peer is reachable, and has left at most
-    /// [`REPEATS_UNTIL_UNRESPONSIVE`] resends unanswered.
+    /// [`RESENDS_UNTIL_UNRESPONSIVE`] resends unanswered.
     pub(super) fn expects_answer(&self, conditions: &LinkAndDiskConditions) -> bool {
-        self.repeats <= REPEATS_UNTIL_UNRESPONSIVE && conditions.reaches(self.peer)
+        self.repeats <= RESENDS_UNTIL_UNRESPONSIVE && conditions.reaches(self.peer)
     }
 
     /// Whether the messages had to be repeated although the connection stayed open.
@@ -77,13 +77,13 @@ impl Retry {
         let link = conditions.link(self.peer);
         let LinkAndDiskConditions { commits, now, options, .. } = conditions;
         if link.is_connected && link.connections != self.connection {
-            *self = Retry::new(self.peer, conditions);
+            *self = ResendTimer::new(self.peer, conditions);
             return true;
         }
         // If the peer sends no probes (frames that confirm what it has received), this node cannot
         // tell when the messages have arrived. So the timeout must also cover their transfer over a
         // slow link.
-        let rate = if link.probe().is_some() { PROCESSED_BYTES_PER_SECOND } else { ASSUMED_BANDWIDTH };
+        let rate = if link.probe().is_some() { PEER_PROCESSING_BYTES_PER_SECOND } else { ASSUMED_BANDWIDTH };
         let expected = options.resend + 3 * conditions.sync_time(self.peer) + transfer_time(bytes, rate) + answer_time;
         self.timeout =
             if matches!(self.stage, DeliveryStage::Arrived(_)) { self.timeout.max(expected) } else { expected };
@@ -105,7 +105,7 @@ impl Retry {
             self.timeout.saturating_mul(2u32.saturating_pow(self.repeats)).min(self.timeout + BACKOFF_GROWTH_MAX);
         let is_due = link.is_connected && waited >= backoff;
         if is_due {
-            *self = Retry { repeats: self.repeats.saturating_add(1), ..Retry::new(self.peer, conditions) };
+            *self = ResendTimer { repeats: self.repeats.saturating_add(1), ..ResendTimer::new(self.peer, conditions) };
         }
         is_due
     }

@@ -4,7 +4,7 @@
 use super::conditions::{IDLE_PROBE_INTERVAL_TICKS, LinkAndDiskConditions};
 use super::links::time_since;
 use super::probe::PeerRole;
-use super::retry::Retry;
+use super::retry::ResendTimer;
 use crate::machine::Hosted;
 use crate::node::Timeouts;
 use crate::node::health::timeouts::transfer_time;
@@ -53,7 +53,7 @@ pub(super) struct Route {
     resend_below: u64,
     /// The requests whose answers are awaited, given as an exclusive upper bound on their numbers,
     /// and the timer that decides when to resend them.
-    awaited: Option<(u64, Retry)>,
+    awaited: Option<(u64, ResendTimer)>,
     unanswered_repeats: usize,
     /// When this node last had no reason to use a relay: its best path to the leader was direct, or
     /// it had no path at all.
@@ -145,7 +145,7 @@ impl Route {
             return 0;
         };
         let Some((below, retry)) = self.awaited.as_mut().filter(|(below, _)| first < *below) else {
-            self.awaited = Some((end, Retry::new(peer, conditions)));
+            self.awaited = Some((end, ResendTimer::new(peer, conditions)));
             return std::mem::take(&mut self.resend_below);
         };
         // Cap `timeouts.backlog`, the transfer time of the values in flight, because it may have

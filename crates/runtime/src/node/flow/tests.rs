@@ -3,7 +3,7 @@ use crate::node::driver::timers::now;
 use crate::node::side_frame::SideFrame;
 use paxos_model::kv::Kv;
 use probe::Probe;
-use retry::Retry;
+use retry::ResendTimer;
 
 const TICK: Duration = Duration::from_millis(50);
 
@@ -38,7 +38,7 @@ impl LinkedNodes {
     }
 
     /// Runs 200 ticks, and returns those on which `retry` is due.
-    fn repeat_ticks(&mut self, retry: &mut Retry, reaches_peer: bool, hears_peer: bool) -> Vec<u32> {
+    fn repeat_ticks(&mut self, retry: &mut ResendTimer, reaches_peer: bool, hears_peer: bool) -> Vec<u32> {
         let is_due = |_: &u32| {
             self.tick(reaches_peer, hears_peer);
             retry.is_due(&self.conditions, 0, Duration::ZERO)
@@ -50,7 +50,7 @@ impl LinkedNodes {
 #[test]
 fn delay_causes_no_repeat_and_a_new_connection_causes_one() {
     let mut pair = LinkedNodes::new();
-    let mut retry = Retry::new(1.into(), &pair.conditions);
+    let mut retry = ResendTimer::new(1.into(), &pair.conditions);
     assert!(pair.repeat_ticks(&mut retry, false, true).is_empty());
     assert!(pair.repeat_ticks(&mut retry, true, false).is_empty());
     pair.links.connected(1.into(), true);
@@ -60,7 +60,7 @@ fn delay_causes_no_repeat_and_a_new_connection_causes_one() {
 #[test]
 fn an_ignored_message_is_repeated_forever_with_a_growing_backoff() {
     let mut pair = LinkedNodes::new();
-    let mut retry = Retry::new(1.into(), &pair.conditions);
+    let mut retry = ResendTimer::new(1.into(), &pair.conditions);
     assert_eq!(pair.repeat_ticks(&mut retry, true, true), [3, 7, 13, 23, 41, 75, 118, 161]);
 }
 

@@ -22,29 +22,29 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
 /// A disk is slow if its median sync takes this long.
-pub const SLOW_SYNC: Duration = Duration::from_millis(50);
+pub const SLOW_SYNC_THRESHOLD: Duration = Duration::from_millis(50);
 /// How far a node may fall behind before it counts as lagging. A lagging node has not yet applied
 /// the slots that the leader had already decided this long ago.
-pub const LAG_TIME: Duration = Duration::from_secs(3);
+pub const APPLY_LAG_THRESHOLD: Duration = Duration::from_secs(3);
 /// The minimum number of samples for a median. Samples older than [`SAMPLE_AGE_MAX`] do not count.
-const SAMPLES_MIN: usize = 3;
+const MEDIAN_SAMPLES_MIN: usize = 3;
 /// How many recent measurements are kept of each duration, such as the disk's sync time or the
 /// round trip to one peer.
-const SAMPLES_MAX: usize = 9;
+const DURATION_SAMPLES_MAX: usize = 9;
 const SAMPLE_AGE_MAX: Duration = Duration::from_secs(30);
 /// If a disk probe (test writes that measure the sync time) is still running after this long, the
 /// node reports a slow sync without waiting for the probe to end.
-const PROBE_HANG_TIME: Duration = Duration::from_millis(800);
+const DISK_PROBE_HANG_TIME: Duration = Duration::from_millis(800);
 /// A commit that has run for this long is reported as a slow sync before it ends. The limit is
 /// higher than for a probe, because a commit may write a whole snapshot.
 const COMMIT_HANG_TIME: Duration = Duration::from_secs(5);
-/// A disk counts as idle if it has had fewer than [`SAMPLES_MIN`] syncs within this time. The node
+/// A disk counts as idle if it has had fewer than [`MEDIAN_SAMPLES_MIN`] syncs within this time. The node
 /// then measures the disk's sync time with test writes.
 const DISK_PROBE_IDLE_TIME: Duration = Duration::from_secs(2);
 /// The highest utilization (from 0 to 1) at which a link's round-trip time is still reported as the
 /// network distance to the peer. On a busier link, the round trip mostly shows queueing delay.
 const UNCONGESTED_UTILIZATION_MAX: f64 = 0.5;
-const EVENTS_MAX: usize = 32;
+const RECENT_EVENTS_MAX: usize = 32;
 
 /// The health samples of one node, and other state that its threads publish to each other.
 #[derive(Default)]
@@ -93,8 +93,8 @@ struct LockedMeasurements {
     full_learners: Vec<Id>,
     space: Option<(Usage, Option<Room>)>,
     round_trips: BTreeMap<(Id, RoundTripKind), DurationSamples>,
-    loop_sample: LoopSample,
-    /// Samples of the first undecided slot, each with its time, from [`LAG_TIME`] ago up to now.
+    loop_sample: EventLoopHealthSample,
+    /// Samples of the first undecided slot, each with its time, from [`APPLY_LAG_THRESHOLD`] ago up to now.
     decided: VecDeque<(Instant, Slot)>,
     events: VecDeque<(Instant, EventKind, String)>,
 }
@@ -110,7 +110,7 @@ pub(crate) enum RoundTripKind {
 /// Health data from the node's event loop, such as when each peer was last heard and how far the
 /// log is decided.
 #[derive(Default)]
-pub(crate) struct LoopSample {
+pub(crate) struct EventLoopHealthSample {
     pub(crate) heard: Vec<(Id, Instant)>,
     pub(crate) silent_time: Duration,
     pub(crate) resend: Duration,
@@ -125,14 +125,14 @@ struct DurationSamples(VecDeque<(Instant, Duration)>);
 
 impl DurationSamples {
     fn add(&mut self, begin: Instant, end: Instant) {
-        self.0.truncate(SAMPLES_MAX - 1);
+        self.0.truncate(DURATION_SAMPLES_MAX - 1);
         self.0.push_front((end, end.saturating_duration_since(begin)));
     }
 
     fn median(&self, age_max: Duration, now: Instant) -> Option<Duration> {
         let mut fresh: Vec<_> = self.0.iter().filter(|(end, _)| *end + age_max > now).map(|(_, time)| *time).collect();
         fresh.sort_unstable();
-        (fresh.len() >= SAMPLES_MIN).then(|| fresh[(fresh.len() - 1) / 2])
+        (fresh.len() >= MEDIAN_SAMPLES_MIN).then(|| fresh[(fresh.len() - 1) / 2])
     }
 }
 
@@ -239,7 +239,7 @@ impl HealthSamples {
         }
         let probed = tempfile::tempfile_in(directory).and_then(|file| {
             let mut syncs = DurationSamples::default();
-            for count in 1..=SAMPLES_MIN as u32 {
+            for count in 1..=MEDIAN_SAMPLES_MIN as u32 {
                 self.measured.lock().probing = Some((start, count));
                 let begin = now();
                 file.write_all_at(&[0; 512], 0)?;
@@ -289,7 +289,7 @@ impl HealthSamples {
         self.measured.lock().is_too_full_to_vote
     }
 
-    pub(crate) fn note_learner(&self, learner: Id, is_full: bool) {
+    pub(crate) fn set_learner_is_full(&self, learner: Id, is_full: bool) {
         let full = &mut self.measured.lock().full_learners;
         full.retain(|other| *other != learner);
         full.extend(is_full.then_some(learner));
@@ -300,7 +300,7 @@ impl HealthSamples {
         self.measured.lock().full_learners.contains(&learner)
     }
 
-    pub(crate) fn set_space(&self, usage: Usage, room: Option<Room>) {
+    pub(crate) fn set_disk_space(&self, usage: Usage, room: Option<Room>) {
         self.measured.lock().space = Some((usage, room));
     }
 
@@ -311,11 +311,11 @@ impl HealthSamples {
     }
 
     /// Sets the `oldest` revision that the operator has asked to keep, if any.
-    pub(crate) fn set_retention(&self, oldest: Option<i64>) {
+    pub(crate) fn set_oldest_revision_to_keep(&self, oldest: Option<i64>) {
         self.measured.lock().retention.oldest = oldest;
     }
 
-    pub(crate) fn has_retention(&self) -> bool {
+    pub(crate) fn has_oldest_revision_to_keep(&self) -> bool {
         self.measured.lock().retention.oldest.is_some()
     }
 
@@ -326,13 +326,13 @@ impl HealthSamples {
 
     /// Records whether the data directory has the subdirectory `damaged`, into which a repair moves
     /// damaged files.
-    pub(crate) fn set_has_files_aside(&self, exist: bool) {
+    pub(crate) fn set_has_quarantined_files(&self, exist: bool) {
         self.measured.lock().has_files_aside = exist;
     }
 
     /// Records the `damage`, if any, that a scrub (a background read of the node's files) has
     /// found. Returns what the previous scrub found.
-    pub(crate) fn set_damage(&self, damage: Option<String>) -> Option<String> {
+    pub(crate) fn replace_scrub_damage(&self, damage: Option<String>) -> Option<String> {
         std::mem::replace(&mut self.measured.lock().damage, damage)
     }
 
@@ -356,16 +356,16 @@ impl HealthSamples {
 
     pub(crate) fn note_event(&self, kind: EventKind, text: String) {
         let events = &mut self.measured.lock().events;
-        events.truncate(EVENTS_MAX - 1);
+        events.truncate(RECENT_EVENTS_MAX - 1);
         events.push_front((now(), kind, text));
     }
 
     /// Stores the event loop's latest health data. Also forgets the round trips of the peers that
     /// `loop_sample` no longer lists.
-    pub(crate) fn record_loop_sample(&self, loop_sample: LoopSample, now: Instant) {
+    pub(crate) fn record_loop_sample(&self, loop_sample: EventLoopHealthSample, now: Instant) {
         let mut measured = self.measured.lock();
         measured.decided.push_back((now, loop_sample.decided));
-        while measured.decided.get(1).is_some_and(|(at, _)| *at + LAG_TIME <= now) {
+        while measured.decided.get(1).is_some_and(|(at, _)| *at + APPLY_LAG_THRESHOLD <= now) {
             measured.decided.pop_front();
         }
         measured.round_trips.retain(|(peer, _), _| loop_sample.heard.iter().any(|(heard, _)| heard == peer));
@@ -391,7 +391,7 @@ impl HealthSamples {
             .links
             .iter()
             .filter(|(_, it)| it.round_trip_ms > 0.0 && it.utilization <= UNCONGESTED_UTILIZATION_MAX);
-        let earlier = measured.decided.front().filter(|(at, _)| *at + LAG_TIME <= now);
+        let earlier = measured.decided.front().filter(|(at, _)| *at + APPLY_LAG_THRESHOLD <= now);
         HealthReading {
             sync_ms: measured.syncs.median(SAMPLE_AGE_MAX, now).max(measured.hung_sync_time(now)).map(in_ms),
             damage: measured.damage.clone(),
@@ -419,7 +419,7 @@ impl LockedMeasurements {
     /// lower bound on the duration of its sync.
     fn hung_sync_time(&self, now: Instant) -> Option<Duration> {
         let overdue = |since, limit| Some(now.saturating_duration_since(since)).filter(|time| *time >= limit);
-        let probe = self.probing.and_then(|(since, syncs)| Some(overdue(since, PROBE_HANG_TIME)? / syncs));
+        let probe = self.probing.and_then(|(since, syncs)| Some(overdue(since, DISK_PROBE_HANG_TIME)? / syncs));
         probe.max(self.committing_since.and_then(|since| overdue(since, COMMIT_HANG_TIME)))
     }
 }

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 /// When a higher ballot preempts the leader, this node waits up to this long before it logs the
 /// loss. By then the owner of that ballot usually leads, so one line can report both the loss and
 /// the new leader.
-const HANDOVER_TIME: Duration = Duration::from_secs(1);
+const LEADER_LOSS_LOG_DELAY: Duration = Duration::from_secs(1);
 
 /// The replica's current leader and promise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub(crate) struct LeaderView {
 
 /// Why this node no longer follows its leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum LossReason {
+enum LeaderLossReason {
     /// This node heard nothing from the leader for an election timeout.
     Silent,
     /// This node was the leader, and did not hear from a quorum for an election timeout.
@@ -59,7 +59,7 @@ enum LeadershipEvent {
     LeaderFound(Ballot, LeaderDiscovery),
     /// The leadership moved from the first ballot to the second, which belongs to another node.
     Moved(Ballot, Ballot),
-    Lost(Ballot, LossReason),
+    Lost(Ballot, LeaderLossReason),
     /// There has been no leader for this time, which is longer than an election takes.
     QuorumLost(Duration),
     /// There is a leader again after the quorum was lost. Holds the leader's ballot, and the time
@@ -71,7 +71,7 @@ enum LeadershipEvent {
 }
 
 /// Notices changes of the leader, and logs them.
-pub(crate) struct LeadershipLog {
+pub(crate) struct LeaderChangeLogger {
     id: Id,
     following: Option<Ballot>,
     /// The leader that this node followed last.
@@ -79,7 +79,7 @@ pub(crate) struct LeadershipLog {
     /// When this node lost its last leader, or started.
     since: Instant,
     /// Why the last leader was lost, if that has not been logged yet.
-    unlogged_loss: Option<LossReason>,
+    unlogged_loss: Option<LeaderLossReason>,
     quorum_lost: bool,
     restarted: bool,
     timeouts: Timeouts,
@@ -87,9 +87,9 @@ pub(crate) struct LeadershipLog {
     changes: Counter,
 }
 
-impl LeadershipLog {
+impl LeaderChangeLogger {
     pub(crate) fn new(id: Id, now: Instant) -> Self {
-        LeadershipLog {
+        LeaderChangeLogger {
             id,
             following: None,
             last: None,
@@ -116,7 +116,7 @@ impl LeadershipLog {
 
     /// Whether this node expects messages from every live peer. That holds for a leader and for a
     /// node without a leader. A follower hears only from its leader.
-    pub(crate) fn expects_all_peers(&self) -> bool {
+    pub(crate) fn expects_messages_from_all_peers(&self) -> bool {
         self.following.is_none_or(|ballot| ballot.node == self.id)
     }
 
@@ -163,21 +163,21 @@ impl LeadershipLog {
             (Some(before), None) => {
                 self.since = now;
                 let why = if self.restarted {
-                    LossReason::Restarted
+                    LeaderLossReason::Restarted
                 } else if view.promised > before {
-                    self.unlogged_loss = Some(LossReason::Preempted(view.promised));
+                    self.unlogged_loss = Some(LeaderLossReason::Preempted(view.promised));
                     return None;
                 } else if before.node == self.id {
                     self.quorum_lost = true;
-                    LossReason::NoQuorum
+                    LeaderLossReason::NoQuorum
                 } else {
-                    LossReason::Silent
+                    LeaderLossReason::Silent
                 };
                 Some(LeadershipEvent::Lost(before, why))
             }
             (None, None) => {
                 let leaderless_time = now.saturating_duration_since(self.since);
-                if leaderless_time >= self.timeouts.extend(HANDOVER_TIME)
+                if leaderless_time >= self.timeouts.extend(LEADER_LOSS_LOG_DELAY)
                     && let Some((last, why)) = self.last.zip(self.unlogged_loss.take())
                 {
                     return Some(LeadershipEvent::Lost(last, why));
@@ -221,8 +221,8 @@ impl LeadershipLog {
             // Report an election only if this node itself has won it. A follower that was cut off
             // may merely have reconnected to a leader that was elected long ago.
             LeadershipEvent::QuorumRegained(ballot, _) if ballot.node == self.id => elected(ballot),
-            LeadershipEvent::Lost(ballot, LossReason::NoQuorum) => lost(ballot, "lost the quorum"),
-            LeadershipEvent::Lost(ballot, LossReason::Silent) => lost(ballot, "stopped hearing the leader"),
+            LeadershipEvent::Lost(ballot, LeaderLossReason::NoQuorum) => lost(ballot, "lost the quorum"),
+            LeadershipEvent::Lost(ballot, LeaderLossReason::Silent) => lost(ballot, "stopped hearing the leader"),
             _ => {}
         }
     }
@@ -251,7 +251,7 @@ impl LeadershipLog {
                     "leader moved from {from} to {to}, which won the higher ballot {ballot}"
                 );
             }
-            LeadershipEvent::Lost(ballot, LossReason::NoQuorum) => tracing::warn!(
+            LeadershipEvent::Lost(ballot, LeaderLossReason::NoQuorum) => tracing::warn!(
                 this_node,
                 %ballot,
                 "quorum lost: this node stepped down as leader, because it did not hear from a majority of the nodes"
@@ -260,13 +260,13 @@ impl LeadershipLog {
                 let leader = usize::from(ballot.node);
                 let name = self.owner_name(ballot);
                 let reason = match why {
-                    LossReason::Silent | LossReason::NoQuorum => {
+                    LeaderLossReason::Silent | LeaderLossReason::NoQuorum => {
                         format!("{name} was not heard for an election timeout")
                     }
-                    LossReason::Preempted(higher) => {
+                    LeaderLossReason::Preempted(higher) => {
                         format!("{} began an election with the higher ballot {higher}", self.owner_name(higher))
                     }
-                    LossReason::Restarted => {
+                    LeaderLossReason::Restarted => {
                         "this node's store is full, and its replica restarted from its saved state".to_owned()
                     }
                 };
@@ -314,7 +314,7 @@ mod tests {
     /// the start, the followed ballot and the promised ballot.
     fn events(views: &[(u64, Option<Ballot>, Ballot)]) -> Vec<LeadershipEvent> {
         let start = Instant::now();
-        let mut leadership = LeadershipLog::new(Id::from(1), start);
+        let mut leadership = LeaderChangeLogger::new(Id::from(1), start);
         let event = |(at, following, promised): &(u64, Option<Ballot>, Ballot)| {
             leadership.detect_change(
                 LeaderView { following: *following, promised: *promised },
@@ -332,7 +332,7 @@ mod tests {
             [(0, None, old), (10, Some(old), old), (20, Some(old), old), (900, None, old), (950, Some(new), new)];
         let expected = [
             LeadershipEvent::LeaderFound(old, LeaderDiscovery::Found),
-            LeadershipEvent::Lost(old, LossReason::Silent),
+            LeadershipEvent::Lost(old, LeaderLossReason::Silent),
             LeadershipEvent::LeaderFound(new, LeaderDiscovery::Elected),
         ];
         assert_eq!(events(&views), expected);
@@ -353,7 +353,7 @@ mod tests {
             events(&failed),
             [
                 LeadershipEvent::LeaderFound(old, LeaderDiscovery::Found),
-                LeadershipEvent::Lost(old, LossReason::Preempted(new))
+                LeadershipEvent::Lost(old, LeaderLossReason::Preempted(new))
             ]
         );
     }
@@ -369,7 +369,7 @@ mod tests {
             events(&led),
             [
                 LeadershipEvent::LeaderFound(own, LeaderDiscovery::Elected),
-                LeadershipEvent::Lost(own, LossReason::NoQuorum),
+                LeadershipEvent::Lost(own, LeaderLossReason::NoQuorum),
                 regained
             ]
         );
@@ -380,7 +380,7 @@ mod tests {
             (9000, None, other),
             (9600, Some(back), back),
         ];
-        let lost = LeadershipEvent::Lost(other, LossReason::Silent);
+        let lost = LeadershipEvent::Lost(other, LeaderLossReason::Silent);
         let expected = [
             LeadershipEvent::LeaderFound(other, LeaderDiscovery::Found),
             lost,
@@ -407,8 +407,10 @@ mod tests {
             [(Some(first), first), (Some(second), second), (None, third), (Some(third), third), (Some(other), other)];
         let now = Instant::now();
         let changes = Arc::new(AtomicU64::new(0));
-        let mut leadership =
-            LeadershipLog { changes: Counter::from_arc(changes.clone()), ..LeadershipLog::new(Id::from(1), now) };
+        let mut leadership = LeaderChangeLogger {
+            changes: Counter::from_arc(changes.clone()),
+            ..LeaderChangeLogger::new(Id::from(1), now)
+        };
         let events =
             views.map(|(following, promised)| leadership.detect_change(LeaderView { following, promised }, now));
         assert_eq!(

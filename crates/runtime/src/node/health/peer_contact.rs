@@ -82,10 +82,10 @@ impl PeerContact {
         }
     }
 
-    /// Logs the peers that have fallen silent. `expects_all_peers` says whether this node expects
+    /// Logs the peers that have fallen silent. `expects_messages_from_all_peers` says whether this node expects
     /// messages from every live peer; a follower does not, and so cannot detect silence.
-    pub(crate) fn log_silent_peers(&mut self, expects_all_peers: bool, now: Instant) {
-        if !expects_all_peers {
+    pub(crate) fn log_silent_peers(&mut self, expects_messages_from_all_peers: bool, now: Instant) {
+        if !expects_messages_from_all_peers {
             // A node that does not expect messages from all peers, such as a follower, cannot tell
             // which peers are silent.
             if self.expects_all_peers_since.take().is_some() {

@@ -8,7 +8,7 @@ use crate::StoredOf;
 use crate::machine::Hosted;
 use crate::storage::identity::format_for_feature_level;
 use crate::storage::lmdb::LmdbStore;
-use crate::storage::lmdb::schema::highest_level_of_entries;
+use crate::storage::lmdb::schema::highest_feature_level_of_entries;
 use crate::storage::space::full_disk::is_full;
 use crate::storage::{OpenError, SpaceClass, Usage, journal, space_class};
 use paxos_model::replica::ballot::Slot;
@@ -179,7 +179,7 @@ impl<M: Hosted> Disk<M> for StoreFiles<M> {
         if self.skips_journal {
             return None;
         }
-        (self.lmdb.format() >= format_for_feature_level(highest_level_of_entries::<M>(delta.entries())))
+        (self.lmdb.format() >= format_for_feature_level(highest_feature_level_of_entries::<M>(delta.entries())))
             .then(|| journal::encode(delta))
     }
 

@@ -105,7 +105,7 @@ fn build_data_file(build_directory: &Path, identity: &Identity, bytes_max: usize
     // these two commits to have written its transaction number to the record `stamp`, so commit a
     // second time.
     let mut txn = env.write_txn()?;
-    tables.write_stamp(&mut txn)?;
+    tables.write_transaction_number(&mut txn)?;
     commit_durably(&env, txn)?;
     env.prepare_for_closing().wait();
     Ok(())

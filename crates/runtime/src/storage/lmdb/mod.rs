@@ -44,7 +44,7 @@ use paxos_model::replica::durable::Durable;
 use paxos_model::storage::Fault;
 use paxos_model::storage::Start;
 use paxos_model::storage::delta::changes_incoming_snapshot;
-use schema::{TableSizes, Tables, highest_level_in_commit};
+use schema::{TableSizes, Tables, highest_feature_level_in_commit};
 use std::cmp::Ordering;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -208,7 +208,7 @@ impl<M: Hosted> LmdbStore<M> {
     pub(super) fn names_members(&self) -> Result<bool, OpenError> {
         let Environment { env, tables } = self.environment()?;
         let txn = env.read_txn().map_err(|error| OpenError::from_lmdb(&self.path, error))?;
-        tables.names_members(&txn).map_err(|why| OpenError::Damaged(self.path.clone(), why))
+        tables.snapshot_lists_members(&txn).map_err(|why| OpenError::Damaged(self.path.clone(), why))
     }
 
     /// Returns the first slot that LMDB does not record as decided.
@@ -232,7 +232,7 @@ impl<M: Hosted> LmdbStore<M> {
     pub(super) fn format_with(&self, value: &Durable<M>) -> u32 {
         match self.identity.format {
             format if format >= format_for_feature_level(M::highest_level()) => format,
-            format => format.max(format_for_feature_level(highest_level_in_commit(
+            format => format.max(format_for_feature_level(highest_feature_level_in_commit(
                 &self.committed.clone().unwrap_or_default(),
                 value,
             ))),

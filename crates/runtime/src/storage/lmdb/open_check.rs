@@ -6,7 +6,7 @@
 use super::codec::decode;
 use super::file_names::FILE;
 use super::layout::{self, CheckResult, FileReader, MetaPageLocations};
-use super::schema::{self, IDENTITY_KEY, JOURNAL_KEY, MARKS_KEY, SETTINGS_KEY, STAMP_KEY};
+use super::schema::{self, IDENTITY_KEY, JOURNAL_KEY, REPLICA_METADATA_KEY, SETTINGS_KEY, TRANSACTION_NUMBER_KEY};
 use super::verify::{self, CommitSummary, LastCommits, UnnumberedCommit};
 use crate::machine::Hosted;
 use crate::storage::OpenError;
@@ -43,7 +43,9 @@ fn check_commits(path: &Path, commits: CheckResult<LastCommits>) -> Result<(Iden
         checked_identity(path, summary)?;
     }
     let identity = checked_identity(path, &newest)?;
-    let known = |key: &[u8]| [IDENTITY_KEY, JOURNAL_KEY, MARKS_KEY, SETTINGS_KEY, STAMP_KEY].contains(&key);
+    let known = |key: &[u8]| {
+        [IDENTITY_KEY, JOURNAL_KEY, REPLICA_METADATA_KEY, SETTINGS_KEY, TRANSACTION_NUMBER_KEY].contains(&key)
+    };
     if is_known_format(identity.format) && !newest.meta.keys().all(|key| known(key)) {
         return Err(damaged("the meta table has a record with an unknown key".into()));
     }
@@ -72,9 +74,9 @@ fn checked_identity(path: &Path, summary: &CommitSummary) -> Result<Identity, Op
     let damaged = |why: String| OpenError::Damaged(path.into(), format!("{FILE}: {why}"));
     let record = summary
         .meta
-        .get(STAMP_KEY)
+        .get(TRANSACTION_NUMBER_KEY)
         .ok_or_else(|| damaged("the record that holds a commit's transaction number is missing".into()))?;
-    let stamp: u64 = decode(STAMP_KEY, record)
+    let stamp: u64 = decode(TRANSACTION_NUMBER_KEY, record)
         .map_err(|why| damaged(format!("cannot decode the record with a commit's transaction number: {why}")))?;
     if stamp != summary.transaction {
         return Err(damaged(format!(

@@ -47,8 +47,8 @@ use std::sync::Arc;
 
 pub(crate) const IDENTITY_KEY: &[u8] = b"identity";
 pub(crate) const JOURNAL_KEY: &[u8] = b"journal";
-pub(crate) const MARKS_KEY: &[u8] = b"marks";
-pub(crate) const STAMP_KEY: &[u8] = b"stamp";
+pub(crate) const REPLICA_METADATA_KEY: &[u8] = b"marks";
+pub(crate) const TRANSACTION_NUMBER_KEY: &[u8] = b"stamp";
 pub(crate) const SETTINGS_KEY: &[u8] = b"settings";
 
 pub(crate) const META_TABLE: &str = "meta";
@@ -57,7 +57,7 @@ const VOTES_TABLE: &str = "votes";
 const SNAPSHOT_TABLES: [[&str; 2]; 2] = [["items0", "sessions0"], ["items1", "sessions1"]];
 /// Pairs each table that splits long records with a second table. The second table holds the last
 /// bytes of each split record, called its *rest*.
-const REST_TABLES: [(&str, &str); 3] =
+const RECORD_TAIL_TABLES: [(&str, &str); 3] =
     [(LOG_TABLE, "log-rests"), (SNAPSHOT_TABLES[0][0], "items0-rests"), (SNAPSHOT_TABLES[1][0], "items1-rests")];
 /// The first version of the disk format that splits a long record across two tables.
 const FIRST_FORMAT_WITH_SPLIT_RECORDS: u32 = 4;
@@ -65,15 +65,15 @@ const FIRST_FORMAT_WITH_SPLIT_RECORDS: u32 = 4;
 /// A long record is split across two tables. Returns the name of the second table, which holds the
 /// last bytes of the long records of table `name`. Returns `None` if table `name` does not split
 /// records in the disk format `format`.
-pub(crate) fn rest_table_of(name: &str, format: u32) -> Option<&'static str> {
-    let (_, rests) = REST_TABLES.into_iter().find(|(table, _)| *table == name)?;
+pub(crate) fn record_tail_table_of(name: &str, format: u32) -> Option<&'static str> {
+    let (_, rests) = RECORD_TAIL_TABLES.into_iter().find(|(table, _)| *table == name)?;
     (format >= FIRST_FORMAT_WITH_SPLIT_RECORDS).then_some(rests)
 }
 
 /// Whether `name` is an auxiliary table, which holds the last bytes of the records that are too
 /// long to be stored whole in their main table.
-pub(crate) fn is_rest_table(name: &str) -> bool {
-    REST_TABLES.iter().any(|(_, rests)| *rests == name)
+pub(crate) fn is_record_tail_table(name: &str) -> bool {
+    RECORD_TAIL_TABLES.iter().any(|(_, rests)| *rests == name)
 }
 
 /// The serialized form of a [`Start`]: the position of the first journal record whose changes are
@@ -103,7 +103,7 @@ pub(crate) fn table_names(format: u32) -> Vec<&'static str> {
     if format > 1 {
         names.extend(SNAPSHOT_TABLES.as_flattened());
     }
-    let rests: Vec<_> = names.iter().filter_map(|name| rest_table_of(name, format)).collect();
+    let rests: Vec<_> = names.iter().filter_map(|name| record_tail_table_of(name, format)).collect();
     names.extend(rests);
     names.sort_unstable();
     names
@@ -216,7 +216,7 @@ impl Tables {
     /// its name.
     fn collect_handles<E>(format: u32, mut find: impl FnMut(&'static str) -> Result<Table, E>) -> Result<Tables, E> {
         let mut table = |name| {
-            let rests = rest_table_of(name, format).map(&mut find).transpose()?;
+            let rests = record_tail_table_of(name, format).map(&mut find).transpose()?;
             Ok(SplitTable { records: find(name)?, rests })
         };
         let mut state = |[items, sessions]: [&'static str; 2]| {
@@ -235,13 +235,13 @@ impl Tables {
     ) -> Result<(), String> {
         let tables = Tables::create(env, txn, identity.format).map_err(error_text)?;
         if from == 1
-            && let Some(record) = tables.meta.get(txn, MARKS_KEY).map_err(error_text)?
+            && let Some(record) = tables.meta.get(txn, REPLICA_METADATA_KEY).map_err(error_text)?
         {
-            let marks: Format1Metadata = decode(MARKS_KEY, record)
+            let marks: Format1Metadata = decode(REPLICA_METADATA_KEY, record)
                 .map_err(|why| format!("the replica's metadata record (marks) cannot be decoded: {why}"))?;
             tables
                 .meta
-                .put(txn, MARKS_KEY, &encode(MARKS_KEY, &ReplicaMetadata::<M>::from(marks)))
+                .put(txn, REPLICA_METADATA_KEY, &encode(REPLICA_METADATA_KEY, &ReplicaMetadata::<M>::from(marks)))
                 .map_err(error_text)?;
         }
         tables.write_identity(txn, identity).map_err(error_text)
@@ -251,14 +251,14 @@ impl Tables {
     /// `meta` table.
     pub(crate) fn write_identity(&self, txn: &mut RwTxn<'_>, identity: &Identity) -> heed::Result<()> {
         self.meta.put(txn, IDENTITY_KEY, &encode(IDENTITY_KEY, identity))?;
-        self.write_stamp(txn)
+        self.write_transaction_number(txn)
     }
 
     /// Writes the transaction's number into the `stamp` record. When the file is verified, this
     /// number is compared with the one in LMDB's meta page to detect corruption.
-    pub(crate) fn write_stamp(&self, txn: &mut RwTxn<'_>) -> heed::Result<()> {
+    pub(crate) fn write_transaction_number(&self, txn: &mut RwTxn<'_>) -> heed::Result<()> {
         let number = txn.id() as u64;
-        self.meta.put(txn, STAMP_KEY, &encode(STAMP_KEY, &number))
+        self.meta.put(txn, TRANSACTION_NUMBER_KEY, &encode(TRANSACTION_NUMBER_KEY, &number))
     }
 
     pub(crate) fn write_journal_start(&self, txn: &mut RwTxn<'_>, start: Start) -> heed::Result<()> {
@@ -290,17 +290,17 @@ impl Tables {
     /// Whether anything was ever committed. This checks for the metadata record (`marks`), which
     /// every commit writes.
     pub(crate) fn has_metadata_record(&self, txn: &RoTxn<'_, WithoutTls>) -> heed::Result<bool> {
-        Ok(self.meta.get(txn, MARKS_KEY)?.is_some())
+        Ok(self.meta.get(txn, REPLICA_METADATA_KEY)?.is_some())
     }
 
     fn read_metadata_record<M: Hosted>(
         &self,
         txn: &RoTxn<'_, WithoutTls>,
     ) -> Result<Option<ReplicaMetadata<M>>, String> {
-        let Some(record) = self.meta.get(txn, MARKS_KEY).map_err(error_text)? else { return Ok(None) };
+        let Some(record) = self.meta.get(txn, REPLICA_METADATA_KEY).map_err(error_text)? else { return Ok(None) };
         let marks = match self.states {
-            Some(_) => decode(MARKS_KEY, record),
-            None => decode(MARKS_KEY, record).map(|marks: Format1Metadata| marks.into()),
+            Some(_) => decode(REPLICA_METADATA_KEY, record),
+            None => decode(REPLICA_METADATA_KEY, record).map(|marks: Format1Metadata| marks.into()),
         };
         marks.map(Some).map_err(|why| format!("the replica's metadata record (marks) cannot be decoded: {why}"))
     }
@@ -320,7 +320,7 @@ impl Tables {
 
     /// Whether the stored snapshot lists the members of the cluster. The members are part of the
     /// cluster settings, so this checks whether the snapshot has settings.
-    pub(crate) fn names_members(&self, txn: &RoTxn<'_, WithoutTls>) -> Result<bool, String> {
+    pub(crate) fn snapshot_lists_members(&self, txn: &RoTxn<'_, WithoutTls>) -> Result<bool, String> {
         self.read_settings(txn).map(|settings| settings.own.is_some())
     }
 
@@ -363,8 +363,8 @@ impl Tables {
             states: SnapshotHeaders { uses_second_pair, snapshot, arriving },
         } = marks;
         let SettingsRecord { own: settings, arriving: arriving_settings } = self.read_settings(txn)?;
-        let log = read_slots(txn, LOG_TABLE, self.log, check_memory)?;
-        let accepted = read_slots(txn, VOTES_TABLE, self.votes, check_memory)?;
+        let log = read_table_by_slot(txn, LOG_TABLE, self.log, check_memory)?;
+        let accepted = read_table_by_slot(txn, VOTES_TABLE, self.votes, check_memory)?;
         let (snapshot, arriving) = match &self.states {
             None => (Executor::default(), None),
             Some(states) => {
@@ -420,9 +420,9 @@ impl Tables {
         let decided = *decided;
         let incarnation = *incarnation;
         let marks = ReplicaMetadata { promised, promised_at, decided, incarnation, states };
-        self.meta.put(txn, MARKS_KEY, &encode(MARKS_KEY, &marks))?;
+        self.meta.put(txn, REPLICA_METADATA_KEY, &encode(REPLICA_METADATA_KEY, &marks))?;
         self.write_settings(txn, value)?;
-        self.write_stamp(txn)?;
+        self.write_transaction_number(txn)?;
         let key = |slot: &Slot| slot.to_be_bytes();
         let mut bytes = write_changes(txn, self.log, &before.log, log, key, encode)?;
         bytes += write_changes(txn, self.votes, &before.accepted, accepted, key, encode)?;
@@ -471,17 +471,20 @@ fn settings_of<M: Hosted>(value: &Durable<M>) -> SettingsRecord {
 /// new log entries, the replica's snapshot, and any snapshot arriving from a peer. A snapshot's
 /// cluster settings normally state its feature level. The snapshot's data is checked too, because a
 /// peer sends the data before the settings.
-pub(crate) fn highest_level_in_commit<M: Hosted>(before: &Durable<M>, value: &Durable<M>) -> u32 {
+pub(crate) fn highest_feature_level_in_commit<M: Hosted>(before: &Durable<M>, value: &Durable<M>) -> u32 {
     let snapshots = [&value.snapshot].into_iter().chain(value.arriving.as_ref().map(|arriving| &arriving.executor));
     let levels = snapshots.map(|snapshot| snapshot.level().max(snapshot.machine.level()));
-    let log_level =
-        highest_level_of_entries::<M>(changes(&before.log, &value.log).iter().filter_map(|(_, entry)| entry.as_ref()));
+    let log_level = highest_feature_level_of_entries::<M>(
+        changes(&before.log, &value.log).iter().filter_map(|(_, entry)| entry.as_ref()),
+    );
     levels.fold(log_level, u32::max).min(M::highest_level())
 }
 
 /// Returns the highest feature level that any of the log `entries` needs, but at most the highest
 /// level that the state machine supports.
-pub(crate) fn highest_level_of_entries<'a, M: Hosted>(entries: impl Iterator<Item = &'a Entry<M::Command>>) -> u32 {
+pub(crate) fn highest_feature_level_of_entries<'a, M: Hosted>(
+    entries: impl Iterator<Item = &'a Entry<M::Command>>,
+) -> u32 {
     entries.map(entry_level::<M>).max().unwrap_or(0).min(M::highest_level())
 }
 
@@ -534,7 +537,7 @@ fn error_text(error: heed::Error) -> String {
     error.to_string()
 }
 
-fn read_slots<T: DeserializeOwned + Clone>(
+fn read_table_by_slot<T: DeserializeOwned + Clone>(
     txn: &RoTxn<'_, WithoutTls>,
     name: &str,
     from: SplitTable,

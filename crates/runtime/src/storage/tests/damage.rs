@@ -9,7 +9,7 @@ use crate::Stored;
 use crate::storage::lmdb::LmdbStore;
 use crate::storage::lmdb::codec::encode;
 use crate::storage::lmdb::peek::peek;
-use crate::storage::lmdb::schema::MARKS_KEY;
+use crate::storage::lmdb::schema::REPLICA_METADATA_KEY;
 use crate::storage::{OpenError, Store, directory, disk};
 use heed::{Env, RwTxn, WithoutTls};
 use paxos_model::kv::{Kv, Versioned};
@@ -365,7 +365,7 @@ fn orphaned_and_malformed_records_are_found() {
             table(env, txn, "items0").put(txn, &[0xff], &encode(&[0xff], &item)).unwrap();
         }),
         ("its arriving snapshot", |env, txn| table(env, txn, "items1").put(txn, b"key", b"record").unwrap()),
-        ("no marks", |env, txn| assert!(table(env, txn, "meta").delete(txn, MARKS_KEY).unwrap())),
+        ("no marks", |env, txn| assert!(table(env, txn, "meta").delete(txn, REPLICA_METADATA_KEY).unwrap())),
     ];
     for (expected, change) in changes {
         let directory = tempfile::tempdir().unwrap();

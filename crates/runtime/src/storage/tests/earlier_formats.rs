@@ -13,7 +13,7 @@ use crate::storage::lmdb::codec::encode;
 use crate::storage::lmdb::create::create;
 use crate::storage::lmdb::map::allocate_reader_table;
 use crate::storage::lmdb::peek::{PeekedStore, peek};
-use crate::storage::lmdb::schema::{Format1Metadata, IDENTITY_KEY, MARKS_KEY, Tables};
+use crate::storage::lmdb::schema::{Format1Metadata, IDENTITY_KEY, REPLICA_METADATA_KEY, Tables};
 use crate::storage::space::reserve;
 use crate::storage::{OpenError, Store, directory};
 use paxos_model::kv::{Kv, Put};
@@ -30,8 +30,12 @@ fn create_format_1(path: &Path, identity: &Identity, value: Option<&Durable<Kv>>
         meta.put(txn, IDENTITY_KEY, &encode(IDENTITY_KEY, identity)).unwrap();
         let Some(value) = value else { return };
         let Durable { promised, promised_at, decided, incarnation, .. } = *value;
-        meta.put(txn, MARKS_KEY, &encode(MARKS_KEY, &Format1Metadata { promised, promised_at, decided, incarnation }))
-            .unwrap();
+        meta.put(
+            txn,
+            REPLICA_METADATA_KEY,
+            &encode(REPLICA_METADATA_KEY, &Format1Metadata { promised, promised_at, decided, incarnation }),
+        )
+        .unwrap();
         for (slot, entry) in &value.log {
             log.put(txn, &slot.to_be_bytes(), &encode(&slot.to_be_bytes(), entry)).unwrap();
         }
@@ -227,7 +231,9 @@ fn a_damaged_store_of_an_earlier_format_is_not_changed() {
     let directory = tempfile::tempdir().unwrap();
     let old = Identity { format: 1, ..Identity::new("c", 1) };
     create_format_1(directory.path(), &old, Some(&value(4, 2)));
-    change_tables(directory.path(), |env, txn| table(env, txn, "meta").put(txn, MARKS_KEY, b"marks").unwrap());
+    change_tables(directory.path(), |env, txn| {
+        table(env, txn, "meta").put(txn, REPLICA_METADATA_KEY, b"marks").unwrap()
+    });
     let before = std::fs::read(directory.path().join("data.mdb")).unwrap();
     let refused = DiskStore::open(directory.path(), "c", 1, STORE_LIMIT).err();
     assert!(matches!(&refused, Some(OpenError::Damaged(_, why)) if why.contains("marks")), "{refused:?}");

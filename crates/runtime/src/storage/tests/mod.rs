@@ -23,7 +23,7 @@ use super::identity::Identity;
 use super::lmdb::LmdbStore;
 use super::lmdb::codec::encode;
 use super::lmdb::map::map;
-use super::lmdb::schema::STAMP_KEY;
+use super::lmdb::schema::TRANSACTION_NUMBER_KEY;
 use super::lmdb::split_table::Table;
 use super::{CommitError, OpenError, SpaceClass, Store, Usage};
 use crate::{Command, Stored};
@@ -98,7 +98,9 @@ fn change_tables(path: &Path, work: impl FnOnce(&Env<WithoutTls>, &mut RwTxn<'_>
     let mut txn = env.write_txn().unwrap();
     work(&env, &mut txn);
     let stamp = txn.id() as u64;
-    table(&env, &mut txn, "meta").put(&mut txn, STAMP_KEY, &encode(STAMP_KEY, &stamp)).unwrap();
+    table(&env, &mut txn, "meta")
+        .put(&mut txn, TRANSACTION_NUMBER_KEY, &encode(TRANSACTION_NUMBER_KEY, &stamp))
+        .unwrap();
     txn.commit().unwrap();
     env.prepare_for_closing().wait();
 }
