@@ -6,8 +6,8 @@
 //! check) in which the violation must be found. For each mutant:
 //!
 //! 1. Its edits are applied to a copy of the workspace, and the checker is built there
-//!    (`build_directory.rs`). To save build time, mutants that change only function bodies are compiled
-//!    into one program and selected at run time (`joined.rs`).
+//!    (`build_directory.rs`). To save build time, mutants that change only function bodies are
+//!    compiled into one program and selected at run time (`joined.rs`).
 //! 2. The checker runs on the named scope. It must exit with status 1 and report the named property
 //!    as violated. A patch that names neither must violate any property in a default scope.
 //! 3. If the scope is small, step 2 is repeated with the state-space reductions turned off. If only

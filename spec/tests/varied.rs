@@ -87,7 +87,8 @@ impl Fields {
         }
         let mut table = String::from("\n| field | values | length or width | note |\n|---|---|---|---|\n");
         for (path, scopes) in &self.all {
-            // The first scope that has `enough`, or else the one with the most. Searches come first.
+            // The first scope that has `enough`, or else the one with the most. Searches come
+            // first.
             let best = |enough: usize, of: fn(&FieldValues) -> Option<usize>| {
                 let counts = scopes.iter().rev().filter_map(|(name, seen)| Some((of(seen)?, *name)));
                 counts.max_by_key(|(count, _)| enough.min(*count)).map(|(count, name)| (count >= enough, count, name))

@@ -212,7 +212,8 @@ impl Body {
 
     /// Appends `bytes` as a JSON string: as escaped text if `is_text`, and otherwise in base64.
     pub(super) fn push_json_string(&mut self, bytes: &mvcc::Bytes, is_text: bool) {
-        /// Encodes up to [`VALUE_PIECE_BYTES_MAX`] of `bytes`. Returns the number of input bytes consumed.
+        /// Encodes up to [`VALUE_PIECE_BYTES_MAX`] of `bytes`. Returns the number of input bytes
+        /// consumed.
         fn encode_piece(bytes: &[u8], is_text: bool, to: &mut Vec<u8>) -> usize {
             let part = &bytes[..bytes.len().min(VALUE_PIECE_BYTES_MAX)];
             let start = to.len();

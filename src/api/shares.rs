@@ -151,8 +151,8 @@ impl MemoryPools {
     /// A client that has stopped sending is detected only when its request reaches the front of the
     /// queue and times out, so thousands of such clients would block the queue for a long time.
     /// Once one such client has been detected, the requests that have waited for
-    /// [`UPLOAD_WAIT_BEFORE_LOSING_QUEUE_PLACE`] therefore lose their place in the queue, except for the newest
-    /// ones. These *demoted* requests rejoin the queue only one at a time.
+    /// [`UPLOAD_WAIT_BEFORE_LOSING_QUEUE_PLACE`] therefore lose their place in the queue, except
+    /// for the newest ones. These *demoted* requests rejoin the queue only one at a time.
     async fn wait_for_upload_memory<'a>(&self, queue: &'a UploadQueue, count: u32) -> Option<SemaphorePermit<'a>> {
         let _waits = self.upload_waiters.subscribe();
         self.waiter_added.notify_waiters();

@@ -108,8 +108,8 @@ fn with_current_module_names(directives: &str) -> String {
 }
 
 /// Extends the log filter `directives` so that a directive for a module's old path also applies to
-/// its current path in [`MOVED_RUNTIME_MODULES`]. If several directives match a module, the most specific one sets
-/// its level.
+/// its current path in [`MOVED_RUNTIME_MODULES`]. If several directives match a module, the most
+/// specific one sets its level.
 fn add_directives_for_moved_modules(directives: &str) -> String {
     let levels = directives.split(',').filter_map(|directive| {
         let directive = directive.trim().strip_prefix("paxos_runtime::")?;

@@ -282,8 +282,8 @@ pub fn check_start_preconditions(
 }
 
 /// Retries `take`, which acquires ports or trace files that a stopped node may still hold, until it
-/// succeeds or [`RESOURCE_RELEASE_TIMEOUT`] has passed. Polling is needed because no event signals their
-/// release.
+/// succeeds or [`RESOURCE_RELEASE_TIMEOUT`] has passed. Polling is needed because no event signals
+/// their release.
 async fn retry_until_released<T>(take: impl AsyncFn() -> Result<T, String>) -> Result<T, String> {
     let end = Instant::now() + RESOURCE_RELEASE_TIMEOUT;
     loop {

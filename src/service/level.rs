@@ -9,8 +9,8 @@
 //! # Requests that race with an upgrade
 //!
 //! The cluster may already be at a higher level than this node has applied. The state machine then
-//! ignores the legacy command, and [`LevelGate::try_legacy`] lets the request continue in the newest form.
-//! The request is therefore executed only once, in one of the two forms.
+//! ignores the legacy command, and [`LevelGate::try_legacy`] lets the request continue in the
+//! newest form. The request is therefore executed only once, in one of the two forms.
 
 use super::auth::Authorizer;
 use super::legacy::{Failure, Legacy, LegacyResult, NO_REVISION, convert_legacy_reply};
@@ -409,7 +409,7 @@ pub(crate) fn revision_in_reply(returned: &Returned) -> Option<Revision> {
 /// Returns the highest released feature level, given `supported`, the highest level that a node
 /// supports. If that level is still an unreleased draft, returns the level below it, so that
 /// operators are never advised to upgrade to a draft.
-pub(crate) fn highest_released_level(supported: u32) -> u32 {
+pub(crate) fn highest_non_draft_level(supported: u32) -> u32 {
     supported - u32::from(supported == mvcc::NEWEST_LEVEL && mvcc::DRAFT != 0)
 }
 

@@ -1,9 +1,9 @@
 //! Tests that the documentation refers only to what exists: files, links, commands and their
 //! options, routes and fields. `figures` checks its numbers, and `shape` its layout.
 //!
-//! Other tests cover the rest. `spec/tests/documentation.rs` checks the documented Cargo commands and the
-//! names of the model checker's scopes, properties and mutants. Reference tables are checked by the
-//! tests of their topic: `metrics.rs`, `http/errors.rs` and `clients/page.rs`.
+//! Other tests cover the rest. `spec/tests/documentation.rs` checks the documented Cargo commands
+//! and the names of the model checker's scopes, properties and mutants. Reference tables are
+//! checked by the tests of their topic: `metrics.rs`, `http/errors.rs` and `clients/page.rs`.
 
 mod advice;
 mod figures;

@@ -16,9 +16,9 @@ const RARE_SEEDS: [u64; 3] = [345, 402, 441];
 const THREADS: usize = 3;
 
 /// Regression cases: the seeds of simulation runs that once failed. Each is paired with the digest
-/// of its settings and fault schedule, which the failure report prints after `plan_digest:`. If a change
-/// to the simulator alters that digest, the seed no longer reproduces the failed run. Then remove
-/// the seed, or replace it by one that fails when the bug's fix is reverted.
+/// of its settings and fault schedule, which the failure report prints after `plan_digest:`. If a
+/// change to the simulator alters that digest, the seed no longer reproduces the failed run. Then
+/// remove the seed, or replace it by one that fails when the bug's fix is reverted.
 const REGRESSION_SEEDS: [(u64, u64); 1] = [(1576, 0x2f48_499d_c8c2_2daf)];
 
 #[test]

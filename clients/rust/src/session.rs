@@ -81,10 +81,11 @@ impl Session {
                     let opened = client
                         .open_session()
                         .map_err(|failure| unknown_if_session_lost(&lost_session, failure.into()))?;
-                    // `abandoned` is an earlier session that was abandoned because a write's outcome was
-                    // unknown. Now that a node answers, try to end that session, so that its write
-                    // cannot be applied late. If ending it fails, carry on: that write may then
-                    // still be applied, but only if its version is still higher than the key's.
+                    // `abandoned` is an earlier session that was abandoned because a write's
+                    // outcome was unknown. Now that a node answers, try to end that session, so
+                    // that its write cannot be applied late. If ending it fails, carry on: that
+                    // write may then still be applied, but only if its version is still higher than
+                    // the key's.
                     if let Some(abandoned) = self.abandoned.take() {
                         client.end_session(&abandoned);
                     }

@@ -21,8 +21,8 @@ use tokio::time::{sleep, timeout};
 const HEALTH_REFRESH_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The pause between two attempts to discard the replies that sessions have stored: see
-/// [`HealthMonitor::discard_stored_replies`]. One attempt may not suffice, because writes may still be in
-/// flight.
+/// [`HealthMonitor::discard_stored_replies`]. One attempt may not suffice, because writes may still
+/// be in flight.
 const DISCARD_REPLIES_PAUSE: Duration = Duration::from_secs(20);
 
 /// The health of a node: see [`Handle::health`].

@@ -159,8 +159,8 @@ impl<M: Hosted> StateMachine for SharedMachine<M> {
     }
 
     /// Returns whether the state is small enough to be worth a snapshot after the given number of
-    /// log slots. The budget for the snapshot's size is [`BYTES_COUNTED_AS_ONE_SLOT`] per slot. The check stops as
-    /// soon as the budget is exceeded, so it never costs more than such a snapshot.
+    /// log slots. The budget for the snapshot's size is [`BYTES_COUNTED_AS_ONE_SLOT`] per slot. The
+    /// check stops as soon as the budget is exceeded, so it never costs more than such a snapshot.
     fn affords_snapshot(&self, slots: u64) -> bool {
         let spend = |budget: u64, (place, item)| {
             budget.checked_sub(SNAPSHOT_ITEM_COST_BYTES_MIN.max(encoded_bytes(&(place, item)) as u64))

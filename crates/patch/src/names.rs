@@ -101,8 +101,9 @@ const SETTING_EXPRESSIONS: [(&str, &str); 10] = [
     ("self.replica.options.snapshot_every", "self.state.executor.snapshot_every(&self.replica.options)"),
 ];
 
-/// Replaces each old expression of `SETTING_EXPRESSIONS` in `line` with the expression that reads the same
-/// setting now. A match must not end inside a name: `window` does not match `window_bytes_max`.
+/// Replaces each old expression of `SETTING_EXPRESSIONS` in `line` with the expression that reads
+/// the same setting now. A match must not end inside a name: `window` does not match
+/// `window_bytes_max`.
 fn with_current_setting_expressions(line: &str) -> String {
     let is_part_of_word = |character: char| character.is_alphanumeric() || character == '_';
     SETTING_EXPRESSIONS.iter().fold(line.to_string(), |line, (old, new)| {

@@ -30,9 +30,9 @@ impl<S: StateMachine> Delta<S> {
         (!changes_snapshots(before, after)).then(|| Delta::without_snapshots(before, after))
     }
 
-    /// Like [`Delta::between`], but ignores a new snapshot and the log truncation that goes with it,
-    /// which a later checkpoint writes. Returns `None` if the snapshot comes from a peer, because
-    /// applying the stored log would not reproduce such a snapshot.
+    /// Like [`Delta::between`], but ignores a new snapshot and the log truncation that goes with
+    /// it, which a later checkpoint writes. Returns `None` if the snapshot comes from a peer,
+    /// because applying the stored log would not reproduce such a snapshot.
     pub(crate) fn ignoring_own_snapshot(before: &Durable<S>, after: &Durable<S>) -> Option<Delta<S>> {
         let first = after.first();
         if first > before.decided || changes_incoming_snapshot(before, after) {

@@ -61,8 +61,8 @@ impl Footprint {
         (quota / 2).min((quota - working).saturating_sub(self.deletion))
     }
 
-    /// Whether the keys and leases use all the memory that [`Footprint::data_memory_max`] allows under
-    /// this memory `quota`.
+    /// Whether the keys and leases use all the memory that [`Footprint::data_memory_max`] allows
+    /// under this memory `quota`.
     pub fn fills_quota(self, quota: u64) -> bool {
         self.data >= self.data_memory_max(quota)
     }

@@ -235,8 +235,8 @@ impl RevisionJump {
         let short = Self::ticks_since_2025(clock);
         // `short` is the revision of at most 14 digits that is derived from the time. The restored
         // data may already have a higher revision, for example after `--bump-revision`. Then add a
-        // whole multiple of `LOST_REVISIONS_MAX` to `short`. The sum still grows with the time, so a
-        // later restore starts higher, unless that restore needs a smaller multiple.
+        // whole multiple of `LOST_REVISIONS_MAX` to `short`. The sum still grows with the time, so
+        // a later restore starts higher, unless that restore needs a smaller multiple.
         let gaps = if short > known { 0 } else { known.saturating_sub(short).min(JUMP_MAX) / LOST_REVISIONS_MAX + 2 };
         let target = short + gaps * LOST_REVISIONS_MAX;
         StorePoint::ShortJumpAhead.hit_if(self.prefers_14_digits && gaps > 0);
@@ -328,7 +328,8 @@ impl Mvcc {
         if self.head.is_restoring && self.head.level >= LEVEL_3 { Err(Error::RestoreUnfinished) } else { Ok(()) }
     }
 
-    /// Like [`Mvcc::check_no_unfinished_restore`], but allows the requests that a restore itself needs.
+    /// Like [`Mvcc::check_no_unfinished_restore`], but allows the requests that a restore itself
+    /// needs.
     #[doc(hidden)]
     pub fn check_allowed_during_restore(&self, request: &Request) -> Result<(), Error> {
         match request {

@@ -103,8 +103,8 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         )
     }
 
-    /// Returns false if `state` is the first violation that this run finds. `true_predicates` is a bit mask
-    /// of the predicates that hold in `state`.
+    /// Returns false if `state` is the first violation that this run finds. `true_predicates` is a
+    /// bit mask of the predicates that hold in `state`.
     #[inline]
     fn check_invariants(&self, state: &State, true_predicates: u64) -> bool {
         let control = &self.control;
@@ -229,8 +229,8 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         })
     }
 
-    /// The slow path of `true_component_predicates`: looks in the caches that all threads share, and
-    /// evaluates the predicates on a miss.
+    /// The slow path of `true_component_predicates`: looks in the caches that all threads share,
+    /// and evaluates the predicates on a miss.
     #[inline]
     fn look_up_shared_results(&self, state: &State, key: &PredicateCacheKey, wanted: u64) -> u64 {
         let mut true_predicates = 0;

@@ -51,14 +51,14 @@ struct ReplicaStep<'a, M: Specified> {
     after: &'a State<AuditOf<M>>,
 }
 
-/// Joins items as in `a`, `a join_with_and b` or `a, b join_with_and c`.
+/// Joins items as in `a`, `a and b` or `a, b and c`.
 fn join_with_and(items: impl IntoIterator<Item = String>) -> String {
     let mut all: Vec<String> = items.into_iter().collect();
     let last = all.pop().unwrap_or_default();
     if all.is_empty() { last } else { format!("{} and {last}", all.join(", ")) }
 }
 
-/// Names nodes as in `node 1` or `nodes 0 join_with_and 2`.
+/// Names nodes as in `node 1` or `nodes 0 and 2`.
 fn nodes(ids: impl IntoIterator<Item = Id>) -> String {
     let all: BTreeSet<usize> = ids.into_iter().map(usize::from).collect();
     format!("node{} {}", if all.len() == 1 { "" } else { "s" }, join_with_and(all.iter().map(usize::to_string)))

@@ -11,8 +11,8 @@
 //!
 //! - [`crate::properties::step`] checks each step.
 //! - `history.rs` checks what all nodes together have chosen and decided.
-//! - `incarnation.rs` checks the boundary between replica and disk: no output may leave before the state
-//!   that it depends on is durable, and a node must start from what it has saved.
+//! - `incarnation.rs` checks the boundary between replica and disk: no output may leave before the
+//!   state that it depends on is durable, and a node must start from what it has saved.
 //!
 //! Traces may be incomplete: a file may begin in the middle of a node's run, or a member's files
 //! may be missing. Then some messages have no known sender, and some decisions have no known votes.

@@ -102,7 +102,8 @@ const STANDALONE: [&str; 7] = [
     ONLY_WIDTH,
 ];
 
-/// Notes what is sent and stored in the script of a scope, and in up to [`STATES_MAX`] of its states.
+/// Notes what is sent and stored in the script of a scope, and in up to [`STATES_MAX`] of its
+/// states.
 fn search(name: &str) {
     let scope = catalogue::find(name).unwrap();
     for step in scope.begin(None).unwrap().steps {

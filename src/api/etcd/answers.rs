@@ -292,8 +292,8 @@ fn result_records_bytes(response: &OperationResponse) -> usize {
 }
 
 /// Appends the records of each range and delete result to `lists`, in the order of the operations.
-/// The records come from `deferred_records` if they are yet to be read from the store, and are otherwise
-/// moved out of `response`.
+/// The records come from `deferred_records` if they are yet to be read from the store, and are
+/// otherwise moved out of `response`.
 fn take_record_lists(
     response: &mut OperationResponse,
     deferred_records: &mut DeferredRecords,
@@ -395,8 +395,8 @@ pub(super) fn record_field_len(record: &Record) -> usize {
     field_len(record_len(record))
 }
 
-/// Encodes one message of a `RangeStream` response. `last_message_fields` is set for the last message. The
-/// encoding is always protobuf, since the JSON gateway does not offer this call.
+/// Encodes one message of a `RangeStream` response. `last_message_fields` is set for the last
+/// message. The encoding is always protobuf, since the JSON gateway does not offer this call.
 pub(super) fn encode_range_stream_message(records: &[Record], last_message_fields: Option<&LastMessageFields>) -> Body {
     let format = WireFormat::Protobuf;
     let mut range = Body::default();

@@ -220,8 +220,8 @@ impl HeaderTranscoder {
 }
 
 /// Returns the length of the prefix of `bytes` that can be forwarded unchanged. The prefix ends at
-/// the next `HEADERS_FRAME` frame or incomplete frame header. If a frame extends beyond the input, its
-/// remaining length is stored in `forward_bytes` for the next call.
+/// the next `HEADERS_FRAME` frame or incomplete frame header. If a frame extends beyond the input,
+/// its remaining length is stored in `forward_bytes` for the next call.
 fn bytes_before_header_block(bytes: &[u8], forward_bytes: &mut usize) -> usize {
     let mut end = *forward_bytes;
     while let Some(head) = bytes.get(end..).and_then(FrameHeader::parse).filter(|head| head.kind != HEADERS_FRAME) {

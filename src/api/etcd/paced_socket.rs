@@ -5,7 +5,8 @@
 //! trigger that: etcd's Go client sends one frame for each lease that it renews. These protections
 //! are therefore disabled, and this socket slows the client down instead:
 //!
-//! - `h2` may read only [`READ_BURST_BYTES`] at a time. Between two bursts, the calls drain its queues.
+//! - `h2` may read only [`READ_BURST_BYTES`] at a time. Between two bursts, the calls drain its
+//!   queues.
 //! - Some frames make `h2` queue a reply, so reading pauses if the client does not read the
 //!   replies.
 //!

@@ -19,8 +19,8 @@ use tokio::sync::Semaphore;
 
 /// The number of unsent bytes that a connection may always buffer, across all its streams.
 const GUARANTEED_SEND_BUFFER_BYTES: usize = 16 << 10;
-/// Maximum number of unsent bytes that a connection may buffer beyond [`GUARANTEED_SEND_BUFFER_BYTES`]. They are taken
-/// from a budget that all connections share.
+/// Maximum number of unsent bytes that a connection may buffer beyond
+/// [`GUARANTEED_SEND_BUFFER_BYTES`]. They are taken from a budget that all connections share.
 const BORROWED_SEND_BUFFER_BYTES_MAX: usize = 256 << 10;
 
 /// Limits the unsent bytes that `h2` buffers for a connection. Flow control is not enough, because

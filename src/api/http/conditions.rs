@@ -65,8 +65,8 @@ pub(super) fn raw_header_values(request: &HttpRequest) -> Vec<&[u8]> {
     values.map(HeaderValue::as_bytes).collect()
 }
 
-/// Refuses a write with an unsupported header that would change its meaning. `supports_conditions` says
-/// whether the route supports `If-Match` and `If-None-Match`.
+/// Refuses a write with an unsupported header that would change its meaning. `supports_conditions`
+/// says whether the route supports `If-Match` and `If-None-Match`.
 pub(super) fn refuse_unsupported_headers(request: &HttpRequest, supports_conditions: bool) -> Result<(), HttpError> {
     let is_refused = |name: &str| {
         let identity = || request.headers.get_all(name).iter().all(|value| value.as_bytes() == b"identity");

@@ -139,7 +139,8 @@ pub(in crate::api) fn endless_response(
     response
 }
 
-/// Whether `response` was built by [`endless_response`], and so lasts until the client or the node ends it.
+/// Whether `response` was built by [`endless_response`], and so lasts until the client or the node
+/// ends it.
 pub(super) fn is_endless(response: &HttpResponse) -> bool {
     response.extensions().get::<EndlessResponseMarker>().is_some()
 }

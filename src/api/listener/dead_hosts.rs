@@ -27,8 +27,8 @@ impl UnresponsiveHostCheck {
         self.next.get_or_insert_with(|| Box::pin(sleep(CHECK_INTERVAL)));
     }
 
-    /// Fails if the client's host has acknowledged nothing for [`UNACKNOWLEDGED_TIME_MAX`]. Otherwise it
-    /// arranges for the task to be woken when the next check is due.
+    /// Fails if the client's host has acknowledged nothing for [`UNACKNOWLEDGED_TIME_MAX`].
+    /// Otherwise it arranges for the task to be woken when the next check is due.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>, socket: &TcpStream) -> io::Result<()> {
         while let Some(next) = &mut self.next
             && next.as_mut().poll(cx).is_ready()

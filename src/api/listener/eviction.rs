@@ -1,7 +1,8 @@
 //! Chooses a connection to evict when all `connections_max` permits are taken, and the calls to end
 //! when memory is short.
 //!
-//! A connection may be evicted once it has spent [`UNUSED_TIME_BEFORE_EVICTION`] in one of these states:
+//! A connection may be evicted once it has spent [`UNUSED_TIME_BEFORE_EVICTION`] in one of these
+//! states:
 //!
 //! - It is idle: nothing arrives, and no request is being answered.
 //! - A read request is pending, and the client has half-closed the connection. Usually that client

@@ -114,8 +114,8 @@ struct ClientClosedConnections {
 
 impl ClosedConnectionTotals {
     /// Adds the counters of a closed connection to its client's totals. If more than
-    /// [`CLIENTS_WITH_CLOSED_CONNECTIONS_MAX`] clients are then tracked, forgets the client that has least recently
-    /// closed a connection.
+    /// [`CLIENTS_WITH_CLOSED_CONNECTIONS_MAX`] clients are then tracked, forgets the client that
+    /// has least recently closed a connection.
     pub(super) fn add(&mut self, load: &LoadCounters) {
         self.count += 1;
         let ClientClosedConnections { last_close, totals } = self.clients.entry(load.client()).or_default();

@@ -136,8 +136,8 @@ fn to_print_outcome(result: io::Result<()>) -> Result<PrintOutcome, Failure> {
     }
 }
 
-/// Prints one line of a result to the standard output. Unlike [`print_write_result`], this returns an
-/// error if the line cannot be printed, unless the reader has closed the pipe.
+/// Prints one line of a result to the standard output. Unlike [`print_write_result`], this returns
+/// an error if the line cannot be printed, unless the reader has closed the pipe.
 pub(crate) fn print(text: &str) -> Result<PrintOutcome, Failure> {
     to_print_outcome(write_line(text))
 }

@@ -469,7 +469,8 @@ impl RestoreSession<'_> {
         self.send("POST", "/restore", body, expected)
     }
 
-    /// Sends the next operation of the session, and retries it for up to [`RETRY_ROUNDS_MAX`] rounds.
+    /// Sends the next operation of the session, and retries it for up to [`RETRY_ROUNDS_MAX`]
+    /// rounds.
     fn send(
         &mut self,
         method: &'static str,

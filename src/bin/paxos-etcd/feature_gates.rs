@@ -6,8 +6,8 @@ use super::urls::Url;
 use std::net::IpAddr;
 
 const LOCAL_ADDRESS_GATE: &str = "SetMemberLocalAddr";
-/// The gate that turns all of etcd's alpha gates on or off, including [`LOCAL_ADDRESS_GATE`]. A gate
-/// that `--feature-gates` names explicitly keeps its own value.
+/// The gate that turns all of etcd's alpha gates on or off, including [`LOCAL_ADDRESS_GATE`]. A
+/// gate that `--feature-gates` names explicitly keeps its own value.
 const ALL_ALPHA_GATE: &str = "AllAlpha";
 
 /// The other gates of etcd 3.7, each with the reason why it has no effect.
@@ -57,8 +57,8 @@ pub(crate) fn warnings(list: &str) -> impl Iterator<Item = String> {
     })
 }
 
-/// Returns the source address for connections to peers, if the feature gate [`LOCAL_ADDRESS_GATE`] is
-/// on. This is the first IP address in `peer_urls` that is neither a loopback nor a wildcard
+/// Returns the source address for connections to peers, if the feature gate [`LOCAL_ADDRESS_GATE`]
+/// is on. This is the first IP address in `peer_urls` that is neither a loopback nor a wildcard
 /// address.
 pub(crate) fn peer_source(flags: &Flags, peer_urls: &[Url]) -> Option<IpAddr> {
     let last_value = |gate: &str| {

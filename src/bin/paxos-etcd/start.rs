@@ -113,9 +113,9 @@ pub(crate) async fn prepare(
     security::copy_self_signed_certificates_to_etcd_paths(&directory);
     let (config, local_node) = options.complete_for_member(&bootstrap, &directory, has_store)?;
     if let Some(marker) = missing_marker {
-        // Create the marker file, which forbids bootstrapping again, only after `check_start_preconditions` has
-        // passed. Otherwise a first start that fails because of a port or a certificate could not
-        // be repeated.
+        // Create the marker file, which forbids bootstrapping again, only after
+        // `check_start_preconditions` has passed. Otherwise a first start that fails because of a
+        // port or a certificate could not be repeated.
         check_start_preconditions(&config, local_node, overrides, true).await?;
         bootstrap_marker::create(&marker)?;
     }

@@ -133,7 +133,7 @@ pub(crate) const FLAG_GROUPS: &[FlagGroup] = &[
     security_flag_group(
         Honoured,
         "client-cert-allowed-cn=",
-        "etcd has this option only in its configuration file, as `allowed-cn` in `client-transport-security`",
+        "etcd has this option only in its configuration file, as `client-transport-security.allowed-cn`",
     ),
     security_flag_group(
         Honoured,

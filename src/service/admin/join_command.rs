@@ -13,7 +13,8 @@ use std::sync::LazyLock;
 /// package, or were built with the Cargo feature `long-names`.
 const LONG_BINARY_NAME_PREFIX: &str = "paxos-";
 
-/// The prefix with which `node` and `kv` are installed: [`LONG_BINARY_NAME_PREFIX`], or the empty string.
+/// The prefix with which `node` and `kv` are installed: [`LONG_BINARY_NAME_PREFIX`], or the empty
+/// string.
 static INSTALLED_NAME_PREFIX: LazyLock<&str> = LazyLock::new(|| {
     let binary = std::env::args_os().next().map(std::path::PathBuf::from).unwrap_or_default();
     let unprefixed = binary.file_name().and_then(|name| name.to_str()?.strip_prefix(LONG_BINARY_NAME_PREFIX));

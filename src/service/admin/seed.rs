@@ -97,7 +97,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>, backups: Arc<Backups>) {
     }
     for path in leftovers.iter().filter(|path| path.exists()) {
         if let Err(error) = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) } {
-            tracing::warn!(%error, path = %path.display(), "cannot delete the snapshot's files after the restore");
+            tracing::warn!(%error, path = %path.display(), "the snapshot's files could not be removed after the restore");
         }
     }
 }

@@ -3,8 +3,8 @@
 //! Adding a member takes two log entries: one assigns its node number, and one registers its
 //! address. etcd's tools wait only two seconds, so a caller may give up between the two. Once the
 //! first entry is chosen, a background task therefore completes the change without the caller. The
-//! task stops after [`BACKGROUND_COMPLETION_TIMEOUT`], or as soon as another request changes the cluster's
-//! settings.
+//! task stops after [`BACKGROUND_COMPLETION_TIMEOUT`], or as soon as another request changes the
+//! cluster's settings.
 
 use super::cluster::Cluster;
 use crate::service::node::{INTERNAL_OPERATION_TIMEOUT, convert_command_type};
@@ -26,8 +26,8 @@ const BACKGROUND_COMPLETION_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause before a failed step is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// A membership change in progress. If it is dropped before [`PendingMembershipChange::finish`], a background
-/// task completes the change.
+/// A membership change in progress. If it is dropped before [`PendingMembershipChange::finish`], a
+/// background task completes the change.
 pub(super) struct PendingMembershipChange(MembershipChangeProgress);
 
 /// The goal of a membership change, and how far the change has come.

@@ -25,7 +25,8 @@ const LOGGED_DENIALS_PER_CALLER_MAX: usize = 3;
 /// cannot use up the limit of the users.
 const LOGGED_DENIALS_MAX: usize = 20;
 
-/// The denied requests in the current time window of the rate limit, which lasts for [`RATE_LIMIT_WINDOW`].
+/// The denied requests in the current time window of the rate limit, which lasts for
+/// [`RATE_LIMIT_WINDOW`].
 #[derive(Default)]
 struct Denials(Mutex<RateLimitWindow>);
 

@@ -109,8 +109,8 @@ pub(crate) async fn issue_login_token(
     holder: &RoleHolder,
 ) -> Option<String> {
     // If `new_token_number` fails within half of the remaining time, use a random number instead.
-    // `new_token_number` commits a log entry, and an administrator must be able to log in even if the
-    // disks are too full for that.
+    // `new_token_number` commits a log entry, and an administrator must be able to log in even if
+    // the disks are too full for that.
     let number = new_token_number(node, deadline - (deadline - Instant::now()) / 2).await;
     sign_token(users, holder, now_ms(), number.unwrap_or_else(rand::random))
 }
@@ -182,8 +182,8 @@ impl Logins {
     }
 
     /// If `caller` has a valid, unexpired login token, sets the caller's identity and records that
-    /// the token was used now. Unlike [`Logins::set_verified_login`], this also checks a token that was
-    /// verified before. Using an expired token does not make it valid again.
+    /// the token was used now. Unlike [`Logins::set_verified_login`], this also checks a token that
+    /// was verified before. Using an expired token does not make it valid again.
     pub(super) fn record_use(&self, node: &Node, caller: &Caller, users: &Users) {
         let token = caller.token().filter(|_| self.accepts_tokens);
         let Some(VerifiedToken { holder, time, number }) = token.and_then(|token| verify_token(token, users)) else {

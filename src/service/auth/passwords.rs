@@ -40,7 +40,8 @@ pub(crate) struct Passwords {
     permits: Arc<Semaphore>,
     permits_by_host: Mutex<BTreeMap<ClientHost, Weak<Semaphore>>>,
     /// For each pair of a client host and a (hashed) user name, the time at which the penalty for
-    /// wrong passwords ends. Each wrong password extends the penalty by [`PENALTY_PER_WRONG_GUESS`].
+    /// wrong passwords ends. Each wrong password extends the penalty by
+    /// [`PENALTY_PER_WRONG_GUESS`].
     penalty_ends: Arc<Mutex<BTreeMap<(ClientHost, String), Instant>>>,
 }
 

@@ -88,7 +88,8 @@ pub(crate) struct Backups {
     pub(super) gate: Arc<LevelGate>,
     pub(super) audit: Arc<Audit>,
     pub(super) store: Arc<Store>,
-    /// Limits the number of concurrent backups to [`CONCURRENT_BACKUPS_MAX`]. Each backup holds one permit.
+    /// Limits the number of concurrent backups to [`CONCURRENT_BACKUPS_MAX`]. Each backup holds one
+    /// permit.
     permits: Arc<Semaphore>,
     pub(in crate::service) local: LocalBackups,
 }

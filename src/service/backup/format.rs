@@ -137,8 +137,8 @@ impl Iterator for Parts {
             } else if let Ok(entry) = to_format_1_entry(&record) {
                 push_line(&mut part, &entry);
             } else {
-                // Skip a deleted key that format 1 cannot represent. `check_keys_fit_format_1` has already
-                // verified that the format can represent all existing keys.
+                // Skip a deleted key that format 1 cannot represent. `check_keys_fit_format_1` has
+                // already verified that the format can represent all existing keys.
                 continue;
             }
             self.entries += 1;
@@ -171,8 +171,8 @@ struct BackupLineReader<R> {
 }
 
 /// Reads the next non-blank line, and trims it. Also returns whether the line ended with a line
-/// break. The break is missing if the line exceeds `LINE_BYTES_MAX`, and may be missing at the end of the
-/// file.
+/// break. The break is missing if the line exceeds `LINE_BYTES_MAX`, and may be missing at the end
+/// of the file.
 fn read_line(input: &mut impl BufRead) -> Result<Option<(Vec<u8>, bool)>, String> {
     let mut line = Vec::new();
     while line.trim_ascii().is_empty() {

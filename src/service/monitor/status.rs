@@ -89,7 +89,8 @@ pub(crate) struct NodeStatus {
     /// The store's statistics. `None` below feature level 2, or if the node's event loop did not
     /// respond in time.
     pub(crate) revisions: Option<StoreStats>,
-    /// Whether the node's event loop failed to provide the applied state within [`APPLIED_STATE_TIMEOUT`].
+    /// Whether the node's event loop failed to provide the applied state within
+    /// [`APPLIED_STATE_TIMEOUT`].
     has_state_timed_out: bool,
 }
 

@@ -25,8 +25,8 @@ const QUEUED_REQUESTS_MAX: usize = 2048;
 const RESERVED_READ_PERMITS: usize = 512;
 /// The maximum total size of the large requests in the node loop, in bytes.
 const LARGE_REQUESTS_BYTES_MAX: usize = 32 << 20;
-/// Requests up to this size, in bytes, do not count towards `LARGE_REQUESTS_BYTES_MAX`, so they never wait behind
-/// large requests.
+/// Requests up to this size, in bytes, do not count towards `LARGE_REQUESTS_BYTES_MAX`, so they
+/// never wait behind large requests.
 const SMALL_REQUEST_BYTES_MAX: usize = 8 << 10;
 
 /// Limits the number and the total size of the requests in the node loop.

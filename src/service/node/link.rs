@@ -44,7 +44,8 @@ type Barrier = BoxFuture<'static, Result<Slot, BarrierError>>;
 /// The methods of [`NodeHandle`] whose signatures depend on the state machine's type.
 pub(crate) trait MachineHandle: Send + Sync {
     /// Queues a request for the node loop. If `is_alone` is true, no other request is in progress,
-    /// so the loop should handle this request immediately: see [`NodeHandle::queue_request_for_waiter`].
+    /// so the loop should handle this request immediately: see
+    /// [`NodeHandle::queue_request_for_waiter`].
     fn queue(
         &self,
         waiter: Waiter,

@@ -110,8 +110,8 @@ impl Node {
         };
         let in_session = matches!(operation, Request::Write { session: Some(_), .. });
         // If requests arrive one at a time, this request wakes the node loop immediately. Otherwise
-        // a background task (`wake_node_loop_on_requests`) wakes the loop once for all requests that arrived
-        // together.
+        // a background task (`wake_node_loop_on_requests`) wakes the loop once for all requests
+        // that arrived together.
         let is_alone =
             self.submitted_since_answer.fetch_add(1, Relaxed) == 0 && self.was_last_request_alone.load(Relaxed);
         let answer = self.link.machine.queue(waiter, is_alone, operation, remaining_ms(deadline));

@@ -45,8 +45,8 @@ async fn forward_applied_states(node: &Node, streams: &RangeWatchers) {
     while let Some(state) = states.next().await {
         streams.advance(state);
     }
-    // The node loop has ended. Do not return: `wait_until_quorum_contact_lost` runs concurrently, notices the
-    // end of the loop, and supplies the error that ends the watches.
+    // The node loop has ended. Do not return: `wait_until_quorum_contact_lost` runs concurrently,
+    // notices the end of the loop, and supplies the error that ends the watches.
     pending().await
 }
 

@@ -344,8 +344,8 @@ impl Client<'_> {
     /// unknown, `Err` if every attempt was refused or could not be sent.
     ///
     /// About half of all writes use a session. Only those are retried, at any node, until the
-    /// outcome is known. Retries also end when the time `RETRY_TIMEOUT` has passed, the load is stopped,
-    /// the session is no longer open, or a node answers with an unexpected status.
+    /// outcome is known. Retries also end when the time `RETRY_TIMEOUT` has passed, the load is
+    /// stopped, the session is no longer open, or a node answers with an unexpected status.
     fn send_write(&mut self, method: &str, path: &str, body: &str) -> (usize, Result<Option<(u16, Value)>, ()>) {
         let mut headers = Vec::new();
         if self.random.percent(50)

@@ -14,8 +14,8 @@ use std::time::{Duration, Instant};
 /// reach the same slot.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Calls `attempt` until it returns a value, or fails after the timeout `RECOVERY_TIMEOUT`. The error
-/// message is then "30s after the last fault", followed by `what`.
+/// Calls `attempt` until it returns a value, or fails after the timeout `RECOVERY_TIMEOUT`. The
+/// error message is then "30s after the last fault", followed by `what`.
 fn until<T>(what: &str, nodes: &mut Nodes<'_>, mut attempt: impl FnMut() -> Option<T>) -> Result<T, String> {
     let end = Instant::now() + RECOVERY_TIMEOUT;
     loop {

@@ -339,9 +339,9 @@ impl<'a> FaultInjector<'a> {
         }
     }
 
-    /// Waits until `node` has applied `slots` more slots, but no longer than [`LAG_TIMEOUT`]. Returns
-    /// true if it has, and false on a timeout. A timeout is no error: it only makes the injected
-    /// fault milder.
+    /// Waits until `node` has applied `slots` more slots, but no longer than [`LAG_TIMEOUT`].
+    /// Returns true if it has, and false on a timeout. A timeout is no error: it only makes the
+    /// injected fault milder.
     fn await_slots(&self, node: usize, slots: u64) -> bool {
         let end = Instant::now() + LAG_TIMEOUT;
         let mut first_answer = None;

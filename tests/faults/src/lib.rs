@@ -102,7 +102,8 @@ pub fn run(settings: &Settings) -> Result<Report, String> {
     in_directory(|directory| run_in(settings, directory), Report::failures)
 }
 
-/// Gives `run` a temporary directory. It is kept if something failed and `PAXOS_FAULTS_KEEP` is set.
+/// Gives `run` a temporary directory. It is kept if something failed and `PAXOS_FAULTS_KEEP` is
+/// set.
 fn in_directory<R>(
     run: impl FnOnce(&Path) -> Result<R, String>,
     failures: impl FnOnce(&R) -> Vec<String>,

@@ -3,8 +3,8 @@
 //! - [`Cluster`] runs real nodes as child processes, and sends them requests.
 //! - [`simulation`] runs the nodes' loop with simulated time, network and disks.
 //! - [`replay`] replays a model checker's counterexample on that loop.
-//! - [`checker`] checks that clients saw only what the store guarantees. [`simulation`] and the fault
-//!   injection in `tests/faults` record histories for it.
+//! - [`checker`] checks that clients saw only what the store guarantees. [`simulation`] and the
+//!   fault injection in `tests/faults` record histories for it.
 //!
 //! The binaries in `src/bin` run `simulation` and `replay` for longer than a test does. Their
 //! aliases in `.cargo/config.toml` are `cargo simulate` and `cargo roundtrip`.
@@ -35,8 +35,8 @@ use std::time::{Duration, Instant};
 /// How long a test waits for any one event before it fails.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Calls `attempt` until it returns a value, and returns that. Panics after [`WAIT_TIMEOUT`]; `what`
-/// names the awaited event in the message.
+/// Calls `attempt` until it returns a value, and returns that. Panics after [`WAIT_TIMEOUT`];
+/// `what` names the awaited event in the message.
 #[allow(clippy::disallowed_methods, reason = "real nodes take real time")]
 pub fn until<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> T {
     let end = Instant::now() + WAIT_TIMEOUT;

@@ -185,7 +185,7 @@ fn messages_show_how_to_create_the_certificate_of_a_new_node() {
     }
     let mut cluster = Cluster::new(1, &[("tls", options)]);
     let directory = cluster.directory.path().to_owned();
-    assert_prints(&cluster, "node config.json 0", 1, "here: node certs config.json");
+    assert_prints(&cluster, "node config.json 0", 1, "this host: node certs config.json");
     node(&cluster, &["certs", "config.json"]);
     assert_eq!(node(&cluster, &["certs", "config.json"]).lines().count(), 1);
     let mut command = cluster.command(0);

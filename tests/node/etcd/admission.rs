@@ -277,7 +277,7 @@ fn a_configuration_file_with_invalid_yaml_is_refused() {
     let multiplying = format!("a: &a 1\n{}", String::from_iter((0..9).map(line)));
     for (yaml, why) in [
         (&*multiplying, "check its aliases"),
-        ("a: &a [*a]", "no complete value"),
+        ("a: &a [*a]", "not completely defined"),
         ("name: \"m\\", "not valid YAML"),
         ("- m", "must consist"),
     ] {

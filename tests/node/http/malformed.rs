@@ -127,7 +127,7 @@ fn request_heads_are_limited_and_the_error_names_the_limit() {
     assert_error(
         &send_bytes(&cluster, target(TARGET_MAX + 1).as_bytes(), false),
         414,
-        &["target", &TARGET_MAX.to_string()],
+        &["path and query", &TARGET_MAX.to_string()],
     );
     let headers = |count: usize| get(&("connection: close\r\n".to_owned() + &"a: b\r\n".repeat(count - 2)));
     assert_eq!(send_bytes(&cluster, headers(HEADERS_MAX).as_bytes(), false)[0].status, 200);

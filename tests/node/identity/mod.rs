@@ -533,7 +533,7 @@ fn the_initial_member_is_replaced_at_a_node_that_joined_later() {
         fs::remove_dir_all(cluster.data(0)).expect("the disk can be lost");
         replace(&cluster, &["config.json", "1", "0"], 1, "name its data directory");
         replace(&cluster, &["data/node1", "2", "0"], 1, "the data of node 1");
-        replace(&cluster, &["data/node1", "1", "3"], 1, "no member 3");
+        replace(&cluster, &["data/node1", "1", "3"], 1, "node 3 is not a member");
         replace(&cluster, &["data/node1", "1", "0", "--config", "config.json"], 0, "will accept the next store");
         cluster.start(1);
         cluster.start_with(0, &["--require-init"]);

@@ -31,7 +31,8 @@ const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 /// sample that is at least one session timeout old.
 ///
 /// The minimum time between two samples is the session timeout divided by this number. A session
-/// can outlive its timeout by about that time, plus up to [`MAINTENANCE_INTERVAL`] until the next check.
+/// can outlive its timeout by about that time, plus up to [`MAINTENANCE_INTERVAL`] until the next
+/// check.
 const SAMPLES_PER_SESSION_TIMEOUT: u32 = 16;
 /// The lower bound on the time between two samples of the applied slot.
 const SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(50);
@@ -123,8 +124,9 @@ pub async fn run<M: Hosted>(node: NodeHandle<M>, limits: Limits) {
             collect_tombstones(&node, limits.tombstones_max).await;
         }
         // If the store is nearly full, force a snapshot to free log space. If nothing was applied
-        // since the last forced snapshot, wait `FORCED_SNAPSHOT_INTERVAL` before repeating it. Until then
-        // the node may be keeping its log for a peer, so another snapshot might free nothing.
+        // since the last forced snapshot, wait `FORCED_SNAPSHOT_INTERVAL` before repeating it.
+        // Until then the node may be keeping its log for a peer, so another snapshot might free
+        // nothing.
         let can_compact_log = node.health_samples().space().1.is_some();
         if full
             && !can_compact_log

@@ -29,8 +29,8 @@ const STORE_REFUSED_ERROR_CODE: &str = "store_refused";
 /// Asks `/readyz` whether the node at `address` has applied everything that was chosen before this
 /// call. An error says why not.
 ///
-/// The error code [`STORE_REFUSED_ERROR_CODE`] counts as success: it means that the asked node is up to date,
-/// but that some peer still refuses its new store.
+/// The error code [`STORE_REFUSED_ERROR_CODE`] counts as success: it means that the asked node is
+/// up to date, but that some peer still refuses its new store.
 fn is_up_to_date(address: &str, client: &PeerClient) -> Result<(), String> {
     let allowance = ask(address, "/status", client).map(|status| reported_extra_timeout(&status)).unwrap_or_default();
     let path = format!("/readyz?timeout_ms={}", (READYZ_TIMEOUT_MIN + allowance).as_millis());

@@ -107,7 +107,8 @@ mod tests {
     }
 
     /// A deliberately faulty machine whose state is two numbers. It stores both under one key on
-    /// disk. If `HIDES_CHANGES` is true, it has a second fault: its `changes` method reports nothing.
+    /// disk. If `HIDES_CHANGES` is true, it has a second fault: its `changes` method reports
+    /// nothing.
     #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
     struct FaultyMachine<const HIDES_CHANGES: bool>(u64, u64);
 

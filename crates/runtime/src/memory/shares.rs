@@ -103,8 +103,9 @@ shares! {
 pub const MEMORY_BUDGET_PERMITS: usize = 1 << 28;
 
 /// Converts a request for `bytes` bytes of a memory budget of `bytes_max` bytes to semaphore
-/// permits. The whole budget corresponds to [`MEMORY_BUDGET_PERMITS`]. A request that exceeds the budget
-/// takes all permits, so it never waits for more permits than exist, even if the budget shrinks.
+/// permits. The whole budget corresponds to [`MEMORY_BUDGET_PERMITS`]. A request that exceeds the
+/// budget takes all permits, so it never waits for more permits than exist, even if the budget
+/// shrinks.
 pub fn permits_for_bytes(bytes: usize, bytes_max: usize) -> u32 {
     if bytes >= bytes_max {
         return MEMORY_BUDGET_PERMITS as u32;

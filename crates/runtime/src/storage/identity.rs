@@ -23,8 +23,8 @@ use std::fmt;
 /// - Format 9 can hold data of feature level 4. Its layout is that of format 8.
 pub const FORMAT: u32 = 9;
 /// The factor in the version number of a disk format that is still in development. Each draft of
-/// such a format is numbered `format * DRAFT_FORMAT_MULTIPLIER + draft`. For example, 8007 was draft 7 of
-/// format 8.
+/// such a format is numbered `format * DRAFT_FORMAT_MULTIPLIER + draft`. For example, 8007 was
+/// draft 7 of format 8.
 pub(super) const DRAFT_FORMAT_MULTIPLIER: u32 = 1000;
 /// Disk format 5, which only unreleased versions wrote. It encodes the cluster's settings
 /// differently from the released formats, so it is refused.

@@ -27,8 +27,9 @@ use std::time::Duration;
 
 /// The scrubber's maximum read rate.
 const READ_BYTES_PER_SECOND: f64 = (8 << 20) as f64;
-/// After each checkpoint, the scrubber slows down by this factor for [`CHECKPOINT_SLOWDOWN_DURATION`]. A node that
-/// writes checkpoints all the time needs the disk's bandwidth.
+/// After each checkpoint, the scrubber slows down by this factor for
+/// [`CHECKPOINT_SLOWDOWN_DURATION`]. A node that writes checkpoints all the time needs the disk's
+/// bandwidth.
 const CHECKPOINT_SLOWDOWN_FACTOR: u32 = 4;
 const CHECKPOINT_SLOWDOWN_DURATION: Duration = Duration::from_secs(1);
 /// For rate limiting, every read counts as at least this many bytes. This limits the scrubber to

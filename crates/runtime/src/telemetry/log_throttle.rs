@@ -2,8 +2,8 @@
 //! kind of warning is logged at most once in ten seconds, with the number of suppressed repeats.
 //!
 //! A state that keeps flapping, such as a peer's reachability, needs a different limit, because the
-//! log must show the final state. `StateChangeLogLimiter` suppresses frequent changes, but the final state is
-//! always logged.
+//! log must show the final state. `StateChangeLogLimiter` suppresses frequent changes, but the
+//! final state is always logged.
 
 use crate::telemetry::group;
 use crate::util::mutex::Mutex;

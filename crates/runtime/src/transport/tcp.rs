@@ -51,8 +51,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// lost reply leads to a quick retry. It doubles after each attempt that times out, up to
 /// [`HANDSHAKE_TIMEOUT`], so that a slow peer is still reached. Any other outcome resets it.
 const INITIAL_HANDSHAKE_REPLY_TIMEOUT: Duration = Duration::from_millis(500);
-/// The timeout for the reply to a handshake is [`INITIAL_HANDSHAKE_REPLY_TIMEOUT`] plus this many round-trip times,
-/// as measured on the last connection to the peer.
+/// The timeout for the reply to a handshake is [`INITIAL_HANDSHAKE_REPLY_TIMEOUT`] plus this many
+/// round-trip times, as measured on the last connection to the peer.
 const HANDSHAKE_TIMEOUT_ROUND_TRIPS: u32 = 3;
 /// The first pause between two attempts to connect. It doubles up to [`BACKOFF_MAX`].
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
@@ -127,8 +127,8 @@ async fn run_peer_sender(
                 links.connected(id(node), peer.reads_probes);
                 let stalls = adjust_stall_timeout(stream.socket(), id(node), links.clone());
                 // Watch here for the peer's certificate or identity becoming invalid.
-                // `write_queued_messages` cannot check that for each message, because other threads write to
-                // the connection while it sleeps.
+                // `write_queued_messages` cannot check that for each message, because other threads
+                // write to the connection while it sleeps.
                 let ended = tokio::select! {
                     biased;
                     why = distrusted => Err(io::Error::other(format!("the peer's certificate is no longer accepted: {why}"))),

@@ -67,8 +67,8 @@ pub(super) enum DialKind {
     /// A handshake whose cluster name and node numbers match this node's.
     Matching(Contact),
     /// A connection that was meant for another node at this address: see
-    /// [`Identity::handle_misdirected_dial`]. `is_address_proven` is true if the dialer's certificate
-    /// covers the address that it claims, or if it needs no certificate.
+    /// [`Identity::handle_misdirected_dial`]. `is_address_proven` is true if the dialer's
+    /// certificate covers the address that it claims, or if it needs no certificate.
     Misdirected { is_address_proven: bool },
 }
 
@@ -126,8 +126,8 @@ impl Identity {
     /// numbers or cluster name do not match.
     ///
     /// A wiped member may start with other flags, as node 0 of a single-node cluster. Its former
-    /// peers keep dialing that address under the member's old number. `is_address_proven` is true if the
-    /// dialer has shown that it is at the address that it claims, or needs no certificate.
+    /// peers keep dialing that address under the member's old number. `is_address_proven` is true
+    /// if the dialer has shown that it is at the address that it claims, or needs no certificate.
     #[doc(hidden)]
     pub fn handle_misdirected_dial(&mut self, peer: &Greeting, is_address_proven: bool, view: &View) {
         let claims_address =

@@ -47,13 +47,13 @@
 //! given no node number asks for it (`joining.rs`).
 //!
 //! A copy of a disk has the same disk ID as the original. So each start also gets a random number,
-//! a *run*, and peers refuse a disk that lacks the last run they saw (`runs.rs`). If a whole cluster
-//! is copied to new addresses, it does not dial the original (`dialing.rs`).
+//! a *run*, and peers refuse a disk that lacks the last run they saw (`runs.rs`). If a whole
+//! cluster is copied to new addresses, it does not dial the original (`dialing.rs`).
 //!
 //! # What the runtime does
 //!
-//! 1. At each start it calls [`Record::adopt`], [`Identity::start`] and [`Calling::start`]. It dials
-//!    an address that only the log has if [`Calling::calls`] says so.
+//! 1. At each start it calls [`Record::adopt`], [`Identity::start`] and [`Calling::start`]. It
+//!    dials an address that only the log has if [`Calling::calls`] says so.
 //! 2. In a handshake the dialer sends [`Identity::greet`]. The listener passes that to
 //!    [`Identity::meet`], and answers with the verdict and its own message. The dialer passes both
 //!    to [`Identity::answered`]. Messages flow only if neither side refuses. A connection that was

@@ -1,8 +1,8 @@
 //! Detects that a node was started on a copy of its disk, and not on the original.
 //!
-//! Each start of a node is a *run*, or incarnation, with a random number. The node saves that number
-//! before its first handshake, and peers remember it. A copy lacks every run of the original that
-//! began after the copy was taken.
+//! Each start of a node is a *run*, or incarnation, with a random number. The node saves that
+//! number before its first handshake, and peers remember it. A copy lacks every run of the original
+//! that began after the copy was taken.
 
 use serde::{Deserialize, Serialize};
 

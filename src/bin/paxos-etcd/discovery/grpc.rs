@@ -157,7 +157,8 @@ impl<'a> Connection<'a> {
         self.call_unary("KV/Put", &PutRequest { key: key.into(), value: value.into() }).await
     }
 
-    /// Waits until a key below `prefix` has changed after `revision`, but at most [`WATCH_TIMEOUT`].
+    /// Waits until a key below `prefix` has changed after `revision`, but at most
+    /// [`WATCH_TIMEOUT`].
     pub(super) async fn wait_for_change(&mut self, prefix: &str, revision: i64) -> Result<(), Failure> {
         let range = RangeRequest::for_prefix(prefix);
         let create = WatchCreateRequest {

@@ -4,7 +4,7 @@
 use super::clusters::{self, Cluster, refuse_each_other};
 use super::status::{CertificateExpiry, Memory, ReportedHealth, Status};
 use super::{ClusterOverview, Member};
-use crate::service::level::highest_released_level;
+use crate::service::level::highest_non_draft_level;
 use Severity::{Critical, Note, Warning};
 use paxos_runtime::advice::{MEMBER_URL_PLACEHOLDER, shell_quote};
 use paxos_runtime::node::health_samples::{APPLY_LAG_THRESHOLD, EventKind, LinkReading, SLOW_SYNC_THRESHOLD, in_ms};
@@ -865,7 +865,7 @@ impl FindingCollector<'_> {
         let level = all().filter(|it| it.applied > 0 || it.leader.is_some()).map(|it| it.level.present).max();
         let versions: BTreeSet<_> = all().map(|it| (&it.version, it.level.supported)).collect();
         if let Some(level) = level
-            .filter(|level| versions.len() > 1 || all().any(|it| highest_released_level(it.level.supported) > *level))
+            .filter(|level| versions.len() > 1 || all().any(|it| highest_non_draft_level(it.level.supported) > *level))
         {
             let each = versions.iter().map(|(version, supported)| {
                 let same = all().filter(|it| (&it.version, it.level.supported) == (*version, *supported));

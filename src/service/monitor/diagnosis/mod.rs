@@ -149,8 +149,8 @@ impl ClusterOverview {
         let allowance_ms = leader_status.map_or(0, |it| it.allowance_ms);
         let grace_ms = CONTACT_GRACE_MS.saturating_add(allowance_ms);
         // On slow links or disks, the leader extends request timeouts by `allowance_ms`. If that
-        // exceeds `APPLY_LAG_THRESHOLD`, even a healthy follower may still be waiting for as many slots as the
-        // leader may have in flight (`WINDOW_MAX`). Do not count those slots as lag.
+        // exceeds `APPLY_LAG_THRESHOLD`, even a healthy follower may still be waiting for as many
+        // slots as the leader may have in flight (`WINDOW_MAX`). Do not count those slots as lag.
         let expected_applied = if u128::from(allowance_ms) > APPLY_LAG_THRESHOLD.as_millis() {
             expected_applied.saturating_sub(WINDOW_MAX)
         } else {

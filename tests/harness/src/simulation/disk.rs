@@ -93,8 +93,8 @@ impl Outputs {
 
 impl Disk {
     /// Creates an empty store for `node`, in a subdirectory of `directory` if there is one, and in
-    /// memory otherwise. If `bootstrap_level` is set, the store is created for a new cluster at that feature
-    /// level.
+    /// memory otherwise. If `bootstrap_level` is set, the store is created for a new cluster at
+    /// that feature level.
     pub(crate) fn new(directory: Option<&Path>, node: u64, bootstrap_level: Option<u32>, seed: u64) -> Disk {
         let backend = match directory {
             Some(directory) => Backend::Lmdb(None, directory.join(node.to_string()), node),

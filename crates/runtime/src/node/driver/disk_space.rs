@@ -39,8 +39,8 @@ pub(crate) struct DiskSpace<M: Hosted> {
     /// When to check for free space next, if the store is full or nearly full.
     probe_at: Instant,
     /// The backoff between probes for free space. It doubles with each probe or commit that finds
-    /// the store short of space, up to `SPACE_PROBE_INTERVAL_MAX`. It is reset to the minimum only if the
-    /// store had enough space for longer than that maximum.
+    /// the store short of space, up to `SPACE_PROBE_INTERVAL_MAX`. It is reset to the minimum only
+    /// if the store had enough space for longer than that maximum.
     pause: Duration,
 }
 

@@ -96,8 +96,8 @@ pub struct ReplicaDriver<M: Hosted = Kv> {
     space: DiskSpace<M>,
     /// The latest free-space report of each node.
     reports: SpaceReports,
-    /// The free disk space at a quorum, in bytes: a cache of [`SpaceReports::quorum_free_space`]. Every free-space
-    /// report and every input other than a client request clears the cache.
+    /// The free disk space at a quorum, in bytes: a cache of [`SpaceReports::quorum_free_space`].
+    /// Every free-space report and every input other than a client request clears the cache.
     free_at_quorum: Option<u64>,
     /// When a full store forces the replica to restart, this keeps the applied state from before
     /// the restart. Local reads are answered from that state until the replica has caught up.

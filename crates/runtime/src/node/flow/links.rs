@@ -30,8 +30,8 @@ const UTILIZATION_DECAY_SECONDS: f64 = 2.0;
 /// queue before it grows long.
 const BURST_UTILIZATION_DECAY_SECONDS: f64 = 0.2;
 /// Caps the bandwidth estimate at this multiple of the recently observed data rate, plus
-/// `IDLE_CONGESTION_WINDOW_BYTES` per round trip. The cap is needed because a connection with little traffic
-/// has a small congestion window, however fast the link is.
+/// `IDLE_CONGESTION_WINDOW_BYTES` per round trip. The cap is needed because a connection with
+/// little traffic has a small congestion window, however fast the link is.
 const BANDWIDTH_TO_TRAFFIC_RATIO_MAX: f64 = 4.0;
 const IDLE_CONGESTION_WINDOW_BYTES: f64 = (32 << 10) as f64;
 /// At this utilization or above, a link counts as saturated: its round trips include queueing

@@ -82,8 +82,9 @@ impl PeerContact {
         }
     }
 
-    /// Logs the peers that have fallen silent. `expects_messages_from_all_peers` says whether this node expects
-    /// messages from every live peer; a follower does not, and so cannot detect silence.
+    /// Logs the peers that have fallen silent. `expects_messages_from_all_peers` says whether this
+    /// node expects messages from every live peer; a follower does not, and so cannot detect
+    /// silence.
     pub(crate) fn log_silent_peers(&mut self, expects_messages_from_all_peers: bool, now: Instant) {
         if !expects_messages_from_all_peers {
             // A node that does not expect messages from all peers, such as a follower, cannot tell

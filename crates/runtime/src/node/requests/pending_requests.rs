@@ -104,8 +104,8 @@ struct PendingRequest<M: Hosted> {
     queued_at: Option<Instant>,
     bytes: usize,
     waiter: Waiter,
-    /// Whether the request was queued for at least [`ABANDONED_WRITE_QUEUE_TIME_MAX`] before it was passed to
-    /// the replica.
+    /// Whether the request was queued for at least [`ABANDONED_WRITE_QUEUE_TIME_MAX`] before it was
+    /// passed to the replica.
     has_waited_long: bool,
     /// When the request was passed to the replica. If `None`, it was certainly not executed.
     admitted_at: Option<Instant>,
@@ -478,7 +478,8 @@ impl<M: Hosted> PendingRequests<M> {
         }
     }
 
-    /// Returns the next time at which [`PendingRequests::time_out_overdue_requests`] has a request to answer.
+    /// Returns the next time at which [`PendingRequests::time_out_overdue_requests`] has a request
+    /// to answer.
     pub(crate) fn next_timeout_at(&self) -> Option<Instant> {
         self.table.lock().due.first().map(|(at, _)| *at)
     }

@@ -496,8 +496,8 @@ struct SnapshotTablesByRole<'a> {
     other: &'a SnapshotTables,
 }
 
-/// Returns the two pairs of snapshot tables by their roles. `uses_second_pair` says whether the second
-/// pair holds the replica's own snapshot.
+/// Returns the two pairs of snapshot tables by their roles. `uses_second_pair` says whether the
+/// second pair holds the replica's own snapshot.
 fn tables_by_role(states: &[SnapshotTables; 2], uses_second_pair: bool) -> SnapshotTablesByRole<'_> {
     let [first, last] = states;
     if uses_second_pair {

@@ -452,8 +452,8 @@ impl SpaceBudget {
     }
 
     /// Whether it is worth retrying after a commit has run out of space: returns true if a similar
-    /// commit may succeed now. `free_bytes_in_file` is the number of bytes in the data file that hold no
-    /// record.
+    /// commit may succeed now. `free_bytes_in_file` is the number of bytes in the data file that
+    /// hold no record.
     pub(crate) fn can_retry_commit(&mut self, free_bytes_in_file: u64) -> bool {
         let has_space = match &self.shortage {
             None | Some(SpaceShortage::Other) => true,

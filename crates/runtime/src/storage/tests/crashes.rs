@@ -168,7 +168,8 @@ impl CrashFixture {
         }
     }
 
-    /// Opens the store after a crash. It must hold either `attempted` or the value committed before.
+    /// Opens the store after a crash. It must hold either `attempted` or the value committed
+    /// before.
     pub(super) fn recover(&mut self, attempted: &Stored) {
         let peeked = disk::peek(self.path()).unwrap();
         self.reopen();

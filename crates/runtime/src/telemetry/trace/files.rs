@@ -141,8 +141,8 @@ impl TraceFiles {
     }
 
     /// Sets the size at which the current file is rotated. After its first line, the file may grow
-    /// by its share of the trace's total size limit, but at least by `ROTATION_BYTES_MIN` and at least
-    /// by the length of that first line.
+    /// by its share of the trace's total size limit, but at least by `ROTATION_BYTES_MIN` and at
+    /// least by the length of that first line.
     pub(super) fn set_size_limit(&mut self, first_line_bytes: u64) {
         self.full_at =
             first_line_bytes + first_line_bytes.max(self.bytes_max / TARGET_TRACE_FILE_COUNT).max(ROTATION_BYTES_MIN);

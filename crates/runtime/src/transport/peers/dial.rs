@@ -34,8 +34,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
 /// The handshake timeout of a node that has restored a snapshot and has not voted yet.
 const RESTORED_NODE_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A connection is closed if sent data stays unacknowledged, or the peer's receive window stays
-/// full, for this time plus [`TCP_LOSS_RECOVERY_ROUND_TRIPS`] round trips. TCP by itself would retry for a
-/// quarter of an hour, with ever longer pauses, and so notice the end of an outage much too late.
+/// full, for this time plus [`TCP_LOSS_RECOVERY_ROUND_TRIPS`] round trips. TCP by itself would
+/// retry for a quarter of an hour, with ever longer pauses, and so notice the end of an outage much
+/// too late.
 const STALL_TIMEOUT: Duration = Duration::from_secs(3);
 const TCP_LOSS_RECOVERY_ROUND_TRIPS: u32 = 10;
 

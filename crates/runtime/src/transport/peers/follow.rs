@@ -131,8 +131,8 @@ fn end_wait_for_incoming_peer(pins: &Pins) {
 }
 
 /// Keeps this node's identity record up to date: periodically updates the record from the replica's
-/// state, and saves any changes. Also drives the identity's two timers, [`STARTUP_WAIT_FOR_PEERS`] and
-/// [`OTHER_CLUSTER_SILENCE_BEFORE_RESUME`]. Runs until the task is aborted.
+/// state, and saves any changes. Also drives the identity's two timers, [`STARTUP_WAIT_FOR_PEERS`]
+/// and [`OTHER_CLUSTER_SILENCE_BEFORE_RESUME`]. Runs until the task is aborted.
 pub(crate) async fn maintain_identity(pins: Arc<Pins>) {
     pins.roster.wait_until_log_applied().await;
     // Count intervals instead of reading the clock, so that time in which the process is suspended

@@ -11,8 +11,9 @@ use std::time::Duration;
 impl<S: StateMachine> Handler<'_, '_, S> {
     /// Puts an operation into the queue, unless it is already queued, proposed or applied. The
     /// operation is dropped if the queue is full, or if the cluster is not ready for it, for
-    /// example because the feature level is too low (see `feature_level_allows_operation`). The node that took a
-    /// dropped operation from the client forwards it again when its resend timer fires.
+    /// example because the feature level is too low (see `feature_level_allows_operation`). The
+    /// node that took a dropped operation from the client forwards it again when its resend timer
+    /// fires.
     pub(crate) fn enqueue(&mut self, operation: Operation<S::Command>) {
         if !self.feature_level_allows_operation(&operation) {
             CoveragePoint::LevelTooLow.hit();

@@ -6,8 +6,8 @@
 //!
 //! 1. Each node grants a [`Credit`]: the bytes of entries for which it has reserved disk space. It
 //!    sends the credit in a [`Report`] with its votes and acknowledgements.
-//! 2. The leader proposes a value only within the credit of a quorum ([`SpaceReports::quorum_credit`]). Entries
-//!    without values need none.
+//! 2. The leader proposes a value only within the credit of a quorum
+//!    ([`SpaceReports::quorum_credit`]). Entries without values need none.
 //! 3. A node stores every entry for which it has granted credit, even if its disk has filled up
 //!    since ([`CreditGrant::owed_credit`]).
 //!
@@ -172,8 +172,8 @@ pub struct SpaceReports {
     /// A cache of the sizes of recent entries. Each size is needed many times, and possibly after
     /// the entry was truncated from the log.
     entry_sizes: BTreeMap<Slot, u64>,
-    /// The ballot in which this replica was the leader when it cached `entry_sizes`. The cache is cleared
-    /// when the ballot changes.
+    /// The ballot in which this replica was the leader when it cached `entry_sizes`. The cache is
+    /// cleared when the ballot changes.
     ballot: Ballot,
 }
 

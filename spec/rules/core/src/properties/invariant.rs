@@ -29,9 +29,9 @@
 //!
 //! # How it is made fast
 //!
-//! Each clause looks at one [`Topic`] only, and is checked once for each set of facts on that topic.
-//! Most states share these sets. A test checks that the clauses find nothing more when they see all
-//! facts of a state together. Values are compared by their hashes.
+//! Each clause looks at one [`Topic`] only, and is checked once for each set of facts on that
+//! topic. Most states share these sets. A test checks that the clauses find nothing more when they
+//! see all facts of a state together. Values are compared by their hashes.
 
 mod facts;
 

@@ -23,8 +23,8 @@ pub fn arrives_once<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value>(
 ///
 /// - `steps_down`: a leader may step down in the scope.
 /// - `falls_behind`: a replica may be too far behind to vote.
-/// - `hears_unlisted_candidate`: a replica at feature level 0 may hear a candidate that is not a voter in its
-///   file. It only fetches from that candidate, and promises once it has caught up.
+/// - `hears_unlisted_candidate`: a replica at feature level 0 may hear a candidate that is not a
+///   voter in its file. It only fetches from that candidate, and promises once it has caught up.
 pub(super) fn reducible<M: Specified>(
     steps_down: bool,
     falls_behind: bool,

@@ -28,8 +28,8 @@
 //! conditions under which a read sees every value chosen before it, and `reads.rs` checks them.
 //!
 //! *Not checked here.* A truncated slot is represented by `None`, since its value is no longer
-//! known. The contents of snapshots are checked by `prefix` and `snapshots`. That storage and memory
-//! agree is checked by `promises-kept`.
+//! known. The contents of snapshots are checked by `prefix` and `snapshots`. That storage and
+//! memory agree is checked by `promises-kept`.
 
 mod actions;
 mod known;

@@ -19,8 +19,8 @@
 //! 2. The read index of a new round is above all of the leader's proposals. The round covers only
 //!    requests that the leader has already received.
 //! 3. The leader counts a member's acknowledgement of a round only if it has received one.
-//! 4. A node is given a read index, and a read is answered, only after a quorum has acknowledged the
-//!    round. The request stands for its origin's acknowledgement if the origin vouches for the
+//! 4. A node is given a read index, and a read is answered, only after a quorum has acknowledged
+//!    the round. The request stands for its origin's acknowledgement if the origin vouches for the
 //!    leader with it: see the theorem `VouchedReadMissesNothing`.
 //! 5. A node follows only a ballot in which its owner has led, since it vouches for that one.
 

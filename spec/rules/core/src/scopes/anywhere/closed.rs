@@ -2,8 +2,8 @@
 //! `messages.rs` misses no case.
 //!
 //! After a step from an enumerated state, the new state and each message sent must either be
-//! enumerated too, or exceed the bounds as `is_beyond` and `is_message_beyond` define them. Anything
-//! else shows that the enumeration misses a kind of vote, promise, decision or proposal.
+//! enumerated too, or exceed the bounds as `is_beyond` and `is_message_beyond` define them.
+//! Anything else shows that the enumeration misses a kind of vote, promise, decision or proposal.
 //!
 //! States are compared only in the fields that the proved invariant (`spec/proof/`) mentions.
 //! Handlers read other fields, too; `work.rs` tries different values for those.

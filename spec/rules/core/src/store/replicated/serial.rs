@@ -117,8 +117,8 @@ impl SerialStore {
         }
     }
 
-    /// Applies `command`. An expiry changes nothing here: the checker calls [`SerialStore::end_lease`]
-    /// when it sees that the lease has ended.
+    /// Applies `command`. An expiry changes nothing here: the checker calls
+    /// [`SerialStore::end_lease`] when it sees that the lease has ended.
     pub(super) fn apply(&mut self, command: &Command) -> ClientResult {
         let mut read = Vec::new();
         let succeeded = match command {

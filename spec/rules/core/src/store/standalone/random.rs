@@ -15,7 +15,8 @@ const STEPS: usize = 300;
 const RESTART_EVERY: usize = 16;
 const CALLERS: &[&str] = &["root", "root", "root", "root", "u", "v", "alice", "bob"];
 
-/// Performs one run. Appends its commands to `commands`, and the kinds of their results to `result_kinds`.
+/// Performs one run. Appends its commands to `commands`, and the kinds of their results to
+/// `result_kinds`.
 fn run(seed: u64, is_wide: bool, commands: &mut Vec<Command>, result_kinds: &mut VecSet<String>) -> Check {
     // With many keys, the machine's trees have several nodes.
     let keys = if seed.is_multiple_of(8) { 200 } else { 4 };
