@@ -278,7 +278,8 @@ impl Server {
             let ended = self.running.stop().await;
             if !finished {
                 tracing::warn!(
-                    "the wait for client requests timed out at shutdown: those still open were answered with an error"
+                    "the wait for client requests timed out at shutdown: the requests still open were answered with \
+                     an error"
                 );
                 let _ = timeout(SHUTDOWN_ERROR_DELIVERY_TIMEOUT, self.http).await;
             }
@@ -292,9 +293,10 @@ async fn warn_until_peer_connects(pins: Arc<Pins>, number: u64) {
     tokio::time::sleep(NO_PEER_WARNING_DELAY).await;
     while !pins.roster.knows_any_peer() {
         tracing::warn!(
-            "no node of the cluster has connected to this one. Was node {number} added with `kv member add`, at the address --rpc, and \
-             are --cluster and --cluster-id those that it printed? Members do not connect to a removed node, or to a second \
-             node with the number {number}. If the cluster uses TLS, this node needs --config with the TLS options"
+            "no node of the cluster has connected to this node. Was node {number} added with `kv member add`, at the \
+             address --rpc, and are --cluster and --cluster-id those that `kv member add` printed? Members do not \
+             connect to a removed node, or to a second node with the node ID {number}. If the cluster uses TLS, this \
+             node needs --config with the TLS options"
         );
         tokio::time::sleep(NO_PEER_WARNING_INTERVAL).await;
     }

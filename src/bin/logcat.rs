@@ -89,7 +89,7 @@ fn explain_open_error(directory: &Path, error: &OpenError) -> String {
                 } else {
                     stores.join(" or ")
                 };
-                format!("{path} is not the data directory of a node: it has no file {STORE_FILE}. Name {suggestion}")
+                format!("{path} is not the data directory of a node: it has no file {STORE_FILE}. Specify {suggestion}")
             }
         },
         OpenError::InUse(_) => {
@@ -107,7 +107,7 @@ fn print_stored_state(
 ) -> io::Result<()> {
     writeln!(out, "# node {} of cluster {:?}, store {}", identity.node, identity.cluster, identity.store)?;
     let Some(durable) = stored else { return writeln!(out, "# nothing was saved yet") };
-    let incarnation = incarnation(durable.incarnation, in_words);
+    let incarnation = format_incarnation(durable.incarnation, in_words);
     writeln!(out, "# promised {}, decided below {}, {incarnation}", durable.promised, durable.decided)?;
     let snapshot = &durable.snapshot;
     let slot = snapshot.applied;
@@ -170,14 +170,14 @@ fn summarize_state(state: &Executor<Mvcc>) -> String {
 
 /// Formats an incarnation number, which counts the starts of a node. Without `in_words`, the label
 /// is `life`, because scripts rely on the first release's output.
-fn incarnation(number: u64, in_words: bool) -> String {
+fn format_incarnation(number: u64, in_words: bool) -> String {
     format!("{} {number}", if in_words { "incarnation" } else { "life" })
 }
 
 fn describe_operation(operation: &Operation<Command>, in_words: bool) -> String {
     match operation {
         Operation::Open { node, incarnation: number } => {
-            format!("open the session of node {}, {}", usize::from(*node), incarnation(*number, in_words))
+            format!("open the session of node {}, {}", usize::from(*node), format_incarnation(*number, in_words))
         }
         Operation::InSession { id, act, .. } if in_words => format!("{} as {id:?}", describe_action(act)),
         Operation::InSession { id, act, .. } => format!("{id:?} {act:?}"),
@@ -195,8 +195,10 @@ fn describe_action(act: &Act<Command>) -> String {
             let puts: Vec<String> = puts.iter().map(describe_put).collect();
             format!("{}{}", if *atomic { "all of " } else { "" }, puts.join(", "))
         }
-        Act::Apply(Command::Collect { keep }) => format!("collect all but {keep} tombstones"),
-        Act::Apply(Command::RaiseFloor { to }) => format!("raise the floor to {to}"),
+        Act::Apply(Command::Collect { keep }) => format!("garbage-collect all but {keep} tombstones"),
+        Act::Apply(Command::RaiseFloor { to }) => {
+            format!("raise the version floor (the version of absent keys) to {to}")
+        }
         Act::Apply(Command::Call(call)) => describe_request(&call.request),
         Act::Apply(Command::Maintain(maintenance)) => describe_maintenance(maintenance),
         Act::Apply(other) => shortened_debug(other),
@@ -222,7 +224,7 @@ fn describe_request(request: &Request) -> String {
         Request::Renew(leases) => format!("renew the leases {}", shortened_debug(leases)),
         Request::Revoke(lease) => format!("revoke lease {lease}"),
         Request::Users { .. } => "change the users".into(),
-        Request::SetHistory(bytes) => format!("keep {bytes} bytes of history"),
+        Request::SetHistory(bytes) => format!("limit the history of old revisions to {bytes} bytes"),
         Request::LimitRequests(limits) => {
             format!("limit requests to {} operations and {} bytes", limits.operations, limits.bytes)
         }

@@ -22,7 +22,7 @@ fn expand_home(mut config: Options) -> Options {
         if folder.trim_start().starts_with(['~', '$']) {
             tracing::warn!(
                 "{folder} is not expanded, so the data directory {} is inside the working directory, not the home \
-                 directory. Write its absolute path in the configuration file",
+                 directory. Write the data directory's absolute path in the configuration file",
                 node.data.display()
             );
         }

@@ -42,7 +42,8 @@ impl FromStr for ListenAddress {
             return Ok(ListenAddress { host: address.ip(), port: Some(address.port()) });
         }
         let host = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(&text);
-        let host = host.parse().map_err(|_| "it must be an IP address with an optional port, such as 0.0.0.0:4000")?;
+        let host =
+            host.parse().map_err(|_| "the value must be an IP address with an optional port, such as 0.0.0.0:4000")?;
         Ok(ListenAddress { host, port: None })
     }
 }
@@ -97,7 +98,10 @@ impl DevCluster {
         signals.enable_graceful_stop();
         let temporary = match self.data {
             Some(_) => None,
-            None => Some(tempfile::tempdir().map_err(|error| format!("cannot make a temporary directory: {error}"))?),
+            None => Some(
+                tempfile::tempdir()
+                    .map_err(|error| format!("cannot make a temporary directory for the nodes' data: {error}"))?,
+            ),
         };
         let root = self.data.clone().or_else(|| temporary.as_ref().map(|dir| dir.path().into())).unwrap_or_default();
         let mut sockets = Vec::new();

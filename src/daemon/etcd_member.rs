@@ -19,7 +19,8 @@ const REMOVED_MEMBER_EXIT_DELAY: Duration = Duration::from_secs(1);
 async fn create_etcd_placeholder_files(data: &Path) {
     let member = data.parent().unwrap_or(data).to_owned();
     if let Ok(Err(error)) = tokio::task::spawn_blocking(move || placeholders::create(&member)).await {
-        tracing::warn!(%error, "cannot create member/snap/db and member/wal, by which tools recognise a member");
+        tracing::warn!(%error, "cannot create member/snap/db and member/wal, the placeholders by which \
+         etcd's tools recognise a member's data directory");
     }
 }
 

@@ -66,7 +66,7 @@ const MOVED_RUNTIME_MODULES: &[(&str, &str)] = &[
 pub fn start(level: &str, json: bool) -> Result<(), String> {
     let from_environment = std::env::var("RUST_LOG").ok().filter(|directives| !directives.is_empty());
     let directives = from_environment.unwrap_or_else(|| level.to_owned());
-    let failed = |error: &dyn Display| format!("log level {directives:?}: {error}");
+    let failed = |error: &dyn Display| format!("invalid log level {directives:?}: {error}");
     // `EnvFilter` treats an unknown word as a module name, so a mistyped level would silence the
     // log. A single word is therefore accepted only if it is a level.
     if directives.chars().all(char::is_alphanumeric) {

@@ -70,7 +70,9 @@ pub fn block_on(memory: Gauge, work: impl Future<Output = Result<(), String>>) -
     // Check this before any thread starts: a thread that runs out of address space aborts the
     // process without a message.
     if let Some(SmallerStore { mib: 0, limit }) = store_mib_max(1) {
-        return Err(format!("the limit on {limit} of this process is too low to open a store: raise the limit"));
+        return Err(format!(
+            "the limit on {limit} of this process is too low to open a node's database: raise the limit"
+        ));
     }
     // Use up to one worker per CPU, without reserving a CPU for the thread that runs the Paxos
     // replica. Reads hardly need that thread, and writes have to wait for it anyway.
@@ -237,7 +239,7 @@ pub async fn run_node_with_signals(
             if run_until_stopped(&mut idle, &mut signals, |_| {}, raised).await?.is_none() {
                 return Ok(());
             }
-            tracing::info!("the memory limit was raised: this node loads its store again");
+            tracing::info!("the memory limit was raised: this node loads its data directory again");
             sockets = retry_until_released(bind).await?;
             opened_trace = retry_until_released(async || open_trace(trace, &config, local_node)).await?;
             continue;

@@ -26,12 +26,12 @@ pub(crate) fn is_present() -> bool {
 /// Sends `state` to the service manager, if there is one.
 pub(crate) fn notify(state: &str) {
     let Some(socket) = env::var_os("NOTIFY_SOCKET") else { return };
-    if let Err(error) = send(&socket, state) {
+    if let Err(error) = send_notification(&socket, state) {
         tracing::warn!(?socket, %error, "cannot send {state:?} to the service manager");
     }
 }
 
-fn send(socket: &OsStr, state: &str) -> io::Result<()> {
+fn send_notification(socket: &OsStr, state: &str) -> io::Result<()> {
     let sender = UnixDatagram::unbound()?;
     sender.set_write_timeout(Some(SEND_TIMEOUT))?;
     sender.send_to_addr(state.as_bytes(), &paxos_runtime::platform::unix_address(socket)?)?;

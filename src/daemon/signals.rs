@@ -42,7 +42,7 @@ impl Signals {
                     if kind == SignalKind::hangup() && tls::read_again() {
                         continue;
                     }
-                    tracing::info!("{name} does nothing: to reload the configuration, restart the node");
+                    tracing::info!("the signal {name} does nothing: to reload the configuration, restart the node");
                 }
             });
         }
@@ -72,7 +72,8 @@ impl Signals {
                     let _ = stop_sender.send(());
                 } else if first.elapsed() > DUPLICATE_SIGNAL_WINDOW {
                     output::log_exit_reason(&format!(
-                        "ended at once by a second {name}; every acknowledged write is on disk"
+                        "ended at once, without a graceful shutdown, because a second {name} arrived; every \
+                         acknowledged write is on disk"
                     ));
                     flush_and_exit(1);
                 }

@@ -15,7 +15,10 @@ fn checksum(bytes: &[u8]) -> [u8; 4] {
 fn write_unless_equal(path: &Path, bytes: &[u8]) -> bool {
     !files::has_contents(path, bytes)
         && files::write(path, bytes)
-            .inspect_err(|error| tracing::warn!(%error, "{} cannot be written; the node continues without updating it", path.display()))
+            .inspect_err(|error| {
+                tracing::warn!(%error, "{} cannot be written; \
+             the node continues without updating that file", path.display())
+            })
             .is_ok()
 }
 
@@ -33,6 +36,9 @@ pub fn restore(data: &Path) {
     let spare = fs::read(data.join(SPARE_BOOTSTRAP_FILE)).unwrap_or_default();
     let intact = spare.split_last_chunk().filter(|(bytes, sum)| !bytes.is_empty() && checksum(bytes) == **sum);
     if intact.is_some_and(|(bytes, _)| write_unless_equal(&data.join(BOOTSTRAP_FILE), bytes)) {
-        tracing::warn!("{BOOTSTRAP_FILE} is restored from {SPARE_BOOTSTRAP_FILE}. Check this disk");
+        tracing::warn!(
+            "{BOOTSTRAP_FILE} was missing or damaged, and is restored from {SPARE_BOOTSTRAP_FILE}. \
+             Check this disk for faults"
+        );
     }
 }

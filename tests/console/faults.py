@@ -55,7 +55,7 @@ def travel(j):
         browser.open(f"http://{own.http}/")
         healthy_before("the leader's disk is slow")
         cluster.delay_disk(one, 100_000)
-        shows(browser, "#findings", "Node 1 has a slow disk", "It is the leader")
+        shows(browser, "#findings", "Node 1 has a slow disk", "This node is the leader")
         shows(browser, "#events", "because of its slow disk")
         j.until("another node leads", lambda: cluster.leader() is not one)
         shows(browser, "#members tr:nth-child(3)", "follower")

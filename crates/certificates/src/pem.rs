@@ -62,12 +62,14 @@ impl PemBlock {
         let remedy = match &*self.label {
             "CERTIFICATE" => "a certificate must be revoked by its CA, for example with `node certs --revoke`",
             "X509 CRL" => "a revocation list belongs in the file that the node's option `revoked` names",
-            "TRUSTED CERTIFICATE" | "X509 CERTIFICATE" => "convert it with `openssl x509 -in FILE`",
-            "PKCS7" | "CMS" => "convert it with `openssl pkcs7 -print_certs -in FILE`",
-            "CERTIFICATE REQUEST" | "NEW CERTIFICATE REQUEST" => "use the certificate that the CA issues for it",
+            "TRUSTED CERTIFICATE" | "X509 CERTIFICATE" => "convert the certificate with `openssl x509 -in FILE`",
+            "PKCS7" | "CMS" => "convert the PKCS #7 bundle with `openssl pkcs7 -print_certs -in FILE`",
+            "CERTIFICATE REQUEST" | "NEW CERTIFICATE REQUEST" => {
+                "use the certificate that the CA issues for this signing request"
+            }
             _ => "remove it",
         };
-        format!("it has a PEM block `{}`, which does not belong in this file: {remedy}", self.label)
+        format!("the file has a PEM block `{}`, which does not belong in this file: {remedy}", self.label)
     }
 }
 
@@ -87,7 +89,7 @@ pub fn read_pem(file: &Path) -> Result<String, String> {
         return Err(file_error("it is empty".into()));
     }
     if bytes.len() as u64 > PEM_FILE_BYTES_MAX {
-        return Err(file_error(format!("it is too large: at most {PEM_FILE_BYTES_MAX} bytes are read")));
+        return Err(file_error(format!("the file is too large: at most {PEM_FILE_BYTES_MAX} bytes are read")));
     }
     let blocks = blocks(&bytes).map_err(file_error)?;
     if blocks.is_empty() {
@@ -122,7 +124,7 @@ pub fn blocks(bytes: &[u8]) -> Result<Vec<PemBlock>, String> {
         if let Some(found) = find_block_fragment(comment) {
             return Err(line_error(
                 offset + found,
-                "a PEM block is damaged, or has no beginning (`-----BEGIN`): copy it again",
+                "a PEM block is damaged, or has no beginning (`-----BEGIN`): copy the file again",
             ));
         }
         offset += comment.len();
@@ -130,7 +132,7 @@ pub fn blocks(bytes: &[u8]) -> Result<Vec<PemBlock>, String> {
         if comment.rsplit(['\n', '\r']).next().is_some_and(|line| line.contains('#')) {
             return Err(line_error(offset, "a PEM block begins in a comment: remove the block, or the `#`"));
         }
-        let no_end = || line_error(offset, "a PEM block is damaged, or has no end (`-----END`): copy it again");
+        let no_end = || line_error(offset, "a PEM block is damaged, or has no end (`-----END`): copy the file again");
         let (label, rest) = rest.split_once(DASHES).ok_or_else(no_end)?;
         let (body, rest) = rest.split_once(&format!("-----END {label}{DASHES}")).ok_or_else(no_end)?;
         if body.contains(DASHES) || label.contains(|char: char| char.is_ascii_control()) {
@@ -142,7 +144,7 @@ pub fn blocks(bytes: &[u8]) -> Result<Vec<PemBlock>, String> {
         } else if base64.chars().all(is_base64) {
             blocks.push(PemBlock { label: label.into(), base64 });
         } else {
-            return Err(line_error(offset, "a PEM block contains characters that are not base64: copy it again"));
+            return Err(line_error(offset, "a PEM block contains characters that are not base64: copy the file again"));
         }
         offset = text.len() - rest.len();
     }
@@ -177,7 +179,7 @@ pub fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, String> 
             return Err(block.unexpected_block_error());
         }
     }
-    if found.is_empty() { Err("it has no certificate (`BEGIN CERTIFICATE`)".into()) } else { Ok(found) }
+    if found.is_empty() { Err("the PEM text has no certificate (`BEGIN CERTIFICATE`)".into()) } else { Ok(found) }
 }
 
 /// Returns the private key in a PEM text, which may also hold certificates.
@@ -192,12 +194,12 @@ pub fn key(text: &str) -> Result<PrivateKeyDer<'static>, String> {
 pub fn key_text(text: &str) -> Result<String, String> {
     let keys: Vec<PemBlock> = blocks(text.as_bytes())?.into_iter().filter(PemBlock::is_key).collect();
     match &keys[..] {
-        [] => Err("it has no private key (`BEGIN PRIVATE KEY`)".into()),
+        [] => Err("the PEM text has no private key (`BEGIN PRIVATE KEY`)".into()),
         [key] if key.label == ENCRYPTED_KEY_LABEL => Err("the key is encrypted: remove the passphrase with \
                                                     `openssl pkey -in FILE`, and make the file \
                                                     readable only by its owner"
             .into()),
         [key] => Ok(key.text()),
-        _ => Err(format!("it has {} private keys: keep only the certificate's key", keys.len())),
+        _ => Err(format!("the PEM text has {} private keys: keep only the certificate's key", keys.len())),
     }
 }

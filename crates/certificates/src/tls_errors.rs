@@ -31,24 +31,27 @@ fn describe_certificate_error(error: &CertificateError) -> String {
     match error {
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => "it has expired: renew it".into(),
         CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
-            "it is not valid yet: is the clock right?".into()
+            "the certificate is not valid yet: is this host's clock right?".into()
         }
         CertificateError::Revoked => format!("{REVOKED}: its holder needs a new one"),
         CertificateError::UnknownIssuer => {
-            "it is self-signed, or was signed by no CA that is trusted here: add its CA to the trusted ones (`ca` or \
-             `client_ca` of a node, --ca of kv), and put any intermediate certificates after it in its file"
+            "the certificate is self-signed, or was signed by no CA that is trusted here: add its CA to the trusted \
+             ones (`ca` or `client_ca` of a node, --ca of kv), and put any intermediate certificates after it in its \
+             file"
                 .into()
         }
         CertificateError::BadSignature => {
-            "its signature is wrong: the trusted CA has the same name as its issuer but a different key, or the \
-             CA's RSA key has less than 2048 bits. Trust the right CA, or issue the certificate again"
+            "the certificate's signature is wrong: the trusted CA has the same name as its issuer but a different \
+             key, or the CA's RSA key has less than 2048 bits. Trust the right CA, or issue the certificate again"
                 .into()
         }
-        CertificateError::BadEncoding => "it is damaged, or is not an X.509 certificate: copy it again".into(),
+        CertificateError::BadEncoding => {
+            "the certificate is damaged, or is not an X.509 certificate: copy the file again".into()
+        }
         CertificateError::UnsupportedSignatureAlgorithmContext { .. }
         | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => format!(
-            "it was signed with an algorithm that is not supported, such as P-521, Ed448 or SHA-1: issue it with \
-             SHA-256 or SHA-384, from a CA whose key is {SUPPORTED_KEY_TYPES}"
+            "the certificate was signed with an algorithm that is not supported, such as P-521, Ed448 or SHA-1: issue \
+             it with SHA-256 or SHA-384, from a CA whose key is {SUPPORTED_KEY_TYPES}"
         ),
         CertificateError::NotValidForNameContext { expected, presented } => {
             // rustls formats each name like `DnsName("db-1")`, so extract the quoted part.
@@ -57,16 +60,16 @@ fn describe_certificate_error(error: &CertificateError) -> String {
             let name = expected.to_str();
             let kind = if name.parse::<std::net::IpAddr>().is_ok() { "IP" } else { "DNS" };
             let cause = if presented.is_empty() {
-                "it has no subject alternative names, and the common name is ignored".into()
+                "the certificate has no subject alternative names, and the common name is ignored".into()
             } else if presented.iter().any(|other| *other == name) {
-                format!("it lists {name}, but not as a name of type {kind}")
+                format!("the certificate lists {name}, but not as a name of type {kind}")
             } else {
-                format!("it belongs to {}, and not to {name}", presented.join(", "))
+                format!("the certificate belongs to {}, and not to {name}", presented.join(", "))
             };
             format!("{cause}: issue it with `subjectAltName={kind}:{name}`")
         }
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
-            "it is not meant for this side of a connection (extended key usage): a node needs \
+            "the certificate is not meant for this side of a connection (extended key usage): a node needs \
              `extendedKeyUsage=serverAuth,clientAuth`, and a user `clientAuth`"
                 .into()
         }
@@ -84,26 +87,28 @@ fn describe_webpki_error(name: &str) -> String {
              with `basicConstraints=CA:FALSE` from a CA, as `node certs` does, and put it first in its file"
         }
         "unsupported cert version" => {
-            "it is of X.509 version 1, and version 3 is needed: issue it with extensions, as by `openssl x509 -req \
-             -extfile FILE` with `extendedKeyUsage=serverAuth,clientAuth` and a node's `subjectAltName` in FILE"
+            "the certificate is of X.509 version 1, and version 3 is needed: issue it with extensions, as by `openssl \
+             x509 -req -extfile FILE` with `extendedKeyUsage=serverAuth,clientAuth` and a node's `subjectAltName` in \
+             FILE"
         }
         "end entity used as ca" => "its issuer is not a CA: give the issuer's certificate `basicConstraints=CA:TRUE`",
         "path len constraint violated" => {
-            "its chain is longer than a CA allows (pathlen): issue it from a CA closer to the root"
+            "the certificate's chain is longer than a CA allows (pathlen): issue it from a CA closer to the root"
         }
         "name constraint violation" => {
-            "it has a name that its CA may not certify (name constraints): issue it with permitted names only"
+            "the certificate has a name that its CA may not certify (name constraints): issue it with permitted names \
+             only"
         }
         "unsupported critical extension" | "unhandled critical extension" => {
-            "it has a critical extension that is not supported: issue it without that extension"
+            "the certificate has a critical extension that is not supported: issue it without that extension"
         }
-        _ => return format!("it cannot be used ({name}): issue it again"),
+        _ => return format!("the certificate cannot be used ({name}): issue it again"),
     }
     .into()
 }
 
-/// Explains why this side rejected a certificate. The message calls the certificate "it", so the
-/// caller must name the certificate first.
+/// Explains why this side rejected a certificate. The message does not say which certificate, so
+/// the caller must name the certificate first.
 pub fn describe_rejection(error: &Error) -> String {
     match error {
         Error::InvalidCertificate(error) => describe_certificate_error(error),
@@ -117,20 +122,21 @@ fn describe_alert(alert: AlertDescription) -> String {
         AlertDescription::CertificateExpired => {
             "it has expired, or is not valid yet: renew it, or correct the other side's clock"
         }
-        AlertDescription::CertificateRevoked => &format!("{REVOKED}: get a new one"),
+        AlertDescription::CertificateRevoked => &format!("{REVOKED}: get a new certificate"),
         AlertDescription::UnknownCA => {
-            "it was signed by no CA that the other side trusts: make the other side trust its CA, or add the \
-             intermediate certificates to this side's certificate file"
+            "the certificate was signed by no CA that the other side trusts: make the other side trust its CA, or add \
+             the intermediate certificates to this side's certificate file"
         }
         AlertDescription::CertificateRequired => "no certificate was sent",
         AlertDescription::UnsupportedCertificate => {
-            "it is not meant for this side of a connection: issue it with the right `extendedKeyUsage`"
+            "the certificate is not meant for this side of a connection: issue it with the right `extendedKeyUsage`"
         }
         AlertDescription::DecryptError => {
-            "its signature is wrong, or has an algorithm that is not supported, such as P-521: see the other side's log"
+            "the certificate's signature is wrong, or has an algorithm that is not supported, such as P-521: see the \
+             other side's log"
         }
         AlertDescription::BadCertificate | AlertDescription::CertificateUnknown => {
-            "it may be self-signed, or lack a name or an extension: see the other side's log"
+            "the certificate may be self-signed, or lack a name or an extension: see the other side's log"
         }
         other => return format!("the other side ended the TLS handshake ({}): see its log", variant_in_words(&other)),
     };

@@ -124,7 +124,7 @@ impl<M: Hosted> Backup<M> {
             }
         }
         Err(format!(
-            "the backup is intact, but this state machine cannot decode it. It was written by version \
+            "the backup is intact, but this state machine cannot decode it. The backup was written by version \
              {version} of {name:?}, at feature level {level}"
         ))
     }

@@ -152,7 +152,11 @@ impl<M: Hosted> Handle<M> {
 
     pub(crate) fn ended_message(&self) -> String {
         let state = &self.health.borrow().state;
-        if state.has_ended() { format!("this node has ended: {state}") } else { "this node has ended".into() }
+        if state.has_ended() {
+            format!("this node has ended and accepts no more requests: {state}")
+        } else {
+            "this node has ended".into()
+        }
     }
 }
 

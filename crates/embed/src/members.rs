@@ -74,7 +74,9 @@ impl<M: Hosted> Handle<M> {
         check_advertised(address).map_err(Error::NotDone)?;
         if self.members().iter().any(|member| split(&member.address).is_some_and(|(_, port)| port == 0)) {
             return Err(Error::NotDone(
-                "cannot add a member, because it could not connect to port 0: restart this node with a fixed port first".into(),
+                "cannot add a member, because the new member could not connect to this node's configured port 0: \
+                 restart this node with a fixed port first"
+                    .into(),
             ));
         }
         let (node, settings) = self
@@ -150,10 +152,9 @@ impl<M: Hosted> Handle<M> {
                         .await
                         .map_err(|(Error::NotDone(why) | Error::Unknown(why))| why)?;
                     if !changes.has_changed().unwrap_or(true) {
-                        return Err(
-                            "the cluster has refused the change: it may already have the maximum number of members"
-                                .into(),
-                        );
+                        return Err("the cluster has refused the membership change: the cluster may already have the \
+                             maximum number of members"
+                            .into());
                     }
                 }
             }

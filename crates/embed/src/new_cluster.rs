@@ -192,8 +192,8 @@ fn retire_old_data_directory<M: Hosted>(old: &OldStore<M>, address: &str, succes
         // Continue without the marker file if the old disk is read-only. A failing disk may never
         // become writable again, and that should not block the recovery.
         Err(why) if why.kind() == ErrorKind::ReadOnlyFilesystem => {
-            tracing::warn!(%why, "the survivor's directory is read-only, so it cannot be marked as replaced: do \
-                                  not start a node on it");
+            tracing::warn!(%why, "the surviving node's old data directory is read-only, so it cannot be marked as \
+                                  replaced: do not start a node on it");
             Ok(())
         }
         written => written,

@@ -120,12 +120,14 @@ fn describe_refusal(reason: Refusal) -> &'static str {
 fn describe_uncertainty(reason: Uncertainty) -> &'static str {
     match reason {
         Uncertainty::Deadline => "the cluster did not answer in time",
-        Uncertainty::SessionExpired => "the write's session has ended, so its result can no longer be looked up",
+        Uncertainty::SessionExpired => {
+            "the write's session has ended, so the write's result can no longer be looked up"
+        }
         Uncertainty::Acknowledged => {
-            "the reply to this write was already acknowledged, so the cluster no longer stores it"
+            "the reply to this write was already acknowledged, so the cluster no longer stores that reply"
         }
         Uncertainty::BeyondWindow => "the session has too many writes in flight",
-        Uncertainty::Superseded => "a retry of the same write replaced this request while it was waiting",
+        Uncertainty::Superseded => "a retry of the same write replaced this request before the request was answered",
     }
 }
 

@@ -90,7 +90,8 @@ impl FromStr for Ticket {
         };
         read().ok_or_else(|| {
             StartError::Config(format!(
-                "the ticket is incomplete or altered. A valid ticket is one word that begins with `{TICKET_PREFIX}`"
+                "the ticket for joining the cluster is incomplete or altered. A valid ticket is one word \
+                 that begins with `{TICKET_PREFIX}`"
             ))
         })
     }

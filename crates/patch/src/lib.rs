@@ -215,7 +215,7 @@ fn find_unique_match(hunk: &Hunk, files: &BTreeMap<PathBuf, String>, fuzz: usize
     let mut found: Vec<FileMatch> = files.iter().flat_map(places).collect();
     match &found[..] {
         [first, second, ..] => Err(format!(
-            "fits at line {} of {} and at line {} of {}",
+            "is ambiguous: it fits at line {} of {} and at line {} of {}",
             first.place.line(),
             first.file.display(),
             second.place.line(),

@@ -91,7 +91,7 @@ pub fn read_all(root: &Path, directory: &str) -> Result<Vec<Entry>, String> {
     }
     entries.sort_by(|a, b| a.name.cmp(&b.name));
     match entries.windows(2).find(|pair| pair[0].name == pair[1].name) {
-        Some([first, second]) => Err(second.error(&format!("{} has this name too", first.table.display()))),
+        Some([first, second]) => Err(second.error(&format!("a mutant in {} has this name too", first.table.display()))),
         _ => Ok(entries),
     }
 }
@@ -212,7 +212,7 @@ fn byte_range_without_outer_tokens(tokens: &[Token<'_>], head: usize, tail: usiz
 }
 
 fn read_source(root: &Path, file: &Path) -> Result<String, String> {
-    read_if_exists(root, file)?.ok_or_else(|| format!("there is no {}", file.display()))
+    read_if_exists(root, file)?.ok_or_else(|| format!("there is no source file {}", file.display()))
 }
 
 fn line_at(text: &str, byte: usize) -> usize {

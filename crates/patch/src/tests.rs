@@ -145,7 +145,7 @@ fn a_hunk_follows_code_that_moved_to_another_file_of_the_crate() {
     let copied = [("replica/a.rs", LEADER_SOURCE), ("replica/b.rs", LEADER_SOURCE)];
     assert_eq!(
         apply_to_one_file(&copied, &patch).unwrap_err(),
-        "hunk 1 of model/src/replica/mod.rs fits at line 9 of model/src/replica/a.rs and at line 9 of \
+        "hunk 1 of model/src/replica/mod.rs is ambiguous: it fits at line 9 of model/src/replica/a.rs and at line 9 of \
          model/src/replica/b.rs"
     );
 }

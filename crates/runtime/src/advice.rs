@@ -157,7 +157,7 @@ impl NodeSetup {
 
     /// Returns instructions for the operator to initialize this node's data directory.
     pub fn init_steps(&self) -> String {
-        format!("stop it, run `node init {}`, and start it", self.node_arguments())
+        format!("stop this node, run `node init {}`, and start the node again", self.node_arguments())
     }
 
     /// Returns the steps that force this node to vote and serve again after it was fenced (barred
@@ -208,7 +208,9 @@ impl NodeSetup {
                 shell_quote(&self.rpc),
                 shell_quote(&self.http)
             );
-            return format!("stop it, run {change} and {move_aside_command}, and start it with the printed command");
+            return format!(
+                "stop this node, run {change} and {move_aside_command}, and start the node with the printed command"
+            );
         };
         let member = format!("etcdctl --endpoints {endpoints_argument} member");
         // A member whose disk was wiped may not know its own number, so the command looks up the
@@ -216,7 +218,8 @@ impl NodeSetup {
         let id = format!("$({member} list | grep -F {} | cut -d, -f1)", shell_quote(&format!("//{},", self.rpc)));
         let remove = if replaces { format!("`{member} remove {id}`, ") } else { String::new() };
         format!(
-            "stop it, run {remove}`{member} add {} --peer-urls {}` and {move_aside_command}, and start it with the printed \
+            "stop this node, run {remove}`{member} add {} --peer-urls {}` and {move_aside_command}, and \
+             start the node with the printed \
              --initial-cluster and --initial-cluster-state",
             shell_quote(name),
             shell_quote(urls)
@@ -232,7 +235,8 @@ impl NodeSetup {
         let commands = peers.map(|peer| format!("`node replace {file} {peer} {node}`"));
         let command_list = commands.reduce(|list, command| list + ", " + &command);
         format!(
-            "stop it, run {}, and start it; then stop each other node in turn, run the command for that node, and start it: {}",
+            "stop this node, run {}, and start it; then stop each other node in turn, run that node's \
+             command from this list, and start that node again: {}",
             self.move_aside_command(),
             command_list.unwrap_or_else(|| format!("`node replace {file} INDEX {node}`"))
         )
@@ -244,7 +248,7 @@ impl NodeSetup {
         let alternative = match self.nodes_in_file {
             2 => format!(" If there are only two voters, {}.", self.replace_disk_steps()),
             3.. if may_be_level_0 => {
-                format!(" If it has feature level 0, instead {}.", self.replace_disk_steps())
+                format!(" If the cluster has feature level 0, instead {}.", self.replace_disk_steps())
             }
             _ => String::new(),
         };

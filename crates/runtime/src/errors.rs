@@ -4,9 +4,8 @@ use std::fmt::Display;
 use std::io;
 
 /// Explains why a damaged store must not be replaced with an empty one or with an older copy.
-pub(crate) const LOST_VOTES_EXPLANATION: &str = "a node that has lost its record of votes must not rejoin under its old \
-                                     number. An older copy of its data is no remedy, because the copy lacks those \
-                                     votes too";
+pub(crate) const LOST_VOTES_EXPLANATION: &str = "a node that has lost its record of votes must not rejoin under its \
+    old node ID. An older copy of its data directory is no remedy, because the copy lacks those votes too";
 
 /// Why a node cannot start or must stop. Each variant holds a message that names the cause.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -60,8 +60,8 @@ pub fn check_data_directory(path: &Path) -> Result<(), String> {
     }
     tracing::warn!(
         path = %legacy.display(),
-        "the data directory is resolved against /, as in the image of release 0.3.0. Unless a volume is mounted at \
-         this path, the data is lost when the container is removed"
+        "the relative path of the data directory is resolved against /, as in the container image of release \
+         0.3.0. Unless a volume is mounted at this path, the data is lost when the container is removed"
     );
     Ok(())
 }

@@ -320,7 +320,9 @@ impl<M: Hosted> Running<M> {
         if self.result.is_none() {
             let ended = (&mut self.ended).await;
             self.result =
-                Some(ended.unwrap_or_else(|_| Err("the node's thread ended without a result".to_owned().into())));
+                Some(ended.unwrap_or_else(|_| {
+                    Err("the node's thread ended without reporting why it stopped".to_owned().into())
+                }));
             self.scrubbing.iter().for_each(ScrubThread::evict_damaged_files_from_cache);
         }
         self.result.clone().unwrap_or(Ok(()))

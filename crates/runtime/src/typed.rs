@@ -71,7 +71,7 @@ fn malformed_duration_message(unit: Unit, range: &RangeInclusive<u64>) -> String
     let mut examples = vec!["500ms", "90s", "5m", "1h30m", "7d"];
     examples.retain(|text| parse_duration_as_seconds(text, &NON_GO_DURATION_UNITS).is_some_and(fits));
     let colon = if examples.is_empty() { "" } else { ": " };
-    format!("it must be a whole number of {name}, or have units{colon}{}", examples.join(", "))
+    format!("the duration must be a whole number of {name}, or have units{colon}{}", examples.join(", "))
 }
 
 /// Returns a parser that converts a duration to a whole number of `unit`, which must be within
@@ -85,11 +85,15 @@ pub fn duration<T: TryFrom<u64>>(unit: Unit, range: RangeInclusive<u64>) -> impl
                 .ok_or_else(|| malformed_duration_message(unit, &range))?
                 / unit.seconds;
             let is_whole = (count - count.round()).abs() <= count * 1e-12;
-            if is_whole { Ok(count.round() as u64) } else { Err(format!("it must be a whole number of {name}")) }
+            if is_whole {
+                Ok(count.round() as u64)
+            } else {
+                Err(format!("the duration must be a whole number of {name}"))
+            }
         };
         let count = text.trim().parse().or_else(|_| with_units())?;
         let in_range = T::try_from(count).ok().filter(|_| range.contains(&count));
-        in_range.ok_or_else(|| format!("it must be between {} and {} {name}", range.start(), range.end()))
+        in_range.ok_or_else(|| format!("the duration must be between {} and {} {name}", range.start(), range.end()))
     }
 }
 
@@ -132,7 +136,7 @@ pub fn lease_id(text: &str) -> Result<i64, String> {
     } else {
         text.parse().ok()
     };
-    id.ok_or_else(|| "it must be a signed 64-bit integer, in decimal or in hexadecimal such as 0x1f".into())
+    id.ok_or_else(|| "a lease ID must be a signed 64-bit integer, in decimal or in hexadecimal such as 0x1f".into())
 }
 
 /// Parses `text` as the 16 hexadecimal digits that etcdctl prints for a lease ID. Unlike

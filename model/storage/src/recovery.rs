@@ -55,13 +55,13 @@ impl<'a> Scan<'a> {
         // growing the journal.
         if file.len() < length || file.len() > length && format == Format::Linear {
             return Err(format!(
-                "the file has {} bytes, but the journal's recorded size is {length} bytes",
+                "the journal file has {} bytes, but the journal's recorded size is {length} bytes",
                 file.len()
             ));
         }
         if start.sector >= start.sectors {
             return Err(format!(
-                "the first record should begin in sector {}, which is beyond the end of the journal",
+                "the journal's first record should begin in sector {}, which is beyond the end of the journal",
                 start.sector
             ));
         }
@@ -71,8 +71,8 @@ impl<'a> Scan<'a> {
             scan.contents.push(match sectors.read(at, sector) {
                 Some((Header { base, .. }, _)) if base > start.base => {
                     return Err(format!(
-                        "a record is newer than the database: it follows commit {base}, but the last commit of the \
-                         database is {}",
+                        "a journal record is newer than the database: the record follows commit {base}, but the last \
+                         commit of the database is {}",
                         start.base
                     ));
                 }

@@ -106,7 +106,7 @@ impl<S: StateMachine> Storage<S> {
     pub fn commit(&mut self, disk: &mut dyn Disk<S>, value: &Stored<S>) -> Result<(), Fault> {
         match &self.fatal_fault {
             Some(Fault::Failed(why)) => {
-                return Err(Fault::Failed(format!("all commits are refused after a failed commit: {why}")));
+                return Err(Fault::Failed(format!("all commits to disk are refused after a failed commit: {why}")));
             }
             Some(fault) => return Err(fault.clone()),
             None => {}
@@ -115,7 +115,7 @@ impl<S: StateMachine> Storage<S> {
             // Try to find out whether the previous commit reached the disk. The current commit
             // fails in any case, because it may be based on a different state than the disk has.
             self.read(disk).and(Err(Fault::Full(
-                "the commit was refused, because the outcome of the previous commit was unknown".into(),
+                "the commit to disk was refused, because the outcome of the previous commit was unknown".into(),
             )))
         } else {
             self.write(disk, value)

@@ -103,7 +103,7 @@ impl fmt::Display for Error {
             Error::NoCredentials => f.write_str("this request needs a token or a certificate"),
             Error::UnknownCaller => f.write_str("no user has this token or certificate"),
             Error::Denied(name, required) => write!(f, "{name} has no right to {required}"),
-            Error::EmptyKey => f.write_str("a key is empty"),
+            Error::EmptyKey => f.write_str("a key is empty, but every key in a request must have at least one byte"),
             Error::KeyTooLong => write!(f, "a key may have at most {KEY_BYTES_MAX} bytes"),
             Error::RequestTooLarge => write!(
                 f,
@@ -115,14 +115,20 @@ impl fmt::Display for Error {
                  {OPERATIONS_MAX} entries (fewer in a nested transaction), and all lists together \
                  {OPERATIONS_IN_ALL_MAX}"
             ),
-            Error::TooDeep => write!(f, "transactions may nest {DEPTH_MAX} deep at most"),
-            Error::DuplicateKey => f.write_str("a transaction puts a key that it also puts or deletes"),
-            Error::KeyNotFound => f.write_str("the key does not exist, so it has no value or lease to keep"),
+            Error::TooDeep => {
+                write!(f, "the request is nested too deeply: transactions may nest {DEPTH_MAX} deep at most")
+            }
+            Error::DuplicateKey => {
+                f.write_str("a transaction may not put the same key twice, or both put and delete it")
+            }
+            Error::KeyNotFound => {
+                f.write_str("the put asks to keep the key's current value or lease, but the key does not exist")
+            }
             Error::ValueProvided => f.write_str("a put that keeps the current value must not specify a value"),
             Error::LeaseProvided => f.write_str("a put that keeps the current lease must not specify a lease"),
             Error::LeaseNotFound => f.write_str("there is no such lease: it may have expired"),
-            Error::LeaseExists => f.write_str("a lease with this ID exists"),
-            Error::TtlTooLarge => write!(f, "the TTL may be {TTL_MAX} seconds at most"),
+            Error::LeaseExists => f.write_str("a lease with this ID exists already"),
+            Error::TtlTooLarge => write!(f, "a lease's TTL may be {TTL_MAX} seconds at most"),
             Error::TooManyLeases => write!(f, "the cluster has reached its limit of {LEASES_MAX} leases"),
             Error::LeaseFull => write!(f, "a lease may have at most {KEYS_MAX} keys"),
             Error::Compacted(oldest) => write!(f, "the revision is compacted: the oldest one is {oldest}"),
@@ -163,7 +169,9 @@ impl fmt::Display for Error {
                 write!(f, "an administrator has raised the alarm {kind:?}: run `etcdctl alarm disarm`")
             }
             Error::Roles(error) => error.fmt(f),
-            Error::Seeded => f.write_str("the cluster already has data"),
+            Error::Seeded => {
+                f.write_str("the cluster already has data, so an initial snapshot cannot be restored into it")
+            }
             Error::WriteInRead => f.write_str("a transaction that contains puts or deletes cannot be sent as a read"),
             Error::LeaseOfAnotherUser(name, id) => write!(
                 f,

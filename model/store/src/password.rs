@@ -93,7 +93,7 @@ impl<'de> Deserialize<'de> for PasswordHash {
         }
         let (checksum, bytes) = <(u64, Bytes)>::deserialize(deserializer)?;
         let hash = PasswordHash::new(&bytes).filter(|hash| hash.checksum == checksum);
-        hash.ok_or_else(|| serde::de::Error::custom("the hash of a password is damaged"))
+        hash.ok_or_else(|| serde::de::Error::custom("the stored hash of a password is damaged"))
     }
 }
 

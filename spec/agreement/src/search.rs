@@ -81,7 +81,7 @@ pub fn search(bounds: Bounds, options: &Options) -> Outcome {
     } else {
         check_sometimes_properties(&checker)
     };
-    outcome(&checker, verdict)
+    outcome_from_checker(&checker, verdict)
 }
 
 /// Like [`search`], for the model with clients. It searches depth first, because that model's
@@ -105,7 +105,7 @@ pub fn search_with_clients(bounds: linearizable::Bounds, options: &Options) -> O
         None if options.time_limit.is_some_and(|limit| began.elapsed() >= limit) => Verdict::OutOfTime,
         None => check_sometimes_properties(&checker),
     };
-    outcome(&checker, verdict)
+    outcome_from_checker(&checker, verdict)
 }
 
 /// Returns the verdict of a search that found no violation: it passes only if each `Sometimes`
@@ -119,7 +119,7 @@ fn check_sometimes_properties<M: Model<State: Clone + PartialEq, Action: Clone +
     missing.map_or(Verdict::Holds, |property| Verdict::NotWitnessed(property.name))
 }
 
-fn outcome<M: Model>(checker: &impl Checker<M>, verdict: Verdict) -> Outcome {
+fn outcome_from_checker<M: Model>(checker: &impl Checker<M>, verdict: Verdict) -> Outcome {
     let unique_states = checker.unique_state_count();
     let generated_states = checker.state_count();
     Outcome { unique_states, generated_states, depth: checker.max_depth(), verdict }

@@ -175,7 +175,8 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
         };
         let envelope = self.envelope(message);
         format!(
-            "The search dropped {} from {}, which had no effect on {receiver}. But after {receiver} {cause}, it {effect}.",
+            "The search dropped {} from {}, which had no effect on {receiver}. But after {receiver} {cause}, \
+             the dropped message {effect}.",
             describe(&envelope.msg),
             node_name(self, envelope.src.into()),
             receiver = node_name(self, envelope.dst.into()),

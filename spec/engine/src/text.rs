@@ -101,8 +101,11 @@ pub(crate) fn describe_step<A: Subject, G: Ghost<A>>(system: &System<A, G>, step
     for (src, dst, msg) in &step.removed {
         let src = node_name(universe, (*src).into());
         let dst = node_name(universe, (*dst).into());
-        let _ =
-            writeln!(out, "message dropped, as it can have no more effect: {src} → {dst}: {}", ghost.tell_message(msg));
+        let _ = writeln!(
+            out,
+            "message dropped, as its delivery can no longer have any effect: {src} → {dst}: {}",
+            ghost.tell_message(msg)
+        );
     }
     text
 }

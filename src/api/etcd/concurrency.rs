@@ -33,7 +33,7 @@ fn collect_records(deferred_records: &mut DeferredRecords, listed: Vec<Record>) 
 
 /// Executes `txn`, and reads all records of its results into memory. Use this only if the
 /// transaction's ranges return few records; they may still scan many keys.
-async fn transact(call: &Call, txn: Txn) -> Result<AtRevision<TxnResponse>, Status> {
+async fn execute_txn_and_collect(call: &Call, txn: Txn) -> Result<AtRevision<TxnResponse>, Status> {
     let done = call.service().store.transact(&call.context(), txn, Consistency::Linearizable, None).await?;
     let AtRevision { revision, repeated, value: (mut value, mut deferred_records) } = done;
     for response in &mut value.responses {
@@ -62,7 +62,7 @@ async fn wait_for_key_change(call: &Call, keys: KeyRange, revision: Revision) ->
 /// `name`, which makes the client the holder. Returns a revision at which that was true.
 async fn wait_until_first_in_queue(call: &Call, name: &[u8], own: &Record) -> Result<Revision, Status> {
     loop {
-        let seen = transact(call, lock::read_predecessor_txn(name, own)).await?;
+        let seen = execute_txn_and_collect(call, lock::read_predecessor_txn(name, own)).await?;
         let [predecessor_key, own_key] = match lock::status_from_response(own, seen.value) {
             LockStatus::Won => return Ok(seen.revision),
             LockStatus::Lost => return Err(Code::Unknown.with_text("mutex: session is expired")),
@@ -117,7 +117,8 @@ async fn create_contender_key(call: &Call, request: &CampaignRequest) -> Result<
         0 => call.service().store.grant_lease(&call.context(), 0, DEFAULT_LEASE_TTL_SECONDS, None).await?.value.0,
         lease => lease,
     };
-    let entered = transact(call, lock::join_queue_txn(&request.name, lease, request.value[..].into())).await?;
+    let entered =
+        execute_txn_and_collect(call, lock::join_queue_txn(&request.name, lease, request.value[..].into())).await?;
     lock::last_read_record(entered.value).ok_or(OUTCOME_UNKNOWN)
 }
 
@@ -166,7 +167,8 @@ pub(super) async fn campaign(call: &Call, request: CampaignRequest) -> Result<Ca
 pub(super) async fn proclaim(call: &Call, request: ProclaimRequest) -> Result<HeaderResponse, Status> {
     let leader = request.leader.ok_or(LEADER_FIELD_MISSING_MESSAGE)?;
     let key = Bytes::from(&leader.key[..]);
-    let done = transact(call, lock::proclaim(&key, leader.rev, leader.lease, request.value[..].into())).await?;
+    let done =
+        execute_txn_and_collect(call, lock::proclaim(&key, leader.rev, leader.lease, request.value[..].into())).await?;
     let response = HeaderResponse { header: call.header(done.revision) };
     if done.value.succeeded { Ok(response) } else { Err(Code::Unknown.with_text("election: not leader")) }
 }
@@ -174,7 +176,7 @@ pub(super) async fn proclaim(call: &Call, request: ProclaimRequest) -> Result<He
 pub(super) async fn resign(call: &Call, request: ProclaimRequest) -> Result<HeaderResponse, Status> {
     let leader = request.leader.ok_or(LEADER_FIELD_MISSING_MESSAGE)?;
     let key = Bytes::from(&leader.key[..]);
-    let done = transact(call, lock::resign(&key, leader.rev)).await?;
+    let done = execute_txn_and_collect(call, lock::resign(&key, leader.rev)).await?;
     Ok(HeaderResponse { header: call.header(done.revision) })
 }
 

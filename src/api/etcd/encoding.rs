@@ -80,9 +80,9 @@ pub(super) trait Field: Sized {
 /// `left` is already 0, or if `depth` exceeds [`NESTING_DEPTH_MAX`].
 fn count_field(depth: usize, left: &mut usize) -> Result<(), String> {
     if depth > NESTING_DEPTH_MAX {
-        return Err(format!("the message nests deeper than {NESTING_DEPTH_MAX} levels"));
+        return Err(format!("the request message nests deeper than {NESTING_DEPTH_MAX} levels"));
     }
-    *left = left.checked_sub(1).ok_or("the message has more fields than max_txn_ops allows")?;
+    *left = left.checked_sub(1).ok_or("the request message has more fields than max_txn_ops allows")?;
     Ok(())
 }
 

@@ -140,7 +140,7 @@ pub(in crate::api) async fn serve(
                     calls.push(serve_stream(&service, route, &client, refusal.as_ref(), request, response));
                     is_closing |= service.monitor.is_excluded();
                 }
-                Some(Err(error)) => return tracing::debug!(%error, "a client's connection ended with an error"),
+                Some(Err(error)) => return tracing::debug!(%error, "a gRPC client's connection ended with an error"),
                 None => return,
             },
             () = &mut stopped, if !is_closing => is_closing = true,

@@ -238,7 +238,7 @@ impl RequestReceiver {
                 return if self.is_empty() {
                     Ok(None)
                 } else {
-                    Err(unreadable_request_error("the stream ended in the middle of a message".into()))
+                    Err(unreadable_request_error("the client's request stream ended in the middle of a message".into()))
                 };
             };
             RECEIVED_BYTES_COUNTER.increment(data.len() as u64);
@@ -350,7 +350,10 @@ impl RequestReceiver {
         self.expects_bytes = true;
         while let Some(more) = self.next_bytes().await? {
             if !more.is_empty() {
-                return Err(unreadable_request_error("this call requires exactly one request message".into()));
+                return Err(unreadable_request_error(
+                    "this call requires exactly one request message, but the client sent more data after the first"
+                        .into(),
+                ));
             }
         }
         message

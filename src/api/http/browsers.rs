@@ -32,7 +32,8 @@ pub(in crate::api) fn refuse_foreign_page(
     if own {
         return Ok(());
     }
-    let message = "a web page of another site sent this write; the request was not carried out";
+    let message =
+        "a web page of another site sent this write (a cross-origin request); the request was not carried out";
     Err(HttpError::new(ErrorCode::ForeignPage, message))
 }
 

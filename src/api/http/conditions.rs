@@ -76,7 +76,9 @@ pub(super) fn refuse_unsupported_headers(request: &HttpRequest, supports_conditi
     match request.headers.keys().find(|name| is_refused(name.as_str())) {
         None => Ok(()),
         Some(name) => {
-            let message = format!("the node does not support the header {name} here; the request was not carried out");
+            let message = format!(
+                "the node does not support the header {name} for this kind of request; the request was not carried out"
+            );
             Err(HttpError::new(ErrorCode::UnsupportedHeader, message))
         }
     }

@@ -227,7 +227,9 @@ pub(super) async fn serve(
 /// Returns the 404 error for a port that does not serve the requested API.
 fn api_not_served_on_port_error(audience: PortAudience) -> HttpError {
     let message = match (audience.has_grpc(), audience.has_gateway()) {
-        (true, _) => "this port is for gRPC: see --enable-grpc-gateway and --listen-client-http-urls",
+        (true, _) => {
+            "this port is for gRPC: to serve HTTP requests, see --enable-grpc-gateway and --listen-client-http-urls"
+        }
         (false, true) => "this port does not serve gRPC: connect to one of the URLs in the node's --listen-client-urls",
         (false, false) => "this port serves only /metrics, /health, /livez and /readyz",
     };

@@ -27,7 +27,7 @@ fn lease_not_found_error() -> Error {
 pub(super) async fn grant(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
-    struct Body {
+    struct GrantLeaseBody {
         #[serde(deserialize_with = "deserialize_seconds")]
         ttl: u64,
         #[serde(default)]
@@ -38,7 +38,7 @@ pub(super) async fn grant(service: &Service, request: &HttpRequest, _: &str) -> 
     }
 
     request.reject_unknown_parameters(&[])?;
-    let Object(Body { ttl, id }) = request.parse_json(r#"{"ttl": seconds, "id": optional whole number}"#)?;
+    let Object(GrantLeaseBody { ttl, id }) = request.parse_json(r#"{"ttl": seconds, "id": optional whole number}"#)?;
     let context = request.context_in_session()?;
     let granted = service.store.grant_lease(&context, id, saturating_i64(ttl), idempotency_key(request)?).await?;
     let (id, ttl) = granted.value;

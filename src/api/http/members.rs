@@ -98,7 +98,7 @@ pub(super) async fn change(service: &Service, request: &HttpRequest, node: &str)
         }
         (Some(role), (None, None)) => service.cluster.set_role(&context, node, role.into(), options).await?,
         (None, (rpc, http)) => service.cluster.set_addresses(&context, node, rpc, http, options).await?,
-        (Some(_), _) => return Err(bad_body("the role and the addresses must be changed in separate requests")),
+        (Some(_), _) => return Err(bad_body("a member's role and addresses must be changed in separate requests")),
     };
     Ok(change_report_response(changed))
 }

@@ -90,7 +90,9 @@ impl RangeQuery {
             sort_order: match self.order.as_deref() {
                 None | Some("ascend") => SortOrder::Ascend,
                 Some("descend") => SortOrder::Descend,
-                Some(other) => return Err(format!("order is {other:?}, and must be ascend or descend")),
+                Some(other) => {
+                    return Err(format!("the query parameter order is {other:?}, and must be ascend or descend"));
+                }
             },
             sort_target: match self.sort.as_deref() {
                 None | Some("key") => SortTarget::Key,
@@ -99,7 +101,9 @@ impl RangeQuery {
                 Some("mod") => SortTarget::Mod,
                 Some("value") => SortTarget::Value,
                 Some(other) => {
-                    return Err(format!("sort is {other:?}, and must be key, version, create, mod or value"));
+                    return Err(format!(
+                        "the query parameter sort is {other:?}, and must be key, version, create, mod or value"
+                    ));
                 }
             },
             keys_only: self.keys_only,

@@ -264,7 +264,7 @@ async fn read_body<B: Buf, E: Display>(
         let mut chunk = chunk.map_err(|error| {
             HttpError::new(
                 ErrorCode::Malformed,
-                format!("the body broke off before the client had sent all of it: {error}"),
+                format!("the request body broke off before the client had sent all of it: {error}"),
             )
         })?;
         length += chunk.remaining();

@@ -108,7 +108,7 @@ impl CompareBody {
             (None, None, None, None, Some(lease)) => Target::Lease(lease),
             _ => {
                 return Err(
-                    "a compare must have exactly one of val, version, create_revision, mod_revision and lease".into()
+                    "a compare must have exactly one of val, version, create_revision, mod_revision and lease as the field to compare".into()
                 );
             }
         };

@@ -125,7 +125,7 @@ pub(super) async fn set(service: &Service, request: &HttpRequest, name: &str) ->
         UserChangeOutcome::Pending => answer["pending"] = true.into(),
         UserChangeOutcome::Unknown(error) => {
             let code = ErrorCode::OutcomeUnknown;
-            let why = format!("{error}. If the change is made, the token is {token}");
+            let why = format!("{error}. If the change to the user takes effect after all, the token is {token}");
             return Ok(json_response(code.status(), &json!({"error": why, "code": code.name(), "token": token})));
         }
     }

@@ -61,7 +61,7 @@ impl ConnectionActivity {
     /// connections.
     pub(in crate::api) fn load_of_all_clients(&self) -> BTreeMap<ClientName, LoadTotals> {
         let Some(all) = self.all.upgrade() else { return BTreeMap::new() };
-        let table = all.table();
+        let table = all.lock_table();
         let mut clients = table.closed.totals();
         let open = Vec::from_iter(table.open.values().cloned());
         drop(table);
@@ -239,13 +239,13 @@ impl Registration {
     /// Excludes the connection from eviction. Call this for a connection beyond `connections_max`,
     /// since evicting it would not make way for a new client.
     pub(super) fn exclude_from_eviction(&self) {
-        self.connections.table().open.remove(&self.number);
+        self.connections.lock_table().open.remove(&self.number);
     }
 }
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        let mut table = self.connections.table();
+        let mut table = self.connections.lock_table();
         table.open.remove(&self.number);
         table.closed.add(&self.activity.load);
     }
@@ -257,7 +257,7 @@ impl OpenConnections {
         Arc::new(OpenConnections { pools, start, table: Mutex::default() })
     }
 
-    fn table(&self) -> MutexGuard<'_, ConnectionTable> {
+    fn lock_table(&self) -> MutexGuard<'_, ConnectionTable> {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -276,7 +276,7 @@ impl OpenConnections {
             load: LoadCounters::new(host),
             all: Arc::downgrade(self),
         });
-        let mut table = self.table();
+        let mut table = self.lock_table();
         table.last_connection_number += 1;
         let number = table.last_connection_number;
         table.open.insert(number, activity.clone());
@@ -287,7 +287,7 @@ impl OpenConnections {
     /// `evict_all` is false, only some of the stalled clients are affected, so call this repeatedly
     /// while the shortage lasts.
     pub(super) fn free_memory(&self, evict_all: bool) {
-        let table = self.table();
+        let table = self.lock_table();
         let mut ranked_candidates = table.ranked_candidates();
         // Normally evict a connection only if it exceeds its fair share of memory. If the memory
         // pools are nearly full, evict smaller ones too, because many small connections can fill
@@ -323,7 +323,7 @@ impl OpenConnections {
     /// Asks the connection with the highest [`EvictionRank`] to close, to make way for a new
     /// client. Returns false if no connection may be evicted.
     pub(super) fn evict_one_connection(&self) -> bool {
-        let mut table = self.table();
+        let mut table = self.lock_table();
         if table.last_search.is_none_or(|at| at.elapsed() >= CANDIDATE_SEARCH_INTERVAL) {
             table.refresh_candidates();
         }
@@ -350,7 +350,7 @@ mod tests {
             MemoryPools::for_gauge(Default::default()),
             Instant::now().checked_sub(MINUTE).expect("the monotonic clock started over a minute ago"),
         );
-        let search_again = || connections.table().last_search = None;
+        let search_again = || connections.lock_table().last_search = None;
         let [idle, later, polls, writes, busy] = [(); 5].map(|()| connections.register([127, 0, 0, 1].into()));
         polls.activity.begin_answer(true);
         writes.activity.begin_answer(false);
@@ -365,7 +365,7 @@ mod tests {
         for (registration, seconds) in [(&idle, 9), (&polls, 8), (&later, 7), (&writes, 6), (&busy, 5)] {
             add_unused_time(registration, seconds);
         }
-        connections.table().last_search = Some(Instant::now() + MINUTE);
+        connections.lock_table().last_search = Some(Instant::now() + MINUTE);
         assert!(!connections.evict_one_connection(), "the previous search found no candidate, and is still recent");
         search_again();
         assert!(connections.evict_one_connection() && idle.activity.until_evicted().now_or_never().is_some());
@@ -376,7 +376,7 @@ mod tests {
         search_again();
         assert!(!connections.evict_one_connection(), "two connections are already closing, and three are in use");
         drop((idle, polls));
-        assert_eq!(connections.table().open.len(), 3);
+        assert_eq!(connections.lock_table().open.len(), 3);
     }
 
     #[test]
@@ -398,11 +398,11 @@ mod tests {
         sending.activity.end_answer();
         sending.activity.note_sent(true);
         add_unused_time(&sending, 7);
-        connections.table().last_search = None;
+        connections.lock_table().last_search = None;
         assert!(!connections.evict_one_connection());
         sending.activity.note_sent(false);
         add_unused_time(&sending, 7);
-        connections.table().last_search = None;
+        connections.lock_table().last_search = None;
         assert!(connections.evict_one_connection());
     }
 }

@@ -79,5 +79,5 @@ fn find_acceptable_code(name: &str) -> Result<&'static str, String> {
 pub(crate) fn acceptance_hint(code: &str) -> Option<String> {
     POSSIBLY_INTENDED_FINDINGS
         .contains(&code)
-        .then(|| format!("  If this is intended, add --accept {code}, or set {ACCEPT_ENV_VAR}={code}."))
+        .then(|| format!("  If this condition is intended, add --accept {code}, or set {ACCEPT_ENV_VAR}={code}."))
 }

@@ -27,8 +27,8 @@ impl Source<'_> {
     /// Starts the backup, and returns the stream of its bytes. Warns the user if the backup comes
     /// from a single node, and may therefore be stale.
     fn open_stream(self) -> Result<Box<dyn Read>, Failure> {
-        let staleness_warning = "It lacks the writes that this node has missed, even acknowledged ones. If another node is left, \
-             back it up too, and use the backup with the highest `slot`";
+        let staleness_warning = "The backup lacks the writes that this node has missed, even acknowledged ones. If \
+        another node is left, back that node up too, and use the backup with the highest `slot`";
         match self {
             Source::Cluster(client) => match begin(client, "") {
                 Ok(stream) => Ok(Box::new(stream)),
@@ -142,7 +142,7 @@ fn write_to_stream(source: Source<'_>, output: impl Write) -> Result<Value, Fail
     let read = verify_and_summarize(&mut tee);
     read.map_err(|why| {
         Failure::Refused(match tee.write_error {
-            Some(error) => format!("the output is not a complete backup: cannot write to it: {error}"),
+            Some(error) => format!("the output is not a complete backup: cannot write to the output: {error}"),
             None => format!("the output is not a complete backup: it {why}"),
         })
     })

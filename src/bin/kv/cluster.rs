@@ -32,7 +32,7 @@ pub(crate) fn change_settings(client: &Client, settings: Vec<(String, u64)>) -> 
     let mut fields = Map::new();
     for (name, value) in settings {
         if fields.insert(name.clone(), value.into()).is_some() {
-            return Err(Failure::Usage(format!("{name} is given twice")));
+            return Err(Failure::Usage(format!("the setting {name} is given twice")));
         }
     }
     request.body = Value::from(fields).to_string();

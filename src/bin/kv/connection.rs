@@ -220,7 +220,9 @@ pub(crate) fn with_token_hint(why: String) -> String {
     match std::env::var(TOKEN_VARIABLE) {
         _ if !Refusal::NoToken.matches(&why) => why,
         Ok(token) if token.trim().is_empty() => format!("{why}. {TOKEN_VARIABLE} is set, but empty"),
-        _ => format!("{why}. Put it into {TOKEN_VARIABLE}, or name its file with --token-file; `node token` makes one"),
+        _ => format!(
+            "{why}. Put the token into {TOKEN_VARIABLE}, or name its file with --token-file; `node token` makes one"
+        ),
     }
 }
 
@@ -264,7 +266,8 @@ pub(super) fn parse_endpoint_url(text: &str) -> Result<String, String> {
         (Some(scheme @ ("http" | "https")), Some(authority)) if !authority.host().is_empty() && is_address => {
             Ok(format!("{scheme}://{authority}"))
         }
-        _ => Err("it must be http://HOST:PORT or https://HOST:PORT, optionally followed by /kvstore/ and nothing else"
+        _ => Err("the URL must be http://HOST:PORT or https://HOST:PORT, optionally followed by /kvstore/ and \
+                 nothing else"
             .into()),
     }
 }

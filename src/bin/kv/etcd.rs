@@ -83,7 +83,10 @@ impl EtcdClient {
             Ok(version) if version["etcdserver"].is_string() => {}
             Err(RequestError::Transient(why)) => return Err(Exit::new(1, format!("etcd at {address}: {why}. {hint}"))),
             Err(RequestError::NotFromGateway(400, text)) if text.contains("HTTPS") => {
-                return Err(Exit::new(1, format!("{address} answers {text:?}. {hint}")));
+                return Err(Exit::new(
+                    1,
+                    format!("etcd at {address} answers {text:?} to a request for its version. {hint}"),
+                ));
             }
             _ => {
                 return Err(Exit::new(
@@ -240,15 +243,16 @@ impl EtcdClient {
             }
             RequestError::Refused(why) if why.ends_with("permission denied") => (
                 2,
-                "does not let this user read all keys and leases: give --etcd-user a user with the role root".into(),
+                "does not let this user read all keys and leases: set --etcd-user to a user with the role root".into(),
             ),
             RequestError::Refused(why) => (2, format!("refuses: {why}")),
             RequestError::NotFromGateway(404, _) => {
-                let remedy = "Start it with --enable-grpc-gateway, which is off if etcd has a configuration file";
+                let remedy =
+                    "Start etcd with --enable-grpc-gateway, which is off by default if etcd has a configuration file";
                 (
                     1,
                     format!(
-                        "has no JSON gateway under /v3: it is off, or etcd is older than 3.4. {remedy}. {SNAPSHOT_WORKAROUND_HINT}"
+                        "has no JSON gateway under /v3: the gateway is off, or etcd is older than 3.4. {remedy}. {SNAPSHOT_WORKAROUND_HINT}"
                     ),
                 )
             }
@@ -266,7 +270,12 @@ impl EtcdClient {
                 if why.starts_with("connection ") && !why.starts_with("connection refused") =>
             {
                 let cause = "With TLS, the gateway connects to etcd with etcd's server certificate, so that certificate must also be valid for client authentication";
-                (1, format!("is not reached by its own JSON gateway: {why}. {cause}. {SNAPSHOT_WORKAROUND_HINT}"))
+                (
+                    1,
+                    format!(
+                        "is not reached by its own JSON gateway (the proxy in etcd that turns HTTP requests into gRPC calls): {why}. {cause}. {SNAPSHOT_WORKAROUND_HINT}"
+                    ),
+                )
             }
             RequestError::Transient(why) => (1, format!("is unavailable: {why}")),
             RequestError::TooLong => (

@@ -56,9 +56,10 @@ pub(crate) fn run(client: &Client, task: &ImportTask) -> Result<(), Exit> {
     match &copied {
         Ok(0) => {}
         Ok(_) => output::note(
-            "warning: the cluster is open to everybody. etcd's users and roles are copied without passwords, since \
-             etcd's API does not reveal them; only a snapshot has them. Set the passwords with `etcdctl user passwd`, \
-             and run `etcdctl auth enable`. For these commands, `node` must run with --etcd-auth",
+            "warning: the cluster is open to everybody, because authentication is off. etcd's users and roles are \
+             copied without passwords, since etcd's API does not reveal them; only a snapshot has them. Set the \
+             passwords with `etcdctl user passwd`, and run `etcdctl auth enable`. For these commands, `node` must \
+             run with --etcd-auth",
         ),
         Err(why) => output::note(&format!("etcd's users and roles are not copied: {why}")),
     }
@@ -160,7 +161,10 @@ impl EtcdCopier<'_> {
             records.into_iter().try_for_each(|record| self.copy_key(record))?;
             let read = self.summary.keys + self.summary.expired;
             if read > count || next_cursor.is_none() && read < count {
-                return Err(Exit::new(1, format!("etcd reported that it has {count} keys, but has sent {read} keys")));
+                return Err(Exit::new(
+                    1,
+                    format!("etcd reported that it has {count} keys, but has sent {read} keys during the import"),
+                ));
             }
             progress.show(read);
         }
@@ -181,7 +185,13 @@ impl EtcdCopier<'_> {
             let limits = format!(
                 "The limits are {KEY_BYTES_MAX} bytes for a key, and {bytes_max} bytes for a key and its value together"
             );
-            return Err(Exit::new(2, format!("the key {name:.120} has {key} bytes, and its value {value}. {limits}")));
+            return Err(Exit::new(
+                2,
+                format!(
+                    "the key {name:.120} has {key} bytes, and its value {value} bytes, which is too large to import. \
+                     {limits}"
+                ),
+            ));
         }
         self.summary.keys += 1;
         self.writer.key(record).map_err(temporary_file_error)
@@ -229,8 +239,8 @@ fn warn_if_etcd_changed(etcd: &mut EtcdClient, copied: Revision) {
     match etcd.count_keys(0) {
         Ok(KeyCount { current_revision, .. }) if current_revision == copied => {}
         Ok(KeyCount { current_revision, .. }) => output::note(&format!(
-            "warning: etcd is at revision {current_revision}, and its changes after revision {copied} are not copied. A client \
-             has written to it, or a lease has ended"
+            "warning: etcd is at revision {current_revision}, and its changes after revision {copied} are not \
+             copied. A client has written to etcd since then, or a lease has ended there"
         )),
         Err(Exit { why, .. }) => output::note(&format!(
             "warning: etcd may have changes after revision {copied}, which are not copied. Reading its current revision failed: {}",

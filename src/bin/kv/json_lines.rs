@@ -81,7 +81,7 @@ pub(crate) fn read_key_lines(file: &Path) -> Result<Vec<KeyLine>, Failure> {
             Ok(0) => break,
             Ok(_) => lines.extend(parse(number, &bytes).map_err(|why| wrong(number, &why))?),
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                return Err(Failure::Usage(format!("{name} cannot be read: {error}. Save it as UTF-8")));
+                return Err(Failure::Usage(format!("{name} cannot be read: {error}. Save the file as UTF-8")));
             }
             Err(error) => return Err(unreadable(error)),
         }
@@ -89,7 +89,10 @@ pub(crate) fn read_key_lines(file: &Path) -> Result<Vec<KeyLine>, Failure> {
     let mut seen = BTreeMap::new();
     for line in &lines {
         if let Some(earlier) = seen.insert(&line.key, line.number) {
-            return Err(wrong(line.number, &format!("line {earlier} has the same key")));
+            return Err(wrong(
+                line.number,
+                &format!("line {earlier} has the same key, but each key may occur only once in the file"),
+            ));
         }
     }
     Ok(lines)
@@ -144,8 +147,9 @@ fn decode_bytes_field(fields: &Map<String, Value>, name: &str) -> Result<Vec<u8>
     let encoded_name = format!("{name}_base64");
     match (fields.get(name), fields.get(&encoded_name)) {
         (Some(Value::String(text)), None) => Ok(text.as_bytes().to_vec()),
-        (Some(_), None) => Err(format!("{name:?} must be a string in quotes")),
-        (None, Some(encoded)) => from_base64(encoded).ok_or_else(|| format!("{encoded_name:?} is not standard base64")),
+        (Some(_), None) => Err(format!("the value of the field {name:?} must be a string in quotes")),
+        (None, Some(encoded)) => from_base64(encoded)
+            .ok_or_else(|| format!("the value of the field {encoded_name:?} is not standard base64")),
         (Some(_), Some(_)) => {
             Err(format!("the line has both {name:?} and {encoded_name:?}, but may have only one of them"))
         }

@@ -34,7 +34,8 @@ fn lease_exists(client: &Client, id: i64) -> Result<bool, Failure> {
 /// hexadecimal.
 fn reject_ambiguous_id(client: &Client, decimal: i64, hexadecimal: i64) -> Result<(), Exit> {
     let exact = |id: i64| format!("{}{:#x}", if id < 0 { "-" } else { "" }, id.unsigned_abs());
-    let remedy = format!("write {} if it is decimal, or else {}", exact(decimal), exact(hexadecimal));
+    let remedy =
+        format!("write {} if the lease ID is decimal, or {} if it is hexadecimal", exact(decimal), exact(hexadecimal));
     let is_live = |id| {
         lease_exists(client, id).map_err(|failure| {
             let Exit { status, why } = failure.into();
@@ -60,7 +61,8 @@ pub(crate) fn with_hexadecimal_hint(client: &Client, id: Option<i64>, mut exit: 
         && lease_exists(client, id) == Ok(false)
     {
         *why += &format!(
-            ". The ID was read as decimal, but a lease has these digits as its hexadecimal ID. For that lease, write 0x{id}"
+            ". The ID was read as decimal, but a lease exists whose hexadecimal ID has these digits. For that \
+             lease, write 0x{id}"
         );
     }
     exit

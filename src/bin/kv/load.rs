@@ -61,8 +61,9 @@ pub(crate) fn run(client: &Client, task: &LoadTask) -> Result<(), Exit> {
     // its copy would have no lease, so it would never expire.
     lines.retain(|line| task.ignore_leases || !line.has_lease);
 
-    let _interrupt_message =
-        InterruptMessage::install(output::format_note("the load was interrupted. Run it again to load the rest"));
+    let _interrupt_message = InterruptMessage::install(output::format_note(
+        "the load was interrupted. Run `kv load` again to load the remaining keys",
+    ));
     let mut loader = Loader {
         client,
         session: client.open_session()?,
@@ -201,7 +202,7 @@ impl Loader<'_> {
         }
         self.send(&self.build_key_txn(line)).map_err(|failure| match failure {
             Failure::Usage(why) if Refusal::TooLarge.matches(&why) => Failure::Usage(format!(
-                "{why}. Without --overwrite, the key is sent twice, so it counts twice towards this limit"
+                "{why}. Without --overwrite, the key is sent twice, so it counts twice towards the request size limit"
             )),
             other => other,
         })

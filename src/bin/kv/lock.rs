@@ -65,13 +65,15 @@ pub(crate) fn run(store: &Store, task: &LockArguments) -> Result<(), Exit> {
             process.send_signal(SIGKILL);
             return Err(Exit::new(
                 EXIT_LOCK_LOST,
-                format!("the command was killed, since waiting for it failed: {error}"),
+                format!("the command was killed, since `kv lock` could not wait for its exit status: {error}"),
             ));
         }
     };
     let is_valid = !lock.remaining().is_zero();
     let was_held = lock.release().unwrap_or_else(|error| {
-        output::note(&format!("the lock {name} may stay taken until its lease expires: {error}"));
+        output::note(&format!(
+            "the lock {name} may stay taken until its lease expires, because releasing the lock failed: {error}"
+        ));
         is_valid
     });
     if !was_held {
@@ -123,7 +125,9 @@ fn supervise(process: &mut Process, lock: &Lock, signals: &Receiver<c_int>) -> i
             && !has_noted
             && exited_at.get_or_insert_with(Instant::now).elapsed() > LINGERING_CHILDREN_NOTICE_DELAY
         {
-            output::note("the command has ended; the lock is held until the processes that it started have ended, too");
+            output::note(
+                "the command has ended; the lock is held until the processes that the command started have ended, too",
+            );
             has_noted = true;
         }
         // Stop the command early enough to kill it before the lease expires. SIGTERM and SIGKILL

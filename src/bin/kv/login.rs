@@ -60,7 +60,7 @@ impl Login {
         let mut causes = Vec::new();
         loop {
             if let (Some(endpoint), Some(sender)) = (endpoints.next(), sender.clone()) {
-                let request = self.request(client);
+                let request = self.authentication_request(client);
                 // The thread is detached, so that a node that hangs does not delay the command.
                 thread::spawn(move || sender.send(authenticate(&endpoint, &request)));
             } else {
@@ -81,7 +81,7 @@ impl Login {
         }
     }
 
-    fn request(&self, client: &Client) -> Request {
+    fn authentication_request(&self, client: &Client) -> Request {
         let mut request = client.request("POST", "/v3/auth/authenticate", |_| true);
         request.headers.push(("content-type", "application/json".into()));
         request.body = json!({"name": self.user, "password": self.password}).to_string();
@@ -116,8 +116,9 @@ fn authenticate(endpoint: &Endpoint, request: &Request) -> LoginOutcome {
         (Some(FAILED_PRECONDITION), Some(why)) if why.contains("not enabled") => LoginOutcome::Accepted(None),
         _ if status == 404 => undecided("this port has no JSON gateway, which a login needs (--enable-grpc-gateway)"),
         (_, Some(why)) => undecided(why),
-        (_, None) => {
-            undecided(&format!("the server answered the login with HTTP status {status}, and seems not to be a node"))
-        }
+        (_, None) => undecided(&format!(
+            "the server answered the login with HTTP status {status}, and seems not to be a node of this key-value \
+             store"
+        )),
     }
 }

@@ -85,7 +85,7 @@ fn request_membership_change(
     output::print(&changed.to_string())?;
     if let Some(state) = changed["initial_cluster_state"].as_str() {
         output::note(&format!(
-            "start paxos-etcd at that address, on an empty data directory and with --initial-cluster-state {state}. \
+            "start paxos-etcd at the new member's address, on an empty data directory and with --initial-cluster-state {state}. \
              The Compose file and the Helm chart already set this option"
         ));
     } else if let Some(command) = changed["command"].as_str() {
@@ -99,7 +99,9 @@ fn request_membership_change(
             );
         }
         output::note(&format!("start the new node with: {command}"));
-        output::note("before you run it, set --data to the new node's data directory: the path shown is an example");
+        output::note(
+            "before you run that command, set --data to the new node's data directory: the path shown is an example",
+        );
         if has_tls {
             output::note(
                 "replace FILE with the path of a configuration file on that host that sets `tls`, such as a copy of \
@@ -125,7 +127,9 @@ fn wait_for_membership_change(client: &Client, node: &Value) -> Result<(), Failu
             return Ok(());
         }
         if !has_noted && !target_role.is_null() {
-            output::note(&format!("waiting for node {node} to catch up with the log; start it if it is not running"));
+            output::note(&format!(
+                "waiting for node {node} to catch up with the log; start that node if it is not running"
+            ));
             has_noted = true;
         }
     }

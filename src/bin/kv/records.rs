@@ -68,7 +68,7 @@ pub(crate) fn run_txn(client: &Client, file: &Path, base64: bool) -> Result<(), 
     let FileInput { name, bytes } = value::read_input(file, TXN_BYTES_MAX)?;
     let wrong = |why: String| Failure::Usage(format!("{name} does not contain a valid transaction: {why}"));
     if bytes.len() > TXN_BYTES_MAX {
-        return Err(wrong(format!("it is longer than {TXN_BYTES_MAX} bytes")).into());
+        return Err(wrong(format!("the input is longer than {TXN_BYTES_MAX} bytes")).into());
     }
     let text = text_file::decode(&bytes).map_err(wrong)?;
     let txn: Value = serde_json::from_str(&text).map_err(|error| wrong(error.to_string()))?;
@@ -89,7 +89,11 @@ pub(crate) fn run_txn(client: &Client, file: &Path, base64: bool) -> Result<(), 
     if result["succeeded"] == true {
         Ok(())
     } else {
-        Err(Exit::new(3, "a condition does not hold, so the transaction ran its \"failure\" operations"))
+        Err(Exit::new(
+            3,
+            "a condition does not hold (a comparison was false), so the transaction ran its \"failure\" \
+             operations",
+        ))
     }
 }
 

@@ -71,8 +71,8 @@ impl RestoreRequirements {
         let node = &status["node"];
         let limit = status["sizes"]["store_limit_bytes"].as_u64()? / 10 * 9;
         let why = format!(
-            "the keys take at least {} MiB, and node {node} has space for {} MiB. Raise its `store_max_mib`, or free space on \
-             its file system",
+            "the backup's keys take at least {} MiB, and node {node} has space for {} MiB. Raise its \
+             `store_max_mib`, or free space on its file system",
             self.bytes.div_ceil(1 << 20),
             limit >> 20
         );
@@ -89,14 +89,15 @@ impl RestoreRequirements {
         statuses.iter().map(|status| &status["file_system"]).find_map(|disk| {
             let sharing = statuses.iter().filter(|other| other["file_system"]["id"] == disk["id"]);
             // Count the space that an interrupted restore has already used as available.
-            let written = sharing.clone().filter_map(|it| it["sizes"]["store_bytes"].as_u64()?.checked_sub(EMPTY_STORE_BYTES));
+            let written =
+                sharing.clone().filter_map(|it| it["sizes"]["store_bytes"].as_u64()?.checked_sub(EMPTY_STORE_BYTES));
             let nodes = sharing.count() as u64;
             let free = disk["free_bytes"].as_u64()?.saturating_add(written.sum());
             let usable = free - (free / 10).min(FREE_SPACE_MARGIN_BYTES_MAX);
             (nodes > 1 && nodes * self.bytes >= usable).then(|| {
                 format!(
-                    "the keys take at least {} MiB at each of {nodes} nodes on one file system, which has space for {} MiB. \
-                     Free some space there",
+                    "the backup's keys take at least {} MiB at each of {nodes} nodes on one file system, which has \
+                     space for {} MiB. Free some space on that file system",
                     self.bytes.div_ceil(1 << 20),
                     usable >> 20
                 )

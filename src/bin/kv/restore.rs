@@ -272,7 +272,7 @@ fn for_each_batch_of_stage(
     count_max: usize,
     mut each: impl FnMut(&[Line]) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    let changed = |why| Failure::Refused(format!("the file changed during the restore: it {why}"));
+    let changed = |why| Failure::Refused(format!("the file changed during the restore: the backup {why}"));
     let mut batch = Vec::new();
     let mut bytes = 0;
     for_each_line(input, changed, |line| {
@@ -295,7 +295,11 @@ fn for_each_batch_of_stage(
 /// this starts a backup of the cluster. The backup must have no entries, and its version floor,
 /// which rises when deleted keys are garbage-collected, must be 0.
 pub(super) fn refuse_unless_empty(client: &Client) -> Result<(), Failure> {
-    let failed = |why| Failure::Refused(format!("nothing was written; the backup of the cluster {why}"));
+    let failed = |why| {
+        Failure::Refused(format!(
+            "nothing was written; the backup of the cluster, which is read to check that the cluster is empty, {why}"
+        ))
+    };
     let mut reader = Reader::new(BufReader::new(backup::begin(client, "")?)).map_err(failed)?;
     for line in &mut reader {
         let (key, exists) = match line.map_err(failed)? {
@@ -308,7 +312,8 @@ pub(super) fn refuse_unless_empty(client: &Client) -> Result<(), Failure> {
     }
     if reader.head.floor > 0 {
         return Err(Failure::Refused(
-            "nothing was written: the cluster has had keys, which were deleted, and a restore needs an unused cluster"
+            "nothing was written: the cluster has had keys, which were deleted, and a restore needs an unused \
+             cluster in which no key was ever written"
                 .into(),
         ));
     }
@@ -391,8 +396,8 @@ impl RestoreSession<'_> {
                 })
             };
             let reader = thread::Builder::new().spawn_scoped(scope, read);
-            let reader =
-                reader.map_err(|error| Failure::Refused(format!("cannot start a thread to read the file: {error}")))?;
+            let reader = reader
+                .map_err(|error| Failure::Refused(format!("cannot start a thread to read the backup file: {error}")))?;
             // If a write fails, the channel's receiver is dropped, which stops the reading thread.
             bodies.into_iter().try_for_each(|body| self.write_batch(&body))?;
             reader.join().unwrap_or_else(|panic| resume_unwind(panic))
@@ -451,9 +456,9 @@ impl RestoreSession<'_> {
         let answer =
             self.send_restore_request(body, |body| body["kept"].is_array()).map_err(|failure| match failure {
                 Failure::Usage(why) if !users.is_empty() => Failure::Refused(format!(
-                    "only the users are refused; the keys are restored. If an earlier run has already restored the \
-                     users, nothing is missing. Restoring users needs the token of an administrator of this \
-                     cluster, which `node token` makes: {why}"
+                    "only the users are refused by the cluster; the backup's keys are restored. If an earlier run \
+                     has already restored the users, nothing is missing. Restoring users needs the token of an \
+                     administrator of this cluster, which `node token` makes: {why}"
                 )),
                 other => other,
             })?;

@@ -169,7 +169,11 @@ pub(super) fn check_earlier_restore(
     // been taken from that very cluster.
     if never_begun && (!is_empty || has_restored_users || keys == 0) {
         let is_new = is_empty && cluster.token_hashes.is_empty() && cluster.leases.is_empty();
-        let remedy = if is_new { "To begin a restore, leave out --resume" } else { "Use an empty cluster" };
+        let remedy = if is_new {
+            "To begin a restore, leave out --resume"
+        } else {
+            "Use an empty cluster as the target of the restore"
+        };
         let why = format!("no restore of this data was begun in this cluster. {remedy}");
         return Err(Failure::Refused(format!("nothing was written: {why}")));
     }
@@ -187,9 +191,9 @@ pub(super) fn check_earlier_restore(
         None if has_ended => {
             if !has_all_keys || !has_restored_users && !input.token_hashes.is_empty() {
                 output::note(
-                    "warning: nothing was written, since a restore has already finished in this cluster. The cluster \
-                     lacks tokens or keys of this backup: either they were removed afterwards, or another backup was \
-                     restored",
+                    "warning: nothing was written, since a restore has already finished in this cluster. The \
+                     cluster lacks tokens or keys of this backup: either those were removed after the restore, or \
+                     another backup was restored",
                 );
             }
             Ok(EarlierRestoreState::Complete { keys, floor })
@@ -226,8 +230,8 @@ fn is_restored(wanted: &Record, present: &Record, has_revisions: bool) -> bool {
 fn key_mismatch_error(input_kind: RestoreSource, revision: Option<Revision>, record: &Record) -> Failure {
     let why = match input_kind {
         RestoreSource::File => {
-            "the backup, so the cluster is in use or has a part of another backup. Restore into an empty \
-                         cluster"
+            "the backup, so the cluster is in use by clients or holds a part of another backup. Restore into an \
+             empty cluster"
                 .into()
         }
         RestoreSource::Etcd => format!(

@@ -71,7 +71,7 @@ pub(crate) fn file_to_restore(path: &Path) -> Result<PathBuf, Failure> {
     // cluster, and that newest file is not the one that the user wants to restore.
     if has_no_keys(&file) {
         let older = names.iter().rev().find(|name| !has_no_keys(&path.join(name)));
-        let advice = older.map_or(String::new(), |name| format!(". The newest one with keys is {name}"));
+        let advice = older.map_or(String::new(), |name| format!(". The newest backup with keys is {name}"));
         return Err(refused(format!(
             "has an empty backup as its newest file, {newest}. Name the file to restore{advice}"
         )));

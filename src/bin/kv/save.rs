@@ -65,7 +65,8 @@ fn write_keys(client: &Client, task: &SaveTask, file: &mut dyn Write) -> Result<
 fn interruption_error(error: HistoryError, saved: usize) -> Exit {
     let mut exit = Exit::from(error);
     if saved > 0 {
-        exit.why = exit.why.map(|why| format!("the save was interrupted after {saved} keys, so run it again: {why}"));
+        exit.why =
+            exit.why.map(|why| format!("the save was interrupted after {saved} keys, so run the command again: {why}"));
     }
     exit
 }

@@ -58,7 +58,7 @@ fn validate_permission(permission: &str) -> Result<(), Failure> {
     let looks_like_mistake =
         prefix.trim() != prefix || prefix.contains(|it: char| it == ',' || it == '*' || it.is_control());
     if is_permission(permission) && looks_like_mistake {
-        let literal = "a comma, a * or white space is taken literally";
+        let literal = "a comma, a * or white space is taken literally, as part of the prefix";
         output::note(&format!("warning: {permission:?} grants access to a single key prefix, in which {literal}"));
     }
     Ok(())
@@ -92,7 +92,7 @@ fn print_users(client: &Client) -> Result<(), Failure> {
     let answer = client.read(client.request("GET", "/users", is_users_response))?;
     if answer["needs_rights"] == false {
         output::note(if answer["users"] == json!([]) {
-            "there are no users: whoever reaches a node may do everything"
+            "there are no users, so authentication is off: whoever reaches a node may do everything"
         } else {
             "permissions are not enforced: whoever reaches a node may read and write. Run `kv user enforce` to enforce them"
         });

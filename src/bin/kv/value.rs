@@ -66,7 +66,7 @@ fn to_text_value(bytes: Vec<u8>) -> Result<String, String> {
     let is_utf16 = bytes.starts_with(&[0xff, 0xfe]) || bytes.starts_with(&[0xfe, 0xff]);
     String::from_utf8(bytes).map_err(|error| {
         let cause = if is_utf16 { "is text in UTF-16".into() } else { format!("is not text: {}", error.utf8_error()) };
-        format!("{cause}. Values are text in UTF-8; --binary stores other bytes")
+        format!("{cause}. Values are text in UTF-8 by default; use --binary to store arbitrary bytes")
     })
 }
 

@@ -34,7 +34,7 @@ pub(crate) fn watch_entry(client: &Client, key: &str) -> Result<(), Failure> {
                 continue;
             }
             Ok(Polled::Restored(why)) => {
-                output::note(&format!("{why}; printing the key's current entry next"));
+                output::note(&format!("{why}; the watch continues by printing the key's current entry"));
                 pause = POLL_PAUSE;
             }
             Ok(_) => pause = POLL_PAUSE,

@@ -75,7 +75,7 @@ impl Bootstrap {
             if members.len() > 1 {
                 return Err(problem.into());
             }
-            tracing::warn!("{problem}, or no other member can join");
+            tracing::warn!("{problem}; otherwise no other member can join this cluster");
         }
         let advertised = urls::parse_flag(flags, "initial-advertise-peer-urls")?;
         let is_from_dns = flags.given("discovery-srv").is_some();

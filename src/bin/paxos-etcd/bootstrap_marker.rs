@@ -24,7 +24,11 @@ pub(crate) fn missing_marker_path(flags: &Flags) -> Result<Option<PathBuf>, Stri
     // A missing directory suggests that the marker's volume is not mounted. Do not mistake that for
     // a first start.
     if !path.with_file_name(".").is_dir() {
-        return Err(unusable("its directory does not exist. Mount its volume, or create the directory".into()));
+        return Err(unusable(
+            "the marker file's directory does not exist. Mount the volume that holds the \
+         directory, or create the directory"
+                .into(),
+        ));
     }
     Ok(Some(path))
 }

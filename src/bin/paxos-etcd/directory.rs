@@ -39,7 +39,7 @@ pub(crate) fn refuse_placeholders_without_store(directory: &EtcdDirectory) -> Re
     }
     Err(format!(
         "{} is missing, and member/snap/db is a placeholder without data. Restore the missing folder, or restore a \
-             snapshot. To start empty, move {} aside",
+             snapshot. To start this member without data, move {} aside",
         store.display(),
         directory.member.display()
     ))

@@ -41,7 +41,9 @@ fn parse_gates(list: &str) -> impl DoubleEndedIterator<Item = FeatureGate<'_>> {
 pub(crate) fn warnings(list: &str) -> impl Iterator<Item = String> {
     parse_gates(list).filter_map(|FeatureGate { name, value }| {
         let why = match name {
-            LOCAL_ADDRESS_GATE | ALL_ALPHA_GATE if parse_bool(value).is_none() => "its value must be true or false",
+            LOCAL_ADDRESS_GATE | ALL_ALPHA_GATE if parse_bool(value).is_none() => {
+                "the gate's value must be true or false"
+            }
             LOCAL_ADDRESS_GATE => return None,
             ALL_ALPHA_GATE => {
                 return Some(format!(

@@ -78,7 +78,10 @@ pub(crate) fn parse(
                 warnings.push(format!("--{} overrides {variable}", flag.name))
             }
             Some(flag) => {
-                values.insert(flag.name, value.into_string().map_err(|_| format!("{variable} is not UTF-8"))?);
+                values.insert(
+                    flag.name,
+                    value.into_string().map_err(|_| format!("the environment variable {variable} is not UTF-8"))?,
+                );
             }
         }
     }

@@ -35,7 +35,7 @@ pub(crate) fn initial_member_from_etcd_data(
     let mut members = Vec::from_iter(&data.cluster.members);
     if data.is_restored() && snapshot.applied != members.len() as u64 {
         return Err(unusable(
-            "is not the one that `etcdutl snapshot restore` wrote together with the WAL in this directory".into(),
+            "is not the db file that `etcdutl snapshot restore` wrote together with the WAL in this directory".into(),
         ));
     }
     let SnapshotMeasurements { digest, stored_bytes, disk_bytes, footprint } =
@@ -48,7 +48,8 @@ pub(crate) fn initial_member_from_etcd_data(
             let needed = needed.div_ceil(1 << 20);
             let available = available >> 20;
             return Err(unusable(format!(
-                "needs more than {needed} MiB, and --{flag} allows {available} MiB: raise it to import this database"
+                "needs more than {needed} MiB, and --{flag} allows {available} MiB: that limit is too low, so \
+                 raise it to import this database"
             )));
         }
     }

@@ -95,7 +95,7 @@ fn parse_login_lifetime(flags: &Flags) -> Result<LoginLifetime, String> {
         (Some("simple"), seconds) => Ok(LoginLifetime::Unused(seconds.saturating_mul(1000))),
         (Some("jwt"), _) => go_duration(options.find_map(|option| option.strip_prefix("ttl=")).unwrap_or("5m"))
             .map(|time| LoginLifetime::Fixed(time.as_millis() as u64))
-            .ok_or_else(|| flags.invalid_value("auth-token", "jwt with a time such as ttl=10m")),
+            .ok_or_else(|| flags.invalid_value("auth-token", "jwt with a token lifetime such as ttl=10m")),
         _ => Err(flags.invalid_value("auth-token", "`simple`, or `jwt` followed by its options")),
     }
 }

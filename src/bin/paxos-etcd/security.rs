@@ -113,7 +113,7 @@ pub(crate) fn copy_self_signed_certificates_to_etcd_paths(directory: &EtcdDirect
 /// Returns the names that the allow-list flag `flag` accepts in a certificate. An empty result
 /// means that any name is accepted. As in etcd, a flag that is given with an empty value accepts
 /// only the empty name.
-fn allowed_names(flags: &Flags, flag: &str, has_ca: bool) -> Vec<String> {
+fn allowed_certificate_names(flags: &Flags, flag: &str, has_ca: bool) -> Vec<String> {
     let mut names = flags.list(flag);
     if names.is_empty() && (flags.is_given_empty(flag) || flags.differs_from_default(flag)) && has_ca {
         tracing::warn!("--{flag} is empty, so no certificate name is accepted: omit the flag to accept any name");
@@ -181,7 +181,7 @@ fn read_tls_flags(
     };
     if !has_https {
         let unused = [restrictions, changed_flags(flags, &[certificate, key, auto_tls]), other_files];
-        return have_no_effect(&unused, "none of the URLs to which it applies uses https://").map(|()| None);
+        return have_no_effect(&unused, "none of the URLs to which this flag applies uses https://").map(|()| None);
     }
     let path = |name| flags.given(name).map(paxos::typed::path);
     let mut rules = TlsRules { is_like_etcd: true, ..TlsRules::default() };
@@ -210,8 +210,8 @@ fn read_tls_flags(
         rules.has_system_cas = true;
     }
     let has_ca = options.ca.is_some();
-    rules.allowed_hosts = allowed_names(flags, hosts, has_ca);
-    rules.allowed_names = allowed_names(flags, common_names, has_ca);
+    rules.allowed_hosts = allowed_certificate_names(flags, hosts, has_ca);
+    rules.allowed_names = allowed_certificate_names(flags, common_names, has_ca);
     rules.outgoing = outgoing_certificate_files(flags, names)?;
     Ok(Some((options, rules)))
 }
@@ -226,7 +226,7 @@ pub(crate) fn client_settings(
     let disables_tls13 = flags.one_of("tls-max-version", &["", "TLS1.2", "TLS1.3"])? == "TLS1.2";
     let suites = flags.list("cipher-suites");
     if suites.iter().any(|suite| !suite.starts_with("TLS_")) {
-        return Err(flags.invalid_value("cipher-suites", "a list of names that begin with TLS_"));
+        return Err(flags.invalid_value("cipher-suites", "a list of cipher suite names that begin with TLS_"));
     }
     let tls12_suites =
         if min_version == "TLS1.3" { Some(Vec::new()) } else { Some(suites).filter(|it| !it.is_empty()) };

@@ -61,10 +61,13 @@ pub(crate) async fn prepare(
     let bootstrap = match (plan.result, known) {
         (Outcome::Unchanged, Some(known)) => {
             if found.old.is_some() {
-                tracing::info!("--force-new-cluster has no effect, since this is the only member");
+                tracing::info!(
+                    "--force-new-cluster has no effect, since this is the only member of the cluster already"
+                );
             } else if force_new_cluster {
                 tracing::warn!(
-                    "--force-new-cluster is ignored, since it was also set at the previous start. To use it again, first start once without it"
+                    "--force-new-cluster is ignored, since it was also set at the previous start. To use \
+                     the flag again, first start this member once without the flag"
                 );
             }
             known

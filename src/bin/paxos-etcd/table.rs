@@ -25,7 +25,7 @@ pub(crate) struct FlagGroup {
     pub(crate) affects_security: bool,
 }
 
-const fn group(handling: FlagHandling, flags: &'static str, why: &'static str) -> FlagGroup {
+const fn flag_group(handling: FlagHandling, flags: &'static str, why: &'static str) -> FlagGroup {
     FlagGroup { handling, flags, why, affects_security: false }
 }
 
@@ -36,61 +36,61 @@ const fn security_flag_group(handling: FlagHandling, flags: &'static str, why: &
 use FlagHandling::{Honoured, Ignored, Refused};
 
 pub(crate) const FLAG_GROUPS: &[FlagGroup] = &[
-    group(Honoured, "config-file= name=default data-dir=", "as in etcd"),
-    group(
+    flag_group(Honoured, "config-file= name=default data-dir=", "as in etcd"),
+    flag_group(
         Honoured,
         "initial-advertise-peer-urls=http://localhost:2380 initial-cluster= initial-cluster-state=new \
          initial-cluster-token=etcd-cluster",
         "these flags set the member's identity, and apply only if the data directory is empty",
     ),
-    group(
+    flag_group(
         Honoured,
         "listen-peer-urls=http://localhost:2380 listen-client-urls=http://localhost:2379 listen-client-http-urls= \
          listen-metrics-urls= advertise-client-urls=",
         "each flag takes a list of http, https, unix or unixs URLs. Peers connect to a member's first URL, over TCP",
     ),
-    group(
+    flag_group(
         Honoured,
         "force-new-cluster=false",
-        "the flag takes effect only once: it is skipped if the previous start had it too",
+        "the flag takes effect only once, and is ignored if the member's previous start also used the flag",
     ),
-    group(Honoured, "wal-dir=", "only used to find etcd's WAL when migrating a member"),
-    group(Honoured, "log-outputs=default", "logs go to stderr or stdout, and are copied to each listed file"),
-    group(
+    flag_group(Honoured, "wal-dir=", "only used to find etcd's WAL when migrating a member"),
+    flag_group(Honoured, "log-outputs=default", "logs go to stderr or stdout, and are copied to each listed file"),
+    flag_group(
         Honoured,
         "enable-grpc-gateway=true",
         "if set to `false`, keys are served neither by etcd's JSON gateway nor by the native HTTP API",
     ),
-    group(
+    flag_group(
         Honoured,
         "heartbeat-interval=100 election-timeout=1000",
         "if neither flag is set, the node uses its own default timing instead of etcd's",
     ),
-    group(
+    flag_group(
         Honoured,
         "quota-backend-bytes=0",
         "if the value is 0, only the node's memory quota limits the size of the data",
     ),
-    group(
+    flag_group(
         Honoured,
         "max-txn-ops=128 max-request-bytes=1572864",
-        "the highest allowed values are 65,536 operations and 10 MiB",
+        "the highest allowed values are 65,536 operations per transaction and 10 MiB per request",
     ),
-    group(
+    flag_group(
         Honoured,
         "auto-compaction-mode=periodic auto-compaction-retention=0",
-        "with a retention of 0, at least five minutes of history are kept",
+        "with --auto-compaction-retention=0, at least five minutes of history are kept",
     ),
-    group(
+    flag_group(
         Honoured,
         "watch-progress-notify-interval=0s experimental-watch-progress-notify-interval=0s log-level=info \
          log-format=json",
         "as in etcd",
     ),
-    group(
+    flag_group(
         Honoured,
         "memory-max-mib=0 allow-network-disk=false revision-floor=0",
-        "not etcd flags; they work as in the `node` binary",
+        "not etcd flags; each works like the flag of the same name in the `node` binary",
     ),
     security_flag_group(
         Honoured,
@@ -98,13 +98,13 @@ pub(crate) const FLAG_GROUPS: &[FlagGroup] = &[
         "not an etcd flag; the member starts only if its binary was built from protocol code that passed the model \
          checker",
     ),
-    group(
+    flag_group(
         Honoured,
         "bootstrap-once=",
         "not an etcd flag; --initial-cluster-state counts as `new` until the member has created this file, and as \
          `existing` afterwards",
     ),
-    group(
+    flag_group(
         Honoured,
         "bootstrap-with-all=false",
         "not an etcd flag; the member bootstraps only after all other members have reported that they have no \
@@ -155,12 +155,12 @@ pub(crate) const FLAG_GROUPS: &[FlagGroup] = &[
         "host-whitelist=*",
         "an HTTP request without TLS for a host that is not in this list gets status 403",
     ),
-    group(
+    flag_group(
         Honoured,
         "socket-reuse-port=false socket-reuse-address=false",
         "address reuse (`SO_REUSEADDR`) is always on",
     ),
-    group(
+    flag_group(
         Honoured,
         "discovery-srv= discovery-srv-name= discovery-token= discovery-endpoints= discovery-dial-timeout=2s \
          discovery-request-timeout=5s",
@@ -173,38 +173,38 @@ pub(crate) const FLAG_GROUPS: &[FlagGroup] = &[
         "these flags secure the connection to --discovery-endpoints. etcd takes the server name only from its \
          configuration file",
     ),
-    group(
+    flag_group(
         Honoured,
         "feature-gates=",
         "only `SetMemberLocalAddr` has an effect. For any other gate, the log says why it has no effect",
     ),
-    group(Refused, "discovery=", "v2 discovery is not supported: use --discovery-token"),
-    group(Refused, "proxy=off", "there is no proxy: give clients the URLs of the members"),
-    group(
+    flag_group(Refused, "discovery=", "v2 discovery is not supported: use --discovery-token"),
+    flag_group(Refused, "proxy=off", "there is no proxy: give clients the URLs of the members"),
+    flag_group(
         Ignored,
         "cors=*",
         "web pages of other origins can never write keys or read responses, whatever this flag lists",
     ),
-    group(
+    flag_group(
         Ignored,
         "discovery-keepalive-time= discovery-keepalive-timeout=",
         "during discovery, a member that waits for the others repeats its request every 10 s",
     ),
-    group(
+    flag_group(
         Ignored,
         "discovery-fallback= discovery-proxy= proxy-failure-wait= proxy-refresh-interval= proxy-dial-timeout= \
          proxy-write-timeout= proxy-read-timeout=",
         "there is no v2 discovery and no proxy",
     ),
-    group(
+    flag_group(
         Ignored,
         "cluster-active-size=false cluster-remove-delay=false cluster-sync-interval=false config=false force=false \
          max-result-buffer=false max-retry-attempts=false peer-heartbeat-interval=false peer-election-timeout=false \
          retry-interval=false snapshot=false v=false vv=false",
-        "etcd ignores these flags, too",
+        "these flags are obsolete, and etcd ignores them too",
     ),
-    group(Ignored, "enable-v2=false v2-deprecation= experimental-enable-v2v3=", "the v2 API is not served"),
-    group(
+    flag_group(Ignored, "enable-v2=false v2-deprecation= experimental-enable-v2v3=", "the v2 API is not served"),
+    flag_group(
         Ignored,
         "snapshot-count= snapshot-catchup-entries= experimental-snapshot-catchup-entries= max-snapshots= \
          max-wals= backend-batch-interval= backend-batch-limit= backend-bbolt-freelist-type= \
@@ -214,34 +214,34 @@ pub(crate) const FLAG_GROUPS: &[FlagGroup] = &[
          experimental-memory-mlock=false experimental-txn-mode-write-with-shared-buffer=true unsafe-no-fsync=false",
         "the store has neither etcd's WAL nor bbolt, keeps everything in the data directory, and always syncs",
     ),
-    group(
+    flag_group(
         Ignored,
         "initial-election-tick-advance=true pre-vote=true strict-reconfig-check=true max-learners= \
          experimental-max-learners= raft-read-timeout= raft-write-timeout= downgrade-check-time= \
          experimental-downgrade-check-time=",
         "nodes always use pre-vote, and check the quorum before a membership change",
     ),
-    group(
+    flag_group(
         Ignored,
         "experimental-initial-corrupt-check=false corrupt-check-time= experimental-corrupt-check-time= \
          experimental-compact-hash-check-enabled=false compact-hash-check-time= experimental-compact-hash-check-time= \
          experimental-enable-lease-checkpoint=false experimental-enable-lease-checkpoint-persist=false",
         "nodes always check their files for damage, compare their data with each other, and checkpoint leases",
     ),
-    group(
+    flag_group(
         Ignored,
         "max-concurrent-streams= grpc-keepalive-min-time= grpc-keepalive-interval= grpc-keepalive-timeout=",
         "each connection is limited by a memory budget, pings are not limited, and a dead host is dropped after a \
          minute",
     ),
-    group(
+    flag_group(
         Ignored,
         "logger= enable-log-rotation=false log-rotation-config-json= warning-apply-duration= \
          experimental-warning-apply-duration= warning-unary-request-duration= \
          experimental-warning-unary-request-duration= metrics= enable-pprof=false",
         "no log file is rotated, all metrics are served, and there is no profiler",
     ),
-    group(
+    flag_group(
         Ignored,
         "enable-distributed-tracing=false distributed-tracing-address= distributed-tracing-service-name= \
          distributed-tracing-instance-id= distributed-tracing-sampling-rate= \

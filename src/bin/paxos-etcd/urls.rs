@@ -95,7 +95,9 @@ pub(crate) fn ports(flags: &Flags) -> Result<Vec<Port>, String> {
     let gateway = flags.is_true("enable-grpc-gateway");
     let allows_no_host = flags.is_given_empty("host-whitelist");
     if allows_no_host {
-        tracing::warn!("--host-whitelist is empty, so URLs with http:// serve keys only by gRPC");
+        tracing::warn!(
+            "--host-whitelist is empty, so client URLs with http:// serve keys only by gRPC, not by HTTP requests"
+        );
     }
     for (name, audience) in [
         ("listen-peer-urls", PortAudience::Peers),

@@ -135,7 +135,7 @@ fn merge(source: Yaml, target: &mut BTreeMap<String, Yaml>) -> Result<(), String
         Yaml::Null => {}
         Yaml::Map(entries) => target.extend(entries),
         Yaml::List(maps) => maps.into_iter().rev().try_for_each(|map| merge(map, target))?,
-        Yaml::Scalar(_) => return Err("`<<` must be followed by a map, or by a list of maps".into()),
+        Yaml::Scalar(_) => return Err("the YAML merge key `<<` must be followed by a map, or by a list of maps".into()),
     }
     Ok(())
 }

@@ -50,7 +50,7 @@ pub struct Certs {
 fn parse_node_and_host(text: &str) -> Result<(u64, String), String> {
     let parts = text.split_once('=').and_then(|(number, address)| Some((number.trim().parse().ok()?, host(address))));
     let is_host = |host: &str| !host.is_empty() && !host.contains(|it: char| it.is_whitespace() || "/@?#".contains(it));
-    parts.filter(|(_, host)| is_host(host)).ok_or_else(|| "it must be NUMBER=HOST, not a URL".into())
+    parts.filter(|(_, host)| is_host(host)).ok_or_else(|| "the argument must be NUMBER=HOST, not a URL".into())
 }
 
 /// Returns the host of `address`, which is `host:port` or only a host.
@@ -78,7 +78,7 @@ impl Certs {
         let is_new = !self.into.join("ca.pem").exists();
         if is_new && (self.renew || self.new_authority || self.forget_old_authority || !self.revoke.is_empty()) {
             return Err(format!(
-                "{}: there is no CA in this directory. Give the directory that has ca.pem with --into",
+                "{}: there is no CA in this directory. Set --into to the directory that has ca.pem",
                 self.into.display()
             ));
         }
@@ -131,7 +131,7 @@ impl Certs {
         if !has_changed {
             let into = self.into.display();
             print_line(format_args!(
-                "Nothing was made: {into} has these certificates already. --renew replaces all of them"
+                "Nothing was made: {into} has these certificates already. --renew replaces all of these certificates"
             ));
         }
         if config.tls.is_none() {

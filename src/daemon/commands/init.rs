@@ -24,7 +24,9 @@ pub fn init(file: &Path, index: usize, force: bool, overrides: SafetyOverrides) 
     if pins.init(force)? {
         print_line(format_args!("node {index} of cluster {:?} is ready to start", config.cluster));
     } else {
-        print_line(format_args!("node {index} has data already; nothing was changed"));
+        print_line(format_args!(
+            "node {index} has data already, so its data directory needs no initialization; nothing was changed"
+        ));
     }
     Ok(())
 }
@@ -36,7 +38,7 @@ pub fn unfence(from: &Path) -> Result<(), String> {
     let data = data_directory(from);
     let with_path = |why: String| format!("{}: {why}", data.display());
     if !data.join(STORE_FILE).exists() {
-        return Err(with_path("this directory holds no store, so there is no node to unfence".into()));
+        return Err(with_path("this directory holds no store (no node's data), so there is no node to unfence (allow to vote and serve again)".into()));
     }
     let identity = identity_in(&data).map_err(|error| with_path(error.to_string()))?;
     let node = identity.node;
@@ -44,7 +46,7 @@ pub fn unfence(from: &Path) -> Result<(), String> {
     if unfence_directory(&data).map_err(with_path)? {
         print_line(format_args!("node {node} of cluster {cluster:?} is ready to start"));
     } else {
-        print_line(format_args!("node {node} is not fenced; nothing was changed"));
+        print_line(format_args!("node {node} is not fenced (barred from voting and serving); nothing was changed"));
     }
     Ok(())
 }

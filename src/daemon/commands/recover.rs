@@ -72,7 +72,7 @@ impl Recovery {
                 Ok(Survivor { config, data, started })
             }
             None => Err(format!(
-                "{} is not a directory. With a configuration file, also give the node number",
+                "{} is not a directory. If this path is a configuration file, also give the node number",
                 self.from.display()
             )),
             Some(index) => {
@@ -105,7 +105,7 @@ impl Recovery {
         let target = self.target(&data)?;
         if target.new_data.canonicalize().is_ok_and(|into| data.canonicalize().is_ok_and(|from| from == into)) {
             return Err(
-                "nothing was changed: --into names the survivor's own directory. Give --into an unused directory"
+                "nothing was changed: --into names the survivor's own directory. Give --into an unused directory for the recovered data"
                     .into(),
             );
         }
@@ -132,7 +132,8 @@ impl Recovery {
             recovered_now.or(found.built.as_ref().map(|it| (&it.identity.cluster, &it.settings)))
         else {
             return Err(
-                "the recovered store has no cluster settings, so the members of the new cluster are unknown".into()
+                "the recovered data directory has no cluster settings, so the members of the new cluster are unknown"
+                    .into(),
             );
         };
         let name = name.clone();
@@ -187,7 +188,7 @@ fn print_survivor_summary(old: &OldStore, found: &Inspection) -> Result<(), Stri
     let cluster = &old.identity.cluster;
     let stored = &old.stored;
     print_line(format_args!(
-        "node {node} of cluster {cluster:?} has everything that was decided in the first {} slots, and {} {} that it voted for and \
+        "node {node} of cluster {cluster:?} has everything that was decided in the first {} slots of the log, and {} {} that it voted for and \
              does not know to be decided",
         stored.decided,
         stored.accepted.len(),
@@ -198,7 +199,7 @@ fn print_survivor_summary(old: &OldStore, found: &Inspection) -> Result<(), Stri
              another surviving node has more data, recover from that node"
     ));
     print_line(format_args!(
-        "The entries that this node voted for are applied, and the missing entries are skipped. So a write may take effect \
+        "The recovery applies the log entries that this node voted for, and skips the missing entries. So a write may take effect \
              even if it was answered with a conflict or was refused"
     ));
     if old.has_left || fence_in(&found.paths.store)?.is_some() {
@@ -208,7 +209,7 @@ fn print_survivor_summary(old: &OldStore, found: &Inspection) -> Result<(), Stri
     }
     if found.facts.is_retired {
         print_line(format_args!(
-            "A recovered cluster has replaced this node, so the nodes of that cluster have newer data"
+            "A recovered cluster has replaced this node in an earlier recovery, so the nodes of the recovered cluster have newer data"
         ));
     }
     Ok(())

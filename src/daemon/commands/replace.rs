@@ -22,10 +22,12 @@ fn config_of_joined_node(data: &Path, index: usize, options: Option<&Path>) -> R
     let path = data.display();
     let identity = identity_in(data).map_err(|error| format!("{path}: {error}"))?;
     if identity.node != index as u64 {
-        return Err(format!("{path} has the data of node {}, not of node {index}", identity.node));
+        return Err(format!("the directory {path} has the data of node {}, not of node {index}", identity.node));
     }
     if !joined_existing_cluster(data)? {
-        return Err(format!("node {index} is listed in a configuration file: name that file instead of {path}"));
+        return Err(format!(
+            "node {index} is listed in a configuration file, as an initial member: name that file instead of the data directory {path}"
+        ));
     }
     // These addresses are placeholders: the command does not listen, and reads the addresses of all
     // nodes from the log.
@@ -87,7 +89,7 @@ pub fn replace(
     if !accept_lost_writes && !pins.is_whole(stored.as_ref().map_or(0, |stored| stored.decided)) {
         return Err(format!(
             "node {peer} is not replaced, because acknowledged writes could be lost: node {index} is fenced \
-             (barred from voting), or is itself on a new store that has not caught up. \
+             (barred from voting), or is itself on a new data directory that has not caught up. \
              Run the command at another node. If no other node is left, run `node recover`"
         ));
     }
@@ -98,13 +100,15 @@ pub fn replace(
         // have learned of the peer's new store from the replicated log, and there is nothing left
         // to do.
         if pins.is_successor(peer as u64) && node.peer_status_with_disk_id(peer, known)?.is_some() {
-            print_line(format_args!("node {index} has already admitted the new store that node {peer} runs on"));
+            print_line(format_args!(
+                "node {index} has already admitted the new data directory that node {peer} runs on"
+            ));
             return Ok(());
         }
         node.check_peer_disk_is_lost(peer, known).map_err(|why| format!("node {peer} is not replaced: {why}"))?;
         let checked = match pins.expected().find(|other| *other != peer as u64 && node.is_member(*other)) {
             Some(other) => {
-                Err(format!("node {other} was replaced as well, and is not back yet. Wait until it is ready"))
+                Err(format!("node {other} was replaced as well, and is not back yet. Wait until node {other} is ready"))
             }
             None => node.check(peer, known),
         };
@@ -112,7 +116,7 @@ pub fn replace(
             let remedy = match may_lose_writes {
                 true => "As a last resort, add --accept-lost-writes to replace the node despite that risk".into(),
                 false => format!(
-                    "If a majority is lost for good, run `node recover {}{} --into DIRECTORY`. At this feature level \
+                    "If a majority is lost for good, run `node recover {}{} --into DIRECTORY`. At the cluster's feature level, \
                      --accept-lost-writes has no effect here: the cluster would reuse revisions and fencing tokens",
                     shell_quote(&from.display().to_string()),
                     if has_joined { String::new() } else { format!(" {index}") }
@@ -124,8 +128,12 @@ pub fn replace(
     let is_safe = node.is_pair(peer);
     let known = if accept_lost_writes || is_safe { pins.forget(peer as u64) } else { pins.expect_new(peer as u64) };
     match known {
-        Ok(true) => print_line(format_args!("node {index} will accept the next store with which node {peer} connects")),
-        Ok(false) => print_line(format_args!("node {index} knew no store of node {peer}")),
+        Ok(true) => {
+            print_line(format_args!("node {index} will accept the next data directory with which node {peer} connects"))
+        }
+        Ok(false) => print_line(format_args!(
+            "node {index} had recorded no disk ID for node {peer}, so there is nothing to replace"
+        )),
         Err(error) => return Err(format!("cannot write {}: {error}", data.display())),
     }
     Ok(())

@@ -39,7 +39,7 @@ pub fn token(from: &Path, index: Option<usize>, user: &str, prepare: bool) -> Re
     let effect = if prepare {
         "Creating this token does not turn on permission checks. To turn them on, run `kv user enforce`"
     } else {
-        "From then on, every client needs a token or a certificate"
+        "Once the token is active, every client needs a token or a certificate"
     };
     tracing::info!(
         "{user:?} may administer the cluster with this token once the node has been running for a few seconds. {effect}"
@@ -47,13 +47,15 @@ pub fn token(from: &Path, index: Option<usize>, user: &str, prepare: bool) -> Re
     if data.join(STORE_FILE).exists() && !is_in_use(&data) {
         tracing::warn!(
             "the node is stopped. The token takes effect at its next start, even if {user:?} has been removed or has got \
-             another token by then. To withdraw it, delete {}",
+             another token by then. To withdraw the token, delete {}",
             data.join(first_token::FILE).display()
         );
     }
     if index.is_none() && identity_in(&data).is_err() {
         let data = data.display();
-        tracing::warn!("{data} has no store. Unless a node starts with that data directory, this token has no effect");
+        tracing::warn!(
+            "no node has stored data in {data} yet. Unless a node starts with that data directory, this token has no effect"
+        );
     }
     Ok(())
 }

@@ -81,7 +81,7 @@ pub async fn apply(plan: &Plan, found: Inspection, inputs: PlanInputs<'_>) -> Re
                 return Err(if is_before_activation { format!("{why}. The old data is unchanged") } else { why });
             }
             let effect = if step == Step::Retire {
-                "That directory could not be marked as retired: do not start a node on it"
+                "The old data directory could not be marked as retired: do not start a node on it"
             } else {
                 "Some unused files could not be cleaned up, but the operation continues"
             };
@@ -131,7 +131,7 @@ impl PlanExecution<'_> {
                     .inputs
                     .start
                     .take()
-                    .expect("a start check should be given, because the plan starts a node")
+                    .expect("the caller should supply a startup check, because the plan starts a node")
                     .await?
             }
             Precondition::Permission => {
@@ -240,7 +240,7 @@ impl PlanExecution<'_> {
             }
             Step::Retire => {
                 files::write(&store.join(RETIRED_FILE), Origin::read(new).unwrap_or_default().command.as_bytes())?;
-                tracing::info!(data = %store.display(), "the old data directory is retired: no node starts on it");
+                tracing::info!(data = %store.display(), "the old data directory is retired: nodes will refuse to start on that directory");
                 files::remove(&new.join(ORIGIN_FILE))?;
             }
             Step::ForgetSurvivor => files::remove(&new.join(ORIGIN_FILE))?,
@@ -284,7 +284,7 @@ impl PlanExecution<'_> {
             .inputs
             .new
             .as_mut()
-            .expect("the recovered state should be given, because only a recovery creates a new store");
+            .expect("the caller should supply the recovered state, because only a recovery creates a new store");
         new.config.limit_store(1)?;
         let store = DiskStore::of_machine(data, &new.name, new.node, new.config.store_max_mib << 20)?;
         self.building.insert(store).load()?;

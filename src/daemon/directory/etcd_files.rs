@@ -96,7 +96,9 @@ fn lock_etcd_db(db: &Path, wal: &Path) -> Result<File, String> {
     let wal_lock = segment.map(|segment| fcntl_lock(&segment, FlockOperation::NonBlockingLockShared));
     match file.try_lock_shared() {
         Ok(()) if !matches!(wal_lock, Some(Err(Errno::AGAIN | Errno::ACCESS))) => Ok(file),
-        Ok(()) | Err(TryLockError::WouldBlock) => Err("etcd is still running on it. Stop etcd first".into()),
+        Ok(()) | Err(TryLockError::WouldBlock) => {
+            Err("etcd is still running on this data directory. Stop etcd first".into())
+        }
         Err(TryLockError::Error(error)) => Err(format!("{} cannot be locked: {error}", db.display())),
     }
 }

@@ -53,8 +53,8 @@ pub async fn retire_old_data_directory(
     // the real cluster keeps serving.
     if !takes_address && plan(Request::StartRecovered, &found.facts) == Err(Refusal::NewStoreIsOutdated) {
         tracing::warn!(
-            "{} has been in use since this store was recovered from it. Unless this is a drill, stop this node, and run \
-             `node recover` again, into another directory",
+            "the old data directory {} has been in use since this node's data was recovered from it. Unless this is \
+             a recovery drill, stop this node, and run `node recover` again, into another directory",
             found.paths.store.display()
         );
         return Ok(());

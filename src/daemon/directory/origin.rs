@@ -66,8 +66,8 @@ pub(super) fn retirement_message(data: &Path) -> String {
     let path = data.join(RETIRED_FILE);
     let command = fs::read(&path).unwrap_or_else(|_| "the command that `node recover` has printed".into());
     format!(
-        "{} belongs to a cluster that `node recover` has replaced. To go back to that cluster, switch the new one off for \
-         good, and move the file {} aside. Otherwise start this host's node with: {}",
+        "{} belongs to a cluster that `node recover` has replaced. To go back to that cluster, switch the new \
+         cluster off for good, and move the file {} aside. Otherwise start this host's node with: {}",
         data.display(),
         path.display(),
         String::from_utf8_lossy(&command)

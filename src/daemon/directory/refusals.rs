@@ -12,10 +12,10 @@ impl Inspection {
     /// Returns the steps that carry out the request, given what the inspection found. If the
     /// planner refuses the request, returns the reason and its remedy as an error message.
     pub fn plan(&self) -> Result<Plan, String> {
-        plan(self.request, &self.facts).map_err(|refusal| self.explain(refusal))
+        plan(self.request, &self.facts).map_err(|refusal| self.refusal_message(refusal))
     }
 
-    fn explain(&self, refusal: Refusal) -> String {
+    fn refusal_message(&self, refusal: Refusal) -> String {
         let store = self.paths.store.display();
         let new = self.paths.new.display();
         match refusal {
@@ -64,7 +64,10 @@ impl Inspection {
             ),
             Refusal::StoreAndEtcdData => {
                 let ours = if self.facts.has_store { store } else { new };
-                let why = format!("{ours} has data, too. Move aside either that directory or etcd's files");
+                let why = format!(
+                    "{ours} has data, too, in addition to etcd's files. Move aside either that directory or etcd's \
+                     files"
+                );
                 self.paths.etcd.as_ref().map_or(why.clone(), |etcd| etcd.refusal(&why))
             }
         }

@@ -168,8 +168,8 @@ impl Cluster {
             Ok(Done::Set { settings: Some(settings), .. }) => Ok(settings),
             Ok(other) => Err(Error::unexpected(&other)),
             Err(Error::Unknown(Unknown::NoAnswer, _)) => Err(Error::unknown_write_outcome(
-                "timed out waiting for all nodes to confirm that they support the next level; a node may be hung. \
-                 `kv upgrade status` shows which one",
+                "timed out waiting for all nodes to confirm that they support the next feature level; a node may be \
+                 hung. `kv upgrade status` shows which node",
             )),
             Err(error) => Err(error),
         }
@@ -197,9 +197,9 @@ impl Cluster {
         require_settings(self.node.common().borrow().settings.clone(), "a leader can hand over")?;
         if leader != Some(self.node.about.node) {
             let who = leader.map_or("there is currently no leader".into(), |leader| {
-                format!("node {leader} leads: send the request there")
+                format!("node {leader} leads: send the request to that node")
             });
-            return Err(Unavailable::NoLeader.because(format!("this node does not lead; {who}")));
+            return Err(Unavailable::NoLeader.because(format!("this node is not the leader; {who}")));
         }
         if members.len() == 1 {
             return Err(

@@ -96,7 +96,11 @@ pub(crate) async fn run(users: Arc<UserAdmin>) {
             match commit_token(&users, &new).await {
                 Ok(true) => delete_token_file(file.clone(), new).await,
                 Ok(false) => {}
-                Err(why) => log_throttle::warn("the token made by `node token` is not valid yet", "new token", why),
+                Err(why) => log_throttle::warn(
+                    "the token made by `node token` is not valid yet, because it has not been committed to the log",
+                    "new token",
+                    why,
+                ),
             }
         }
         sleep(POLL_INTERVAL).await;
@@ -125,7 +129,11 @@ async fn delete_token_file(file: PathBuf, new: TokenFileContents) {
     match spawn_blocking(remove).await {
         Ok(Ok(())) if new.prepare => tracing::info!(user = new.user, "the new token is in effect"),
         Ok(Ok(())) => tracing::info!(user = new.user, "the new token is in effect; clients must authenticate"),
-        Ok(Err(error)) => log_throttle::warn("cannot delete the file with the new token's hash", "new token", error),
+        Ok(Err(error)) => log_throttle::warn(
+            "cannot delete the file in which `node token` left the new token's hash",
+            "new token",
+            error,
+        ),
         Err(_) => {}
     }
 }
@@ -143,7 +151,11 @@ fn read_token_file_if_present(file: &Path) -> Option<TokenFileContents> {
         Ok(new) => Some(new),
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         Err(error) => {
-            log_throttle::warn("cannot read the file with the new token's hash", "new token", error);
+            log_throttle::warn(
+                "cannot read the file in which `node token` left the new token's hash",
+                "new token",
+                error,
+            );
             None
         }
     }

@@ -151,8 +151,8 @@ impl Cluster {
         self.gate.authorize(context, &Required::Admin, Consistency::Linearizable).await?;
         if !self.node.deployment.serving.listens_for_peers() {
             return Err(Error::invalid(
-                "this member's peer URL is a Unix socket, which no other member can reach. Restart it with TCP URLs in \
-                 --listen-peer-urls and --initial-advertise-peer-urls",
+                "this member's peer URL is a Unix socket, which no other member can reach. Restart this member with \
+                 TCP URLs in --listen-peer-urls and --initial-advertise-peer-urls",
             ));
         }
         validate_address("rpc", &new.rpc)?;
@@ -319,8 +319,8 @@ impl Cluster {
         // The members of a cluster at feature level 0 cannot be changed, and the error for that
         // recommends an upgrade. But an upgrade needs every node, so it is impossible after a node
         // has lost its disk. `advice` is the part of the error that covers this case.
-        let advice = "if a node has lost its disk, start it on a new directory, and run the `node replace` \
-                    commands that it prints. If all nodes are running, members can be changed";
+        let advice = "if a node has lost its disk, start that node on a new directory, and run the `node replace` \
+             commands that the node prints. If all nodes are running, members can be changed";
         let before = require_settings(common.settings.clone(), advice)?;
         let mut unfinished = PendingMembershipChange::new(self.clone(), desired.clone(), peer_urls, options.force);
         // The audit record is created at the first step that changes something.

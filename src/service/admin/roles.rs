@@ -61,8 +61,9 @@ impl UserAdmin {
         let returned = audited.end(self.gate.submit(context, request, None).await)?;
         if root_needs_certificate && !deployment.takes_certificates {
             tracing::warn!(
-                "authentication is enabled, root has no password, and this member does not accept client certificates. \
-                 Restart it with a CA for clients, or make an administrator's token with `node token`"
+                "authentication is enabled, root has no password, and this member does not accept client \
+                 certificates. Restart this member with a CA for client certificates, or make an administrator's \
+                 token with `node token`"
             );
         }
         Ok(returned.revision)

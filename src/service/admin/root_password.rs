@@ -34,7 +34,7 @@ pub fn hash_password_in_file(file: &Path, cost: Option<u32>) -> Result<PasswordH
     let text = text_file::read(file)?;
     let password = text.trim_end_matches(['\r', '\n']);
     if password.is_empty() || password.contains('\n') {
-        return Err("the file must contain only the password, on one line".into());
+        return Err("the root password file must contain only the password, on one line".into());
     }
     hash_new_password(password, cost).map_err(|error| error.to_string())
 }
@@ -84,7 +84,11 @@ async fn enable_authentication_with_retries(users: &UserAdmin, password: &Passwo
         if let Err(why) = enable_authentication(users, password).await
             && started.elapsed() > FAILURE_LOGGING_DELAY
         {
-            log_throttle::warn("clients are refused until authentication is enabled", "root password", why);
+            log_throttle::warn(
+                "clients are refused until authentication is enabled with the given root password, which has failed so far",
+                "root password",
+                why,
+            );
         }
         sleep(RETRY_PAUSE).await;
     }

@@ -80,7 +80,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>, backups: Arc<Backups>) {
                 "the snapshot is not restored yet",
                 "snapshot",
                 format!(
-                    "{}: {why}. If a quota is used up, raise it and restart: the restore will resume",
+                    "{}: {why}. If a quota is used up, raise it and restart the node: the restore will resume",
                     file.display()
                 ),
             );
@@ -92,7 +92,8 @@ pub(crate) async fn run(cluster: Arc<Cluster>, backups: Arc<Backups>) {
         .is_some_and(|state| state.machine.revision() < node.deployment.serving.revision_jump.floor)
     {
         tracing::warn!(
-            "the restored store's revision is below --revision-floor. Pass that flag to all members, and restore again"
+            "the restored store's revision is below --revision-floor. Pass --revision-floor to all members, and \
+             restore the snapshot again"
         );
     }
     for path in leftovers.iter().filter(|path| path.exists()) {
@@ -182,7 +183,7 @@ async fn restore_snapshot(cluster: &Cluster, backups: &Backups, file: std::io::R
     write(Restore::Floor(preamble.floor)).await?;
     for setting in preamble.settings {
         if let Err(error) = cluster.change_settings(&context(), &[setting.clone()].into()).await {
-            tracing::warn!(%error, name = setting.0, "a setting of the snapshot was not restored");
+            tracing::warn!(%error, name = setting.0, "a cluster setting from the snapshot could not be restored");
         }
     }
     let accounts = preamble.accounts;

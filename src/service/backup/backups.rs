@@ -148,7 +148,8 @@ impl Backups {
             let revision = state.machine.revision();
             tracing::warn!(
                 revision,
-                "no quorum answers: the snapshot has this member's own state, and may lack writes"
+                "no quorum answers: the snapshot has this member's own state, and may lack writes that the cluster \
+                 has acknowledged"
             );
         }
         let audited = self.audit.begin(context.caller, "take backup", format!("the state at slot {}", state.applied));
@@ -195,7 +196,7 @@ impl Backups {
         let state = self.node.applied_state(context.deadline, slot).await?;
         self.auth.authorize_against(context, &required, &state.machine.permissions())?;
         if source.is_local && has_no_data(&state) {
-            return Err(Unavailable::NotReady.because("this node has no data: take the backup from another one"));
+            return Err(Unavailable::NotReady.because("this node has no data: take the backup from another node"));
         }
         if !source.may_be_unfinished {
             state.machine.check_no_unfinished_restore()?;
@@ -235,7 +236,7 @@ fn has_no_data(state: &Executor<Mvcc>) -> bool {
 pub fn from_data_directory(data: &Path) -> Result<(Parts, usize), String> {
     let (identity, stored) = peek_of::<Mvcc>(data).map_err(|error| error.to_string())?;
     let stored = stored.filter(|stored| History::of_stored(stored) != History::Blank);
-    let stored = stored.ok_or_else(|| format!("{} has no data", data.display()))?;
+    let stored = stored.ok_or_else(|| format!("the data directory {} has no data", data.display()))?;
     let votes = stored.accepted.len();
     let replica = Replica::new(Configuration::of_voters(0), Options::default());
     let state = replica.state_after_votes((identity.node as usize).into(), stored);

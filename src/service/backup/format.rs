@@ -189,7 +189,7 @@ impl<R: BufRead> BackupLineReader<R> {
     /// Reads the first line of a backup. Refuses formats above `newest`.
     fn new(mut input: R, newest: u64) -> Result<(Head, Self), String> {
         let Some((first, true)) = read_line(&mut input)? else {
-            return Err("is not a backup: it has no first line".into());
+            return Err("is not a backup: the input has no first line".into());
         };
         let head: Head = serde_json::from_slice(&first).map_err(|error| format!("is not a backup: {error}"))?;
         if !(FORMAT..=newest).contains(&head.format) {
@@ -241,7 +241,7 @@ impl<R: BufRead> BackupLineReader<R> {
         let counted = LastLine { entries: self.entries, checksum: format_checksum(self.hasher.clone()) };
         if *end != counted {
             return Err(format!(
-                "is damaged: it should have {} entries with the checksum {}, but has {} entries with the checksum {}",
+                "is damaged: the backup should have {} entries with the checksum {}, but has {} entries with the checksum {}",
                 end.entries, end.checksum, counted.entries, counted.checksum
             ));
         }
@@ -252,7 +252,10 @@ impl<R: BufRead> BackupLineReader<R> {
     fn count_entry(&mut self, is_valid: bool) -> Result<(), String> {
         if !is_valid {
             self.ended = true;
-            return Err(format!("is damaged: after {} valid entries, it has an invalid key or lease", self.entries));
+            return Err(format!(
+                "is damaged: after {} valid entries, the backup has an invalid key or lease",
+                self.entries
+            ));
         }
         self.entries += 1;
         Ok(())

@@ -37,18 +37,20 @@ pub(crate) fn warn_about_raised_revision(jump: RevisionJump, revision: Revision)
     if revision >= RevisionJump::FIRST_15_DIGIT_REVISION {
         return tracing::warn!(
             revision,
-            "the revision has more than 14 digits, which clients in Lua, such as APISIX, round: see `kv doctor`"
+            "the revision has more than 14 digits, so clients in Lua, such as APISIX, round it to a wrong value: \
+             see `kv doctor`"
         );
     }
     tracing::warn!(
         revision,
-        "the revision is raised. If clients have seen a higher one, as after a restore or recovery by version 0.3.0 \
-         (16 digits), restore again with --revision-floor set to that revision, or restart all clients"
+        "the revision is raised. Clients may have seen a still higher revision, because a restore or recovery by \
+         version 0.3.0 gave revisions of 16 digits. If so, restore again with --revision-floor set to that \
+         revision, or restart all clients"
     );
     if revision > RevisionJump::ticks_since_2025(unix_time_us()) {
         tracing::warn!(
-            "the revision is ahead of this host's clock. Until the clock catches up, another restore needs \
-             --revision-floor to stay above it"
+            "the revision is ahead of this host's clock, from which a restore derives its revision. Until the \
+             clock catches up, another restore needs --revision-floor to start above the current revision"
         );
     }
 }

@@ -158,7 +158,7 @@ impl HashedIdempotencyKey {
     /// a different request.
     fn replay_answer(&self, record: &WriteRecord, write: &mvcc::Write) -> Result<WriteResult, Error> {
         if record.request_checksum != self.request_checksum {
-            let why = "another request had the same idempotency key; this one was not carried out";
+            let why = "a different request has already used the same idempotency key; this request was not carried out";
             return Err(Rejection::IdempotencyKeyReused.because(why));
         }
         let key = write.key.clone();
@@ -178,7 +178,9 @@ fn busy_error() -> Error {
 /// submitted yet.
 fn as_definite_failure(error: Error) -> Error {
     match error {
-        Error::Unknown(..) => Error::read_failed("no answer in time while preparing to record the idempotency key"),
+        Error::Unknown(..) => {
+            Error::read_failed("the cluster gave no answer in time while preparing to record the idempotency key")
+        }
         _ => error,
     }
 }

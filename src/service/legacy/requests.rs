@@ -65,8 +65,8 @@ pub(crate) fn convert_legacy_reply(reply: Reply) -> Result<Arc<Returned>, Error>
             Ok(Arc::new(Returned { revision: REVISION_OF_LEGACY_WRITES, required, ..write_result_to_reply(answered) }))
         }
         _ => Err(Error::unknown_write_outcome(
-            "the operation was answered before the feature level was raised, and that reply cannot be converted \
-             to the new format",
+            "the operation was answered before the feature level was raised, and its stored reply cannot be \
+             converted to the new format, so the reply cannot be repeated",
         )),
     }
 }

@@ -21,7 +21,9 @@ use tokio::time::{Instant, sleep, sleep_until};
 const TIME_RESERVED_FOR_ANSWER: Duration = Duration::from_millis(50);
 
 fn parse_users(entry: &Entry) -> Result<Users, Error> {
-    Users::parse(&entry.val).map_err(|why| Error::Internal(format!("this node cannot read the users: {why}")))
+    Users::parse(&entry.val).map_err(|why| {
+        Error::Internal(format!("this node cannot read the users, because the stored user table is invalid: {why}"))
+    })
 }
 
 /// Applies `change` to `users`. Returns the account that was added or changed, if any.
@@ -112,7 +114,7 @@ impl Legacy {
                 Ok(Done::Applied(Reply::Written(_))) if Instant::now() < context.deadline => {}
                 Ok(Done::Applied(Reply::Written(_))) => {
                     return Err(Error::read_failed(
-                        "the users were not changed: concurrent changes kept interfering until the timeout. Try again",
+                        "the users were not changed: other requests kept changing the user table until this request timed out. Try again",
                     )
                     .into());
                 }

@@ -20,7 +20,8 @@ macro_rules! with_check_status {
             ),
             None if DIGEST_MATCHES_RECORD => concat!(
                 $($before,)* env!("PAXOS_PROTOCOL_NAME"),
-                ": NOT checked as far as this binary can tell: it doesn't know whether `overflow-checks` is on"
+                ": NOT checked as far as this binary can tell: the binary doesn't know whether it was built with \
+                 `overflow-checks` on"
             ),
             Some(true) if DIGEST_MATCHES_RECORD => concat!(
                 $($before,)* env!("PAXOS_PROTOCOL_TOLD"), compiler_flags::changed_dependencies_note!(paxos_model)

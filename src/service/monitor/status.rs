@@ -174,28 +174,30 @@ impl Monitor {
     pub(crate) async fn ready(&self, context: &Context<'_>) -> Result<(), Error> {
         if context.caller.has_token() {
             self.gate.authorize(context, &Required::User, Consistency::Local).await?;
-            let readiness = self.readiness(context).await;
+            let readiness = self.evaluate_readiness(context).await;
             self.gate.authorize(context, &Required::User, Consistency::Local).await?;
             return readiness;
         }
-        let Err(error) = self.readiness(context).await else { return Ok(()) };
+        let Err(error) = self.evaluate_readiness(context).await else { return Ok(()) };
         let may_know = self.auth.local_users().is_some_and(|users| {
             !users.are_enforced() || context.caller.has_credentials() && context.caller.identify(&users).is_ok()
         });
         Err(if may_know { error } else { Unavailable::NotReady.because("not ready") })
     }
 
-    async fn readiness(&self, context: &Context<'_>) -> Result<(), Error> {
+    async fn evaluate_readiness(&self, context: &Context<'_>) -> Result<(), Error> {
         let confirmed = self.node.barrier(context.deadline, Consistency::Linearizable).await;
         // Peers can repair a damaged data directory only after its disk ID is registered in the
         // log. Report "not ready" until then, so that a rolling restart waits for the registration.
         if confirmed.is_ok() && timeout_at(context.deadline, self.gate.until_registered()).await.is_err() {
-            return Err(Unavailable::NotReady.because("the node is registering its data directory in the log"));
+            return Err(Unavailable::NotReady
+                .because("the node is registering its data directory's disk ID in the replicated log"));
         }
-        let peers: Vec<String> = self.refused_by().iter().map(|peer| format!("node {peer}")).collect();
+        let peers: Vec<String> = self.peers_refusing_disk_id().iter().map(|peer| format!("node {peer}")).collect();
         let refused = (!peers.is_empty()).then(|| {
             format!(
-                "the store of this node is refused by {}, because it is not the data directory that this node had \
+                "the data directory of this node is refused by {}, because its disk ID is not \
+                 the one that this node had \
                  before. See /status on those nodes for the remedy",
                 peers.join(" and ")
             )
@@ -253,7 +255,7 @@ impl Monitor {
                 cluster_id: self.cluster_id(),
                 health_samples: probed.map(|()| self.sampler.health_samples()),
                 refuses: self.node.deployment.refused_stores.of_peers(self.node.about.node),
-                refused_by: self.refused_by(),
+                refused_by: self.peers_refusing_disk_id(),
                 removed: self.node.is_removed(),
                 fenced: self.node.fenced().map(|why| others.append_cluster_summaries(&why).into()),
                 other_clusters: others.nodes(),
@@ -440,7 +442,7 @@ impl Monitor {
 
     /// Returns the peers that refuse this node because its data directory is not the one that they
     /// expect. Omits peers that were never started in this cluster.
-    fn refused_by(&self) -> Vec<u64> {
+    fn peers_refusing_disk_id(&self) -> Vec<u64> {
         self.node
             .deployment
             .refused_stores

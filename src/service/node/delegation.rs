@@ -55,7 +55,7 @@ impl Node {
             if !is_behind {
                 sleep(late).await;
             }
-            self.delegate(context, &command, &mut has_delegated).await
+            self.forward_until_leader_replies(context, &command, &mut has_delegated).await
         };
         let reply = tokio::select! {
             reply = proposed => reply,
@@ -66,7 +66,12 @@ impl Node {
 
     /// Sends `command` to the current leader, and again to each new one, until a leader replies.
     /// Sets `has_sent` once the command was sent.
-    async fn delegate(&self, context: &Context<'_>, command: &Command, has_sent: &mut bool) -> Reply {
+    async fn forward_until_leader_replies(
+        &self,
+        context: &Context<'_>,
+        command: &Command,
+        has_sent: &mut bool,
+    ) -> Reply {
         loop {
             if let Some(leader) = self.remote_leader().filter(|_| self.check_serving().is_ok())
                 && let Some(reply) = self.link.machine.delegate(leader, context.session_operation(), command.clone())

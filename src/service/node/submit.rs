@@ -80,7 +80,7 @@ impl Node {
     fn node_removed_message(&self) -> String {
         let all = self.members.all().into_iter().filter(|(node, _)| *node != self.about.node);
         let others: Vec<String> = all.map(|(_, member)| member.store).filter(|address| !address.is_empty()).collect();
-        let why = "this node was removed from the cluster: ask another one";
+        let why = "this node was removed from the cluster: ask another node";
         if others.is_empty() { why.into() } else { format!("{why}, such as {}", others.join(", ")) }
     }
 

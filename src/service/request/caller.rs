@@ -153,7 +153,7 @@ impl Caller {
                 return Err(Rejection::UnknownCaller.because("no user has this token"));
             }
             (Err(_), mvcc::Caller::Certificate(name)) => {
-                let why = format!("the certificate names {name:?}, but there is no such user");
+                let why = format!("the client certificate names {name:?}, but there is no such user");
                 return Err(Rejection::UnknownCaller.because(why));
             }
             (Err(error), _) => return Err(error.into()),

@@ -148,7 +148,9 @@ impl Error {
     /// store is full and the replica restarts from its saved state. Clients may already have seen a
     /// newer state.
     pub(crate) fn restarted() -> Error {
-        Unavailable::NoAnswer.because("the replica has restarted because its store is full; try another node")
+        Unavailable::NoAnswer.because(
+            "this node's replica has restarted from its saved state because its store is full; try another node",
+        )
     }
 
     /// Returns the error for a write whose condition does not hold for `record`.
@@ -180,8 +182,8 @@ impl Error {
     /// Returns the error for a client that reuses a sequence number of its session. The session has
     /// already cached a reply under that number, for a different kind of request.
     pub(crate) fn sequence_number_reused() -> Error {
-        let why =
-            "the session already used this sequence number for another kind of request; this one was not carried out";
+        let why = "the session already used this sequence number for another kind of request; the new request was not \
+             carried out";
         Rejection::IdempotencyKeyReused.because(why)
     }
 
@@ -232,15 +234,16 @@ impl From<Uncertainty> for Error {
             Uncertainty::SessionExpired => {
                 Unknown::SessionLost.because("the session is not open: it has ended or never existed")
             }
-            Uncertainty::Acknowledged => {
-                Unknown::Acknowledged.because("the operation was already acknowledged, so its response was discarded")
-            }
-            Uncertainty::BeyondWindow => {
-                Unknown::SequenceAhead.because("the sequence number is too far ahead of the last acknowledged one")
-            }
+            Uncertainty::Acknowledged => Unknown::Acknowledged
+                .because("the client has already acknowledged this operation, so the stored response was discarded"),
+            Uncertainty::BeyondWindow => Unknown::SequenceAhead.because(
+                "the request's sequence number is too far ahead of the last one that the session acknowledged",
+            ),
             Uncertainty::Superseded => Error::Unknown(
                 Unknown::Superseded,
-                "the operation was retried, and the retry gets the response; the outcome is unknown here".into(),
+                "the operation was sent again, and only the newer request gets the response; the outcome is unknown \
+                 for this request"
+                    .into(),
             ),
         }
     }

@@ -22,7 +22,7 @@ impl UserChangeOutcome {
         match self {
             UserChangeOutcome::Done => Ok(()),
             UserChangeOutcome::Pending => Err(Error::unknown_write_outcome(
-                "the change was applied, but may take another second to reach the other nodes",
+                "the change to users or permissions was applied, but may take another second to reach the other nodes",
             )),
             UserChangeOutcome::Unknown(error) => Err(error),
         }

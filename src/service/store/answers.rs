@@ -226,8 +226,12 @@ impl Store {
         let is_small = bytes <= 2 * INLINE_READ_KEYS_MAX * size_of::<Record>();
         let share = sort_memory_bytes_max(self.node.memory()) as usize / 2;
         let permits = if is_small { 0 } else { permits_for_bytes(bytes, share) };
-        let timed_out =
-            |_| Error::read_failed("timed out waiting for memory to sort the results, which other requests are using");
+        let timed_out = |_| {
+            Error::read_failed(
+                "timed out waiting for memory to sort the results: other requests are using the \
+                 memory reserved for sorting",
+            )
+        };
         let memory = match permits {
             0 => None,
             _ => {

@@ -82,7 +82,7 @@ impl Store {
     ) -> Result<T, Error> {
         let semaphore = self.scan_semaphore_for(context.caller.address);
         let permits = async { (semaphore.acquire_owned().await, self.scans.clone().acquire_owned().await) };
-        let timed_out = |_| Error::read_failed("timed out waiting for other large reads to finish");
+        let timed_out = |_| Error::read_failed("this read timed out waiting for other large reads to finish");
         let permit = timeout_at(context.latest_deadline(), permits).await.map_err(timed_out)?;
         let state = self.node.applied_state(context.latest_deadline(), slot).await?;
         let caller = context.caller.to_store_caller();

@@ -97,7 +97,7 @@ impl Store {
             format!("this node has too little memory to delete {keys} keys at once: delete up to {advised} at a time");
         let why = why + ", where a long key counts as several keys";
         // Also log the advice, because clients of the etcd API get only etcd's fixed error text.
-        log_throttle::warn("a delete is refused for lack of memory", "deletion", &why);
+        log_throttle::warn("a delete is refused for lack of memory on this node", "deletion", &why);
         Err(Unavailable::StoreFull.because(format!("{why}; the request was not carried out")))
     }
 }

@@ -45,7 +45,7 @@ impl Store {
         let read = move |store: &Mvcc, caller: &Caller| -> Result<_, Error> {
             store.authorize(caller, &required)?;
             store.check_no_unfinished_restore()?;
-            Ok(AtRevision { revision: store.revision(), repeated: false, value: usage(store, &prefix) })
+            Ok(AtRevision { revision: store.revision(), repeated: false, value: sum_usage_by_folder(store, &prefix) })
         };
         let slot = self.node.barrier(context.deadline, consistency).await?;
         self.scan(context, slot, read).await?
@@ -61,7 +61,7 @@ impl Usage {
 
 /// Sums the sizes of the keys below `prefix`, by folder. The keys are visited in sorted order, so
 /// all keys of a folder are adjacent.
-fn usage(store: &Mvcc, prefix: &[u8]) -> Usage {
+fn sum_usage_by_folder(store: &Mvcc, prefix: &[u8]) -> Usage {
     let mut usage = Usage::default();
     let keys = KeyRange::prefix(prefix);
     for record in store.records(&keys) {

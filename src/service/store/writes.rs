@@ -21,7 +21,7 @@ impl Store {
                 .because(format!("the value is {length} bytes long, but the maximum is {VALUE_MAX}")));
         }
         if ver.is_some_and(|ver| ver > VERSION_MAX) {
-            return Err(Error::invalid(format!("ver may be at most {VERSION_MAX}")));
+            return Err(Error::invalid(format!("the version in the field ver may be at most {VERSION_MAX}")));
         }
         if context.session.is_some() && condition.is_some() && idempotency_key.is_none() {
             let why = "a write in a session cannot have a condition: give the version to write in `ver` instead";

@@ -71,7 +71,7 @@ impl KeyWatch {
 
 impl Drop for KeyWatch {
     fn drop(&mut self) {
-        let mut registry = self.watches.registry();
+        let mut registry = self.watches.lock_watched_keys();
         // Drop this watch's receiver, by overwriting it with a dummy, while the registry is locked.
         // Otherwise two watches of one key that end concurrently could each still count the other's
         // receiver, and neither would remove the key from the registry.
@@ -83,13 +83,13 @@ impl Drop for KeyWatch {
 }
 
 impl KeyWatches {
-    fn registry(&self) -> MutexGuard<'_, WatchedKeys> {
+    fn lock_watched_keys(&self) -> MutexGuard<'_, WatchedKeys> {
         self.registry.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Starts watching `key`. Read the key after this call, so that no change is missed.
     pub(super) fn watch(self: &Arc<Self>, key: &Bytes) -> KeyWatch {
-        let mut registry = self.registry();
+        let mut registry = self.lock_watched_keys();
         let changes = match registry.keys.get(key) {
             Some(sender) => sender.subscribe(),
             None => {
@@ -110,7 +110,7 @@ impl KeyWatches {
             // Subscribe to applied states only while some request is waiting.
             let mut states = node.states();
             let mut latest: Option<State> = None;
-            while !self.registry().keys.is_empty() {
+            while !self.lock_watched_keys().keys.is_empty() {
                 let state = tokio::select! {
                     state = states.next() => state,
                     () = self.added.notified(), if latest.is_some() => latest.clone(),
@@ -130,7 +130,7 @@ impl KeyWatches {
         let applied = executor.applied;
         let changes = before.into_iter().flat_map(|before| machine.changes(before));
         let changes: Vec<(ItemKey, Option<Item>)> = changes.take(DIFFED_KEYS_MAX).collect();
-        let mut registry = self.registry();
+        let mut registry = self.lock_watched_keys();
         let mut changed = std::mem::take(&mut registry.new);
         // Wake all watchers in two cases in which the diff may miss a changed key. First, the
         // version that absent keys report (the floor) has risen, which changes every absent key.
@@ -203,9 +203,9 @@ mod tests {
             "an absent key must get the raised version"
         );
         drop((a, b, c));
-        assert_eq!(watches.registry().keys.len(), 1);
+        assert_eq!(watches.lock_watched_keys().keys.len(), 1);
         assert_eq!(also_a.changed_since(2).now_or_never().map(|seen| seen.found.record.ver), Some(1));
         drop(also_a);
-        assert!(watches.registry().keys.is_empty());
+        assert!(watches.lock_watched_keys().keys.is_empty());
     }
 }

@@ -165,7 +165,9 @@ impl WatcherRegistry {
         match self.dispatcher.resume(number, caller, cursor).zip(self.watchers.get(&number)) {
             Some((poll, entry)) => entry.ended.clone().map_or(Ok(poll), Err),
             None => Err(Error::Internal(
-                "cannot read the watch's events: it is not registered, or has no applied state to read from".into(),
+                "cannot read the watch's events: the watcher is not registered, or the node has no applied state \
+                 to read from"
+                    .into(),
             )),
         }
     }

@@ -137,7 +137,8 @@ impl Watches {
     pub(super) fn validate(&self, keys: &KeyRange) -> Result<(), Error> {
         Read::Range(Range::of(keys.clone())).validate_within(self.node.request_limits())?;
         if !keys.contains(&keys.key) {
-            return Err(Rejection::InvalidKey.because("the range is empty: its end must sort after its first key"));
+            return Err(Rejection::InvalidKey
+                .because("the range is empty: the end of the watched key range must sort after its first key"));
         }
         Ok(())
     }

@@ -167,7 +167,9 @@ fn a_lost_disk_is_replaced_in_a_cluster_with_users() {
     std::fs::remove_dir_all(cluster.data(2)).expect("its disk is gone");
     for number in ["0", "1"] {
         assert!(cluster.terminate(number.parse().unwrap()).success());
-        assert!(node(&cluster, &["replace", "config.json", number, "2"]).contains("will accept the next store"));
+        assert!(
+            node(&cluster, &["replace", "config.json", number, "2"]).contains("will accept the next data directory")
+        );
         cluster.start(number.parse().unwrap());
         let url = format!("http://{}/readyz", cluster.http_addresses[number.parse::<usize>().unwrap()]);
         until("the node to be ready", || (ask(&url, "GET", &token, "").status == 200).then_some(()));

@@ -39,7 +39,7 @@ fn a_node_with_an_empty_disk_keeps_its_number_at_level_0_or_with_two_voters() {
     let (mut hosts, why) = with_an_empty_disk(Node, 3, &[("initial_feature_level", json!(0))]);
     hosts.put(0, "probe", "1");
     assert!(hosts.run_failing(quoted_commands(&why, REPLACE)[0]).contains("run the `node replace` commands"));
-    hosts.follow_advice_at_each_host(1, &why, "If it has feature level 0");
+    hosts.follow_advice_at_each_host(1, &why, "If the cluster has feature level 0");
     hosts.assert_data_is_served(0..3);
 
     let (mut hosts, why) = with_an_empty_disk(Node, 2, &[]);
@@ -133,7 +133,7 @@ fn a_removed_node_comes_back() {
         } else {
             hosts.fence("Removed", 1)
         };
-        hosts.follow_advice(1, &why, "If you want to add it again");
+        hosts.follow_advice(1, &why, "If you want to add this node again");
         hosts.assert_data_is_served(0..3);
     }
 }

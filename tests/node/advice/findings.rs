@@ -26,7 +26,11 @@ fn with_two_clusters(binary: Binary, Owners { majority, minority }: Owners) -> (
     hosts.start([2]);
     hosts.put(0, "probe", "1");
     let [_, found] = [0, 2].map(|asked| {
-        let found = hosts.finding("two_clusters", asked, "the serving cluster differs from the one stored at node 2");
+        let found = hosts.finding(
+            "two_clusters",
+            asked,
+            "the cluster that serves clients is not the cluster whose data is stored at node 2",
+        );
         let all = hosts.doctor(asked)["findings"].to_string();
         assert!(["no_quorum", "is silent", "is fenced"].iter().all(|words| !all.contains(words)), "{all}");
         found
@@ -44,13 +48,13 @@ fn with_two_clusters(binary: Binary, Owners { majority, minority }: Owners) -> (
 
 fn a_foreign_disk_is_replaced(binary: Binary) {
     let (mut hosts, advice) = with_two_clusters(binary, Owners { majority: "real", minority: "trial" });
-    hosts.follow_advice(2, &advice, "start node 2 on this cluster's disk, or if that is lost");
+    hosts.follow_advice(2, &advice, "start node 2 on this cluster's disk, or if that disk is lost");
     hosts.assert_data_is_served(0..3);
 }
 
 fn the_data_of_a_minority_is_recovered(binary: Binary) {
     let (mut hosts, advice) = with_two_clusters(binary, Owners { majority: "empty", minority: "real" });
-    let recovered = hosts.recover(quoted_commands(&advice, "only if most of these are lost")[0]);
+    let recovered = hosts.recover(quoted_commands(&advice, "only if most of those members are lost")[0]);
     hosts.assert_data_is_served(recovered);
 }
 

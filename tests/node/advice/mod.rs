@@ -12,14 +12,14 @@ use std::fs;
 /// The name of each reason for fencing, and a fragment of its message. The last three are not
 /// variants of `Fence`.
 const FENCES: [(&str, &str); 9] = [
-    ("OtherStore", "knows another store under its number"),
+    ("OtherStore", "knows this node's ID with a different data directory"),
     ("SecondCluster", "bootstrapped a second cluster"),
     ("Copy", "runs on a copy"),
     ("Removed", "was removed"),
-    ("Damaged", "its store is damaged"),
-    ("Succeeded", "has replaced its cluster"),
+    ("Damaged", "this node's store is damaged"),
+    ("Succeeded", "has replaced this node's cluster"),
     ("awaits init", "--require-init"),
-    ("pauses", "It pauses"),
+    ("pauses", "This node pauses"),
     ("restored", "waits with its restored snapshot"),
 ];
 

@@ -122,7 +122,10 @@ fn node_replace_is_refused_where_it_would_have_no_effect() {
     let (status, printed) = replace(&cluster, "0", "1");
     assert!(status == Some(1) && printed.contains("in use"), "a node that runs would not notice: {printed}");
     assert!(cluster.terminate(0).success());
-    assert_eq!(replace(&cluster, "0", "1"), (Some(0), "node 0 knew no store of node 1\n".into()));
+    assert_eq!(
+        replace(&cluster, "0", "1"),
+        (Some(0), "node 0 had recorded no disk ID for node 1, so there is nothing to replace\n".into())
+    );
     let (status, printed) = replace(&cluster, "0", "3");
     assert!(status == Some(1) && printed.contains("no node 3"), "{printed}");
     let (status, printed) = replace(&cluster, "0", "0");

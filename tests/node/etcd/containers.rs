@@ -79,7 +79,7 @@ fn members_that_have_lost_their_disks_do_not_bootstrap_again() {
     members.until_ready(1);
     assert!(members.has_key(1, "old"));
     assert_refused(members.with_marker(0, &list), "has already been bootstrapped");
-    assert_refused(members.command(0, &list, &["--bootstrap-once=unmounted/m0"]), "its directory does not exist");
+    assert_refused(members.command(0, &list, &["--bootstrap-once=unmounted/m0"]), "directory does not exist");
 
     let address = members.peers[0].trim_start_matches("http://");
     let (status, _, advice) = kv(&members.cluster.http_addresses[1..], &["member", "replace", "0", address]);

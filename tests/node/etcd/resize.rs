@@ -145,6 +145,6 @@ fn a_node_that_could_not_load_its_store_loads_it_when_the_limit_is_raised() {
     node.until_memory("stays_out", true);
 
     node.set_limit(1024);
-    node.until_logged("loads its store again");
+    node.until_logged("loads its data directory again");
     until("the data", || node.cluster.get(0, "k39").filter(|answer| answer.status == 200));
 }

@@ -53,7 +53,9 @@ fn old_nodes_that_return_are_fenced_and_the_old_command_line_starts_nothing() {
     let recovered = start(&cluster, &command);
     write(&cluster, 0, "new");
     (1..3).for_each(|node| cluster.start(node));
-    (1..3).for_each(|node| assert!(until_fenced(&cluster, node).contains("`node recover` has replaced its cluster")));
+    (1..3).for_each(|node| {
+        assert!(until_fenced(&cluster, node).contains("`node recover` has replaced this node's cluster"))
+    });
     drop(recovered);
     cluster.kill(1);
     cluster.start(1);

@@ -534,7 +534,12 @@ fn the_initial_member_is_replaced_at_a_node_that_joined_later() {
         replace(&cluster, &["config.json", "1", "0"], 1, "name its data directory");
         replace(&cluster, &["data/node1", "2", "0"], 1, "the data of node 1");
         replace(&cluster, &["data/node1", "1", "3"], 1, "node 3 is not a member");
-        replace(&cluster, &["data/node1", "1", "0", "--config", "config.json"], 0, "will accept the next store");
+        replace(
+            &cluster,
+            &["data/node1", "1", "0", "--config", "config.json"],
+            0,
+            "will accept the next data directory",
+        );
         cluster.start(1);
         cluster.start_with(0, &["--require-init"]);
         assert_healthy(&cluster, &[0, 1], "answered");

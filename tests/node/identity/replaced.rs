@@ -38,7 +38,10 @@ fn assert_write_is_readable_everywhere(cluster: &Cluster) {
 fn a_new_disk_cannot_vote_until_the_admitting_node_has_all_writes() {
     let mut cluster = with_a_write_that_one_node_has(3);
     let (status, output) = replace(&cluster, &["1", "2"]);
-    assert_eq!((status, output.as_str()), (Some(0), "node 1 will accept the next store with which node 2 connects\n"));
+    assert_eq!(
+        (status, output.as_str()),
+        (Some(0), "node 1 will accept the next data directory with which node 2 connects\n")
+    );
     cluster.kill(0);
     cluster.start(1);
     cluster.start(2);

@@ -88,7 +88,7 @@ fn a_directory_restores_its_newest_backup_unless_that_is_empty() {
     assert_eq!(kv(&new.http_addresses, &["backup", "--into", into]).0, 0);
     let [_, newer, empty] = names_in(&directory).try_into().expect("three backups");
     let (status, _, err) = kv(&new.http_addresses, &["restore", into]);
-    assert!(status == 1 && err.contains(&format!("The newest one with keys is {newer}")), "{status}: {err}");
+    assert!(status == 1 && err.contains(&format!("The newest backup with keys is {newer}")), "{status}: {err}");
 
     fs::remove_file(directory.join(empty)).unwrap();
     let (status, _, err) = kv(&new.http_addresses, &["restore", "--resume", into]);

@@ -80,9 +80,9 @@ fn an_error_is_one_line_with_the_table_the_mutant_and_the_cause() {
         (twice.clone(), ": mutant `bug`: two edits change line 6 of acceptor.rs"),
         (edit_toml("a", "b") + &twice, ": mutant `bug`: give either `find` and `replace`, or"),
         ("find = 'return'".into(), ": mutant `bug`: give either"),
-        (elsewhere("gone.rs"), ": mutant `bug`: there is no gone.rs"),
+        (elsewhere("gone.rs"), ": mutant `bug`: there is no source file gone.rs"),
         (elsewhere("../other.rs"), ": mutant `bug`: `file` must be a path from the root"),
-        (second, ": mutant `bug`: mutants/replica/a.toml has this name too"),
+        (second, ": mutant `bug`: a mutant in mutants/replica/a.toml has this name too"),
         ("scop = 'a'".into(), ":6: unknown field `scop`"),
     ] {
         let error = apply_first_mutant(&(TABLE_HEADER.to_owned() + &keys)).unwrap_err();

@@ -18,7 +18,7 @@ pub(crate) async fn connect(peer: SocketAddr, source: Option<IpAddr>) -> io::Res
         // `source` is not an address of this host. That happens behind NAT, where the node's
         // advertised address belongs to the gateway. Connect from the default address instead.
         Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => {
-            let why = format_args!("this host does not have the address {source}");
+            let why = format_args!("this host does not have the address {source} on any network interface");
             log_throttle::warn(
                 "connections to peers use the system's default source address instead of the configured one",
                 "source",

@@ -99,7 +99,7 @@ impl NodeSockets {
                     Err(ListenError::AddressMissing(why) | ListenError::Unresolved(why)) => why,
                 };
                 if logged.as_ref().is_none_or(|(last, at)| *last != why || at.elapsed() > LISTEN_FAILURE_LOG_INTERVAL) {
-                    tracing::warn!(%why, "cannot listen yet; trying again");
+                    tracing::warn!(%why, "this node cannot listen yet on a configured address; trying again");
                     logged = Some((why, Instant::now()));
                 }
                 sleep(pause).await;
@@ -212,7 +212,7 @@ async fn try_bind_node_sockets(config: &Options, index: usize) -> Result<NodeSoc
             PeerLocation::Elsewhere => {
                 if !rpc.name_resolves_to_loopback() && rpc.advertises_loopback() {
                     tracing::warn!(
-                        "{}: no other host reaches {}, and a peer is on another host. Replace this loopback address with one that the peer can reach",
+                        "{}: no other host reaches {}, but a peer on another host must connect to this node. Replace this loopback address with one that the peer can reach",
                         rpc.field,
                         rpc.text
                     );

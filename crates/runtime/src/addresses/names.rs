@@ -43,7 +43,7 @@ impl HostName {
         let text = &self.text;
         let look_up = self.look_up.get_or_insert_with(|| tokio::spawn(all_addresses(text.clone())));
         let why = match timeout(time_limit, look_up).await {
-            Err(_) => "the name server does not answer".into(),
+            Err(_) => "the name server does not answer the DNS lookup in time".into(),
             Ok(ended) => {
                 self.look_up = None;
                 match ended.unwrap_or_else(|error| Err(io::Error::other(error))) {

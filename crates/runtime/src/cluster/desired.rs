@@ -62,7 +62,7 @@ fn members_of(settings: &Settings) -> Members {
 fn address_conflict(node: Id, known: &Registration, new: &Registration) -> Option<Step> {
     let is_known = !new.http.is_empty() && [&known.http, &known.rpc].contains(&&new.http);
     let address = if is_known { &new.http } else { Some(&new.rpc).filter(|rpc| **rpc == known.http)? };
-    Some(Step::Refused(format!("node {} has {address} already", usize::from(node))))
+    Some(Step::Refused(format!("node {} has {address} as its address already", usize::from(node))))
 }
 
 /// Whether `known` is the registration of a member that was added to replace `node`. Such a member
@@ -77,7 +77,7 @@ fn register(settings: &Settings, node: Id, registration: Registration) -> Step {
 
 impl Desired {
     /// Returns the existing member that the request is about.
-    fn member(&self) -> Option<Id> {
+    fn affected_member(&self) -> Option<Id> {
         match *self {
             Desired::Add { .. } => None,
             Desired::Votes(node) | Desired::Learns(node) | Desired::Gone(node) | Desired::At { node, .. } => Some(node),
@@ -96,7 +96,7 @@ impl Desired {
         let members = members_of(settings);
         let registration = |node| settings.registration(node).cloned().unwrap_or_default();
 
-        if let Some(node) = self.member().filter(|node| !members.contains_key(node)) {
+        if let Some(node) = self.affected_member().filter(|node| !members.contains_key(node)) {
             let number = usize::from(node);
             return match self {
                 _ if !settings.has_had(node) => Step::Refused(format!("there is no node {number}")),
@@ -150,7 +150,9 @@ impl Desired {
                 let taken = others.find_map(|(other, theirs)| {
                     let is_theirs =
                         moved.rpc != known.rpc && moved.rpc == theirs.rpc && !is_replacement_of(*node, theirs);
-                    let taken = || Step::Refused(format!("node {} has {} already", usize::from(*other), moved.rpc));
+                    let taken = || {
+                        Step::Refused(format!("node {} has {} as its address already", usize::from(*other), moved.rpc))
+                    };
                     address_conflict(*other, theirs, &moved).or_else(|| is_theirs.then(taken))
                 });
                 match taken {
@@ -205,7 +207,7 @@ impl Desired {
             if let Some((other, _)) = registered_members().find(replaces) {
                 let other = usize::from(*other);
                 return Step::Refused(format!(
-                    "node {other} is already replacing node {number}; `{}` cancels that",
+                    "node {other} is already replacing node {number}; `{}` cancels that replacement",
                     removal(other)
                 ));
             }
@@ -215,7 +217,8 @@ impl Desired {
                 (Some(Role::Voter), None) if promotion == Promotion::Votes => Step::Done(*node),
                 (Some(Role::Voter), _) => already_votes(*node),
                 _ if matches!(known.promotion, Promotion::Replaces(_)) => Step::Refused(format!(
-                    "node {0} has this address, and is already replacing another node; `{1}` cancels that",
+                    "node {0} has this address, and is already replacing another node; `{1}` cancels that \
+                     replacement",
                     usize::from(*node),
                     removal(usize::from(*node))
                 )),
@@ -252,7 +255,7 @@ impl Desired {
             Desired::Votes(_) | Desired::At { .. } => {}
         }
         if !members.values().any(|role| *role == Role::Voter) {
-            return Step::Refused("it is the only node that votes".into());
+            return Step::Refused("this change would leave no voter: the member is the only node that votes".into());
         }
         if !is_complete {
             return Step::Wait;
@@ -268,7 +271,7 @@ impl Desired {
         let is_pending = |(node, known): &&(Id, Registration)| {
             members.get(node) == Some(&Role::Learner)
                 && known.promotion != Promotion::Never
-                && self.member() != Some(*node)
+                && self.affected_member() != Some(*node)
         };
         settings.registered.iter().filter(is_pending).map(|(node, _)| usize::from(*node) as u64).collect()
     }

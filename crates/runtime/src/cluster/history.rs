@@ -62,7 +62,7 @@ struct CompactionAttempt {
 impl CompactionThrottle {
     /// Returns whether this node may propose a compaction to free disk space at `now`.
     /// `current_keys_disk_bytes` is the size of the current keys.
-    fn allow(&mut self, is_full_follower: bool, current_keys_disk_bytes: u64, now: Instant) -> bool {
+    fn try_admit_compaction(&mut self, is_full_follower: bool, current_keys_disk_bytes: u64, now: Instant) -> bool {
         self.0.take_if(|last| {
             !is_full_follower
                 || current_keys_disk_bytes < last.current_keys_disk_bytes
@@ -187,7 +187,7 @@ impl Policy {
         let is_tight = is_full || reserve.is_some_and(|reserve| reserve.is_tight);
         let is_full_follower = is_full && !self.is_leader;
         // Compacting cannot help a follower whose store is too small even for the current keys.
-        let may_help = self.throttle.allow(is_full_follower, store.current_keys_disk_bytes(), now)
+        let may_help = self.throttle.try_admit_compaction(is_full_follower, store.current_keys_disk_bytes(), now)
             && !(is_full_follower && store.current_keys_disk_bytes() > usage.limit);
         let last = self.earlier_revision.replace(store.revision()).filter(|_| may_help && store.history_bytes() > 0)?;
         let lacks_disk = is_tight && (usage.limit < self.store_bytes_max || !usage.is_nearly_full());
@@ -268,7 +268,10 @@ pub async fn run(node: &NodeHandle<Mvcc>, mut policy: Policy, limits: Limits) ->
             if let (true, Maintenance::Trim(revision), Some(shortage)) = (is_applied, command, shortage) {
                 node.health_samples().record_forced_compaction(revision, shortage == ResourceShortage::Memory);
                 if shortage == ResourceShortage::Space {
-                    tracing::info!(revision, "the store is nearly full: compacted the history");
+                    tracing::info!(
+                        revision,
+                        "the store is nearly full: compacted the history of old revisions to free space"
+                    );
                 }
             }
         }
@@ -286,8 +289,9 @@ mod tests {
         let start = Instant::now();
         let steps =
             [(true, 9, 0), (true, 9, 6), (true, 12, 7), (true, 8, 8), (true, 8, 14), (true, 8, 308), (false, 8, 320)];
-        let allowed =
-            steps.map(|(is_full, bytes, seconds)| throttle.allow(is_full, bytes, start + Duration::from_secs(seconds)));
+        let allowed = steps.map(|(is_full, bytes, seconds)| {
+            throttle.try_admit_compaction(is_full, bytes, start + Duration::from_secs(seconds))
+        });
         assert_eq!(allowed, [true, false, false, true, false, true, true]);
     }
 }

@@ -76,13 +76,13 @@ impl CounterSamples {
         limits: &Limits,
     ) -> Option<u64> {
         let time = limits.session_timeout?;
-        self.record(now, present, CounterSamples::sample_interval(time));
+        self.record_sample_if_due(now, present, CounterSamples::sample_interval(time));
         self.value_at_age(now, time)
     }
 
     /// Records `applied` as a new sample, unless less time than `step` has passed since the
     /// previous sample.
-    fn record(&mut self, now: Instant, applied: Slot, step: Duration) {
+    fn record_sample_if_due(&mut self, now: Instant, applied: Slot, step: Duration) {
         if self.0.back().is_none_or(|(at, _)| now.duration_since(*at) >= step) {
             self.0.push_back((now, applied));
         }
@@ -271,7 +271,7 @@ mod tests {
         let mut samples = CounterSamples::default();
         for ms in 0..100_000 {
             let now = begin + Duration::from_millis(ms);
-            samples.record(now, ms, second);
+            samples.record_sample_if_due(now, ms, second);
             let ago = samples.value_at_age(now, 16 * second);
             assert_eq!(ago, (ms >= 16_000).then(|| ms / 1000 * 1000 - 16_000), "at {ms}");
             assert!(samples.0.len() <= 18, "{}", samples.0.len());

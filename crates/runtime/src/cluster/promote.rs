@@ -76,7 +76,7 @@ pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, book: Arc<AddressBook>, 
                 failed_attempts = if is_done { 0 } else { failed_attempts + 1 };
                 if is_done {
                     let nodes: Vec<usize> = ready.into_iter().map(usize::from).collect();
-                    tracing::info!(?nodes, "learners have caught up, and vote from now on");
+                    tracing::info!(?nodes, "learners have caught up with the log, and vote from now on");
                 }
             }
         }

@@ -95,7 +95,9 @@ impl Repair {
         let loaded =
             loaded.and_then(|_| damage_in_disk_ids.map_or(Ok(()), |why| Err(OpenError::Damaged(data.clone(), why))));
         if loaded.is_ok() {
-            return Err(format!("{cause}. But a second check found no damage: start the node again"));
+            return Err(format!(
+                "{cause}. But a second check of the data directory found no damage: start the node again"
+            ));
         }
         let identity = identity.map_err(|why| advise_replacement(&format!(". {}", explain_no_repair(why))))?;
         let (Err(OpenError::Damaged(_, why)), Ok(lock)) = (loaded, lock(data)) else {
@@ -153,8 +155,8 @@ pub(crate) fn finish<M: Hosted>(config: &Options, index: usize, number: u64, joi
     let path = data.join(set_aside::DIRECTORY);
     tracing::warn!(
         path = %path.display(),
-        "the damaged files are set aside. Once this node has caught up and votes again, move them out of the data \
-         directory"
+        "the damaged files are set aside. Once this node has caught up and votes again, move those files out of \
+         the data directory"
     );
     Ok(())
 }
@@ -173,12 +175,12 @@ fn explain_no_repair(why: RepairObstacle) -> String {
              check the disk, move that subdirectory out of the data directory, and start the node again"
         }
         RepairObstacle::NewVersion => {
-            "this version has never opened the store, so it may be wrong about the damage. First try to start the \
-             node with the version that it ran before"
+            "this version of the program has never opened the store, so it may mistake an intact store for a \
+             damaged one. First try to start the node with the version that it ran before"
         }
         RepairObstacle::NoSpace => {
-            "the disk has no space for a second store. To allow a repair, free some space and start the \
-             node again"
+            "the disk has no space for a second store next to the damaged one. To allow a repair, free some space \
+             and start the node again"
         }
     };
     format!("The peers do not repair this node, because {why}")

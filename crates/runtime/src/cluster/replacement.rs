@@ -43,8 +43,9 @@ pub(crate) async fn run<M: Hosted>(pins: Arc<Pins>, node: NodeHandle<M>) {
                 admit_replacement_disk(peer, store, barrier, &pins, &node).await;
             } else {
                 let why = format_args!(
-                    "node {peer} was replaced and is back, and must wait until this node reaches a majority of the \
-                     others. If those nodes are lost for good, stop this node and run `node recover`"
+                    "node {peer} was replaced and is back, but its new disk cannot be admitted until this node \
+                     reaches a majority of the other nodes. If those nodes are lost for good, stop this node and run \
+                     `node recover`"
                 );
                 log_throttle::warn("not admitted yet", "newcomer", why);
             }

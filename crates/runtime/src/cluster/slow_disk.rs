@@ -52,7 +52,7 @@ struct DiskSpeed {
 
 impl DiskSpeed {
     /// Records one sync time, and returns whether `is_slow` has changed.
-    fn check(&mut self, sync_ms: f64) -> bool {
+    fn record_sync_time(&mut self, sync_ms: f64) -> bool {
         let is_contrary = (sync_ms >= in_ms(SLOW_SYNC_THRESHOLD)) != self.is_slow;
         self.contrary_checks = if is_contrary { self.contrary_checks + 1 } else { 0 };
         let changes = self.contrary_checks == if self.is_slow { CHECKS_UNTIL_FAST } else { CHECKS_UNTIL_SLOW };
@@ -75,7 +75,7 @@ struct HandoverRateLimiter {
 impl HandoverRateLimiter {
     /// Records whether the latest periodic check found a voter with a much faster disk. Returns
     /// whether this node should hand the leadership over now.
-    fn check(&mut self, has_successor: bool, now: Instant) -> bool {
+    fn record_check_and_decide(&mut self, has_successor: bool, now: Instant) -> bool {
         self.checks = if has_successor { self.checks + 1 } else { 0 };
         if self.checks < CHECKS_UNTIL_HAND_OVER || self.last.is_some_and(|(at, pause)| now < at + pause) {
             return false;
@@ -99,7 +99,7 @@ pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, this_node: u64) {
         let last_sync = health_samples.last_sync();
         let is_new = std::mem::replace(&mut previous_sync, last_sync) != last_sync;
         let Some(sync_ms) = reading.sync_ms.filter(|_| is_new) else { continue };
-        match (disk_state.check(sync_ms), disk_state.is_slow) {
+        match (disk_state.record_sync_time(sync_ms), disk_state.is_slow) {
             (true, true) => tracing::warn!(this_node, sync_ms, "the disk is slow: a sync takes {sync_ms:.0} ms"),
             (true, false) => tracing::info!(this_node, sync_ms, "the disk is fast again"),
             (false, _) => {}
@@ -108,9 +108,14 @@ pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, this_node: u64) {
         // At feature level 0 the log has no cluster settings, and a leader cannot hand over.
         let settings = node.common().borrow().settings.clone().filter(|_| status.role == "leader");
         let to = settings.and_then(|settings| successor_with_faster_disk(sync_ms, &reading.peers, settings.latest()));
-        if damper.check(to.is_some(), Instant::now()) {
+        if damper.record_check_and_decide(to.is_some(), Instant::now()) {
             let successor = to.map(usize::from);
-            tracing::warn!(this_node, successor, sync_ms, "handing over: a majority has much faster disks");
+            tracing::warn!(
+                this_node,
+                successor,
+                sync_ms,
+                "handing over the leadership: a majority has much faster disks than this node"
+            );
             health_samples.note_event(
                 EventKind::Other,
                 format!("node {this_node} gave up ballot {} because of its slow disk", status.ballot),
@@ -142,7 +147,9 @@ mod tests {
             let mut damper = HandoverRateLimiter::default();
             let start = Instant::now();
             (1..8000)
-                .filter(|check| damper.check(is_slow(*check), start + *check * DISK_SPEED_CHECK_INTERVAL))
+                .filter(|check| {
+                    damper.record_check_and_decide(is_slow(*check), start + *check * DISK_SPEED_CHECK_INTERVAL)
+                })
                 .collect::<Vec<_>>()
         };
         assert_eq!(hand_overs(|_| true), [10, 70, 190, 430, 910, 1870, 3790, 7390]);
@@ -153,6 +160,6 @@ mod tests {
     fn a_disk_near_the_limit_is_logged_once() {
         let mut disk_state = DiskSpeed::default();
         let syncs = [[60.0, 60.0, 60.0, 40.0].repeat(5), vec![1.0; 20]].concat();
-        assert_eq!((0..40).filter(|check| disk_state.check(syncs[*check])).collect::<Vec<_>>(), [2, 28]);
+        assert_eq!((0..40).filter(|check| disk_state.record_sync_time(syncs[*check])).collect::<Vec<_>>(), [2, 28]);
     }
 }

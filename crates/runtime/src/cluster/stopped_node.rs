@@ -64,13 +64,13 @@ impl<'a, M: Hosted> StoppedNode<'a, M> {
         StoppedNode { config, file, number, decided: stored.map_or(0, |stored| stored.decided), replica, state }
     }
 
-    fn members(&self) -> &Configuration {
+    fn membership(&self) -> &Configuration {
         self.state.executor.configurations(&self.replica.configurations).latest().1
     }
 
     /// Whether `node` is a member.
     pub fn is_member(&self, node: u64) -> bool {
-        self.members().members.contains_key(&Id::from(node as usize))
+        self.membership().members.contains_key(&Id::from(node as usize))
     }
 
     /// Whether this node and `peer` are the only voters, so that this node has every acknowledged
@@ -90,7 +90,7 @@ impl<'a, M: Hosted> StoppedNode<'a, M> {
 
     /// Returns the known addresses of `node`: first those in the configuration file, then those in
     /// the log.
-    fn addresses(&self, node: usize) -> impl Iterator<Item = Member> {
+    fn known_addresses_of_node(&self, node: usize) -> impl Iterator<Item = Member> {
         let in_file = self.file.get(node).map(|known| Member { rpc: known.rpc.clone(), store: known.store.clone() });
         let in_log = self.state.executor.settings.as_ref().and_then(|settings| settings.registration(node.into()));
         let in_log = in_log.map(|known| Member { rpc: known.rpc.to_string(), store: known.http.to_string() });
@@ -103,7 +103,7 @@ impl<'a, M: Hosted> StoppedNode<'a, M> {
     /// has moved.
     fn find_status(&self, node: usize, client: &PeerClient) -> Result<(String, Value), String> {
         let mut tried = Vec::new();
-        for Member { store: address, .. } in self.addresses(node) {
+        for Member { store: address, .. } in self.known_addresses_of_node(node) {
             match ask(&address, "/status", client) {
                 Ok(status) => return Ok((address, status)),
                 Err(why) => tried.push(format!("{address} ({why})")),
@@ -112,8 +112,8 @@ impl<'a, M: Hosted> StoppedNode<'a, M> {
         Err(if tried.is_empty() { "any known address".into() } else { tried.join(" or at ") })
     }
 
-    fn client(&self) -> Result<PeerClient, String> {
-        let address = self.addresses(self.number).next().unwrap_or_default().rpc;
+    fn new_peer_client(&self) -> Result<PeerClient, String> {
+        let address = self.known_addresses_of_node(self.number).next().unwrap_or_default().rpc;
         let open =
             |options| tls::open(self.config, options, self.config.serving.tls.clone(), self.number as u64, &address);
         let tls = self.config.tls.as_ref().map(open).transpose()?.map(Arc::new);
@@ -122,7 +122,7 @@ impl<'a, M: Hosted> StoppedNode<'a, M> {
 
     /// Returns the status of `peer`, if it is running with the disk ID `known`.
     pub fn peer_status_with_disk_id(&self, peer: usize, known: StoreId) -> Result<Option<Value>, String> {
-        let status = self.find_status(peer, &self.client()?).ok().map(|(_, status)| status);
+        let status = self.find_status(peer, &self.new_peer_client()?).ok().map(|(_, status)| status);
         Ok(status.filter(|status| status["store"] == known.to_string()))
     }
 
@@ -130,7 +130,8 @@ impl<'a, M: Hosted> StoppedNode<'a, M> {
     pub fn check_peer_disk_is_lost(&self, peer: usize, known: StoreId) -> Result<(), String> {
         match self.peer_status_with_disk_id(peer, known)? {
             Some(status) if status["fenced"].is_null() => Err(format!(
-                "node {peer} runs, and still has the store that it had before, so there is nothing to replace"
+                "node {peer} runs, and still has the store (data directory) that its peers know, so there is \
+                 nothing to replace"
             )),
             _ => Ok(()),
         }
@@ -141,19 +142,19 @@ impl<'a, M: Hosted> StoppedNode<'a, M> {
     pub fn check(&self, peer: usize, known: StoreId) -> Result<(), String> {
         let index = self.number;
         let decided = self.decided;
-        let members = self.members();
+        let members = self.membership();
         if !self.is_member(peer as u64) {
             return Err(format!(
                 "node {peer} was removed from the cluster, and can rejoin only with a new node number: see `kv member add`"
             ));
         }
         self.check_peer_disk_is_lost(peer, known)?;
-        let client = &self.client()?;
+        let client = &self.new_peer_client()?;
         let others: Vec<usize> =
             members.voters().map(usize::from).filter(|other| ![index, peer].contains(other)).collect();
         for other in &others {
             let (address, status) = self.find_status(*other, client).map_err(|tried| {
-                let why = "and it may hold the only remaining copy of some writes";
+                let why = "and that node may hold the only remaining copy of some writes";
                 format!("node {other} does not answer at {tried}, {why}. Start it first")
             })?;
             if let Some(why) = status["fenced"].as_str() {
@@ -169,7 +170,7 @@ impl<'a, M: Hosted> StoppedNode<'a, M> {
             // node by at most `config.window` slots.
             if others.len() > members.voters().count() / 2 {
                 is_up_to_date(&address, client)
-                    .map_err(|why| format!("node {other} is not ready (it says: {why}): {catch_up}"))?;
+                    .map_err(|why| format!("node {other} is not ready (its /readyz says: {why}): {catch_up}"))?;
             } else if status["decided"].as_u64().unwrap_or(0).saturating_add(self.config.window) < decided {
                 return Err(format!("node {other} lacks writes that node {index} has: {catch_up}"));
             }

@@ -13,7 +13,7 @@ pub enum CommitError {
     Full(String),
     /// Any other failure. It is unknown whether the disk holds the new state or the previous one,
     /// so nothing more may be committed.
-    #[error("a commit failed: {0}")]
+    #[error("a commit failed in the node's storage: {0}")]
     Failed(String),
 }
 

@@ -16,26 +16,27 @@ pub(crate) fn explain_exclusion(identity: &Identity, view: &View, setup: &NodeSe
     let record = identity.record();
     if let Some(founder) = record.member_restored_alone.map(usize::from) {
         return Some(format!(
-            "it waits with its restored snapshot, because node {founder} has restored it alone, with \
-             --force-new-cluster. If that flag was forgotten, stop that member, move its directory aside, restore \
-             the snapshot there again, and start it without the flag: the writes since its restore are then lost. If \
-             you want this node in its cluster, {}",
+            "this node waits with its restored snapshot, because node {founder} has restored the same snapshot \
+             alone, with --force-new-cluster. If that flag was forgotten, stop that member, move its directory \
+             aside, restore the snapshot there again, and start it without the flag: the writes since its restore \
+             are then lost. If you want this node in that member's cluster, {}",
             setup.add_member_steps()
         ));
     }
     if let Some(witness) = identity.paused_by_peer().map(usize::from) {
         return Some(format!(
-            "it waits with its restored snapshot, because node {witness} of an earlier restore of that snapshot \
-             still runs. If you want the new restore, stop all such nodes, and this one continues automatically. If \
-             you want this node in their cluster, {}",
+            "this node waits with its restored snapshot, because node {witness} of an earlier restore of that \
+             snapshot still runs. If you want the new restore, stop all such nodes, and this one continues \
+             automatically. If you want this node in their cluster, {}",
             setup.replace_member_steps()
         ));
     }
     let Some(fence) = record.fence else {
         return (record.origin == Origin::Awaiting).then(|| {
             format!(
-                "its store is empty, and --require-init keeps it from bootstrapping a cluster. If this is the first \
-                 start of a new cluster, {}. If its disk is not mounted, mount it. Otherwise the disk is lost. {}",
+                "this node's store is empty, and --require-init keeps it from bootstrapping a cluster. If this is \
+                 the first start of a new cluster, {}. If its disk is not mounted, mount it. Otherwise the disk is \
+                 lost. {}",
                 setup.init_steps(),
                 setup.lost_disk_advice(true)
             )
@@ -61,20 +62,27 @@ pub(crate) fn explain_exclusion(identity: &Identity, view: &View, setup: &NodeSe
             format!("That node may belong to another cluster. {}. {}", how_to_keep_data(), how_to_replace())
         }
         Fence::OtherStore { .. } => format!(
-            "If its disk is not mounted, mount it. If that store runs on another host, stop this node for good. \
-             Otherwise the disk is lost. {}",
+            "If this node's disk is not mounted, mount it. If a node runs with the original data directory on \
+             another host, stop this node for good. Otherwise the disk is lost. {}",
             how_to_replace()
         ),
         Fence::SecondCluster { .. } if identity.is_paused(view) => {
-            format!("It pauses until that cluster stops connecting to it. {}. {}", how_to_keep_data(), how_to_replace())
+            format!(
+                "This node pauses until the other cluster stops connecting to it. {}. {}",
+                how_to_keep_data(),
+                how_to_replace()
+            )
         }
         Fence::SecondCluster { .. } => format!("{}. {}", how_to_keep_data(), how_to_replace()),
         Fence::Copy { .. } => format!(
             "A virtual machine that was reverted to a snapshot is such a copy, and so is a directory that has lost \
-             its identity.json. If the original exists, use only that. Otherwise the disk is lost. {}",
+             its identity.json. If the original data directory exists, use only that directory. Otherwise the disk \
+             is lost. {}",
             how_to_replace()
         ),
-        Fence::Removed => format!("If you want to add it again, under a new number, {}", setup.add_member_steps()),
+        Fence::Removed => {
+            format!("If you want to add this node again, under a new node ID, {}", setup.add_member_steps())
+        }
         Fence::Damaged { .. } => format!(
             "The peers repair one node at a time. They repair this node only if most voters are healthy and reach it \
              at its registered address, and if its data directory is not an old copy. Otherwise the disk is lost. \
@@ -103,7 +111,7 @@ pub(crate) fn explain_exclusion(identity: &Identity, view: &View, setup: &NodeSe
 /// which a remedy would have to name.
 pub(crate) fn explain_fence(fence: Fence) -> String {
     format!(
-        "{}. While it runs, its log and `kv doctor` print the commands that lift the fence",
+        "{}. While the node runs, its log and `kv doctor` print the commands that lift the fence",
         describe_cause(fence, false)
     )
 }
@@ -113,21 +121,23 @@ pub(crate) fn explain_fence(fence: Fence) -> String {
 fn describe_cause(fence: Fence, is_embedded: bool) -> String {
     let number = usize::from;
     match fence {
-        Fence::OtherStore { witness, .. } => format!("node {} knows another store under its number", number(witness)),
+        Fence::OtherStore { witness, .. } => {
+            format!("node {} knows this node's ID with a different data directory (disk ID)", number(witness))
+        }
         Fence::SecondCluster { witness } => format!(
-            "it seems to have bootstrapped a second cluster: node {} of another cluster knows another store at its \
-             address",
+            "this node seems to have bootstrapped a second cluster: node {} of another cluster knows a different \
+             data directory (disk ID) at this node's address",
             number(witness)
         ),
         Fence::Copy { witness } => format!(
-            "it runs on a copy of its data directory, and node {} has been connected to the original since the copy \
-             was taken",
+            "this node runs on a copy of its data directory, and node {} has been connected to the original since \
+             the copy was taken",
             number(witness)
         ),
-        Fence::Removed => "it was removed from the cluster, and can be switched off".into(),
-        Fence::Damaged { .. } => "its store is damaged, and it asks its peers for a repair".into(),
+        Fence::Removed => "this node was removed from the cluster, and can be switched off".into(),
+        Fence::Damaged { .. } => "this node's store is damaged, and it asks its peers for a repair".into(),
         Fence::Succeeded { witness } => format!(
-            "{} has replaced its cluster, and the new one answers at the address of node {}",
+            "{} has replaced this node's cluster, and the new cluster answers at the address of node {}",
             if is_embedded { "a recovery" } else { "`node recover`" },
             number(witness)
         ),
@@ -152,12 +162,13 @@ pub(crate) fn explain_refusal(refusal: Refusal, refuser: u64, refused: u64) -> O
         }
         Refusal::PeerExcluded => format!("node {refused} is fenced, so it neither votes nor serves: its log says why"),
         Refusal::Excluded => format!(
-            "node {refuser} is fenced, or its store is refused by node {refused}: the log of node {refuser} says why"
+            "node {refuser} is fenced (barred from voting and serving), or its data directory is refused by node \
+             {refused}: the log of node {refuser} says why"
         ),
         Refusal::BelowFloor => {
             format!(
-                "node {refuser} has a new store, and waits until node {refused} has stored the entries that the lost \
-                 store may have voted for"
+                "node {refuser} has a new data directory, and waits until node {refused} has stored the log \
+                 entries that node {refuser} may have voted for before it lost its disk"
             )
         }
         _ => return None,
@@ -173,7 +184,7 @@ fn explain_embedded_fence(fence: Fence, is_paused: bool) -> String {
             "If the node's original disk still exists, start the node on that disk. {EMBEDDED_LOST_DISK_ADVICE}"
         ),
     };
-    let pause = if is_paused { ". It pauses until that cluster stops connecting to it" } else { "" };
+    let pause = if is_paused { ". This node pauses until the other cluster stops connecting to it" } else { "" };
     format!("{}{pause}. {remedy}", describe_cause(fence, true))
 }
 
@@ -183,8 +194,9 @@ pub(crate) fn explain_rejection(rejection: &Rejection, setup: &NodeSetup) -> Str
     match rejection {
         _ if !setup.is_embedded => rejection.to_string(),
         Rejection::Certificate(node) => format!(
-            "the certificate of node {node} names neither that node nor a host that the receiver knows for it. If the \
-             receiver was down while node {node} was added, start it with `Config::with_peer_host({node}, HOST)`"
+            "the certificate of node {node} names neither that node nor a host that the receiving node knows for \
+             node {node}. If the receiving node was down while node {node} was added, start the receiving node with \
+             `Config::with_peer_host({node}, HOST)`"
         ),
         Rejection::Removed(node) => format!("node {node} was removed from the cluster. {JOIN_AGAIN_ADVICE}"),
         Rejection::Store(node) => {

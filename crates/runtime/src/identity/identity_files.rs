@@ -51,7 +51,7 @@ fn verify_checksum(stored: &str, content: &impl Serialize) -> Result<(), String>
     if stored == sum {
         Ok(())
     } else {
-        Err(format!("its checksum is {stored:?}, but its content has the checksum {sum:?}"))
+        Err(format!("the file's stored checksum is {stored:?}, but its content has the checksum {sum:?}"))
     }
 }
 
@@ -191,15 +191,15 @@ impl IdentityFiles {
         }
         if self.peers.nodes != nodes && !in_log {
             return Err(format!(
-                "this directory was used in a cluster of {} nodes, and the configuration has {nodes}: the members \
+                "this data directory was used in a cluster of {} nodes, and the configuration has {nodes}: the members \
                  of a cluster cannot be changed by editing its configuration. Configure all nodes as they were, \
-                 or name another directory",
+                 or specify another data directory",
                 self.peers.nodes
             )
             .into());
         }
         if let Err(error) = self.write_peers(PeersFile::new(self.peers.nodes, self.peers.stores.clone())) {
-            tracing::warn!(%error, "{FILE} has no checksum, and adding one failed");
+            tracing::warn!(%error, "{FILE} has no checksum, and rewriting the file with a checksum failed");
         }
         let mut content = self.read_record()?.unwrap_or_default();
         for (node, store) in &self.peers.stores {

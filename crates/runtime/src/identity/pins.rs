@@ -613,7 +613,7 @@ mod tests {
         let rewritten = fs::read_to_string(&file).unwrap();
         assert!(rewritten.contains("\"checksum\": \""), "{rewritten}");
         fs::write(&file, rewritten.replace("\"2\": 7", "\"2\": 8")).unwrap();
-        assert!(open(directory.path()).unwrap_err().contains("its checksum is"));
+        assert!(open(directory.path()).unwrap_err().contains("stored checksum is"));
         for bad in [r#"[3, {}]"#, r#"{"nodes": 3, "stores": {}, "checksum": null}"#, r#"{"stores": {}}"#] {
             fs::write(&file, bad).unwrap();
             assert!(open(directory.path()).unwrap_err().contains("is damaged"), "{bad}");

@@ -186,26 +186,28 @@ fn refusal_advice(setup: &NodeSetup, peer: u64, reason: RefusalReason) -> String
     let this_node = setup.node;
     match reason {
         RefusalReason::Unexpected | RefusalReason::NotEmpty | RefusalReason::Copy if setup.is_embedded => format!(
-            "node {peer} has another disk than before, or a copy of its disk, so this node refuses it. Start node \
-             {peer} on its original disk. If that disk is lost, call `Handle::replace`"
+            "node {peer} has another disk than before, or a copy of its disk, so this node refuses its connections. \
+             Start node {peer} on its original disk. If that disk is lost, call `Handle::replace`"
         ),
         RefusalReason::Unexpected if setup.is_etcd() => format!(
-            "node {peer} has another store than before, and this node refuses it. Start node {peer} on its original \
-             disk. If that disk is lost, `kv doctor` prints the commands that replace the member"
+            "node {peer} has another store than before (the disk ID of its data directory has changed), and this \
+             node refuses it. Start node {peer} on its original disk. If that disk is lost, `kv doctor` prints the \
+             commands that replace the member"
         ),
         RefusalReason::Unexpected => format!(
-            "node {peer} has another store than before, and this node refuses it. If the disk of node {peer} was \
-             replaced, give it a new number: `kv member replace {peer} HOST:PORT`. Or, if this node has a \
-             configuration file, stop it, run `node replace CONFIG {this_node} {peer}`, and start it again. If \
-             nothing was replaced, start node {peer} on its original disk"
+            "node {peer} has another store than before (the disk ID of its data directory has changed), and this \
+             node refuses it. If the disk of node {peer} was replaced, give that member a new node ID: `kv member \
+             replace {peer} HOST:PORT`. Or, if this node has a configuration file, stop it, run `node replace CONFIG \
+             {this_node} {peer}`, and start it again. If nothing was replaced, start node {peer} on its original \
+             disk"
         ),
         RefusalReason::NotSafeYet => format!(
-            "node {peer} was replaced, and this node admits its new store as soon as this node has caught up with a \
-             majority"
+            "node {peer} was replaced, and this node admits its new data directory as soon as this node has caught \
+             up with a majority of the cluster"
         ),
         RefusalReason::NotEmpty => format!(
-            "node {peer} was replaced, but its new disk has data that may belong to another cluster. Stop it, \
-             {MOVE_ASIDE_ADVICE}, and start it again"
+            "node {peer} was replaced, but its new disk has data that may belong to another cluster. Stop node \
+             {peer}, {MOVE_ASIDE_ADVICE}, and start it again"
         ),
         RefusalReason::Copy => format!(
             "two copies of the data directory of node {peer} were started, and this node refuses one of them. Stop \

@@ -76,7 +76,7 @@ fn check_disk_round_trip<M: Hosted>(machine: &M) -> Option<String> {
         match M::read_item(&key, &record) {
             Ok((read, as_written)) if (&read, &as_written) == (&place, &item) => restored.put(read, as_written),
             Ok(read) => return Some(format!("{:?} was written to disk, but {read:?} was read back", (place, item))),
-            Err(why) => return Some(format!("the record of {place:?} cannot be read: {why}")),
+            Err(why) => return Some(format!("the disk record of the item {place:?} cannot be read: {why}")),
         }
         if let Some(other) = records.insert(key.into_owned(), place.clone()) {
             return Some(format!(

@@ -345,7 +345,7 @@ pub(crate) fn append_encoded<T: Serialize + ?Sized>(value: &T, to: Vec<u8>) -> V
 pub(crate) fn decode_exact<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     match postcard::take_from_bytes(bytes) {
         Ok((value, [])) => Ok(value),
-        Ok((_, rest)) => Err(format!("{} unexpected trailing bytes", rest.len())),
+        Ok((_, rest)) => Err(format!("{} unexpected trailing bytes follow the encoded value", rest.len())),
         Err(error) => Err(format!("cannot be decoded: {error}")),
     }
 }

@@ -81,12 +81,12 @@ impl ConnectionPermits {
     /// Resolves when the last connection has ended.
     pub async fn wait_until_all_released(self) {
         let total = self.total.into_inner().unwrap_or_else(PoisonError::into_inner);
-        let _ = self
-            .free
-            .acquire_many(
-                u32::try_from(total).expect("the permits should fit in a u32, because `connections_max` is limited"),
-            )
-            .await;
+        let _ =
+            self.free
+                .acquire_many(u32::try_from(total).expect(
+                    "the number of connection permits should fit in a u32, because `connections_max` is limited",
+                ))
+                .await;
     }
 }
 

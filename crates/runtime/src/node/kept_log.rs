@@ -83,7 +83,7 @@ impl LogLimiter {
         let snapshot_failure =
             M::check_snapshot(applied, snapshot).err().map(|why| SnapshotFailure { why, is_log_full });
         if let (None, Some(SnapshotFailure { why, .. })) = (&self.snapshot_failure, &snapshot_failure) {
-            tracing::error!(why, "no snapshot can be taken, so the log grows until writes are refused");
+            tracing::error!(why, "no snapshot can be taken, so the replicated log grows until writes are refused");
         }
         self.snapshot_failure = snapshot_failure;
         self.snapshot_failure.is_none()

@@ -82,7 +82,11 @@ impl MemoryGuard {
         self.ignoring = self.ignoring.filter(|shortage| self.lacks_memory(shortage.is_for_chunk));
         let is_fenced = self.ignoring.is_some_and(|shortage| now >= shortage.since + SHORTAGE_TIME_BEFORE_FENCING);
         if !fenced_flag.swap(is_fenced, Relaxed) && is_fenced {
-            log_throttle::warn("this node stays out of its cluster", "too_small", INSUFFICIENT_MEMORY_MESSAGE);
+            log_throttle::warn(
+                "this node stays out of its cluster for lack of memory, and neither votes nor serves clients",
+                "too_small",
+                INSUFFICIENT_MEMORY_MESSAGE,
+            );
         }
     }
 }

@@ -42,9 +42,9 @@ fn syntax_hint(text: &str, why: &serde_json::Error) -> Option<String> {
     let line = text.lines().nth(why.line().checked_sub(1)?)?;
     // Columns are counted in bytes, from 1 on.
     match line.get(why.column().checked_sub(1)?..)?.chars().next()? {
-        '/' | '#' => Some("JSON has no comments; remove this one".into()),
+        '/' | '#' => Some("JSON has no comments; remove the comment at this position".into()),
         quote @ ('\'' | '‘' | '’' | '“' | '”' | '„' | '«' | '»') => {
-            Some(format!("found {quote}, and quotation marks are written \" here"))
+            Some(format!("found {quote}, but JSON needs the straight double quotation mark \""))
         }
         other if !other.is_ascii() => Some(format!("found {other:?}")),
         _ => None,

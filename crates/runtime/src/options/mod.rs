@@ -117,7 +117,7 @@ options! {
         check |config| match config.nodes.len() {
             1 | 2 | 3 | 5 | 7 => Ok(()),
             4 | 6 | 8 | 9 if config.serving.is_like_etcd => Ok(()),
-            count => Err(format!("there are {count} in the list, but a cluster has 1, 2, 3, 5 or 7 nodes")),
+            count => Err(format!("there are {count} nodes in the list, but a cluster has 1, 2, 3, 5 or 7 nodes")),
         };
 
     /// The feature level at which a new cluster starts: by default the newest. A node reads it only
@@ -378,7 +378,10 @@ impl Options {
             )
         };
         self.check_options().map_err(too_little)?;
-        tracing::warn!(store_max_mib = mib, "store_max_mib is lowered: {limit} of this process is limited");
+        tracing::warn!(
+            store_max_mib = mib,
+            "store_max_mib is lowered: {limit} of this process is limited, and the configured store would not fit"
+        );
         Ok(())
     }
 
@@ -425,7 +428,10 @@ impl Options {
     pub fn with_peer_hosts(mut self, hosts: impl IntoIterator<Item = (u64, String)>) -> Result<Options, ConfigError> {
         for (node, host) in hosts {
             if address::check_text(&host).is_err() || !address::is_host(&host) {
-                return error(format!("the host of node {node}: {host:?} is not a host without a port"));
+                return error(format!(
+                    "the host of node {node}: {host:?} is not a host without a port; give only a \
+                     host name or an IP address"
+                ));
             }
             self.peer_hosts.insert(node, host);
         }
@@ -436,7 +442,7 @@ impl Options {
     pub fn node(&self, index: usize) -> Result<&NodeConfig, ConfigError> {
         let count = self.nodes.len();
         self.nodes.get(index).map_or_else(
-            || error(format!("there is no node {index}: the configuration has {count}, counted from 0")),
+            || error(format!("there is no node {index}: the configuration has {count} nodes, counted from 0")),
             Ok,
         )
     }

@@ -225,7 +225,8 @@ pub(super) fn check_nodes(config: &Options) -> Result<(), ConfigError> {
     // because others cannot learn the chosen port.
     let any_port = |path: &str| {
         error(format!(
-            "{path}: port 0 stands for any free port, but others must know the port. Choose a port other than 0"
+            "{path}: port 0 stands for any free port, but peers and clients must know the port. \
+             Choose a port other than 0"
         ))
     };
     let has_peers = config.nodes.len() > 1;
@@ -264,7 +265,10 @@ pub(super) fn check_nodes(config: &Options) -> Result<(), ConfigError> {
         // check misses the conflict, but the lock on the data directory detects it at startup.
         let host = split(&node.rpc).map_or("", |(host, _)| host);
         if let Some(other) = directories.insert((host, &node.data), path.clone()) {
-            return error(format!("{path}: {} is also {other}, on the same host", node.data.display()));
+            return error(format!(
+                "{path}: the data directory {} is also {other}, on the same host",
+                node.data.display()
+            ));
         }
     }
     Ok(())

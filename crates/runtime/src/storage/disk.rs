@@ -246,7 +246,8 @@ fn incompatible_store_error<M: Hosted>(path: &Path, why: &str) -> Option<OpenErr
     let scrub = Scrub { path: path.into(), writer: Arc::new(Mutex::new(Some(0))), memory: Gauge::default() };
     scrub.pass(&|_| true).ok()?;
     let why = format!(
-        "it is intact, but this version of the state machine {:?} cannot decode what {cluster:?} has stored ({why})",
+        "the data directory is intact, but this version of the state machine {:?} cannot decode what \
+         {cluster:?} has stored ({why})",
         M::NAME
     );
     Some(OpenError::Foreign { path: path.into(), why })

@@ -21,7 +21,7 @@ const MAP_TOO_LARGE_MESSAGE: &str = "LMDB's memory map does not fit into this pr
 pub enum OpenError {
     /// The directory does not exist, cannot be created, or cannot be written.
     #[error(
-        "cannot use the data directory {0}: {1}. Make sure that it is a directory which this node can write to, or choose another one"
+        "cannot use the data directory {0}: {1}. Make sure that the path is a directory which this node can write to, or choose another one"
     )]
     Directory(PathBuf, String),
     /// Another process has the store open.
@@ -38,7 +38,9 @@ pub enum OpenError {
         found: u32,
     },
     /// The store belongs to another node or cluster.
-    #[error("{path} is another node's store: {why}. Start the node that it belongs to, or choose another directory")]
+    #[error(
+        "{path} is another node's store: {why}. Start the node that owns this data directory, or choose another directory"
+    )]
     Foreign {
         /// The directory of the store.
         path: PathBuf,
@@ -47,7 +49,7 @@ pub enum OpenError {
         why: String,
     },
     /// The disk has too little free space for the writes that opening a store requires.
-    #[error("there is no space for a store in {0}: {1}. Nothing was changed")]
+    #[error("there is no space for a store (the node's database) in {0}: {1}. Nothing was changed")]
     NoRoom(PathBuf, String),
     /// The content of the store cannot be trusted.
     #[error("{}", damaged(_0, _1))]
@@ -90,7 +92,7 @@ impl OpenError {
             && let Some(file) = file_of_another_owner(path)
         {
             let why = format!(
-                "{error}: its file {file} belongs to another user than the directory, which can happen after \
+                "{error}: the file {file} belongs to another user than the data directory, which can happen after \
                  the node was started as root. The user who runs this node must own both (`chown`)"
             );
             OpenError::Directory(path.into(), why)
@@ -123,7 +125,7 @@ fn describe_unsupported_format(found: u32) -> String {
     let newest_supported = identity::FORMAT;
     if identity::is_known_format(found) {
         format!(
-            "format {found}, for a feature level that this program's state machine does not support: run the program that wrote it"
+            "format {found}, for a feature level that this program's state machine does not support: run the program that wrote this directory"
         )
     } else if found > identity::DRAFT_FORMAT_MULTIPLIER {
         format!(

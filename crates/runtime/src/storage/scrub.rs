@@ -195,7 +195,7 @@ impl Scrub {
         match DirectFile::open(&self.path.join(name)) {
             Ok(file) => Ok(ThrottledFile { file, bytes: Cell::new(0), pause }),
             Err(error) if error.kind() == ErrorKind::NotFound => {
-                Err(ScrubError::Damaged(format!("{name}: it is missing")))
+                Err(ScrubError::Damaged(format!("{name}: it is missing from the data directory")))
             }
             Err(error) => Err(ScrubError::Inconclusive(format!("{name} cannot be opened: {error}"))),
         }
@@ -242,7 +242,10 @@ impl Scrub {
             // sector.
             let mut find_damage = || {
                 if let Err(error) = file.read_bytes(bytes, at as u64) {
-                    return Some((format!("the file cannot be read, starting at sector {first}: {error}"), Vec::new()));
+                    return Some((
+                        format!("the journal file cannot be read, starting at sector {first}: {error}"),
+                        Vec::new(),
+                    ));
                 }
                 let (at, sector) = (first..)
                     .zip(bytes.chunks(journal::SECTOR_BYTES))

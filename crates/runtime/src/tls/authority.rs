@@ -111,7 +111,10 @@ impl Authority {
         let key = key.map_err(|why| format!("{}: {why}", key_file.display()))?;
         let own_ca = pem::certificates(&trusted_pem).map_err(file_error)?.into_iter().find(|ca| key.belongs_to(ca));
         let key_mismatch = || {
-            file_error(format!("no CA in this file belongs to the key {}: copy both files again", key_file.display()))
+            file_error(format!(
+                "no CA in this file belongs to the key {}: copy both files again from the host that has the CA",
+                key_file.display()
+            ))
         };
         let issuer = Issuer::new(own_ca.ok_or_else(key_mismatch)?, key).map_err(file_error)?;
         Authority { directory: directory.into(), cluster: cluster.into(), trusted_pem, issuer }.ensure_revocation_list()
@@ -264,8 +267,9 @@ impl Authority {
         params.not_before = (days_from_now(0) - CERTIFICATE_BACKDATING_PERIOD).into();
         params.not_after = days_from_now(days).into();
         let (certificate, key) = self.issue(&name, params)?;
-        self.verify(&certificate)
-            .map_err(|why| ca_error(format!("a certificate from this CA for {wanted} would be refused: {why}")))?;
+        self.verify(&certificate).map_err(|why| {
+            ca_error(format!("a certificate from this CA for {wanted} would be refused by the nodes: {why}"))
+        })?;
         if file.exists() {
             self.archive_replaced_certificate(&file)?;
         }
@@ -339,8 +343,8 @@ impl Authority {
         let issuer = self.issuer.name().clone();
         if certificate.subject() == certificate.issuer() {
             return Err(file_error(
-                "it is a CA certificate, which cannot be revoked. Create a new CA with --new-authority, then stop \
-                 trusting the old CA"
+                "this file holds a CA certificate, which cannot be revoked. Create a new CA with --new-authority, \
+                 then stop trusting the old CA"
                     .into(),
             ));
         }

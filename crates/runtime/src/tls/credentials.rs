@@ -252,7 +252,7 @@ impl Credentials {
     /// Verifies a peer's server certificate, which must match one of `names`.
     pub(crate) fn check_server(&self, chain: &Chain, names: &[ServerName<'static>]) -> Result<(), String> {
         let Some(PeerDialConfig { verifier, .. }) = &self.peer_dial_config else {
-            return Err("no CA for nodes is configured".into());
+            return Err("no CA for nodes is configured, so the peer's certificate cannot be verified".into());
         };
         let name_verifier = self.any_name_verifier(verifier, names);
         let (first, rest) = chain.split_first().ok_or("no certificate was presented by the peer")?;
@@ -349,7 +349,8 @@ impl AnyNameVerifier {
                 Err(error) => last_error = Some(error),
             }
         }
-        Err(last_error.unwrap_or_else(|| Error::General("the node has no name".into())))
+        Err(last_error
+            .unwrap_or_else(|| Error::General("the node has no name to verify its certificate against".into())))
     }
 }
 

@@ -105,7 +105,7 @@ impl TlsFiles {
     /// Returns the text of the file that `option` names. One file may hold both certificates and
     /// revocation lists. In that case, the option `revoked` gets only the revocation lists, and the
     /// other options get the remaining PEM blocks.
-    fn text(&self, option: &'static str) -> Result<Option<String>, String> {
+    fn pem_text_for_option(&self, option: &'static str) -> Result<Option<String>, String> {
         let Some(file) = self.0.get(option) else { return Ok(None) };
         let options_with_path = self.0.values().filter(|other| other.path == file.path).count();
         if options_with_path == 1 || self.path("revoked") != file.path {
@@ -124,7 +124,7 @@ impl TlsFiles {
     /// Returns the certificates in the file that `option` names, or an empty vector if the option
     /// is not set.
     pub(super) fn certificates(&self, option: &'static str) -> Result<Vec<CertificateDer<'static>>, String> {
-        self.text(option)?
+        self.pem_text_for_option(option)?
             .map_or(Ok(Vec::new()), |text| certificates(&text))
             .map_err(|why| self.option_error(option, why))
     }
@@ -151,7 +151,7 @@ impl TlsFiles {
     }
 
     pub(super) fn revocation_lists(&self) -> Result<Vec<RevocationList>, String> {
-        self.text("revoked")?
+        self.pem_text_for_option("revoked")?
             .map_or(Ok(Vec::new()), |text| RevocationList::parse_all(&text))
             .map_err(|why| self.option_error("revoked", why))
     }

@@ -45,7 +45,7 @@ impl CaKey {
                 .to_vec();
             Some(CaKey { signer, algorithm, public_key_info, public_key_bytes })
         };
-        usable().ok_or_else(|| "this kind of key cannot sign certificates: use one on the curve P-256".into())
+        usable().ok_or_else(|| "this kind of key cannot sign certificates: use an ECDSA key on the curve P-256".into())
     }
 
     /// Returns whether this is the private key of `certificate`.
@@ -85,7 +85,7 @@ pub(super) struct Issuer {
 }
 
 fn damaged_certificate_error(_: der::Error) -> String {
-    "it is damaged, or is not an X.509 certificate: copy it again".into()
+    "the CA certificate is damaged, or is not an X.509 certificate: copy the file again".into()
 }
 
 impl Issuer {

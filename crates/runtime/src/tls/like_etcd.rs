@@ -107,8 +107,8 @@ pub(super) fn check_source_address(chain: &Chain, from: IpAddr) -> Result<(), St
         return Ok(());
     }
     Err(format!(
-        "it calls from {from}, and its certificate names {addresses:?}: add that address, or start this member with \
-         --peer-skip-client-san-verification"
+        "the peer connects from {from}, and its certificate names {addresses:?}: add {from} to the certificate, or \
+         start this member with --peer-skip-client-san-verification"
     ))
 }
 

@@ -241,7 +241,7 @@ impl Tls {
             like_etcd::check_issuing_authorities(&credentials.roots, &chain)?;
             revoked.map_or(Ok(()), |file| like_etcd::check_not_revoked(&file, &chain))
         });
-        checked.await.map_err(|_| "the check of the presented certificate was interrupted")?
+        checked.await.map_err(|_| "the task that checks the incoming connection's TLS certificate was interrupted")?
     }
 
     /// Returns whether this node's certificate has a DNS name of the form

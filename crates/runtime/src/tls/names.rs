@@ -66,7 +66,9 @@ pub(crate) struct CertificateInfo {
 
 impl CertificateInfo {
     pub(crate) fn parse(certificate: &CertificateDer<'_>) -> Result<CertificateInfo, String> {
-        let unreadable = |error: x509_cert::der::Error| format!("a certificate is damaged ({error}): copy it again");
+        let unreadable = |error: x509_cert::der::Error| {
+            format!("a certificate is damaged ({error}): copy the certificate file again from its source")
+        };
         let certificate = Certificate::from_der(certificate).map_err(unreadable)?;
         let content = certificate.tbs_certificate();
         let subject = content.subject().common_name().ok().flatten();

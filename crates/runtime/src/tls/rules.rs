@@ -69,10 +69,10 @@ pub(super) fn check_allowed_names_and_hosts(rules: &TlsRules, chain: &Chain) -> 
             .map(|content| content.with_common_name_chosen_by_rules(rules).subject)
     };
     if !allowed_names.is_empty() && !subject().is_some_and(|name| allowed_names.contains(&name)) {
-        return Err(format!("its certificate has none of the allowed common names {allowed_names:?}"));
+        return Err(format!("the presented certificate has none of the allowed common names {allowed_names:?}"));
     }
     if !allowed_hosts.is_empty() && !allowed_hosts.iter().any(|host| is_chain_valid_for_host(chain, host)) {
-        return Err(format!("its certificate has none of the allowed hosts {allowed_hosts:?}"));
+        return Err(format!("the presented certificate has none of the allowed hosts {allowed_hosts:?}"));
     }
     Ok(())
 }

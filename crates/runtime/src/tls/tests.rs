@@ -208,7 +208,7 @@ async fn a_reload_is_atomic_and_applies_revocations() {
     authority.revoke(&directory.join("user-twice.pem")).unwrap();
     good.reload(true);
     assert_eq!(good.credentials().check_peer(&first), Err("it was revoked: its holder needs a new one".into()));
-    assert!(authority.revoke(&directory.join("ca.pem")).is_err_and(|why| why.contains("it is a CA")));
+    assert!(authority.revoke(&directory.join("ca.pem")).is_err_and(|why| why.contains("this file holds a CA")));
 
     // Rotate the CA: first both CAs are trusted, then only the new one.
     let mut authority = authority.renew().unwrap();

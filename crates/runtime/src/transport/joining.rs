@@ -158,9 +158,9 @@ async fn send_join_request_on_stream(
         .expect("a join request should serialize, because it holds only plain data");
     write(&mut stream, &request).await.map_err(|error| describe_io_error(&error))?;
     let answer = read(&mut stream, Seal::NONE, HANDSHAKE_BYTES_MAX).await.ok();
-    let not_a_node = "the server at this address does not answer the join request. Check that it is not an etcd server, \
-        which cannot be in one cluster with this node, that its TLS settings match this node's, and that it accepts \
-        this node's peer certificate";
+    let not_a_node = "the server at this address does not answer the join request. Check that the server's TLS \
+         settings match this node's, that the server accepts this node's peer certificate, and that it is not an \
+         etcd server, which cannot be in one cluster with this node";
     answer.and_then(|answer| postcard::from_bytes(&answer).ok()).ok_or_else(|| not_a_node.into())
 }
 
@@ -194,9 +194,9 @@ pub async fn find_join_info(
             let answer = answer.unwrap_or_else(|_| Err("the join request got no answer in time".into()));
             reasons.push(match &answer {
                 Ok(JoinResponse { join_answer: JoinAnswer::Unmet { others, .. }, .. }) => format!(
-                    "{member} has never seen this initial member running, but this member may join only when all {} \
-                     other members confirm the same. If one of them is down, start it. If members were added since \
-                     the bootstrap, remove this member and add it again",
+                    "{member} has never seen this initial member running, but this member may join only when all \
+                     {} other members confirm that they have never seen it running either. If one of them is down, \
+                     start it. If members were added since the bootstrap, remove this member and add it again",
                     others.len()
                 ),
                 Ok(_) => format!(
@@ -230,9 +230,9 @@ pub async fn find_join_info(
         match taken {
             Some(node) if begin.elapsed() >= NODE_NUMBER_TAKEN_RETRY_PERIOD => {
                 return Err(format!(
-                    "the member at {first}, node {node}, has already been bootstrapped on another data directory. If \
-                     its disk is not mounted, mount it. If the disk is lost, run `etcdctl member remove` and `etcdctl \
-                     member add`, and start again"
+                    "the member at {first}, node {node}, has already been bootstrapped on another data directory. \
+                     If the disk with that data directory is not mounted, mount it. If the disk is lost, run \
+                     `etcdctl member remove` and `etcdctl member add`, and start again"
                 ));
             }
             _ if begin.elapsed() >= JOIN_TIMEOUT => return Err(format!("cannot join the cluster: {reasons}")),

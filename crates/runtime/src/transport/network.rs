@@ -87,7 +87,9 @@ impl<M: Hosted> Network<M> {
             let Some(encoded) = codec::encode_for::<M>(&message) else {
                 dropped(
                     "too_large",
-                    format_args!("a message to a peer was not sent, because it has more than {MESSAGE_MAX} bytes"),
+                    format_args!(
+                        "a message to a peer was not sent, because the message has more than {MESSAGE_MAX} bytes"
+                    ),
                 );
                 continue;
             };

@@ -17,7 +17,7 @@ use std::time::Duration;
 /// enough for TCP to resend one lost SYN.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
 
-async fn probe(node: u64, address: String, book: &AddressBook, pins: &Pins) -> Result<Handshake, String> {
+async fn dial_for_handshake(node: u64, address: String, book: &AddressBook, pins: &Pins) -> Result<Handshake, String> {
     let call = DialTarget { node, address: &address, is_probe: true };
     // A probe may run during another handshake, and must end before that handshake times out.
     let time = pins.timeouts.get().extend(PROBE_TIMEOUT).min(2 * PROBE_TIMEOUT);
@@ -27,7 +27,7 @@ async fn probe(node: u64, address: String, book: &AddressBook, pins: &Pins) -> R
 
 /// Checks that `node` answers at `address`. An error says why it does not.
 pub async fn answers(node: u64, address: String, book: &AddressBook, pins: &Pins) -> Result<(), String> {
-    probe(node, address, book, pins).await.map(drop)
+    dial_for_handshake(node, address, book, pins).await.map(drop)
 }
 
 /// Whether a majority of the voters among `members` answers now, counting this node.
@@ -39,13 +39,14 @@ pub async fn has_quorum(members: &[(Id, Role)], book: &AddressBook, pins: &Pins)
         let number = usize::from(node) as u64;
         for address in pins.roster.addresses_of(number, book) {
             probes.push(async move {
-                let answer = probe(number, address, book, pins).await;
+                let answer = dial_for_handshake(number, address, book, pins).await;
                 answer
                     .inspect_err(|why| {
                         tracing::debug!(
                             node = number,
                             why,
-                            "a voter does not answer while this node checks for a quorum"
+                            "a voting member did not answer the probe by which this node checks \
+                             whether a quorum is reachable"
                         )
                     })
                     .ok()
@@ -72,6 +73,6 @@ pub(crate) async fn rival_answers(peer: &Handshake, book: &AddressBook, pins: &P
     if address == peer.advertised.address && !pins.versions.is_connected(node) {
         return false;
     }
-    let answer = probe(node, address, book, pins).await.ok().and_then(|answer| answer.identity_part);
+    let answer = dial_for_handshake(node, address, book, pins).await.ok().and_then(|answer| answer.identity_part);
     answer.is_some_and(|answer| answer.testimony.runs.latest() == Some(rival))
 }

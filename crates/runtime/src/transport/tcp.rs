@@ -110,7 +110,7 @@ async fn run_peer_sender(
                 reached_at = Some(at);
                 queue.connected_address.store(reached_at);
                 if !failed.is_empty() {
-                    tracing::info!(node, %address, why = %failed.join("; "), "some addresses of this peer do not work");
+                    tracing::info!(node, %address, why = %failed.join("; "), "connected to this peer, but some addresses of this peer do not work");
                 }
                 tracing::info!(node, %address, %at, "connected");
                 let begun = Instant::now();
@@ -324,7 +324,7 @@ pub async fn listen<M: Hosted>(
         let (stream, from) = match listeners.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
-                dropped("receive", format_args!("cannot accept a connection: {error}"));
+                dropped("receive", format_args!("cannot accept a connection on the peer port: {error}"));
                 sleep(BACKOFF_MIN).await;
                 continue;
             }
@@ -468,7 +468,10 @@ async fn receive_frames<M: Hosted>(
         // Any other frame must be a protocol message. A damaged or unknown side frame (such as a
         // link probe) also gets here, and fails to decode.
         let Some(envelope) = codec::decode_envelope::<M>(&body) else {
-            return Some(Ok(("undecodable", format!("a frame of {} bytes is not a valid message", body.len()))));
+            return Some(Ok((
+                "undecodable",
+                format!("a frame of {} bytes is not a valid message of the peer protocol", body.len()),
+            )));
         };
         if has_incomparable_digests::<M>(&envelope.0, || handshake.digests) {
             continue;
@@ -499,7 +502,7 @@ async fn accept_handshake(
         pins.refused.has_refused_client.store(true, Ordering::Relaxed);
         let why = "the request has had no effect: point the client at one of the client URLs instead";
         log_throttle::warn("a client has called the peer port", "client", why);
-        return Err(("introduction", "it comes from a client, not from a peer".into()));
+        return Err(("introduction", "the connection comes from a client, not from a peer".into()));
     }
     let hello = read(&mut start.as_slice().chain(&mut stream), Seal::NONE, HANDSHAKE_BYTES_MAX).await.map_err(fault)?;
     let certifies_host = |stream: &MaybeTlsStream<_>, address: &str| match (&pins.tls, stream.certificates()) {

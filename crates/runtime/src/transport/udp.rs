@@ -123,7 +123,7 @@ pub async fn listen<M: Hosted>(socket: Arc<UdpSocket>, book: Arc<AddressBook>, p
             }
         };
         if let Err((reason, why)) = deliver_datagram(&buffer[..length], &book, &pins, &node, &received) {
-            pins.report_dropped_peer_traffic(reason, format_args!("a datagram from {from}: {why}"));
+            pins.report_dropped_peer_traffic(reason, format_args!("dropped a datagram from {from}: {why}"));
         }
     }
 }

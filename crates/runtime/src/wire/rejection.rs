@@ -60,7 +60,10 @@ impl fmt::Display for Rejection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Rejection::Protocol(version) => {
-                write!(f, "the sender speaks version {version} of the protocol, and the receiver does not")
+                write!(
+                    f,
+                    "the sender speaks version {version} of the protocol, and the receiver does not support that version"
+                )
             }
             Rejection::Cluster(name) => {
                 write!(f, "the sender belongs to cluster {name:?}, but the receiver belongs to a different cluster")
@@ -100,18 +103,18 @@ impl fmt::Display for Rejection {
                     f,
                     "the sender says that it is node {node}, but its certificate names neither that node nor its \
                     host. If the node has moved, run `kv member set-address {node} HOST:PORT`. If the receiver is \
-                    joining, or was down while node {node} was added, start it with `--peer-host {node}=HOST`"
+                    joining, or was down while node {node} was added, start the receiver with `--peer-host {node}=HOST`"
                 )
             }
             Rejection::Removed(node) => write!(
                 f,
-                "node {node} was removed from the cluster, and can be switched off. To rejoin, it needs a new number \
+                "node {node} was removed from the cluster, and can be switched off. To rejoin, the node needs a new node ID \
                 and a new data directory: see `kv member add`"
             ),
             Rejection::Store(node) => write!(
                 f,
                 "node {node} has another store than before: its disk was wiped, swapped or not mounted. If the \
-                disk was replaced, `kv member replace {node} HOST:PORT` gives the node a new number. Alternatively, \
+                disk was replaced, `kv member replace {node} HOST:PORT` gives the node a new node ID. Alternatively, \
                 stop the peer that refuses node {node}, run `node replace` on that peer, and start the peer again. \
                 The peer then accepts the new store as soon as no data can be lost"
             ),

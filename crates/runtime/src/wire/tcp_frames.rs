@@ -57,7 +57,7 @@ pub(crate) async fn read_with_progress<R: AsyncRead + Unpin>(
     if length > length_max {
         return Err(io::Error::new(
             io::ErrorKind::InvalidData,
-            format!("a frame of {length} bytes exceeds the limit of {length_max} bytes"),
+            format!("a received frame of {length} bytes exceeds the limit of {length_max} bytes"),
         ));
     }
     body.reserve_exact(length.min(PREALLOCATED_FRAME_BYTES_MAX));

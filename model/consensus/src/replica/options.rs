@@ -130,7 +130,7 @@ impl Options {
             return Err(format!("{name} must be at least 1"));
         }
         if self.horizon < self.window {
-            return Err("the option horizon must be greater than or equal to the option window".into());
+            return Err("the option `horizon` must be greater than or equal to the option `window`".into());
         }
         if self.election.is_empty() || self.election.start < 2 * self.resend {
             return Err(

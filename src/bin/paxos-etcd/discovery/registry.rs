@@ -97,7 +97,11 @@ impl DiscoveryRegistration {
                 }
                 Some(own) if own == self.own_value => {
                     if std::mem::replace(&mut logged_count, count) != count {
-                        tracing::info!(registered = count, size, "discovery waits for the other initial members");
+                        tracing::info!(
+                            registered = count,
+                            size,
+                            "discovery waits for the other initial members to register"
+                        );
                     }
                     connection.wait_for_change(&self.members_prefix, listing.revision()).await?;
                 }
@@ -145,7 +149,7 @@ fn parse_registry_entries(entries: &[String]) -> Result<BTreeMap<String, Vec<Url
     let are_distinct = members.values().flatten().all(|url| addresses.insert(&url.address));
     if members.len() != entries.len() || !are_distinct {
         return Err(format!(
-            "each member needs its own --name and peer URLs, but {entries:?} have registered. Correct the flags, and \
+            "each member needs its own --name and peer URLs, but the entries {entries:?} have registered. Correct the flags, and \
              use a new token"
         ));
     }

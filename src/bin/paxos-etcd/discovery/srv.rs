@@ -39,7 +39,9 @@ pub(super) async fn discover(flags: &Flags, domain: &str) -> Result<InitialClust
             ));
         }
         several => {
-            return Err(format!("the SRV records {several:?} all lead to this member: keep one for each member"));
+            return Err(format!(
+                "the SRV records {several:?} all lead to this member: keep one SRV record for each member"
+            ));
         }
     };
     Ok(InitialCluster { members, own_name, token: flags.text("initial-cluster-token").into() })

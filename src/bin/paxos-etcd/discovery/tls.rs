@@ -45,13 +45,13 @@ impl Connector {
             builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
         } else {
             let file = path("discovery-cacert").map_or_else(|| system_ca_bundle_path("discovery-cacert"), Ok)?;
-            builder.with_root_certificates(root_store(&read(&file, pem::certificates)?)?)
+            builder.with_root_certificates(root_store(&parse_pem_file(&file, pem::certificates)?)?)
         };
         let mut config = match (path("discovery-cert"), path("discovery-key")) {
             (None, None) => builder.with_no_client_auth(),
             (Some(certificate_file), Some(key_file)) => {
-                let chain = read(&certificate_file, pem::certificates)?;
-                let key = read(&key_file, pem::key)?;
+                let chain = parse_pem_file(&certificate_file, pem::certificates)?;
+                let key = parse_pem_file(&key_file, pem::key)?;
                 check_pair(&chain, &certificate_file, key.clone_key()).map_err(|(part, why)| {
                     format!("cannot use the TLS {part} given for the discovery cluster: {why}")
                 })?;
@@ -71,7 +71,7 @@ impl Connector {
     }
 }
 
-fn read<T>(file: &Path, parse: fn(&str) -> Result<T, String>) -> Result<T, String> {
+fn parse_pem_file<T>(file: &Path, parse: fn(&str) -> Result<T, String>) -> Result<T, String> {
     parse(&pem::read_pem(file)?).map_err(|why| format!("{}: {why}", file.display()))
 }
 

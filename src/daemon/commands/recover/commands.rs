@@ -56,7 +56,8 @@ impl StartCommands {
         let into = absolute(&target.into).display().to_string();
         if target.is_etcd_member {
             print_line(format_args!(
-                "The new cluster has this member alone. Start it, and add others with `etcdctl member add`:"
+                "The new cluster has this member alone. Start the member, and add other members with `etcdctl member \
+                 add`:"
             ));
             print_line(format_args!("{command}"));
             return Ok(());
@@ -75,7 +76,8 @@ impl StartCommands {
         }
         if !has_added {
             print_line(format_args!(
-                "The new cluster is called {name:?} and has this node alone. Start it, and add others with `kv member add`:"
+                "The new cluster is called {name:?} and has this node alone. Start the node, and add other nodes with \
+                 `kv member add`:"
             ));
             print_line(format_args!("{command}"));
             return Ok(());

@@ -84,23 +84,27 @@ impl<S: ReadAt> Reader<S> {
         let first = reader.read_meta_page(0)?;
         reader.page_bytes = read_number(&first, 24, 4)?;
         if !reader.page_bytes.is_power_of_two() || reader.page_bytes < 512 {
-            return Err(damage_error("its page size is invalid"));
+            return Err(damage_error("the page size in the bbolt file's header is invalid"));
         }
         let second = reader.read_meta_page(reader.page_bytes)?;
         let newest = if read_number(&first, 64, 8)? > read_number(&second, 64, 8)? { first } else { second };
         reader.pages = read_number(&newest, 56, 8)?;
         if reader.pages > length / reader.page_bytes {
-            return Err(format!("is truncated: it has {} of {} pages", length / reader.page_bytes, reader.pages));
+            return Err(format!(
+                "is truncated: the file has only {} of the {} pages that its header declares",
+                length / reader.page_bytes,
+                reader.pages
+            ));
         }
         let mut buckets = BTreeMap::new();
-        reader.walk(Root::Page(read_number(&newest, 32, 8)?), &mut |name, value, at| {
+        reader.walk_tree(Root::Page(read_number(&newest, 32, 8)?), &mut |name, value, at| {
             let root = match read_number(slice_at(value, 0, HEADER_BYTES)?, 0, 8)? {
                 0 => Root::Inline { offset: at + HEADER_BYTES as u64, length: value.len() - HEADER_BYTES },
                 page => Root::Page(page),
             };
             buckets.insert(name.to_vec(), root);
             if buckets.len() > BUCKETS_MAX {
-                Err(damage_error("it has more buckets than etcd creates"))
+                Err(damage_error("the bbolt file has more buckets than etcd creates"))
             } else {
                 Ok(())
             }
@@ -115,7 +119,7 @@ impl<S: ReadAt> Reader<S> {
         if is_intact && read_number(&page, 20, 4)? == FILE_FORMAT_VERSION {
             Ok(page)
         } else {
-            Err(damage_error("a meta page is invalid"))
+            Err(damage_error("a meta page is invalid (wrong magic number, checksum or bbolt format version)"))
         }
     }
 
@@ -136,17 +140,17 @@ impl<S: ReadAt> Reader<S> {
 
     /// Visits the entries of `bucket` in key order. Does nothing if the bucket does not exist.
     pub(crate) fn for_each_entry(&self, bucket: &str, visit: &mut EntryVisitor<'_>) -> Result<(), String> {
-        self.buckets.get(bucket.as_bytes()).map_or(Ok(()), |root| self.walk(*root, visit))
+        self.buckets.get(bucket.as_bytes()).map_or(Ok(()), |root| self.walk_tree(*root, visit))
     }
 
-    fn walk(&self, root: Root, visit: &mut EntryVisitor<'_>) -> Result<(), String> {
+    fn walk_tree(&self, root: Root, visit: &mut EntryVisitor<'_>) -> Result<(), String> {
         self.walk_subtree(root, 0, &mut TreeWalk { pages_left: self.pages, last_key: None, visit })
     }
 
     /// Reads a page with its overflow pages. Returns its offset in the file and its bytes.
     fn read_page(&self, page: u64, walk: &mut TreeWalk<'_, '_>) -> Result<(u64, Vec<u8>), String> {
         if !(2..self.pages).contains(&page) {
-            return Err(damage_error("a tree refers to a page that does not exist"));
+            return Err(damage_error("a B+tree in the bbolt file refers to a page that does not exist"));
         }
         let header = self.read_bytes(page * self.page_bytes, HEADER_BYTES)?;
         let count = 1 + read_number(&header, 12, 4)?;
@@ -172,7 +176,7 @@ impl<S: ReadAt> Reader<S> {
             return children.into_iter().try_for_each(|child| self.walk_subtree(Root::Page(child), depth + 1, walk));
         }
         if kind != LEAF_PAGE {
-            return Err(damage_error("a tree has a page that is neither a branch nor a leaf"));
+            return Err(damage_error("a B+tree in the bbolt file has a page that is neither a branch nor a leaf"));
         }
         let mut end = 0;
         for at in elements {
@@ -181,7 +185,7 @@ impl<S: ReadAt> Reader<S> {
             let key = slice_at(&page, key_at, field(2)?)?;
             let value = slice_at(&page, key_at + key.len(), field(3)?)?;
             if key_at < end || walk.last_key.as_deref().is_some_and(|last| last >= key) {
-                return Err(damage_error("its keys are out of order"));
+                return Err(damage_error("the bbolt file's keys are out of order"));
             }
             end = key_at + key.len() + value.len();
             key.clone_into(walk.last_key.get_or_insert_default());

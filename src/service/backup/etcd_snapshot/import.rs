@@ -155,7 +155,7 @@ impl Snapshot {
             if key == b"state" {
                 extra_state = Some(
                     serde_json::from_slice::<ExtraState>(value)
-                        .map_err(|_| "is damaged: its settings cannot be read")?,
+                        .map_err(|_| "is damaged: the store settings recorded in the snapshot cannot be read")?,
                 );
             }
             Ok(())

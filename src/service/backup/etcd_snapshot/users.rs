@@ -31,14 +31,17 @@ fn invalid_names_error(named: &[String]) -> String {
     let more = if more.is_empty() { String::new() } else { format!(" and {} more", more.len()) };
     format!(
         "has {}{more}, which this store cannot accept. A name is limited to 512 bytes of UTF-8 without control \
-         characters, and the key of a permission to {KEY_BYTES_MAX} bytes. Remove them in etcd with `etcdctl user \
-         delete` or `etcdctl role delete`, and repeat the migration",
+         characters, and the key of a permission to {KEY_BYTES_MAX} bytes. Remove the listed users and roles in \
+         etcd with `etcdctl user delete` or `etcdctl role delete`, and repeat the migration",
         shown.join(", ")
     )
 }
 
 fn too_many_users_error() -> String {
-    format!("has more than {USERS_BYTES_MAX} bytes of users and roles. Remove some in etcd, and repeat the migration")
+    format!(
+        "has more than {USERS_BYTES_MAX} bytes of users and roles. Remove some users or roles in etcd, and repeat \
+         the migration"
+    )
 }
 
 fn account_without_permissions(name: &Arc<str>) -> Account {

@@ -124,7 +124,7 @@ impl Cluster<'_> {
     pub(super) fn advice_for_keeping_cluster(&self, others: &[&Cluster<'_>]) -> String {
         let own = addresses([self]);
         let theirs = addresses(others.iter().copied());
-        let mut steps = format!("If your data is at {own}, stop what runs at {theirs}");
+        let mut steps = format!("If your data is at {own}, stop the nodes at {theirs}");
         let Some(best) = self.answered.first() else {
             return steps + ", and run `kv doctor` with the endpoints of the cluster that you keep.";
         };
@@ -133,16 +133,16 @@ impl Cluster<'_> {
                 steps += &format!("; at {} {}", fenced.setup().rpc, fenced.setup().unfence_steps());
             }
             return format!(
-                "{steps}; start this cluster's other members on their own disks; only if most of these are lost for \
-                 good, stop its nodes, and run {} at {}.",
+                "{steps}; start this cluster's other members on their own disks; only if most of those members are \
+                 lost for good, stop this cluster's nodes, and run {} at {}.",
                 best.setup().recover_command(),
                 best.setup().rpc
             );
         };
         for (node, status) in others.iter().flat_map(|other| self.members_displaced_by(other)) {
-            steps += &format!("; start node {node} on this cluster's disk, or if that is lost, ");
+            steps += &format!("; start node {node} on this cluster's disk, or if that disk is lost, ");
             let Some(mut setup) = status.map(Status::setup) else {
-                steps += "start it on a new directory; the node then prints the commands that replace it";
+                steps += "start the node on a new data directory; the node then prints the commands that replace it";
                 continue;
             };
             setup.node = node;

@@ -38,7 +38,8 @@ pub(super) fn check_leader_distance(overview: &ClusterOverview) -> Option<Findin
         nodes: vec![leader],
         title: format!("the leader, node {leader}, is far from its peers"),
         detail: format!(
-            "its round trip to a majority takes {present_ms:.0} ms, but from node {best} it takes {best_ms:.0} ms"
+            "the leader's round trip to a majority takes {present_ms:.0} ms, but from node {best} it takes \
+             {best_ms:.0} ms"
         ),
         remedy: format!(
             "Move the leadership with `kv leader move {best}`, unless most clients are near node {leader}."

@@ -56,7 +56,7 @@ type FindingKind = (Severity, &'static str, &'static str);
 const NO_NODE_ANSWERS: FindingKind = (
     Critical,
     "no_answer",
-    "Start the nodes, or ask another one. Check the addresses, the CA, the client certificate (`--cert` and \
+    "Start the nodes, or query another node. Check the addresses, the CA, the client certificate (`--cert` and \
      `--cert-key`) and the token (`PAXOS_TOKEN` or `--token-file`). `node token` replaces a lost token.",
 );
 const NO_ACTIVE_NODE_ANSWERS: FindingKind = (Critical, "no_answer", "Ask another member: the cluster may be healthy.");
@@ -64,7 +64,7 @@ const TWO_CLUSTERS: FindingKind =
     (Critical, "two_clusters", "Erase nothing: either cluster may have your data, even one that is not serving.");
 const FOREIGN_NODE: FindingKind = (Warning, "stranger", TWO_CLUSTERS.2);
 const ENDPOINTS_OF_DIFFERENT_CLUSTERS: FindingKind =
-    (Critical, "two_clusters", "These clusters are independent. Give each client the endpoints of only one.");
+    (Critical, "two_clusters", "These clusters are independent. Give each client the endpoints of only one cluster.");
 const TWO_LEADERS: FindingKind = (
     Critical,
     "two_leaders",
@@ -143,12 +143,16 @@ const STATUS_UNREACHABLE: FindingKind = (
 const SLOW_DISK: FindingKind = (
     Warning,
     "slow_disk",
-    "Look for another program that uses this disk, and for errors in the kernel's log. If it stays slow, replace \
-     it: `kv member replace`.",
+    "Look for another program that uses this disk, and for errors in the kernel's log. If the disk stays slow, \
+     replace the member: `kv member replace`.",
 );
-const HISTORY_COMPACTED_EARLY: FindingKind =
-    (Warning, "retention_not_kept", "Set a shorter retention, or give the history more space on every node.");
-const DISK_ERROR: FindingKind = (Warning, "disk_error", "Check the free space, the mount and the kernel's log.");
+const HISTORY_COMPACTED_EARLY: FindingKind = (
+    Warning,
+    "retention_not_kept",
+    "Set a shorter retention period, or give the revision history more space on every node.",
+);
+const DISK_ERROR: FindingKind =
+    (Warning, "disk_error", "Check the free space and the mount of the node's data directory, and the kernel's log.");
 const NODE_LAGGING: FindingKind = (
     Warning,
     "lagging",
@@ -160,8 +164,11 @@ const SLOW_LINK: FindingKind = (
     "slow_link",
     "Check that node's network and CPU. Between distant sites this is expected, and the timeouts adapt to it.",
 );
-const SATURATED_LINK: FindingKind =
-    (Warning, "slow_link", "Write less, or give the link more bandwidth. This is temporary if a node is catching up.");
+const SATURATED_LINK: FindingKind = (
+    Warning,
+    "slow_link",
+    "Write less, or give the link more bandwidth. The saturation is temporary if a node is catching up.",
+);
 const FREQUENT_ELECTIONS: FindingKind = (
     Warning,
     "elections",
@@ -173,7 +180,7 @@ const CERTIFICATE_EXPIRY_IMMINENT: FindingKind = (Critical, "certificate", CERTI
 const UNUSABLE_CERTIFICATE_FILES: FindingKind = (
     Warning,
     "certificate_files",
-    "Put the right files back, and restart no node until then: the working certificates exist only in the \
+    "Put the right certificate files back, and restart no node until then: the working certificates exist only in the \
      node's memory.",
 );
 const EVEN_VOTER_COUNT: FindingKind =
@@ -218,7 +225,8 @@ const REMOVED_NODE_RUNNING: FindingKind =
 const DAMAGED_FILES_KEPT: FindingKind = (
     Note,
     "repaired",
-    "Check that disk. Once the node votes, move the subdirectory `damaged` aside, out of its data directory.",
+    "Check the repaired node's disk. Once the node votes, move the subdirectory `damaged` aside, out of its data \
+     directory.",
 );
 const UNCHECKED_PROTOCOL: FindingKind = (
     Note,
@@ -372,7 +380,10 @@ impl FindingCollector<'_> {
             true => (FOREIGN_NODE, format!("a node of another cluster runs at {}", clusters::addresses(rest))),
             false => (
                 TWO_CLUSTERS,
-                format!("the serving cluster differs from the one stored at {}", format_node_list(&nodes)),
+                format!(
+                    "the cluster that serves clients is not the cluster whose data is stored at {}",
+                    format_node_list(&nodes)
+                ),
             ),
         };
         self.add(kind, &nodes, title, detail);
@@ -424,8 +435,8 @@ impl FindingCollector<'_> {
             let all = overview.voters().count();
             let needed = overview.quorum_size();
             let detail = format!(
-                "voters that answer and may vote: {up} of {all}. None has a leader; an election needs {needed} \
-                 that can reach each other"
+                "{up} of {all} voters respond and are allowed to vote, and none of them knows a leader. An election \
+                 needs {needed} voters that can reach each other"
             );
             self.add(if up < needed { NO_QUORUM } else { NO_ELECTION_WINNER }, &[], "no quorum", detail);
             if up < needed {
@@ -456,9 +467,12 @@ impl FindingCollector<'_> {
             let node = members.find(|it| it.rpc == rpc && !works(&it.node)).map(|it| it.node);
             let is_member = overview.statuses().any(|it| it.node == status.node && it.setup().rpc == rpc);
             match node.or((is_member || overview.leader.is_none()).then_some(status.node)) {
-                None => {
-                    self.add(FENCED_FOREIGN_NODE, &[], format!("the node at {rpc} is not a member, and is fenced"), why)
-                }
+                None => self.add(
+                    FENCED_FOREIGN_NODE,
+                    &[],
+                    format!("the node at {rpc} is not a member, and is fenced (barred from voting and serving)"),
+                    why,
+                ),
                 // If a quorum of voters has stopped voting (is fenced), warn against erasing data.
                 // Nodes that have applied nothing, such as new nodes that wait for `node init`,
                 // have no data to lose, and get the ordinary advice below.
@@ -493,14 +507,14 @@ impl FindingCollector<'_> {
             ));
         }
         if status.too_full_to_vote {
-            let why = "it does not vote, because its disk has no space for the writes that it missed";
+            let why = "the node does not vote, because its disk has no space for the writes that it missed";
             self.add(DISK_TOO_FULL_TO_VOTE, &[node], format!("node {node} is out of space"), why);
         } else if status.full {
             self.add(
                 STORE_FULL,
                 &[node],
                 format!("node {node} is out of space"),
-                "it rejects puts, but serves reads and deletes",
+                "the node rejects puts, but serves reads and deletes",
             );
         }
         if status.too_full_to_vote || status.full {
@@ -522,9 +536,11 @@ impl FindingCollector<'_> {
             let mib = |bytes: Option<u64>| bytes.map_or("?".into(), |bytes| (bytes >> 20).to_string());
             let Memory { used_bytes, quota_bytes, data_bytes, data_limit_bytes, .. } = status.memory;
             let [used, quota, data, limit] = [used_bytes, Some(quota_bytes), data_bytes, data_limit_bytes].map(mib);
-            let mut why = format!("it rejects puts, but serves reads and deletes. It uses {used} of {quota} MiB");
+            let mut why =
+                format!("the node rejects puts, but serves reads and deletes. It uses {used} of {quota} MiB of memory");
             if data_limit_bytes.is_some() {
-                why += &format!(", and the data takes {data} of the {limit} MiB that a majority can hold");
+                why +=
+                    &format!(", and the data takes {data} of the {limit} MiB that a majority of the voters can hold");
             }
             self.add(NO_MEMORY, &[node], format!("node {node} is out of memory"), why);
         }
@@ -552,8 +568,8 @@ impl FindingCollector<'_> {
             self.add(STORE_DAMAGED, &[node], format!("node {node} has damaged files"), why);
             self.append_to_remedy(&format!(
                 "Run `{kv} backup node{node}-slot{}.backup` while the node has its data in memory. If most other \
-                 voters are healthy, stop it with SIGTERM, and start it again. Its peers then repair it, or else the \
-                 node prints what to do.",
+                 voters are healthy, stop it with SIGTERM, and start it again. Its peers then repair the node's \
+                 files, or else the node prints what to do.",
                 status.applied
             ));
         }
@@ -571,12 +587,14 @@ impl FindingCollector<'_> {
             });
         }
         if health_samples.reading.has_files_aside {
-            let why = "its damaged files are set aside, and the node is not repaired again while they exist";
+            let why = "the node's damaged files are set aside, and the node cannot be repaired again while those \
+            files exist";
             self.add(DAMAGED_FILES_KEPT, &[node], format!("node {node} was repaired"), why);
         }
         if let Some(ms) = health_samples.reading.sync_ms.filter(|ms| *ms >= limit) {
-            let effect = if status.leads() { ". It is the leader, so every write waits for it" } else { "" };
-            let detail = format!("a sync takes {ms:.0} ms, and should take less than {limit} ms{effect}");
+            let effect =
+                if status.leads() { ". This node is the leader, so every write waits for its disk" } else { "" };
+            let detail = format!("a sync to disk takes {ms:.0} ms, and should take less than {limit} ms{effect}");
             self.add(SLOW_DISK, &[node], format!("node {node} has a slow disk"), detail);
         }
         if let Some(why) = health_samples.reading.disk_error.as_ref().filter(|_| !status.full) {
@@ -590,8 +608,9 @@ impl FindingCollector<'_> {
         if self.is_address_taken_by_other_cluster(node) {
             return;
         }
-        let heard =
-            member.heard_ms_ago.map_or(String::new(), |ms| format!(". A peer last heard from it {} s ago", ms / 1000));
+        let heard = member
+            .heard_ms_ago
+            .map_or(String::new(), |ms| format!(". A peer last heard from the node {} s ago", ms / 1000));
         let Some(status) = &member.status else {
             let detail = format!("at {address}: {}{heard}", member.error.as_deref().unwrap_or_default());
             let silent = if self.overview.statuses().any(|it| it.setup().is_etcd()) {
@@ -609,7 +628,7 @@ impl FindingCollector<'_> {
         let Some(leader) = self.overview.leader.filter(|_| status.is_active()) else { return };
         if !member.in_contact {
             let way = if status.leader == Some(leader) { "is not heard by" } else { "does not hear" };
-            let detail = format!("it answers clients, but {way} node {leader}{heard}");
+            let detail = format!("the node answers clients, but {way} node {leader}{heard}");
             return self.add(CUT_OFF_FROM_LEADER, &[node], format!("node {node} is cut off from the leader"), detail);
         }
         if member.lags {
@@ -619,7 +638,7 @@ impl FindingCollector<'_> {
                 NODE_LAGGING,
                 &[node],
                 format!("node {node} lags"),
-                format!("it is more than {seconds} s behind (log slots missing: {slots})"),
+                format!("the node is more than {seconds} s behind the leader (log slots missing: {slots})"),
             );
         }
         if let Some(health_samples) = &status.health_samples {
@@ -668,7 +687,8 @@ impl FindingCollector<'_> {
             let mbit = link.bytes_per_second as f64 * 8e-6;
             let ms = link.round_trip_ms;
             let title = format!("the link from node {from} to node {to} is saturated");
-            let detail = format!("it is {percent:.0} % busy at {mbit:.1} Mbit/s, and a round trip takes {ms:.0} ms");
+            let detail =
+                format!("the link is {percent:.0} % busy at {mbit:.1} Mbit/s, and a round trip takes {ms:.0} ms");
             self.add(SATURATED_LINK, &[from, to], title, detail);
         }
     }
@@ -733,7 +753,7 @@ impl FindingCollector<'_> {
                 FREQUENT_ELECTIONS,
                 &[],
                 "the leader keeps changing",
-                format!("{count} leaders were lost in the last ten minutes"),
+                format!("the cluster lost its leader {count} times in the last ten minutes"),
             );
         }
     }
@@ -826,7 +846,7 @@ impl FindingCollector<'_> {
             self.add_for_matching_nodes(
                 (severity, IMPLICIT_CERTIFICATE_LOGIN.1, IMPLICIT_CERTIFICATE_LOGIN.2),
                 "client certificates count as logins without --client-cert-auth at",
-                "a certificate authenticates the user in its common name, where etcd would require a password",
+                "a client certificate logs in the user named in its common name, whereas etcd would require a password",
                 |it| it.health_samples.as_ref().is_some_and(|it| it.implicit_certificate_login && it.users == users),
             );
         }
@@ -842,8 +862,10 @@ impl FindingCollector<'_> {
         let overview = self.overview;
         let voters = overview.voters().count();
         if voters > 0 && voters.is_multiple_of(2) {
-            let detail =
-                format!("{voters} voters survive no more failures than {} would, and need a larger quorum", voters - 1);
+            let detail = format!(
+                "{voters} voters tolerate no more node failures than {} would, and need a larger quorum",
+                voters - 1
+            );
             let kind = if voters < overview.members.len() { EVEN_VOTER_COUNT_WITH_LEARNER } else { EVEN_VOTER_COUNT };
             self.add(kind, &[], "the number of voters is even", detail);
         }

@@ -240,7 +240,7 @@ impl ClusterOverview {
 
     /// Returns the recent events of all nodes, newest first. An event that several nodes report is
     /// listed once, with the earliest reported time.
-    fn events(&self) -> Vec<Event> {
+    fn recent_events(&self) -> Vec<Event> {
         let mut events = Vec::new();
         for Status { node, health_samples, uptime_seconds, .. } in self.statuses() {
             let ms_ago = health_samples.as_ref().map_or(uptime_seconds.saturating_mul(1000), |it| it.traffic.uptime_ms);
@@ -265,7 +265,7 @@ impl Diagnosis {
     pub fn with_accepted_findings(answers: Vec<Answer>, codes: &[&str]) -> Diagnosis {
         let overview = ClusterOverview::from_answers(answers);
         let survives = overview.failures_tolerated();
-        let events = overview.events();
+        let events = overview.recent_events();
         let mut findings = findings::collect(&overview);
         let is_accepted = |finding: &Finding| codes.contains(&finding.code);
         findings.sort_by_key(is_accepted);

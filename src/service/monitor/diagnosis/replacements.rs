@@ -16,8 +16,9 @@ pub(super) fn revise_remedies(overview: &ClusterOverview, findings: &mut [Findin
             "Wait until the new node has caught up: `kv member list` shows its progress.".into()
         } else {
             format!(
-                "Stop node {old} if it has the same address, and start node {new} with the `node join` command that was \
-                 printed for it. If it is already running, read its log. To give up, run `kv member remove {new}`."
+                "Stop node {old} if both nodes have the same address, and start node {new} with the `node join` \
+                 command that was printed for it. If node {new} is already running, read its log. To cancel the \
+                 replacement, run `kv member remove {new}`."
             )
         };
         let is_affected = |it: &&mut Finding| {

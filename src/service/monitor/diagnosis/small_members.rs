@@ -3,22 +3,21 @@
 use super::status::Status;
 use super::{ClusterOverview, Finding, Severity};
 
-const LOW_MEMORY_REMEDY: &str = "Start it again with more memory, and a higher `--memory-max-mib` if that is set. Or use \
-                      `kv member replace` to replace it with a node that has more memory.";
+const LOW_MEMORY_REMEDY: &str = "Start it again with more memory, and a higher `--memory-max-mib` if that flag is set. Or use \
+                      `kv member replace` to replace the node with one that has more memory.";
 
 pub(super) fn check_member_memory(overview: &ClusterOverview, status: &Status) -> Option<Finding> {
     let node = status.node;
     let memory = status.memory;
     let (severity, effect) = match overview.voters().any(|voter| voter.node == node) {
-        _ if memory.stays_out => (Severity::Critical, "it neither votes nor serves, and its store is intact"),
+        _ if memory.stays_out => {
+            (Severity::Critical, "the node neither votes nor serves clients, but its data directory is intact")
+        }
         _ if !memory.outgrown => return None,
-        true => (
-            Severity::Warning,
-            "the node keeps voting and serving until the operating system runs out of memory for it",
-        ),
-        false => (Severity::Warning, "this learner cannot be promoted to a voter"),
+        true => (Severity::Warning, "the node keeps voting and serving until the operating system runs out of memory"),
+        false => (Severity::Warning, "this learner cannot be promoted to a voter until it has more memory"),
     };
-    let mut detail = format!("{effect}. Its quota is {} MiB", memory.quota_bytes >> 20);
+    let mut detail = format!("{effect}. The node's memory quota is {} MiB", memory.quota_bytes >> 20);
     if let Some(bytes) = overview.statuses().filter_map(|it| it.memory.quota_needed_bytes).max() {
         detail += &format!(", and the data needs a quota of at least {} MiB", (bytes >> 20) + 1);
     }

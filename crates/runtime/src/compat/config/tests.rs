@@ -183,7 +183,10 @@ fn nodes_on_different_hosts_may_have_the_same_directory() {
     assert!(Config::parse(&nodes(["10.0.0.1", "10.0.0.2", "10.0.0.3"])).is_ok());
     let same = nodes(["a", "b", "a"]).replacen("a:1", "a:3", 1).replacen("a:2", "a:4", 1);
     let why = parse_error(&same);
-    assert!(why.contains("nodes[2].data: /var/lib/kv is also nodes[0].data, on the same host"), "{why}");
+    assert!(
+        why.contains("nodes[2].data: the data directory /var/lib/kv is also nodes[0].data, on the same host"),
+        "{why}"
+    );
 }
 
 #[test]
@@ -226,8 +229,8 @@ fn common_json_mistakes_are_explained() {
     for (from, to, words) in [
         ("{\"badger\"", "// the first\n{\"badger\"", &["line 2", "JSON has no comments"][..]),
         ("{\"badger\"", "# the first\n{\"badger\"", &["line 2", "JSON has no comments"]),
-        ("\"badger\"", "“badger”", &["line 2", "found “, and quotation marks are written \""]),
-        ("\"badger\"", "'badger'", &["line 2", "found ', and quotation marks"]),
+        ("\"badger\"", "“badger”", &["line 2", "found “, but JSON needs the straight double quotation mark \""]),
+        ("\"badger\"", "'badger'", &["line 2", "found ', but JSON needs"]),
         ("{\"badger\"", "\u{a0}{\"badger\"", &["line 2", "found '\\u{a0}'"]),
         ("}\n]", "},\n]", &["line 5", "trailing comma"]),
     ] {

@@ -258,7 +258,10 @@ impl<M: Hosted> ReplicaDriver<M> {
             && out.iter().any(lacks_space)
         {
             self.state = Some(state_before);
-            dropped("store_full", "an input whose save does not fit into the store");
+            dropped(
+                "store_full",
+                "an input to the replica, because the state that it would save does not fit into the store",
+            );
             return false;
         }
         let state = cow.into_owned();

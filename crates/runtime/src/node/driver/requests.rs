@@ -95,7 +95,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         };
         tracing::info!(
             to = change.value(),
-            "raising replies_max: its current value limits the write rate on these links and disks"
+            "raising replies_max: at the measured network and disk latency, the current value limits the write rate"
         );
         let request = Request::Write { session: None, act: Act::ChangeSettings(vec![change]) };
         self.deliver(

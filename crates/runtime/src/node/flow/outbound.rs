@@ -325,9 +325,12 @@ impl<M: Hosted> Outbound<M> {
         if let Some(((_, held_heartbeat), until)) = &self.held_heartbeat {
             assert!(
                 matches!(held_heartbeat, Message::Heartbeat { .. }) && now < *until,
-                "only a heartbeat may be held back, and only until its deadline"
+                "the held-back message should be a heartbeat whose deadline has not passed"
             );
-            assert!(messages.is_empty(), "no message may overtake the heartbeat that is held back");
+            assert!(
+                messages.is_empty(),
+                "no message should be sent while a heartbeat is held back, because messages must stay in order"
+            );
         }
         messages
     }

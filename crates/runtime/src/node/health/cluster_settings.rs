@@ -93,12 +93,16 @@ pub fn parse(
             Change::Window(_) | Change::RepliesMax(_) => change.range(),
         };
         if !range.contains(value) {
-            return Err(format!("{wanted} is {value}, and must be between {} and {}", range.start(), range.end()));
+            return Err(format!(
+                "the requested value of {wanted} is {value}, and must be between {} and {}",
+                range.start(),
+                range.end()
+            ));
         }
         if matches!(change, Change::RepliesMax(count) if count < current.latest().replies_max) {
             let current_value = current.latest().replies_max;
             return Err(format!(
-                "{wanted} is {current_value}, and can only be raised: clients rely on their sessions keeping that \
+                "the setting {wanted} is {current_value}, and can only be raised: clients rely on their sessions keeping that \
                 many results for retries"
             ));
         }

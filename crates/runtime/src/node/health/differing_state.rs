@@ -21,7 +21,8 @@ const MARKER_FILE: &str = "state_differs";
 /// Returns the error message for a node whose state differs from the majority's at `slot`.
 pub(crate) fn failure_message(slot: Slot) -> String {
     format!(
-        "its state at slot {slot} is not that of a majority of the nodes; faulty memory or a faulty disk can cause \
+        "this node's data at log slot {slot} is not that of a majority of the nodes; faulty memory or \
+         a faulty disk can cause \
          this. Replace the node as if it had lost its disk. Keep its data directory, though: if another member was \
          started from an old copy of that member's data directory, some acknowledged writes may exist only here"
     )
@@ -50,7 +51,7 @@ pub(crate) fn check(directory: &Path) -> Result<(), Failure> {
         // Whether there is a data directory at all is checked elsewhere.
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(()),
         Err(error) => Err(Failure::from_read_error(
-            format!("{MARKER_FILE} in its data directory"),
+            format!("{MARKER_FILE} in this node's data directory"),
             &error,
             Failure::NeedsReplacement,
         )),
@@ -76,7 +77,8 @@ impl<M: Hosted> StateDisagreement<M> {
             Some(true) => _ = self.0.take_if(|(_, after)| *after == comparison.after),
             Some(false) if self.0.as_ref().is_none_or(|(slot, _)| *slot != comparison.slot) => {
                 self.0 = Some((comparison.slot, comparison.after.clone()));
-                let why = "no majority has the same state, so no node can be identified as wrong and stopped. \
+                let why = "no majority has the same state, so the leader cannot tell which node has wrong \
+                 data, and stops no node. \
                     The state machine may not be deterministic";
                 log_throttle::warn("the nodes have different data after applying the same log entries", "states", why);
             }

@@ -261,7 +261,7 @@ impl LeaderChangeLogger {
                 let name = self.owner_name(ballot);
                 let reason = match why {
                     LeaderLossReason::Silent | LeaderLossReason::NoQuorum => {
-                        format!("{name} was not heard for an election timeout")
+                        format!("{name} was not heard from for a whole election timeout")
                     }
                     LeaderLossReason::Preempted(higher) => {
                         format!("{} began an election with the higher ballot {higher}", self.owner_name(higher))

@@ -112,7 +112,7 @@ impl PeerContact {
                         this_node,
                         peer = number,
                         seconds,
-                        "node {number} is silent: nothing from it for {seconds} s"
+                        "node {number} is silent: no message from it for {seconds} s"
                     );
                 }
             }

@@ -50,7 +50,11 @@ impl RetentionMonitor {
     pub(crate) fn record_forced_compaction(&mut self, trim: RetentionLoss, now: Instant) {
         if self.should_keep(trim.revision) {
             self.loss = Some((now, trim));
-            log_throttle::warn("the retention is not kept", "retention", trim.describe());
+            log_throttle::warn(
+                "the retention is not kept: history was compacted before its retention period ended",
+                "retention",
+                trim.describe(),
+            );
         }
     }
 

@@ -175,7 +175,7 @@ struct RequestTable<M: Hosted> {
 
 impl<M: Hosted> PendingRequest<M> {
     /// Returns the time at which the request times out if the replica has not answered it.
-    fn due(&self) -> Instant {
+    fn times_out_at(&self) -> Instant {
         if self.admitted_at.is_some() { self.deadline + REPLICA_GRACE_TIME } else { self.deadline }
     }
 
@@ -231,10 +231,10 @@ impl<M: Hosted> RequestTable<M> {
             },
         };
         let left = deadline.checked_duration_since(now).filter(|left| !left.is_zero())?;
-        self.due.remove(&(waiting.due(), number));
+        self.due.remove(&(waiting.times_out_at(), number));
         waiting.deadline = deadline;
         waiting.waiter = waiter;
-        self.due.insert((waiting.due(), number));
+        self.due.insert((waiting.times_out_at(), number));
         Some(left)
     }
 
@@ -251,7 +251,7 @@ impl<M: Hosted> RequestTable<M> {
 
     fn remove(&mut self, number: u64) -> Option<PendingRequest<M>> {
         let waiting = self.waiting.remove(&number)?;
-        self.due.remove(&(waiting.due(), number));
+        self.due.remove(&(waiting.times_out_at(), number));
         if waiting.admitted_at.is_some() {
             self.admitted_bytes -= waiting.budgeted_bytes();
             if self.largest.number == number {
@@ -430,11 +430,11 @@ impl<M: Hosted> PendingRequests<M> {
         let waiting = table.waiting.get_mut(&number)?;
         let deadline = waiting.deadline;
         let bytes = waiting.bytes;
-        let previous_due = waiting.due();
+        let previous_due = waiting.times_out_at();
         waiting.admitted_at = Some(now);
         let waited = waiting.queued_at.map_or(Duration::ZERO, |at| now.saturating_duration_since(at));
         waiting.has_waited_long = waited >= ABANDONED_WRITE_QUEUE_TIME_MAX;
-        let due = waiting.due();
+        let due = waiting.times_out_at();
         let budgeted_bytes = waiting.budgeted_bytes();
         let queued_bytes = table.queued_bytes + table.api_queue_bytes;
         table.queued_bytes -= bytes;

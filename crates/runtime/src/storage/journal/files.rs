@@ -149,7 +149,7 @@ impl<M: Hosted> Disk<M> for StoreFiles<M> {
         }
         let ended = self.lmdb.end_checkpoint();
         if let Err(Fault::Full(why)) = &ended {
-            tracing::warn!(why, "a background checkpoint failed for lack of space");
+            tracing::warn!(why, "a background checkpoint of the journal into the database failed for lack of space");
         }
         self.convert_lmdb_result(ended)
     }

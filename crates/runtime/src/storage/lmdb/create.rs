@@ -77,8 +77,9 @@ pub(crate) fn check_no_leftover_files(path: &Path) -> Result<(), OpenError> {
             || name == journal::FILE && journal::is_unused(path).map_err(unusable)?;
         if entry.file_type().map_err(unusable)?.is_file() && !is_expected {
             let why = format!(
-                "{} is there without the store that belongs to it ({FILE}). A node that lost its votes must not rejoin with its \
-                 old node ID: put {FILE} back, or move the directory aside and replace the node",
+                "{} is there without the store that belongs to it (the database file {FILE}). A node that lost its \
+                 votes must not rejoin with its old node ID: put {FILE} back, or move the directory aside and \
+                 replace the node",
                 name.display()
             );
             return Err(OpenError::Damaged(path.into(), why));

@@ -110,7 +110,7 @@ pub(crate) fn meta_pages(file: &dyn FileReader) -> CheckResult<MetaPages> {
     let first = MetaPage::read(file, 0, None)?;
     let second = MetaPage::read(file, 1, Some(MetaPage::page_size(file)?))?;
     if second.page_size != first.page_size {
-        return Err("its meta pages have different page sizes".into());
+        return Err("the data file's meta pages have different page sizes".into());
     }
     for (meta, parity) in [(&first, 0), (&second, 1)] {
         if meta.transaction % 2 != parity {
@@ -123,7 +123,7 @@ pub(crate) fn meta_pages(file: &dyn FileReader) -> CheckResult<MetaPages> {
     let (older, newest) = if first.transaction < second.transaction { (first, second) } else { (second, first) };
     if newest.transaction - older.transaction != 1 {
         return Err(format!(
-            "its meta pages have the transaction numbers {} and {}, which are not consecutive",
+            "the data file's meta pages have the transaction numbers {} and {}, which are not consecutive",
             older.transaction, newest.transaction
         ));
     }
@@ -148,7 +148,7 @@ pub(crate) struct TreeHeader {
 impl TreeHeader {
     pub(crate) fn read(bytes: &[u8]) -> CheckResult<TreeHeader> {
         if bytes.len() != TREE_HEADER_BYTES {
-            return Err(format!("a tree header has {} bytes instead of {TREE_HEADER_BYTES}", bytes.len()));
+            return Err(format!("an LMDB tree header has {} bytes instead of {TREE_HEADER_BYTES}", bytes.len()));
         }
         Ok(TreeHeader {
             pad: u32_at(bytes, 0),
@@ -181,7 +181,7 @@ impl MetaPage {
         read(file, &mut bytes, 0, 0)?;
         let size = u32_at(&bytes, PAGE_HEADER_BYTES + 24) as usize;
         if !size.is_power_of_two() || !(512..=1 << 15).contains(&size) {
-            return Err(format!("its first page gives an invalid page size of {size} bytes"));
+            return Err(format!("the data file's first page gives an invalid page size of {size} bytes"));
         }
         Ok(size)
     }
@@ -254,12 +254,12 @@ impl<'p> Page<'p> {
     pub(crate) fn parse(bytes: &'p [u8], number: u64, kind: u16) -> CheckResult<Page<'p>> {
         let page_error = |why: &str| format!("page {number}: {why}");
         if u64_at(bytes, 0) != number || u16_at(bytes, 10) != kind {
-            return Err(page_error("its header has the wrong page number or type"));
+            return Err(page_error("the page header has the wrong page number or type"));
         }
         let lower = usize::from(u16_at(bytes, 12));
         let upper = usize::from(u16_at(bytes, 14));
         if lower <= PAGE_HEADER_BYTES || lower % 2 != 0 || lower > upper || upper > bytes.len() {
-            return Err(page_error("the bounds of its free space are invalid"));
+            return Err(page_error("the bounds of the page's free space are invalid"));
         }
         let mut total = 0;
         let mut nodes = Vec::new();
@@ -288,7 +288,7 @@ impl<'p> Page<'p> {
         if total == bytes.len() - upper {
             Ok(Page { nodes })
         } else {
-            Err(page_error("the sizes of its records do not add up to its used space"))
+            Err(page_error("the sizes of the records do not add up to the page's used space"))
         }
     }
 }

@@ -141,8 +141,8 @@ pub(crate) fn allocate_reader_table(path: &Path) -> io::Result<()> {
     for at in (0..READER_TABLE_BYTES as u64).step_by(PAGE_BYTES) {
         if file.read_at(&mut [0; PAGE_BYTES], at).is_err_and(|error| error.raw_os_error() == Some(libc::EIO)) {
             tracing::warn!(
-                "an unreadable page of LMDB's reader table {READER_TABLE_FILE} is written again, with zeros. \
-                 No stored data is lost, but check this disk"
+                "an unreadable page of LMDB's reader table {READER_TABLE_FILE} is overwritten with zeros. No \
+                 stored data is lost, but check this disk"
             );
             file.write_all_at(&[0; PAGE_BYTES], at)?;
         }

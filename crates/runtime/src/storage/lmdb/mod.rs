@@ -423,7 +423,12 @@ impl<M: Hosted> LmdbStore<M> {
             self.environment = None;
             let env = environment(&self.path, Some(self.budget.configured_limit() as usize));
             let opened = env.and_then(|env| Ok(Environment::open_tables(&self.path, env, &self.writer)?.environment));
-            self.environment = opened.inspect_err(|error| tracing::error!(%error, "cannot reopen the store after closing LMDB to renew its file descriptors and buffers")).ok();
+            self.environment = opened
+                .inspect_err(|error| {
+                    tracing::error!(%error, "cannot reopen the LMDB \
+             database, which was closed to renew its file descriptors and buffers")
+                })
+                .ok();
         }
     }
 
@@ -570,7 +575,10 @@ fn check_transaction_number(path: &Path, env: &Env<WithoutTls>, newest: u64) -> 
         Ordering::Equal => Ok(()),
         Ordering::Greater => Err(OpenError::Damaged(
             path.into(),
-            format!("the last transaction in the data file is {newest}, but LMDB reports {last}"),
+            format!(
+                "the last transaction in the data file is number {newest}, but LMDB reports number \
+                 {last} as its last commit"
+            ),
         )),
     }
 }

@@ -80,7 +80,7 @@ fn checked_identity(path: &Path, summary: &CommitSummary) -> Result<Identity, Op
         .map_err(|why| damaged(format!("cannot decode the record with a commit's transaction number: {why}")))?;
     if stamp != summary.transaction {
         return Err(damaged(format!(
-            "a meta page has transaction number {}, but the data of its commit has number {stamp}",
+            "a meta page has transaction number {}, but the commit that it points to has transaction number {stamp}",
             summary.transaction
         )));
     }
@@ -175,18 +175,20 @@ impl Identity {
         }
         if self.format == FORMAT_UNRELEASED {
             let why =
-                "a development version between two releases wrote it, in a format that no release can read".into();
+                "a development version between two releases wrote the data directory, in a format that no release can \
+                 read"
+                    .into();
             return Err(OpenError::Foreign { path: path.into(), why });
         }
         if self.cluster != cluster {
             let why = format!(
-                "it belongs to cluster {:?}, but this node is configured for cluster {cluster:?}",
+                "the data directory belongs to cluster {:?}, but this node is configured for cluster {cluster:?}",
                 self.cluster
             );
             return Err(OpenError::Foreign { path: path.into(), why });
         }
         if self.node != node {
-            let why = format!("it belongs to node {}, and this is node {node}", self.node);
+            let why = format!("the data directory belongs to node {}, and this is node {node}", self.node);
             return Err(OpenError::Foreign { path: path.into(), why });
         }
         Ok(())

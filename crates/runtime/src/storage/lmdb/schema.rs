@@ -352,7 +352,8 @@ impl Tables {
             return if empty {
                 Ok(None)
             } else {
-                Err("the tables have data, but no marks record (the replica's metadata)".into())
+                Err("the database's tables have data, but there is no marks record, which holds the replica's metadata"
+                    .into())
             };
         };
         let ReplicaMetadata {
@@ -375,7 +376,7 @@ impl Tables {
                 let arriving = match arriving {
                     Some((header, after)) => {
                         let executor = read(other, header).map_err(|why| {
-                            format!("its arriving snapshot (partly received from a peer) cannot be read: {why}")
+                            format!("the snapshot that this node had partly received from a peer cannot be read: {why}")
                         })?;
                         Some(Arriving { executor: Executor { settings: arriving_settings, ..executor }, after })
                     }

@@ -77,22 +77,30 @@ impl SnapshotTables {
             let (key, record) = record.map_err(|error| error.to_string())?;
             check_memory(record.len())?;
             let item = verify_and_strip_checksum(key, &record).and_then(|value| M::read_item(key, value));
-            let (place, item) = item.map_err(|why| format!("the item {:?}: {why}", String::from_utf8_lossy(key)))?;
+            let (place, item) = item.map_err(|why| {
+                format!("the item {:?} of the stored snapshot cannot be read: {why}", String::from_utf8_lossy(key))
+            })?;
             state.machine.put(place, item);
         }
         for record in self.sessions.iter(txn).map_err(|error| error.to_string())? {
             let (key, record) = record.map_err(|error| error.to_string())?;
             check_memory(record.len())?;
-            let place = snapshot_key::<M>(key).ok_or("the key of a session has a wrong length")?;
+            let place =
+                snapshot_key::<M>(key).ok_or("in the stored snapshot, the key of a session has a wrong length")?;
             let item = decode(key, &record).map_err(|why| format!("{place:?}: {why}"))?;
             match (&place, &item) {
                 (SnapshotKey::Session(_), SnapshotItem::Session { .. }) => {}
                 (SnapshotKey::Done(id), SnapshotItem::Done(_)) if state.sessions.contains_key(&id.session) => {}
                 (SnapshotKey::Done(_), SnapshotItem::Done(_)) => {
-                    return Err(format!("{place:?}: this stored operation result belongs to no session"));
+                    return Err(format!(
+                        "{place:?}: this stored operation result belongs to no session in the table of client sessions"
+                    ));
                 }
                 (SnapshotKey::Item(_) | SnapshotKey::Session(_) | SnapshotKey::Done(_) | SnapshotKey::Settings, _) => {
-                    return Err(format!("{place:?}: its record is of another kind than its key indicates"));
+                    return Err(format!(
+                        "{place:?}: this record in the table of client sessions is of another \
+                         kind than its key indicates"
+                    ));
                 }
             }
             state.put(place, item);

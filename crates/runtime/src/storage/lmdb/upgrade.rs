@@ -61,7 +61,8 @@ fn create_journal(path: &Path) -> Result<(), OpenError> {
     // An interrupted upgrade may have left a journal, but only an empty one.
     if !journal::is_unused(path).map_err(|error| OpenError::from_io(path, &error))? {
         let why = format!(
-            "the database's format has no {} file, so the one in the data directory must belong to a later store",
+            "the data directory has a {} file, but the database's format uses none, so that file must belong to a \
+             later store",
             journal::FILE
         );
         return Err(OpenError::Damaged(path.into(), why));

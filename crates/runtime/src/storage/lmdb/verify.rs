@@ -177,7 +177,7 @@ impl LeafValue<'_> {
                 read(file, &mut bytes, page, page * page_size as u64 + PAGE_HEADER_BYTES as u64)?;
                 Ok(bytes)
             }
-            LeafValue::Tree(_) => Err("found a tree where a record was expected".into()),
+            LeafValue::Tree(_) => Err("found a tree where a record was expected in the LMDB data file".into()),
         }
     }
 }
@@ -220,7 +220,7 @@ impl<'f> TreeWalk<'f> {
                 Ok(())
             }
             LeafValue::Inline(_) | LeafValue::Overflow { .. } => {
-                Err("found a record where a table was expected".into())
+                Err("found a record where a table was expected in LMDB's list of tables".into())
             }
         })?;
         Ok(trees)
@@ -261,7 +261,7 @@ impl<'f> TreeWalk<'f> {
         let page_size = self.page_size;
         self.walk_tree("free", &meta.free, compare_as_integers, &mut |key, value| {
             if key.len() != 8 || !(1..=meta.transaction).contains(&u64_at(key, 0)) {
-                return Err("a list of free pages has an invalid transaction number".into());
+                return Err("a list of free pages in the data file has an invalid transaction number".into());
             }
             lists.push(value.read_record(file, page_size)?);
             Ok(())
@@ -272,9 +272,11 @@ impl<'f> TreeWalk<'f> {
                 Some((count, rest)) => rest.get(..usize::try_from(*count).unwrap_or(usize::MAX)),
                 None => None,
             };
-            let free = free.ok_or("a list of free pages is too short")?;
+            let free = free.ok_or("a list of free pages is too short for the page count that the list declares")?;
             if !free.is_sorted_by(|a, b| a > b) || free.first().is_some_and(|page| *page > self.last_page) {
-                return Err("a list of free pages is not in order".into());
+                return Err(
+                    "a list of free pages is not in order, or has a page beyond the data file's last page".into()
+                );
             }
             self.page_ranges.extend(free.iter().map(|page| (*page, 1)));
         }
@@ -299,20 +301,21 @@ impl<'f> TreeWalk<'f> {
             (root, depth) if depth <= BTREE_DEPTH_MAX => self
                 .walk_page(root, depth, KeyBounds { low: None, high: None }, order, &mut counted, visit)
                 .map_err(|why| format!("{why} (in the tree whose root is page {root})")),
-            (_, depth) => Err(format!("the recorded depth {depth} exceeds the maximum of {BTREE_DEPTH_MAX}")),
+            (_, depth) => Err(format!("the B-tree's recorded depth {depth} exceeds the maximum of {BTREE_DEPTH_MAX}")),
         };
         walked.map_err(|why| format!("tree {name}: {why}"))?;
         if counted == *tree || !self.from.is_empty() {
             Ok(())
         } else {
-            Err(format!("tree {name}: its counts of pages or records are wrong"))
+            Err(format!("tree {name}: the stored counts of pages or records are wrong"))
         }
     }
 
     /// Marks `count` consecutive pages as used, starting at `page`. Fails if they are outside the
     /// file.
     fn mark_pages_used(&mut self, page: u64, count: u64) -> CheckResult<()> {
-        let end = page.checked_add(count).ok_or("a page number is too large")?;
+        let end =
+            page.checked_add(count).ok_or("a page number is too large: the end of its page range overflows 64 bits")?;
         if page < 2 || end > self.last_page + 1 {
             return Err(format!("page {page} is not between page 2 and the last page, {}", self.last_page));
         }
@@ -380,7 +383,7 @@ impl<'f> TreeWalk<'f> {
                 let too_low = bounds.low.is_some_and(|low| order(node.key, low) == Ordering::Less);
                 let too_high = bounds.high.is_some_and(|high| order(node.key, high) != Ordering::Less);
                 if out_of_order || too_low || too_high {
-                    return page_error("its keys are not in order");
+                    return page_error("the page's keys are not in order");
                 }
             }
         }

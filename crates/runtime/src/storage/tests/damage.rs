@@ -364,7 +364,7 @@ fn orphaned_and_malformed_records_are_found() {
             let item = Versioned { val: "v".into(), ver: 1 };
             table(env, txn, "items0").put(txn, &[0xff], &encode(&[0xff], &item)).unwrap();
         }),
-        ("its arriving snapshot", |env, txn| table(env, txn, "items1").put(txn, b"key", b"record").unwrap()),
+        ("partly received from a peer", |env, txn| table(env, txn, "items1").put(txn, b"key", b"record").unwrap()),
         ("no marks", |env, txn| assert!(table(env, txn, "meta").delete(txn, REPLICA_METADATA_KEY).unwrap())),
     ];
     for (expected, change) in changes {

@@ -275,7 +275,7 @@ async fn perform_handshake(
         let why = refusal.and_then(|refusal| explanation::explain_refusal(refusal, node, book.me.from));
         let why = why
             .unwrap_or_else(|| explanation::explain_rejection(&rejection, pins.refused.setup_for_advice(book.me.from)));
-        format!("this node was rejected: {why}")
+        format!("this node was rejected by the peer: {why}")
     })?;
     let peer = peer.ok_or_else(no_handshake)?;
     checked.map_err(|refused| book.explain(&refused, &peer.hello, pins))?;

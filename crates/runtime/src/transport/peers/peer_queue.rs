@@ -117,7 +117,7 @@ impl PeerQueues {
         queues
     }
 
-    fn queues(&self) -> RwLockReadGuard<'_, BTreeMap<Id, (String, PeerQueue)>> {
+    fn read_lock_queues(&self) -> RwLockReadGuard<'_, BTreeMap<Id, (String, PeerQueue)>> {
         self.queues.read().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -138,7 +138,7 @@ impl PeerQueues {
     }
 
     pub(crate) fn push<'a>(&self, dst: Id, encoded: impl Iterator<Item = &'a Encoded> + Clone) {
-        match self.queues().get(&dst) {
+        match self.read_lock_queues().get(&dst) {
             Some((_, queue)) => queue.push(dst, encoded),
             None => {
                 let node = usize::from(dst);
@@ -149,7 +149,7 @@ impl PeerQueues {
 
     /// Queues a frame that overtakes the queued messages. Returns false if it is dropped.
     pub(crate) fn push_urgent(&self, dst: Id, frame: Encoded) -> bool {
-        self.queues().get(&dst).is_some_and(|(_, queue)| {
+        self.read_lock_queues().get(&dst).is_some_and(|(_, queue)| {
             let urgent = queue.urgent.lock();
             urgent.as_ref().is_some_and(|it| {
                 // The more frames are already queued, the smaller a new frame must be. This bounds
@@ -162,13 +162,13 @@ impl PeerQueues {
 
     /// Returns the address at which `dst` is connected.
     pub(crate) fn connected_address(&self, dst: Id) -> Option<SocketAddr> {
-        self.queues().get(&dst)?.1.connected_address.load()
+        self.read_lock_queues().get(&dst)?.1.connected_address.load()
     }
 
     /// Tells the UDP queue of `dst` at which address that peer is connected over TCP. UDP by itself
     /// does not reveal which of the peer's addresses works.
     pub(crate) fn set_connected_address(&self, dst: Id, address: Option<SocketAddr>) {
-        if let Some((_, queue)) = self.queues().get(&dst) {
+        if let Some((_, queue)) = self.read_lock_queues().get(&dst) {
             queue.connected_address.store(address);
         }
     }
@@ -222,12 +222,12 @@ impl PeerQueue {
             Written::All => {}
             // The connection took only part of the bytes. Queue an empty message to wake the
             // sending task, which then writes the remainder.
-            Written::Part => self.queue(dst, Encoded::new()),
-            Written::Nothing => encoded.for_each(|message| self.queue(dst, message.clone())),
+            Written::Part => self.enqueue_or_drop(dst, Encoded::new()),
+            Written::Nothing => encoded.for_each(|message| self.enqueue_or_drop(dst, message.clone())),
         }
     }
 
-    fn queue(&self, dst: Id, encoded: Encoded) {
+    fn enqueue_or_drop(&self, dst: Id, encoded: Encoded) {
         let bytes_max = self.memory.share(shares::PEER_QUEUE, QUEUED_BYTES_MAX);
         if !self.queued.add(&encoded, bytes_max) {
             log_queue_full(dst, bytes_max);

@@ -128,7 +128,10 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             return;
         }
         let leader = self.leader_mut();
-        let proposal = leader.proposals.remove(&slot).expect("a leader decides only what it proposed");
+        let proposal = leader
+            .proposals
+            .remove(&slot)
+            .expect("a leader should have a proposal for this slot, because it decides only what it proposed");
         for operation in proposal.entry.operations() {
             leader.known.remove(&operation.key());
         }
