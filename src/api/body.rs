@@ -31,7 +31,7 @@ const VALUE_PIECE_BYTES_MAX: usize = 12 << 10;
 /// response. This bounds the work per chunk even if they produce no output.
 const PARTS_PER_CHUNK_MAX: usize = 256;
 /// [`total_bytes`] yields to other tasks each time it has scanned this many bytes.
-const YIELD_AFTER_BYTES: usize = 1 << 20;
+const SCANNED_BYTES_PER_YIELD: usize = 1 << 20;
 /// When memory is short, a response that has been sending for longer than this is aborted, because
 /// it keeps an old version of the store in memory.
 ///
@@ -111,7 +111,7 @@ pub(super) fn to_shared_bytes(bytes: mvcc::Bytes) -> Bytes {
 
 /// Attaches `guard` to `bytes`. The guard is then dropped together with the bytes, which happens
 /// after they have been written to the socket.
-pub(super) fn with_guard(bytes: Bytes, guard: impl Send + 'static) -> Bytes {
+pub(super) fn attach_drop_guard(bytes: Bytes, guard: impl Send + 'static) -> Bytes {
     struct Owner<G>(Bytes, #[allow(dead_code, reason = "it is only dropped")] G);
 
     impl<G> AsRef<[u8]> for Owner<G> {
@@ -132,9 +132,9 @@ pub(super) async fn total_bytes<P: Paged>(items: &P, mut item_bytes: impl FnMut(
     while let Some(page) = items.next_page() {
         // Count each page as some work even if it is empty, so that this task also yields during a
         // long run of empty pages.
-        work += YIELD_AFTER_BYTES / 16;
+        work += SCANNED_BYTES_PER_YIELD / 16;
         for item in page.iter().map(Some).chain([None]) {
-            if work >= YIELD_AFTER_BYTES {
+            if work >= SCANNED_BYTES_PER_YIELD {
                 work = 0;
                 yield_now().await;
             }
@@ -214,7 +214,7 @@ impl Body {
     pub(super) fn push_json_string(&mut self, bytes: &mvcc::Bytes, is_text: bool) {
         /// Encodes up to [`VALUE_PIECE_BYTES_MAX`] of `bytes`. Returns the number of input bytes
         /// consumed.
-        fn encode_piece(bytes: &[u8], is_text: bool, to: &mut Vec<u8>) -> usize {
+        fn encode_value_piece(bytes: &[u8], is_text: bool, to: &mut Vec<u8>) -> usize {
             let part = &bytes[..bytes.len().min(VALUE_PIECE_BYTES_MAX)];
             let start = to.len();
             if !is_text {
@@ -235,12 +235,12 @@ impl Body {
 
         self.push_str("\"");
         if bytes.len() <= VALUE_PIECE_BYTES_MAX {
-            encode_piece(bytes, is_text, &mut self.tail);
+            encode_value_piece(bytes, is_text, &mut self.tail);
         } else {
             let bytes = bytes.clone();
             let mut consumed = 0;
             let write = move |to: &mut Body| {
-                consumed += encode_piece(&bytes[consumed..], is_text, &mut to.tail);
+                consumed += encode_value_piece(&bytes[consumed..], is_text, &mut to.tail);
                 consumed < bytes.len()
             };
             self.queue_part(0, Some(BodyPart::Lazy(Box::new(write))));
@@ -333,14 +333,14 @@ impl Body {
         let mut length = 0;
         while !self.is_empty() && length <= max {
             length += self.next_chunk(CHUNK_BYTES).len();
-            self.yield_or_abort().await.ok()?;
+            self.yield_and_check_for_abort().await.ok()?;
         }
         (length <= max).then_some(length)
     }
 
     /// Yields to other tasks between two chunks. Returns an error with the reason if the response
     /// must be aborted.
-    pub(super) async fn yield_or_abort(&mut self) -> Result<(), String> {
+    pub(super) async fn yield_and_check_for_abort(&mut self) -> Result<(), String> {
         if self.is_empty() {
             self.pending = None;
             return Ok(());
@@ -367,7 +367,7 @@ pub(super) fn to_chunk_stream(
     unfold(state, |(mut bodies, mut body, chunk_permits)| async move {
         let permit = chunk_permits.clone().acquire_owned().await.ok()?;
         loop {
-            if let Err(why) = body.yield_or_abort().await {
+            if let Err(why) = body.yield_and_check_for_abort().await {
                 return Some((Err(why), (bodies, Body::default(), chunk_permits)));
             }
             if body.is_empty() {
@@ -377,7 +377,7 @@ pub(super) fn to_chunk_stream(
             let chunk = body.next_chunk(if is_tight { CHUNK_BYTES / 4 } else { CHUNK_BYTES });
             if !chunk.is_empty() {
                 metrics::counter!("paxos_http_sent_bytes_total").increment(chunk.len() as u64);
-                return Some((Ok(with_guard(chunk, permit)), (bodies, body, chunk_permits)));
+                return Some((Ok(attach_drop_guard(chunk, permit)), (bodies, body, chunk_permits)));
             }
         }
     })
@@ -385,7 +385,7 @@ pub(super) fn to_chunk_stream(
 
 /// Caches the encodings of the most recent batches of events, so that a batch is encoded once for
 /// all its watchers.
-pub(super) struct EventEncodingCache(Mutex<VecDeque<CachedBatch>>);
+pub(super) struct EventEncodingCache(Mutex<VecDeque<CachedEventBatch>>);
 
 /// Identifies an event in the [`EventEncodingCache`].
 struct EventId {
@@ -414,7 +414,7 @@ impl EventId {
     }
 }
 
-struct CachedBatch {
+struct CachedEventBatch {
     ids: Vec<EventId>,
     encoded: Bytes,
 }
@@ -437,7 +437,7 @@ impl EventEncodingCache {
         separator: &str,
         write: impl Fn(&Event, &mut Body),
     ) -> Option<Bytes> {
-        let has_same_events = |batch: &&CachedBatch| {
+        let has_same_events = |batch: &&CachedEventBatch| {
             batch.ids.len() == events.len() && batch.ids.iter().zip(events).all(|(id, event)| id.matches(event))
         };
         let mut batches = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -456,7 +456,7 @@ impl EventEncodingCache {
         }
         let bytes = Bytes::from(body.into_vec());
         batches.truncate(EventEncodingCache::CACHED_BATCHES_MAX - 1);
-        batches.push_front(CachedBatch { ids: events.iter().map(EventId::new).collect(), encoded: bytes.clone() });
+        batches.push_front(CachedEventBatch { ids: events.iter().map(EventId::new).collect(), encoded: bytes.clone() });
         Some(bytes)
     }
 }

@@ -4,7 +4,7 @@ use super::output::{self, print_line};
 use super::serve::{
     LocalNode, SafetyOverrides, TraceFlags, limit_connections, open_store, open_trace, run_until_stopped, start,
 };
-use super::signals::Signals;
+use super::signals::SignalHandler;
 use super::started_with::absolute;
 use crate::checked_build;
 use crate::first_token;
@@ -92,7 +92,7 @@ impl DevCluster {
         trace: &TraceFlags,
         overrides: SafetyOverrides,
     ) -> Result<(), String> {
-        let mut signals = Signals::listen()?;
+        let mut signals = SignalHandler::listen()?;
         // Handle signals gracefully from the start, so that the temporary directory is always
         // removed.
         signals.enable_graceful_stop();

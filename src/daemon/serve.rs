@@ -3,7 +3,7 @@
 
 use super::directory::{self, StartCheck, origin};
 use super::output::print_line;
-use super::signals::Signals;
+use super::signals::SignalHandler;
 use super::started_with::LastStartOptions;
 use super::{etcd_member, service_manager, spare_bootstrap};
 use crate::addresses::NodeSockets;
@@ -140,12 +140,12 @@ pub async fn run_node(
     trace: &TraceFlags,
     overrides: SafetyOverrides,
 ) -> Result<(), String> {
-    run_node_with_signals(Signals::listen()?, config, file, local_node, policy, trace, overrides).await
+    run_node_with_signals(SignalHandler::listen()?, config, file, local_node, policy, trace, overrides).await
 }
 
 /// Runs one node like [`run_node`], in a process that already listens for `signals`.
 pub async fn run_node_with_signals(
-    mut signals: Signals,
+    mut signals: SignalHandler,
     mut config: Options,
     file: Option<&Path>,
     local_node: LocalNode,
@@ -414,7 +414,7 @@ async fn report_leader(number: u64, status: watch::Receiver<Status>) {
 /// node's error at once.
 pub(super) async fn run_until_stopped<T>(
     servers: &mut Vec<(u64, Server)>,
-    signals: &mut Signals,
+    signals: &mut SignalHandler,
     after_announcement: impl FnOnce(&[(u64, Server)]),
     event: impl Future<Output = T>,
 ) -> Result<Option<T>, Failure> {
@@ -437,7 +437,7 @@ pub(super) async fn run_until_stopped<T>(
     let numbers: Vec<u64> = servers.iter().map(|(number, _)| *number).collect();
     let failed = futures_util::future::select_all(servers.iter_mut().map(|(_, server)| server.failure()));
     let event = tokio::select! {
-        () = signals.stop_requested() => None,
+        () = signals.wait_for_stop_signal() => None,
         event = event => Some(event),
         (why, index, _) = failed => {
             return Err(why.context(format_args!("node {} stopped", numbers[index])));

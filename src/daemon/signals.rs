@@ -25,15 +25,15 @@ const NON_FATAL_SIGNALS: [(SignalKind, &str); 3] = [
 ];
 
 /// Handles the signals that this process receives. Handling begins when this value is created.
-pub struct Signals {
+pub struct SignalHandler {
     serving: Arc<AtomicBool>,
-    stop_requested: oneshot::Receiver<()>,
+    wait_for_stop_signal: oneshot::Receiver<()>,
 }
 
-impl Signals {
+impl SignalHandler {
     /// Installs the signal handlers. Must be called within a tokio runtime that has at least one
     /// thread besides the calling one.
-    pub fn listen() -> Result<Signals, String> {
+    pub fn listen() -> Result<SignalHandler, String> {
         let listen = |kind| signal(kind).map_err(|error| format!("cannot install signal handlers: {error}"));
         for (kind, name) in NON_FATAL_SIGNALS {
             let mut ignored = listen(kind)?;
@@ -48,7 +48,7 @@ impl Signals {
         }
         let mut terminate = listen(SignalKind::terminate())?;
         let mut interrupt = listen(SignalKind::interrupt())?;
-        let (stop_sender, stop_requested) = oneshot::channel();
+        let (stop_sender, wait_for_stop_signal) = oneshot::channel();
         let serving = Arc::new(AtomicBool::new(false));
         let is_serving = serving.clone();
         tokio::spawn(async move {
@@ -79,19 +79,19 @@ impl Signals {
                 }
             }
         });
-        Ok(Signals { serving, stop_requested })
+        Ok(SignalHandler { serving, wait_for_stop_signal })
     }
 
-    /// Makes the first SIGTERM or SIGINT resolve [`Signals::stop_requested`]. Until this is called,
+    /// Makes the first SIGTERM or SIGINT resolve [`SignalHandler::wait_for_stop_signal`]. Until this is called,
     /// such a signal ends the process at once.
     pub fn enable_graceful_stop(&self) {
         self.serving.store(true, Ordering::Relaxed);
     }
 
     /// Waits until the process is asked to stop.
-    pub async fn stop_requested(&mut self) {
+    pub async fn wait_for_stop_signal(&mut self) {
         // Receiving cannot fail, since the sending task never ends.
-        let _ = (&mut self.stop_requested).await;
+        let _ = (&mut self.wait_for_stop_signal).await;
     }
 }
 

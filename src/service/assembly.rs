@@ -244,8 +244,8 @@ impl Service {
 
     /// Waits until the node should accept clients. A node that is bootstrapped from an etcd
     /// snapshot waits, for a limited time, until that snapshot is restored.
-    pub(crate) async fn until_accepting_clients(&self) {
-        seed::until_accepting_clients(&self.node).await;
+    pub(crate) async fn wait_until_ready_for_clients(&self) {
+        seed::wait_until_ready_for_clients(&self.node).await;
     }
 
     /// Whether etcd's `Snapshot` RPC streams backups in etcd's file format.

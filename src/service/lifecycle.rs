@@ -39,7 +39,7 @@ pub(crate) enum LifecyclePhase {
 /// Waits until a linearizable read succeeds, any restore of a backup or an etcd snapshot is
 /// complete, and the member list shows this member's name and client URLs.
 async fn wait_until_serving(node: &Arc<Node>) {
-    seed::until_accepting_clients(node).await;
+    seed::wait_until_ready_for_clients(node).await;
     let mut status = node.status().clone();
     let mut first_read = None;
     let labels = node.deployment.serving.labels.iter();
@@ -103,12 +103,12 @@ impl Service {
         };
         tokio::select! {
             () = start => {}
-            () = self.until_removed() => phase.send_modify(|phase| *phase = LifecyclePhase::Removed),
+            () = self.wait_until_member_removed() => phase.send_modify(|phase| *phase = LifecyclePhase::Removed),
         }
     }
 
     /// Waits until this member is removed from the cluster. Meanwhile, logs the first ID mismatch.
-    async fn until_removed(&self) {
+    async fn wait_until_member_removed(&self) {
         let node = &self.node;
         let mut has_logged_mismatch = false;
         let mut was_removed = false;

@@ -23,7 +23,7 @@ const HEALTH_REFRESH_INTERVAL: Duration = Duration::from_millis(100);
 /// The pause between two attempts to discard the replies that sessions have stored: see
 /// [`HealthMonitor::discard_stored_replies`]. One attempt may not suffice, because writes may still
 /// be in flight.
-const DISCARD_REPLIES_PAUSE: Duration = Duration::from_secs(20);
+const DISCARD_REPLIES_RETRY_INTERVAL: Duration = Duration::from_secs(20);
 
 /// The health of a node: see [`Handle::health`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -136,7 +136,7 @@ impl<M: Hosted> HealthMonitor<M> {
 
     pub(crate) async fn run(self: Arc<Self>) {
         tokio::select! {
-            final_state = self.publish_until_ended() => self.stop_and_publish(final_state).await,
+            final_state = self.publish_health_until_node_ends() => self.stop_and_publish(final_state).await,
             never = self.discard_stored_replies() => match never {},
         }
     }
@@ -154,12 +154,12 @@ impl<M: Hosted> HealthMonitor<M> {
             let _ = health.wait_for(|health| health.warnings.contains(&Warning::LogFull)).await;
             let applied = node.status().borrow().applied;
             submit(node, Act::ExpireUnused(applied)).await;
-            sleep(DISCARD_REPLIES_PAUSE).await;
+            sleep(DISCARD_REPLIES_RETRY_INTERVAL).await;
         }
     }
 
     /// Publishes the node's health for as long as it can serve, and returns its final state.
-    async fn publish_until_ended(&self) -> NodeState {
+    async fn publish_health_until_node_ends(&self) -> NodeState {
         let Handle { node, pins, .. } = &self.handle;
         loop {
             let status = node.status().borrow().clone();

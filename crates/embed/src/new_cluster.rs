@@ -18,7 +18,7 @@ use paxos_model::replica::durable::Durable;
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::settings::Settings;
 use paxos_model::storage::planner::{HostState, Refusal, Request, plan};
-use paxos_runtime::cluster::recovery::{OldStore, RETIRED_FILE};
+use paxos_runtime::cluster::recovery::{OldStore, RETIREMENT_MARKER_FILE};
 use paxos_runtime::machine::Hosted;
 use paxos_runtime::options::Options;
 use paxos_runtime::storage::disk::DiskStore;
@@ -188,7 +188,7 @@ fn retire_old_data_directory<M: Hosted>(old: &OldStore<M>, address: &str, succes
     if !retires_survivor(address, &Vec::from_iter(old_addresses)) {
         return Ok(());
     }
-    match replace_file_with_line(&old.data.join(RETIRED_FILE), successor.display()) {
+    match replace_file_with_line(&old.data.join(RETIREMENT_MARKER_FILE), successor.display()) {
         // Continue without the marker file if the old disk is read-only. A failing disk may never
         // become writable again, and that should not block the recovery.
         Err(why) if why.kind() == ErrorKind::ReadOnlyFilesystem => {

@@ -6,7 +6,7 @@ use crate::{Config, Error, Handle, Session, Ticket};
 use paxos_runtime::addresses::NodeSockets;
 use paxos_runtime::advice::NodeSetup;
 use paxos_runtime::cluster::Member;
-use paxos_runtime::cluster::recovery::{RETIRED_FILE, retired_for};
+use paxos_runtime::cluster::recovery::{RETIREMENT_MARKER_FILE, retired_for};
 use paxos_runtime::machine::Hosted;
 use paxos_runtime::node::Status;
 use paxos_runtime::options::{Options, TlsMode};
@@ -246,9 +246,9 @@ pub(crate) fn refuse_retired_directory(directory: &Path) -> Result<(), StartErro
     let Some(_) = retired_for(directory) else { return Ok(()) };
     Err(StartError::Storage(format!(
         "`Node::recover` has replaced the cluster of {}: use the new directory, whose path is in the old directory's \
-         file `{RETIRED_FILE}`. To return to the old cluster instead, stop the new cluster permanently, and move \
-         `{RETIRED_FILE}` aside. If the recovery was interrupted and the new directory does not open, move both the \
-         new directory and `{RETIRED_FILE}` aside, and recover again",
+         file `{RETIREMENT_MARKER_FILE}`. To return to the old cluster instead, stop the new cluster permanently, and move \
+         `{RETIREMENT_MARKER_FILE}` aside. If the recovery was interrupted and the new directory does not open, move both the \
+         new directory and `{RETIREMENT_MARKER_FILE}` aside, and recover again",
         directory.display()
     )))
 }

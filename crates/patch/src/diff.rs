@@ -31,7 +31,7 @@ pub(super) enum LineKind {
 
 impl Hunk {
     /// Returns the hunk with outdated identifiers replaced by their current names in `file`.
-    pub(super) fn with_current_names(&self, file: &Path) -> Hunk {
+    pub(super) fn with_current_identifiers(&self, file: &Path) -> Hunk {
         let lines = self.lines.iter().map(|(kind, line)| (*kind, names::line_with_current_names(line, file)));
         Hunk { line: self.line, lines: lines.collect() }
     }

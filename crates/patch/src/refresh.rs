@@ -8,7 +8,7 @@ use super::{
     CONTEXT_LINES, Change, PatchedSources, changes,
     diff::{self, Hunk, LineKind},
     files,
-    table::is_table,
+    table::is_mutant_table_file,
 };
 use std::{
     collections::BTreeMap,
@@ -36,7 +36,7 @@ pub fn stale(root: &Path) -> Result<Vec<Stale>, String> {
     let mut stale = Vec::new();
     for directory in MUTANT_DIRECTORIES {
         let mut patches = files(root, Path::new(directory))?;
-        let has_tables = patches.iter().any(|file| is_table(file));
+        let has_tables = patches.iter().any(|file| is_mutant_table_file(file));
         patches.retain(|file| file.extension().is_some_and(|extension| extension == "patch"));
         if patches.is_empty() && !has_tables {
             return Err(format!("there is no mutant in {}", root.join(directory).display()));

@@ -86,7 +86,7 @@ pub struct Edit {
 /// name.
 pub fn read_all(root: &Path, directory: &str) -> Result<Vec<Entry>, String> {
     let mut entries = Vec::new();
-    for table in files(root, Path::new(directory))?.iter().filter(|file| is_table(file)) {
+    for table in files(root, Path::new(directory))?.iter().filter(|file| is_mutant_table_file(file)) {
         entries.extend(read_table(root, table)?);
     }
     entries.sort_by(|a, b| a.name.cmp(&b.name));
@@ -97,7 +97,7 @@ pub fn read_all(root: &Path, directory: &str) -> Result<Vec<Entry>, String> {
 }
 
 /// Returns whether `file` has the extension of a mutant table.
-pub fn is_table(file: &Path) -> bool {
+pub fn is_mutant_table_file(file: &Path) -> bool {
     file.extension().is_some_and(|extension| extension == "toml")
 }
 
@@ -106,7 +106,7 @@ pub fn is_table(file: &Path) -> bool {
 pub fn read_table(root: &Path, table: &Path) -> Result<Vec<Entry>, String> {
     let text = read_source(root, table)?;
     let MutantTable { file, mutant: mut entries } = toml::from_str(&text).map_err(|error| {
-        let line = line_at(&text, error.span().map_or(0, |span| span.start));
+        let line = line_number_at_byte(&text, error.span().map_or(0, |span| span.start));
         format!("{}:{line}: {}", table.display(), error.message().replace('\n', " "))
     })?;
     for entry in &mut entries {
@@ -150,7 +150,7 @@ impl Edit {
     /// the workspace root.
     pub fn line(&self, root: &Path) -> Result<usize, String> {
         let text = read_source(root, &self.file)?;
-        Ok(line_at(&text, self.locate_replacement(&text, &tokens(&text))?.0.start))
+        Ok(line_number_at_byte(&text, self.locate_replacement(&text, &tokens(&text))?.0.start))
     }
 
     /// Returns the byte range to remove from `text`, and its replacement. `source` holds the tokens
@@ -164,7 +164,8 @@ impl Edit {
             [] => return Err(failed("`find` matches no code")),
             [only] => &source[only.clone()],
             several => {
-                let lines = several.iter().map(|found| line_at(text, source[found.start].start).to_string());
+                let lines =
+                    several.iter().map(|found| line_number_at_byte(text, source[found.start].start).to_string());
                 return Err(failed(&format!("`find` matches lines {}", lines.collect::<Vec<_>>().join(", "))));
             }
         };
@@ -195,7 +196,11 @@ fn apply_edits(root: &Path, file: &Path, edits: &[&Edit]) -> Result<Change, Stri
     let mut copied_up_to = 0;
     for (bytes, new) in splices {
         if bytes.start < copied_up_to {
-            return Err(format!("two edits change line {} of {}", line_at(&before, bytes.start), file.display()));
+            return Err(format!(
+                "two edits change line {} of {}",
+                line_number_at_byte(&before, bytes.start),
+                file.display()
+            ));
         }
         after.extend([&before[copied_up_to..bytes.start], new]);
         copied_up_to = bytes.end;
@@ -215,7 +220,7 @@ fn read_source(root: &Path, file: &Path) -> Result<String, String> {
     read_if_exists(root, file)?.ok_or_else(|| format!("there is no source file {}", file.display()))
 }
 
-fn line_at(text: &str, byte: usize) -> usize {
+fn line_number_at_byte(text: &str, byte: usize) -> usize {
     1 + text.bytes().take(byte).filter(|byte| *byte == b'\n').count()
 }
 

@@ -27,23 +27,23 @@ pub struct Delta<S: StateMachine> {
 impl<S: StateMachine> Delta<S> {
     /// Returns the change from `before` to `after`, or `None` if their snapshots differ.
     pub fn between(before: &Durable<S>, after: &Durable<S>) -> Option<Delta<S>> {
-        (!changes_snapshots(before, after)).then(|| Delta::without_snapshots(before, after))
+        (!changes_snapshots(before, after)).then(|| Delta::between_ignoring_snapshots(before, after))
     }
 
     /// Like [`Delta::between`], but ignores a new snapshot and the log truncation that goes with
     /// it, which a later checkpoint writes. Returns `None` if the snapshot comes from a peer,
     /// because applying the stored log would not reproduce such a snapshot.
-    pub(crate) fn ignoring_own_snapshot(before: &Durable<S>, after: &Durable<S>) -> Option<Delta<S>> {
+    pub(crate) fn between_ignoring_own_snapshot(before: &Durable<S>, after: &Durable<S>) -> Option<Delta<S>> {
         let first = after.first();
         if first > before.decided || changes_incoming_snapshot(before, after) {
             return None;
         }
-        let mut delta = Delta::without_snapshots(before, after);
+        let mut delta = Delta::between_ignoring_snapshots(before, after);
         delta.log.retain(|(slot, _)| *slot >= first);
         Some(delta)
     }
 
-    fn without_snapshots(before: &Durable<S>, after: &Durable<S>) -> Delta<S> {
+    fn between_ignoring_snapshots(before: &Durable<S>, after: &Durable<S>) -> Delta<S> {
         let Durable { promised, promised_at, decided, incarnation, .. } = *after;
         let log = changes(&before.log, &after.log);
         let votes = changes(&before.accepted, &after.accepted);

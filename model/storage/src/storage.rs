@@ -320,7 +320,7 @@ impl<S: StateMachine> Storage<S> {
         let committed = self.committed.as_ref()?;
         let may_lag = self.compaction.is_some() && disk.format() >= Format::Ring;
         let delta = if may_lag && (self.can_checkpoint(disk) || !changes_snapshots(committed, value)) {
-            Delta::ignoring_own_snapshot(committed, value)?
+            Delta::between_ignoring_own_snapshot(committed, value)?
         } else {
             Delta::between(committed, value)?
         };

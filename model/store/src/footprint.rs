@@ -3,7 +3,7 @@
 //! Nodes use these numbers before they propose a command. Applying an entry never depends on them,
 //! so nodes of different releases may compute them differently.
 
-use super::keyspace::KeyTotals;
+use super::keyspace::KeyCountAndSize;
 use super::{Mvcc, Record};
 use crate::coverage::StorePoint;
 
@@ -41,14 +41,14 @@ pub struct Footprint {
 impl Footprint {
     /// Adds the memory of a set of keys to the estimate. Their size is increased by a quarter,
     /// because the allocator may round allocations up by that much.
-    fn add_keys(&mut self, totals: KeyTotals) {
+    fn add_keys(&mut self, totals: KeyCountAndSize) {
         self.data += totals.bytes + totals.bytes / 4;
         self.deletion += MEMORY_BYTES_PER_DELETION * totals.keys + totals.long_key_deletion_bytes;
     }
 
     /// Adds the memory of one existing key to the estimate.
     pub fn add_record(&mut self, record: &Record) {
-        self.add_keys(KeyTotals::of_record(record));
+        self.add_keys(KeyCountAndSize::of_record(record));
     }
 
     /// Returns the most memory that the keys and leases may use under this memory `quota`, in

@@ -7,7 +7,7 @@
 use super::alarms::Alarm;
 use super::history::SharedVersion;
 use super::idempotency::Remembered;
-use super::keyspace::{ExemptWrite, HistoryCounters};
+use super::keyspace::{HistoryCounters, HistoryLimitExemption};
 use super::labels::{self, Label};
 use super::lease::Lease;
 use super::lease_ages::AgeReport;
@@ -116,7 +116,7 @@ pub enum TableItem {
     Quotas(Arc<Quotas>),
     /// The latest very large write, which is exempt from the size limit of the history.
     #[doc(hidden)]
-    Spared(ExemptWrite),
+    Spared(HistoryLimitExemption),
     /// The names and URLs of the members.
     #[doc(hidden)]
     Labels(Arc<Vec<Label>>),

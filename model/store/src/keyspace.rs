@@ -65,7 +65,7 @@ impl Default for HistoryCounters {
 /// history, until its revision is compacted. Without this exemption, the next write would trigger a
 /// compaction, which would cancel every watcher that has not yet read the large write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct ExemptWrite {
+pub struct HistoryLimitExemption {
     revision: Revision,
     bytes: u64,
 }
@@ -84,7 +84,7 @@ struct LatestRecord {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Keyspace {
     pub(super) counters: HistoryCounters,
-    pub(super) exempt_write: Option<ExemptWrite>,
+    pub(super) exempt_write: Option<HistoryLimitExemption>,
     pub(super) base: Kv,
     pub(super) history: History,
     /// The tombstones: the last version ([`Record::ver`]) of each deleted key. Compaction does not
@@ -92,14 +92,14 @@ pub(super) struct Keyspace {
     pub(super) deleted: OrdMap<Bytes, u64>,
     latest: OrdMap<Bytes, LatestRecord>,
     tombstones_by_ver: OrdSet<(u64, Bytes)>,
-    leased_keys: OrdMap<LeaseId, OrdSet<Bytes>>,
+    keys_attached_to_lease: OrdMap<LeaseId, OrdSet<Bytes>>,
     /// The number and the total size of the keys in `latest` that are not deleted.
-    pub(super) totals: KeyTotals,
+    pub(super) totals: KeyCountAndSize,
 }
 
 /// The number and the total size of a set of keys, from which their memory use is estimated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct KeyTotals {
+pub(super) struct KeyCountAndSize {
     /// The number of keys.
     pub(super) keys: u64,
     /// The sum of [`record_memory_bytes`] over the keys' current records.
@@ -109,9 +109,9 @@ pub(super) struct KeyTotals {
     pub(super) long_key_deletion_bytes: u64,
 }
 
-impl KeyTotals {
-    pub(super) fn of_record(record: &Record) -> KeyTotals {
-        KeyTotals {
+impl KeyCountAndSize {
+    pub(super) fn of_record(record: &Record) -> KeyCountAndSize {
+        KeyCountAndSize {
             keys: 1,
             bytes: record_memory_bytes(record),
             long_key_deletion_bytes: long_key_deletion_bytes(&record.key),
@@ -126,15 +126,15 @@ fn record_memory_bytes(record: &Record) -> u64 {
 
 /// Wraps a byte string so that it can be looked up in a map whose keys are of type `Arc<str>`.
 #[derive(PartialEq, Eq)]
-struct BytesKey<'a>(&'a [u8]);
+struct ByteStringLookupKey<'a>(&'a [u8]);
 
-impl equivalent::Equivalent<Arc<str>> for BytesKey<'_> {
+impl equivalent::Equivalent<Arc<str>> for ByteStringLookupKey<'_> {
     fn equivalent(&self, key: &Arc<str>) -> bool {
         self.0 == key.as_bytes()
     }
 }
 
-impl equivalent::Comparable<Arc<str>> for BytesKey<'_> {
+impl equivalent::Comparable<Arc<str>> for ByteStringLookupKey<'_> {
     fn compare(&self, key: &Arc<str>) -> Ordering {
         self.0.cmp(key.as_bytes())
     }
@@ -167,7 +167,10 @@ pub(super) fn merge_by_key(
 
 impl Keyspace {
     fn legacy_record(&self, key: &[u8]) -> Option<Record> {
-        self.base.entries().get_key_value(&BytesKey(key)).map(|(key, entry)| record_from_legacy_entry(key, entry))
+        self.base
+            .entries()
+            .get_key_value(&ByteStringLookupKey(key))
+            .map(|(key, entry)| record_from_legacy_entry(key, entry))
     }
 
     /// Returns the current record of `key`. If the key does not exist, returns an empty record in
@@ -215,7 +218,7 @@ impl Keyspace {
     /// Returns the record that `key` had at the history position `until`. The search starts from
     /// the key's later record at `position`, and follows the links to older records. Calls `visit`
     /// for each record that it examines.
-    pub(super) fn older_record_as_of(
+    pub(super) fn older_record_at_position(
         &self,
         key: &Bytes,
         position: Position,
@@ -229,13 +232,13 @@ impl Keyspace {
 
     /// Returns the record that a key had at the history position `until`. `latest` is the key's
     /// newest record. Calls `visit` for each older record that it examines.
-    fn record_as_of(&self, latest: &LatestRecord, until: Position, visit: impl Fn()) -> Record {
+    fn record_at_position(&self, latest: &LatestRecord, until: Position, visit: impl Fn()) -> Record {
         let record = &latest.version.record;
         let position = latest.version.position();
         if position <= until {
             return record.clone();
         }
-        self.older_record_as_of(&record.key, position, until, visit)
+        self.older_record_at_position(&record.key, position, until, visit)
     }
 
     /// Returns an upper bound on the number of keys. It includes deleted keys, and counts a key
@@ -259,7 +262,7 @@ impl Keyspace {
         until: Position,
         visit: impl Fn() + Copy + 'a,
     ) -> impl Iterator<Item = Record> + 'a {
-        let as_of = move |latest| self.record_as_of(latest, until, visit);
+        let as_of = move |latest| self.record_at_position(latest, until, visit);
         let single_key =
             range.is_one().then(|| self.latest.get(&range.key).map(as_of).or_else(|| self.legacy_record(&range.key)));
         let key_range = single_key.is_none().then(|| {
@@ -271,7 +274,10 @@ impl Keyspace {
     }
 
     fn legacy_records<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = Record> + 'a {
-        let base = self.base.entries().range((Included(BytesKey(&range.key)), Bound::<BytesKey<'_>>::Unbounded));
+        let base = self
+            .base
+            .entries()
+            .range((Included(ByteStringLookupKey(&range.key)), Bound::<ByteStringLookupKey<'_>>::Unbounded));
         base.take_while(|(key, _)| range.contains(key.as_bytes()))
             .map(|(key, entry)| record_from_legacy_entry(key, entry))
     }
@@ -287,7 +293,7 @@ impl Keyspace {
         let end = if *range.end == [0] { Unbounded } else { Excluded(&range.end) };
         let existed = |entry: &LatestRecord| {
             entry.exists_since.is_some_and(|since| Position::last_of(since.get()) <= until)
-                || self.record_as_of(entry, until, || ()).exists()
+                || self.record_at_position(entry, until, || ()).exists()
         };
         self.latest.range::<_, Bytes>((Included(&range.key), end)).filter(|(_, latest)| existed(latest)).count()
     }
@@ -306,8 +312,8 @@ impl Keyspace {
     }
 
     /// Returns the keys that are attached to `lease`.
-    pub(super) fn leased_keys(&self, lease: LeaseId) -> OrdSet<Bytes> {
-        self.leased_keys.get(&lease).cloned().unwrap_or_default()
+    pub(super) fn keys_attached_to_lease(&self, lease: LeaseId) -> OrdSet<Bytes> {
+        self.keys_attached_to_lease.get(&lease).cloned().unwrap_or_default()
     }
 
     /// Applies `records`, whose `mod_revision` must be the current revision plus one. If `records`
@@ -331,17 +337,17 @@ impl Keyspace {
     }
 
     /// Exempts the newest write from the size limit of the history, if the `bytes` that this write
-    /// added to the history exceed half of the limit. See [`ExemptWrite`] for the reason.
-    pub(super) fn exempt_large_write(&mut self, bytes: u64) {
+    /// added to the history exceed half of the limit. See [`HistoryLimitExemption`] for the reason.
+    pub(super) fn exempt_write_from_history_limit(&mut self, bytes: u64) {
         if bytes > self.counters.history_bytes_max / 2 {
-            self.exempt_write = Some(ExemptWrite { revision: self.counters.revision, bytes });
+            self.exempt_write = Some(HistoryLimitExemption { revision: self.counters.revision, bytes });
         }
     }
 
     /// Adds `record` to the `totals` if `sign` is 1, or subtracts it if `sign` is -1.
-    fn update_totals(&mut self, record: &Record, sign: i64) {
+    fn update_key_totals(&mut self, record: &Record, sign: i64) {
         if record.exists() {
-            let change = KeyTotals::of_record(record);
+            let change = KeyCountAndSize::of_record(record);
             let add = |sum: &mut u64, amount: u64| *sum = sum.wrapping_add_signed(sign * amount as i64);
             add(&mut self.totals.keys, change.keys);
             add(&mut self.totals.bytes, change.bytes);
@@ -372,8 +378,8 @@ impl Keyspace {
             Some(indexed) => Some(std::mem::replace(indexed, latest)),
             None => self.latest.insert(key.clone(), latest),
         };
-        self.update_totals(&version.record, 1);
-        replaced.iter().for_each(|replaced| self.update_totals(&replaced.version.record, -1));
+        self.update_key_totals(&version.record, 1);
+        replaced.iter().for_each(|replaced| self.update_key_totals(&replaced.version.record, -1));
         self.move_to_lease(&key, replaced.as_ref().map_or(0, |replaced| replaced.version.record.lease), lease);
         replaced.map(|replaced| replaced.version)
     }
@@ -399,14 +405,14 @@ impl Keyspace {
         if from == to {
             return;
         }
-        if let Some(keys) = self.leased_keys.get_mut(&from) {
+        if let Some(keys) = self.keys_attached_to_lease.get_mut(&from) {
             keys.remove(key);
             if keys.is_empty() {
-                self.leased_keys.remove(&from);
+                self.keys_attached_to_lease.remove(&from);
             }
         }
         if to != 0 {
-            self.leased_keys.entry(to).or_default().insert(key.clone());
+            self.keys_attached_to_lease.entry(to).or_default().insert(key.clone());
         }
     }
 
@@ -496,7 +502,7 @@ impl Keyspace {
 
     /// Returns the revision up to which records must be compacted to free `bytes` of history. The
     /// result is at most `last`.
-    pub(super) fn revision_that_frees(&self, bytes: u64, last: Revision) -> Revision {
+    pub(super) fn compaction_revision_for_bytes(&self, bytes: u64, last: Revision) -> Revision {
         let mut freed = 0;
         let mut next = self.history.since(self.counters.swept).take_while(|version| version.position().revision < last);
         let enough = next.find(|version| {
@@ -528,7 +534,7 @@ impl Keyspace {
     /// have an outdated link to its predecessor. Each record is looked up only once, because this
     /// function runs for every write once the history is at its size limit.
     fn free_older_records(&mut self, mut version: SharedVersion) {
-        while let Some(older) = self.free_record_if(version.previous, |older| version.is_successor_of(older)) {
+        while let Some(older) = self.free_record_if_matching(version.previous, |older| version.is_successor_of(older)) {
             version = older;
         }
         let key = &version.record.key;
@@ -540,7 +546,7 @@ impl Keyspace {
 
     /// Frees the record at `position` if it satisfies `predicate`, and returns it. The record must
     /// not be the current value of its key.
-    fn free_record_if(
+    fn free_record_if_matching(
         &mut self,
         position: Position,
         predicate: impl FnOnce(&RecordVersion) -> bool,
@@ -553,7 +559,7 @@ impl Keyspace {
     /// Frees the record at `position`. If it was the latest record of `key`, also removes `key`
     /// from the index `latest`.
     fn free_and_unindex(&mut self, key: &Bytes, position: Position) {
-        self.free_record_if(position, |_| true);
+        self.free_record_if_matching(position, |_| true);
         if self.latest.get(key).is_some_and(|latest| latest.version.position() == position) {
             self.latest.remove(key);
         }
@@ -573,7 +579,7 @@ impl Keyspace {
             if latest.exists() {
                 self.counters.history_bytes += record_memory_bytes(latest);
             }
-            self.update_totals(latest, -1);
+            self.update_key_totals(latest, -1);
             self.move_to_lease(key, latest.lease, 0);
             self.free_and_unindex(key, position);
         }

@@ -54,7 +54,7 @@ impl Mvcc {
 
     /// Returns the keys that are attached to a lease, in order.
     pub fn keys_of(&self, id: LeaseId) -> Vec<Bytes> {
-        self.keyspace.leased_keys(id).into_iter().collect()
+        self.keyspace.keys_attached_to_lease(id).into_iter().collect()
     }
 
     /// Fails if the lease does not exist or cannot take another key. `added` is the net number of
@@ -62,7 +62,7 @@ impl Mvcc {
     pub(super) fn check_lease_capacity(&self, id: LeaseId, added: isize) -> Result<(), Error> {
         self.lease(id).ok_or(Error::LeaseNotFound)?;
         if self.hard_request_limits().is_some()
-            || self.keyspace.leased_keys(id).len().saturating_add_signed(added) < KEYS_MAX
+            || self.keyspace.keys_attached_to_lease(id).len().saturating_add_signed(added) < KEYS_MAX
         {
             Ok(())
         } else {
@@ -127,7 +127,7 @@ impl Mvcc {
                     self.renew(*lease);
                     continue;
                 }
-                keys += self.keyspace.leased_keys(*lease).len();
+                keys += self.keyspace.keys_attached_to_lease(*lease).len();
                 let _ = self.revoke(*lease);
             }
         }

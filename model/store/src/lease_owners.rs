@@ -153,7 +153,7 @@ impl Mvcc {
     ) -> Result<Vec<(LeaseId, Bytes)>, Error> {
         if let Request::Revoke(id) = *request
             && let Some(LeaseUsers { non_owner, .. }) = self.users_of_foreign_lease(id, caller)
-            && (self.owners.get(id).is_lent || self.keyspace.leased_keys(id).is_empty())
+            && (self.owners.get(id).is_lent || self.keyspace.keys_attached_to_lease(id).is_empty())
         {
             return Err(Error::LeaseOfAnotherUser(non_owner.name.clone(), id));
         }
@@ -190,8 +190,11 @@ impl Mvcc {
     /// [`ABANDONED_LEASES_MAX`] remain.
     pub(super) fn update_abandoned_leases(&mut self, implicit: Vec<LeaseId>) {
         for id in implicit {
-            let origin =
-                if self.keyspace.leased_keys(id).is_empty() { LeaseOrigin::Abandoned } else { LeaseOrigin::Implicit };
+            let origin = if self.keyspace.keys_attached_to_lease(id).is_empty() {
+                LeaseOrigin::Abandoned
+            } else {
+                LeaseOrigin::Implicit
+            };
             self.owners.set_origin(id, origin);
         }
         while self.owners.abandoned.len() > ABANDONED_LEASES_MAX {

@@ -92,7 +92,7 @@ pub use lease_timers::{FOLLOWER_DELAY_MS, LeaseTimers, TICK_MS_MAX};
 #[doc(hidden)]
 pub use listing::Listing;
 #[doc(hidden)]
-pub use login_ages::{LoginAges, TimedBarrier};
+pub use login_ages::{LoginAgeEstimator, ReadBarrierTimes};
 #[doc(hidden)]
 pub use password::{LoginLifetime, PasswordHash};
 pub use permission::{Caller, Permission, Required};
@@ -339,7 +339,7 @@ impl Mvcc {
         let history_bytes_before = self.history_bytes();
         self.keyspace.commit(records);
         if self.head.level >= LEVEL_3 {
-            self.keyspace.exempt_large_write(self.history_bytes() - history_bytes_before);
+            self.keyspace.exempt_write_from_history_limit(self.history_bytes() - history_bytes_before);
         }
         self.update_abandoned_leases(implicit_leases_touched);
         self.keyspace.sweep(2 * count);

@@ -230,7 +230,7 @@ impl Mvcc {
     /// Like [`Mvcc::read`], but gives up and returns `None` if the read is too expensive. `visits`
     /// is the maximum number of records, current or historical, that the read may examine.
     #[doc(hidden)]
-    pub fn read_bounded(&self, caller: &Caller, read: &Read, visits: usize) -> Option<Returned> {
+    pub fn read_with_visit_limit(&self, caller: &Caller, read: &Read, visits: usize) -> Option<Returned> {
         Some(self.answer_with_draft(caller, read, Draft::for_bounded_read(self, visits)))
             .filter(|returned| returned.result != Err(Error::TooManyKeys))
     }
@@ -239,7 +239,7 @@ impl Mvcc {
     /// [`Listing`] for each, which reads the records page by page. The result may therefore have
     /// any size.
     #[doc(hidden)]
-    pub fn read_lazily(&self, caller: &Caller, read: &Read) -> (Returned, Vec<Listing>) {
+    pub fn read_with_paged_listings(&self, caller: &Caller, read: &Read) -> (Returned, Vec<Listing>) {
         let mut returned = self.answer_with_draft(caller, read, Draft::for_paged_read(self));
         let mut listing_builder = self.listing_builder();
         let expanded = match (read, &mut returned.result) {

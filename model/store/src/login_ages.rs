@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 /// A completed linearizable read (a read barrier), with its start and end times in milliseconds
 /// since the node started.
 #[derive(Clone, Copy, Debug)]
-pub struct TimedBarrier {
+pub struct ReadBarrierTimes {
     /// The time at which the barrier began.
     pub began: u64,
     /// The time by which the read barrier had completed.
@@ -27,12 +27,12 @@ pub struct TimedBarrier {
 /// The recent read barriers of one node, oldest first. They show when each slot was applied, which
 /// bounds the age of a login at that slot. They are lost in a restart.
 #[derive(Clone, Debug, Default)]
-pub struct LoginAges(VecDeque<TimedBarrier>);
+pub struct LoginAgeEstimator(VecDeque<ReadBarrierTimes>);
 
-impl LoginAges {
+impl LoginAgeEstimator {
     /// Records a completed read barrier. Drops the barriers that are older than a login token's
     /// `lifetime`, except the newest of them.
-    pub fn record_barrier(&mut self, barrier: TimedBarrier, lifetime: LoginLifetime) {
+    pub fn record_barrier(&mut self, barrier: ReadBarrierTimes, lifetime: LoginLifetime) {
         let expired = self.0.partition_point(|old| !lifetime.is_token_valid(barrier.passed - old.passed, None));
         StorePoint::OldBarriersDropped.hit_if(expired > 1);
         self.0.drain(..expired.saturating_sub(1));

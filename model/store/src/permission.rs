@@ -189,7 +189,7 @@ impl Mvcc {
             self.users.require_permission(caller, &Required::WriteAny)?;
         }
         let (name, permissions) = self.users.identify(caller)?;
-        let keys = self.keyspace.leased_keys(id);
+        let keys = self.keyspace.keys_attached_to_lease(id);
         let spans = match self.users.role_holder_of(caller) {
             Some(holder) if holder.has_role(ROOT) => return Ok(()),
             Some(holder) => self.users.roles.spans(holder, access, &KeyRange::all()),

@@ -73,9 +73,13 @@ impl Retention {
     pub fn due(&self, now_ms: u64, store: &Mvcc, quota: u64, is_low_on_memory: bool) -> Option<Maintenance> {
         let bytes = store.history_bytes();
         let limit = store.history_bytes_max();
-        let revision_to_trim = |bytes_to_keep: u64, last: Option<Revision>| {
-            Some(store.revision_that_frees(bytes.checked_sub(bytes_to_keep).filter(|excess| *excess > 0)?, last?))
-        };
+        let revision_to_trim =
+            |bytes_to_keep: u64, last: Option<Revision>| {
+                Some(store.compaction_revision_for_bytes(
+                    bytes.checked_sub(bytes_to_keep).filter(|excess| *excess > 0)?,
+                    last?,
+                ))
+            };
         let by_size = if is_low_on_memory {
             revision_to_trim(
                 Footprint::history_memory_min(quota),
@@ -103,7 +107,7 @@ impl Mvcc {
     /// Returns the lowest revision up to which the history must be trimmed to free the given number
     /// of bytes. The result is at most `last`.
     #[doc(hidden)]
-    pub fn revision_that_frees(&self, bytes: u64, last: Revision) -> Revision {
-        self.keyspace.revision_that_frees(bytes, last)
+    pub fn compaction_revision_for_bytes(&self, bytes: u64, last: Revision) -> Revision {
+        self.keyspace.compaction_revision_for_bytes(bytes, last)
     }
 }

@@ -159,7 +159,7 @@ impl Mvcc {
         let has_previous = record.create_revision != revision && revision > self.keyspace.counters.compacted_by_client;
         let until = Position::last_of(revision - 1);
         has_previous
-            .then(|| self.keyspace.older_record_as_of(&record.key, position, until, || ()))
+            .then(|| self.keyspace.older_record_at_position(&record.key, position, until, || ()))
             .filter(Record::exists)
     }
 }

@@ -53,7 +53,7 @@ impl Mutant {
     /// The files of the workspace at `root` that the mutant changes; at least one.
     pub(super) fn changes(&self, root: &Path) -> Result<Vec<Change>, String> {
         let file = self.file.strip_prefix(root).unwrap_or(&self.file);
-        if !table::is_table(file) {
+        if !table::is_mutant_table_file(file) {
             let changes = mutant_patch::changes(&patch::text(&self.file, root)?, root);
             return changes.map_err(|why| self.error(root, &format!("it does not apply: {why}")));
         }
@@ -91,7 +91,8 @@ pub(super) fn select(
     }
     let scopes = catalogue.scopes();
     let scopes: Vec<&str> = scopes.iter().map(|scope| scope.name.as_str()).collect();
-    for mutant in mutants.iter().filter(|mutant| table::is_table(&mutant.file) || !mutant.scope.is_empty()) {
+    for mutant in mutants.iter().filter(|mutant| table::is_mutant_table_file(&mutant.file) || !mutant.scope.is_empty())
+    {
         let known = if scopes.contains(&mutant.scope.as_str()) {
             catalogue.ensure_judged(&mutant.property, &mutant.scope, true)
         } else {

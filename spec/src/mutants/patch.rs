@@ -3,7 +3,7 @@
 //! [`Mutant::alone`].
 
 use super::Mutant;
-use mutant_patch::table::is_table;
+use mutant_patch::table::is_mutant_table_file;
 use std::{
     fs,
     path::{Component, Path, PathBuf},
@@ -38,7 +38,7 @@ pub(super) fn text(file: &Path, root: &Path) -> Result<String, String> {
 
 /// Reads the patch in `file`. An error is one line that names the file and, if possible, the line.
 pub(super) fn read(file: &Path, root: &Path, needs_header: bool) -> Result<Mutant, String> {
-    if is_table(file) {
+    if is_mutant_table_file(file) {
         return Err(format!("{} is a table: give the names of its mutants", shown(file, root)));
     }
     parse(&text(file, root)?, &shown(file, root), file, needs_header)

@@ -41,7 +41,7 @@ struct MeasuredList<P> {
 }
 
 /// Returns the size in protobuf of a length-delimited field with `length` bytes of content.
-fn field_len(length: usize) -> usize {
+fn length_delimited_field_len(length: usize) -> usize {
     1 + encoded_len_varint(length as u64) + length
 }
 
@@ -199,8 +199,8 @@ trait ListElement {
 }
 
 /// Computes the size of `items` as a repeated protobuf field.
-async fn measure_list<P: Paged<Item: ListElement>>(items: P) -> MeasuredList<P> {
-    let length = body::total_bytes(&items, |item| field_len(item.protobuf_len())).await;
+async fn measure_protobuf_list<P: Paged<Item: ListElement>>(items: P) -> MeasuredList<P> {
+    let length = body::total_bytes(&items, |item| length_delimited_field_len(item.protobuf_len())).await;
     MeasuredList { items, length }
 }
 
@@ -225,7 +225,7 @@ fn record_len(record: &Record) -> usize {
     let texts = [&record.key, &record.value].into_iter().filter(|bytes| !bytes.is_empty());
     let numbers = [record.create_revision, record.mod_revision, record.version, record.lease];
     let numbers = numbers.into_iter().filter(|number| *number != 0).map(|number| int64::encoded_len(1, &number));
-    texts.map(|bytes| field_len(bytes.len())).chain(numbers).sum()
+    texts.map(|bytes| length_delimited_field_len(bytes.len())).chain(numbers).sum()
 }
 
 fn write_record(format: WireFormat, record: &Record, to: &mut Body) {
@@ -257,7 +257,9 @@ pub(super) fn event_type(event: &Event) -> i32 {
 /// Returns the size of `event` in protobuf.
 pub(super) fn event_len(event: &Event) -> usize {
     let type_len = if event_type(event) == PUT { 0 } else { 2 };
-    type_len + field_len(record_len(&event.record)) + event.previous.as_ref().map_or(0, |it| field_len(record_len(it)))
+    type_len
+        + length_delimited_field_len(record_len(&event.record))
+        + event.previous.as_ref().map_or(0, |it| length_delimited_field_len(record_len(it)))
 }
 
 impl ListElement for Event {
@@ -282,11 +284,11 @@ pub(super) struct KvResponse {
 }
 
 /// Returns the total size of the records in the range and delete results of `response`.
-fn result_records_bytes(response: &OperationResponse) -> usize {
+fn operation_result_record_bytes(response: &OperationResponse) -> usize {
     match response {
         OperationResponse::Range(mvcc::RangeResponse { records, .. })
         | OperationResponse::Delete { previous: records, .. } => records.iter().map(Record::size).sum(),
-        OperationResponse::Txn(txn) => txn.responses.iter().map(result_records_bytes).sum(),
+        OperationResponse::Txn(txn) => txn.responses.iter().map(operation_result_record_bytes).sum(),
         _ => 0,
     }
 }
@@ -365,7 +367,7 @@ fn write_responses(
     for (index, response) in responses.iter().enumerate() {
         let (name, message) = encode_operation(format, None, response, lists);
         match format {
-            WireFormat::Protobuf => write_tag_and_length(3, field_len(message.len()), to),
+            WireFormat::Protobuf => write_tag_and_length(3, length_delimited_field_len(message.len()), to),
             WireFormat::Json => to.push_str(if index == 0 { "" } else { "," }),
         }
         let mut fields = FieldWriter::new(format, to);
@@ -377,14 +379,18 @@ fn write_responses(
 impl EncodeResponse for KvResponse {
     async fn encode(mut self, format: WireFormat) -> Body {
         let mut lists = Vec::new();
-        if !self.deferred_records.is_empty() || result_records_bytes(&self.response) > EAGER_ENCODING_BYTES_MAX {
+        if !self.deferred_records.is_empty() || operation_result_record_bytes(&self.response) > EAGER_ENCODING_BYTES_MAX
+        {
             take_record_lists(&mut self.response, &mut self.deferred_records, &mut lists);
         }
         for list in lists.iter_mut().filter(|list| !list.items.is_empty()) {
             // JSON has no length prefixes, so skip measuring. The length 1 only marks the list as
             // non-empty.
-            list.length =
-                if format == WireFormat::Json { 1 } else { Box::pin(measure_list(list.items.clone())).await.length };
+            list.length = if format == WireFormat::Json {
+                1
+            } else {
+                Box::pin(measure_protobuf_list(list.items.clone())).await.length
+            };
         }
         encode_operation(format, Some(self.header), &self.response, &mut lists.into_iter()).1
     }
@@ -392,7 +398,7 @@ impl EncodeResponse for KvResponse {
 
 /// Returns the size of `record` as an element of a repeated protobuf field.
 pub(super) fn record_field_len(record: &Record) -> usize {
-    field_len(record_len(record))
+    length_delimited_field_len(record_len(record))
 }
 
 /// Encodes one message of a `RangeStream` response. `last_message_fields` is set for the last
@@ -423,7 +429,7 @@ pub(super) struct LeaseWithKeys {
 impl EncodeResponse for LeaseWithKeys {
     async fn encode(self, format: WireFormat) -> Body {
         let mut body = Body::default();
-        let keys = measure_list(InMemoryPages::from(self.keys)).await;
+        let keys = measure_protobuf_list(InMemoryPages::from(self.keys)).await;
         let mut fields = FieldWriter::append_to_message(&self.response, format, &mut body);
         fields.write_lazy_list(field(5, "keys"), keys);
         fields.end();
@@ -454,7 +460,7 @@ impl Events {
             .get_or_encode(&events, format.list_separator(), write)
             .map(Events::Shared)
             .unwrap_or_else(|| {
-                let length = events.iter().map(|event| field_len(event_len(event))).sum();
+                let length = events.iter().map(|event| length_delimited_field_len(event_len(event))).sum();
                 Events::Lazy(events.into(), length)
             })
     }
@@ -464,7 +470,7 @@ impl<P: Paged<Item = Event>> Events<P> {
     /// Measures `events`, which are read page by page, so that they can be encoded as the client
     /// reads them. Returns `None` if there are no events.
     pub(super) async fn from_pages(events: P) -> Option<Events<P>> {
-        let MeasuredList { items: events, length } = measure_list(events).await;
+        let MeasuredList { items: events, length } = measure_protobuf_list(events).await;
         (length > 0).then_some(Events::Lazy(events, length))
     }
 

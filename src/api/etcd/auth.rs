@@ -113,7 +113,7 @@ async fn query_user_or_role_names(
     call: &Call,
     query: impl FnOnce(&Users, &Caller) -> Result<Vec<Arc<str>>, Error>,
 ) -> Result<AuthRoleListResponse, Status> {
-    let (revision, names) = call.service().users.inspect_users(&call.context(), query).await?;
+    let (revision, names) = call.service().users.read_users_with_revision(&call.context(), query).await?;
     Ok(AuthRoleListResponse { header: call.header(revision), roles: names.iter().map(ToString::to_string).collect() })
 }
 
@@ -136,7 +136,7 @@ pub(super) async fn list_roles(call: &Call, _: Empty) -> Result<AuthRoleListResp
 
 pub(super) async fn get_role(call: &Call, request: AuthRoleRequest) -> Result<AuthRoleGetResponse, Status> {
     let query = |users: &Users, caller: &Caller| users.grants_of(caller, &request.role).map(Vec::from);
-    let (revision, grants) = call.service().users.inspect_users(&call.context(), query).await?;
+    let (revision, grants) = call.service().users.read_users_with_revision(&call.context(), query).await?;
     let shown = |Grant { keys, access }| AuthPermission {
         kind: access as i32,
         key: to_shared_bytes(keys.key),

@@ -358,7 +358,7 @@ impl Call {
             // This node has not known any leader since it started, so wait for one instead of
             // failing. etcd serves no client before its first election, and clients' watches rely
             // on that to survive a restart of the server.
-            Box::pin(timeout_at(self.context().deadline, self.service().leader.until_leader_known()))
+            Box::pin(timeout_at(self.context().deadline, self.service().leader.wait_until_leader_known()))
                 .await
                 .map_err(|_| NODE_STARTING)?;
         }
@@ -377,7 +377,7 @@ impl Call {
     /// client's deadline passes.
     async fn run_long_lived(&self, answered: impl Future<Output = Result<(), Status>>) -> Result<(), Status> {
         let mut stop = self.service().stop().clone();
-        let leaderless = self.needs_leader.then(|| self.service().leader.until_leader_lost());
+        let leaderless = self.needs_leader.then(|| self.service().leader.wait_until_leader_lost());
         tokio::select! {
             result = answered => match result {
                 // Go clients abandon a watch after etcd's "no leader" error, but resume it after a

@@ -20,7 +20,7 @@ pub(super) const REQUEST_FIELDS_MAX: usize = 1 << 16;
 const NESTING_DEPTH_MAX: usize = 64;
 
 /// The names of an enum's values, indexed by their numbers.
-type EnumNames = &'static [&'static str];
+type EnumValueNames = &'static [&'static str];
 
 pub(super) trait Message: prost::Message + Field + Default + 'static {}
 
@@ -58,15 +58,15 @@ impl<M: Message> EncodeResponse for M {
 }
 
 /// Returns the maximum number of fields in a request under `limits`.
-pub(super) fn fields_max(limits: RequestLimits) -> usize {
+pub(super) fn request_fields_max(limits: RequestLimits) -> usize {
     REQUEST_FIELDS_MAX.max(8 * limits.total_operations_max())
 }
 
 /// A Rust type that can be a field of an etcd message. Converts the field to and from JSON.
 pub(super) trait Field: Sized {
-    fn write_json(&self, names: EnumNames, to: &mut String);
+    fn write_json(&self, names: EnumValueNames, to: &mut String);
 
-    fn from_json(value: Value, names: EnumNames) -> Result<Self, String>;
+    fn from_json(value: Value, names: EnumValueNames) -> Result<Self, String>;
 
     /// Counts the fields nested in `protobuf`, which encodes one value of this type. `fields` is
     /// the number of fields that the request may still contain, and is reduced by each field found.
@@ -78,7 +78,7 @@ pub(super) trait Field: Sized {
 
 /// Subtracts one from `left`, the number of fields that the request may still contain. Fails if
 /// `left` is already 0, or if `depth` exceeds [`NESTING_DEPTH_MAX`].
-fn count_field(depth: usize, left: &mut usize) -> Result<(), String> {
+fn charge_field_to_request_limit(depth: usize, left: &mut usize) -> Result<(), String> {
     if depth > NESTING_DEPTH_MAX {
         return Err(format!("the request message nests deeper than {NESTING_DEPTH_MAX} levels"));
     }
@@ -96,7 +96,7 @@ pub(super) fn count_fields(
     inner: fn(u32, &[u8], usize, &mut usize) -> Result<(), String>,
 ) -> Result<(), String> {
     while !protobuf.is_empty() {
-        count_field(depth, fields)?;
+        charge_field_to_request_limit(depth, fields)?;
         let (tag, kind) = decode_key(&mut protobuf).map_err(|error| error.to_string())?;
         if kind != WireType::LengthDelimited {
             skip_field(kind, tag, &mut protobuf, DecodeContext::default()).map_err(|error| error.to_string())?;
@@ -111,8 +111,8 @@ pub(super) fn count_fields(
     Ok(())
 }
 
-pub(super) fn from_protobuf<M: Message>(protobuf: Bytes, mut fields_max: usize) -> Result<M, String> {
-    M::count_nested_fields(&protobuf, 1, &mut fields_max)?;
+pub(super) fn from_protobuf<M: Message>(protobuf: Bytes, mut request_fields_max: usize) -> Result<M, String> {
+    M::count_nested_fields(&protobuf, 1, &mut request_fields_max)?;
     M::decode(protobuf).map_err(|error| error.to_string())
 }
 
@@ -134,7 +134,11 @@ pub(super) struct JsonScanner {
 impl JsonScanner {
     /// Returns the length of the object at the start of `json`, or `None` if the object is still
     /// incomplete. In that case, call this again with the same bytes and any new ones appended.
-    pub(super) fn scan_object_length(&mut self, json: &[u8], fields_max: usize) -> Result<Option<usize>, String> {
+    pub(super) fn scan_object_length(
+        &mut self,
+        json: &[u8],
+        request_fields_max: usize,
+    ) -> Result<Option<usize>, String> {
         for byte in &json[self.scanned..] {
             self.scanned += 1;
             match byte {
@@ -145,7 +149,7 @@ impl JsonScanner {
                 _ if self.depth == 0 && *byte != b'{' => return Err("the body is not a JSON object".into()),
                 b'{' | b'[' | b',' => {
                     self.depth += usize::from(*byte != b',');
-                    count_field(self.depth, &mut (fields_max - self.fields))?;
+                    charge_field_to_request_limit(self.depth, &mut (request_fields_max - self.fields))?;
                     self.fields += 1;
                 }
                 b'}' | b']' if self.depth == 1 => return Ok(Some(std::mem::take(self).scanned)),
@@ -184,7 +188,7 @@ fn parse_integer<T: TryFrom<i128>>(value: &Value) -> Result<T, String> {
 ///
 /// etcdctl prints lease IDs in hexadecimal, padded with zeros. An ID in that form is refused,
 /// because read as a decimal number it would identify a different lease.
-pub(super) fn read_field<T: Field>(name: &str, value: Value, names: EnumNames) -> Result<T, String> {
+pub(super) fn read_field<T: Field>(name: &str, value: Value, names: EnumValueNames) -> Result<T, String> {
     let is_padded = |text: &str| text.len() == 16 && text.trim_start_matches('-').starts_with('0');
     if matches!(name, "ID" | "lease") && value.as_str().is_some_and(is_padded) {
         return Err(expected_value_message("a decimal number without leading zeros"));
@@ -197,11 +201,11 @@ pub(super) fn read_field<T: Field>(name: &str, value: Value, names: EnumNames) -
 macro_rules! impl_field_for_integers {
     ($($type:ty: $format:literal),*) => {$(
         impl Field for $type {
-            fn write_json(&self, _: EnumNames, to: &mut String) {
+            fn write_json(&self, _: EnumValueNames, to: &mut String) {
                 let _ = write!(to, $format, self);
             }
 
-            fn from_json(value: Value, _: EnumNames) -> Result<Self, String> {
+            fn from_json(value: Value, _: EnumValueNames) -> Result<Self, String> {
                 parse_integer(&value)
             }
         }
@@ -214,11 +218,11 @@ impl_field_for_integers!(i64: "\"{}\"", u64: "\"{}\"", u32: "{}");
 /// name is rejected. etcd instead treats it as the enum's first value, and so executes a request
 /// that the client did not intend.
 impl Field for i32 {
-    fn write_json(&self, names: EnumNames, to: &mut String) {
+    fn write_json(&self, names: EnumValueNames, to: &mut String) {
         let _ = write!(to, "\"{}\"", names[*self as usize]);
     }
 
-    fn from_json(value: Value, names: EnumNames) -> Result<Self, String> {
+    fn from_json(value: Value, names: EnumValueNames) -> Result<Self, String> {
         match value.as_str() {
             Some(name) => match names.iter().position(|known| *known == name) {
                 Some(number) => Ok(number as i32),
@@ -230,33 +234,33 @@ impl Field for i32 {
 }
 
 impl Field for bool {
-    fn write_json(&self, _: EnumNames, to: &mut String) {
+    fn write_json(&self, _: EnumValueNames, to: &mut String) {
         let _ = write!(to, "{self}");
     }
 
-    fn from_json(value: Value, _: EnumNames) -> Result<Self, String> {
+    fn from_json(value: Value, _: EnumValueNames) -> Result<Self, String> {
         value.as_bool().ok_or_else(|| expected_value_message("true or false"))
     }
 }
 
 impl Field for String {
-    fn write_json(&self, _: EnumNames, to: &mut String) {
+    fn write_json(&self, _: EnumValueNames, to: &mut String) {
         let _ = write!(to, "{}", Value::from(self.as_str()));
     }
 
-    fn from_json(value: Value, _: EnumNames) -> Result<Self, String> {
+    fn from_json(value: Value, _: EnumValueNames) -> Result<Self, String> {
         if let Value::String(text) = value { Ok(text) } else { Err(expected_value_message("a string")) }
     }
 }
 
 impl Field for Bytes {
-    fn write_json(&self, _: EnumNames, to: &mut String) {
+    fn write_json(&self, _: EnumValueNames, to: &mut String) {
         to.push('"');
         STANDARD.encode_string(self, to);
         to.push('"');
     }
 
-    fn from_json(value: Value, _: EnumNames) -> Result<Self, String> {
+    fn from_json(value: Value, _: EnumValueNames) -> Result<Self, String> {
         let mut text = String::from_json(value, &[])?;
         // MIME encoders insert line breaks, and Go's decoder accepts them.
         if text.contains(['\n', '\r']) {
@@ -269,11 +273,11 @@ impl Field for Bytes {
 }
 
 impl<T: Field> Field for Box<T> {
-    fn write_json(&self, names: EnumNames, to: &mut String) {
+    fn write_json(&self, names: EnumValueNames, to: &mut String) {
         T::write_json(self, names, to);
     }
 
-    fn from_json(value: Value, names: EnumNames) -> Result<Self, String> {
+    fn from_json(value: Value, names: EnumValueNames) -> Result<Self, String> {
         T::from_json(value, names).map(Box::new)
     }
 
@@ -283,11 +287,11 @@ impl<T: Field> Field for Box<T> {
 }
 
 impl<T: Field> Field for Option<T> {
-    fn write_json(&self, names: EnumNames, to: &mut String) {
+    fn write_json(&self, names: EnumValueNames, to: &mut String) {
         self.iter().for_each(|field| field.write_json(names, to));
     }
 
-    fn from_json(value: Value, names: EnumNames) -> Result<Self, String> {
+    fn from_json(value: Value, names: EnumValueNames) -> Result<Self, String> {
         T::from_json(value, names).map(Some)
     }
 
@@ -297,7 +301,7 @@ impl<T: Field> Field for Option<T> {
 }
 
 impl<T: Field> Field for Vec<T> {
-    fn write_json(&self, names: EnumNames, to: &mut String) {
+    fn write_json(&self, names: EnumValueNames, to: &mut String) {
         to.push('[');
         for field in self {
             push_comma_if_needed(to);
@@ -306,7 +310,7 @@ impl<T: Field> Field for Vec<T> {
         to.push(']');
     }
 
-    fn from_json(value: Value, names: EnumNames) -> Result<Self, String> {
+    fn from_json(value: Value, names: EnumValueNames) -> Result<Self, String> {
         let Value::Array(values) = value else { return Err(expected_value_message("a list")) };
         // As in etcd, unknown enum names in a list are ignored.
         let is_known = |value: &Value| names.is_empty() || value.as_str().is_none_or(|name| names.contains(&name));
@@ -325,7 +329,12 @@ fn push_comma_if_needed(to: &mut String) {
 }
 
 /// Writes a field of an object, unless it is zero, false or empty.
-pub(super) fn write_field<T: Field + Default + PartialEq>(name: &str, field: &T, names: EnumNames, to: &mut String) {
+pub(super) fn write_field<T: Field + Default + PartialEq>(
+    name: &str,
+    field: &T,
+    names: EnumValueNames,
+    to: &mut String,
+) {
     if *field != T::default() {
         push_comma_if_needed(to);
         to.extend(["\"", name, "\":"]);

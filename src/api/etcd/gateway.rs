@@ -11,7 +11,7 @@ use super::methods::{self, Method, ResponseShape};
 use super::outbox::{Outbox, ResponseSink};
 use super::slow_reader::guard_against_slow_reader;
 use super::status::{Code, Status};
-use crate::api::body::{Body, CHUNK_BYTES, to_chunk_stream, with_guard};
+use crate::api::body::{Body, CHUNK_BYTES, attach_drop_guard, to_chunk_stream};
 use crate::api::http::{HttpResponse, add_content_length, endless_response, json_body, refuse_foreign_page, stream};
 use crate::api::listener::ConnectionActivity;
 use crate::api::shares::ConnectionMemoryShare;
@@ -95,7 +95,7 @@ fn lines_to_chunks(
         while !line.is_empty() && chunk.len() < SINGLE_CHUNK_LINE_BYTES_MAX {
             let part = line.next_chunk(CHUNK_BYTES);
             chunk.extend_from_slice(&part);
-            if let Err(why) = line.yield_or_abort().await {
+            if let Err(why) = line.yield_and_check_for_abort().await {
                 return Some((Err(why), (lines, Body::default(), share, chunk_permits)));
             }
             if !reservation.as_mut().is_some_and(|reservation| reservation.grow(part.len()))
@@ -106,7 +106,7 @@ fn lines_to_chunks(
         }
         metrics::counter!("paxos_http_sent_bytes_total").increment(chunk.len() as u64);
         chunk.shrink_to_fit();
-        Some((Ok(with_guard(chunk.into(), (reservation, permit))), (lines, line, share, chunk_permits)))
+        Some((Ok(attach_drop_guard(chunk.into(), (reservation, permit))), (lines, line, share, chunk_permits)))
     })
 }
 

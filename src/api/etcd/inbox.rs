@@ -184,7 +184,7 @@ impl RequestReceiver {
                 let _queued = queued;
                 let latest = now + CALL_WAIT_TIME_MAX;
                 let deadline = inbox.deadline.map_or(latest, |own| own.min(latest));
-                let _ = timeout_at(deadline, inbox.service.leader.until_leader_lost()).await;
+                let _ = timeout_at(deadline, inbox.service.leader.wait_until_leader_lost()).await;
                 inbox.service.write_queues().note_refusal();
             }
         };
@@ -305,7 +305,7 @@ impl RequestReceiver {
     fn decode_next<M: Message>(&mut self) -> Result<Option<M>, Status> {
         let prefix = self.parse_grpc_prefix();
         let max = self.message_bytes_max();
-        let fields = encoding::fields_max(self.limits);
+        let fields = encoding::request_fields_max(self.limits);
         match &mut self.source {
             RequestSource::Grpc { .. } => {
                 let Some((is_compressed, length)) =

@@ -166,7 +166,7 @@ impl ResponseStream {
                 part => self.with_send_stream(|stream| stream.send_data(part, false))?.map_err(|_| CLIENT_GONE)?,
             }
             self.send_bytes(chunk).await?;
-            Box::pin(body.yield_or_abort()).await.map_err(|_| self.reset())?;
+            Box::pin(body.yield_and_check_for_abort()).await.map_err(|_| self.reset())?;
         }
         Ok(())
     }

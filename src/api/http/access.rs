@@ -89,16 +89,16 @@ fn required_permissions(request: &HttpRequest, access: Access, rest: &str) -> Re
 /// Extracts the keys from the body of a restore request, without validating the rest of it.
 fn keys_in_restore_request(request: &HttpRequest) -> Result<Vec<Arc<str>>, HttpError> {
     #[derive(Deserialize)]
-    struct Body {
+    struct RestoreRequestBody {
         #[serde(default)]
-        entries: Vec<Entry>,
+        entries: Vec<RestoreRequestEntry>,
     }
 
     #[derive(Deserialize)]
-    struct Entry {
+    struct RestoreRequestEntry {
         key: Arc<str>,
     }
 
-    let Body { entries } = request.parse_json("a part of a backup")?;
+    let RestoreRequestBody { entries } = request.parse_json("a part of a backup")?;
     Ok(entries.into_iter().map(|entry| entry.key).collect())
 }

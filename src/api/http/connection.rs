@@ -9,7 +9,7 @@
 use super::browsers::refuse_unlisted_host;
 use super::errors::{ErrorCode, HttpError};
 use super::malformed::{self, HEAD_BYTES_MAX, HyperErrorFilter};
-use super::response::{HttpResponse, is_endless};
+use super::response::{HttpResponse, is_endless_response};
 use super::routes::{is_exempt_from_connection_limit, is_served_on_port, outcome};
 use crate::api::etcd::gateway::{self, Client};
 use crate::api::etcd::{AnyBody, grpc};
@@ -150,7 +150,7 @@ pub(super) async fn serve(
             // Mark the response as finished unless it is a watch stream. A watch stays in progress
             // for as long as it lasts, so that the connection is not considered idle between
             // events.
-            if is_endless(&response) {
+            if is_endless_response(&response) {
                 is_watching.store(true, Relaxed);
             } else {
                 activity.end_answer();

@@ -74,7 +74,7 @@ pub(super) async fn get(service: &Service, request: &HttpRequest, rest: &str) ->
     if condition.one_of.is_some_and(|versions| !versions.include(&record)) {
         Err(Error::condition_failed(&record).into())
     } else if condition.none_of.is_some_and(|versions| versions.include(&record)) {
-        Ok(with_optional_revision(revision, response::not_modified(record.ver)))
+        Ok(with_optional_revision(revision, response::not_modified_response(record.ver)))
     } else {
         check_encodable(encoding, [&record.key, &record.value])?;
         let response = JsonEntry { record: &record, encoding, shows_lease: false }.response(200);

@@ -76,7 +76,7 @@ pub(crate) async fn serve_with_connection_limit(mut service: Service, listeners:
     let etcd = Arc::new(service.clone());
     let api = move |connection| connection::serve(routes.clone(), etcd.clone(), connection);
     let listen = async {
-        service.until_accepting_clients().await;
+        service.wait_until_ready_for_clients().await;
         // A node that is removed, or barred from voting and serving, closes HTTP/2 connections, so
         // that gRPC clients switch to another node. To stay reachable for health probes and metrics
         // scrapes, such a node prefers HTTP/1.1 in the TLS handshake.

@@ -42,7 +42,7 @@ pub(super) fn entry_response(status: u16, entry: &Entry) -> HttpResponse {
 }
 
 /// Builds a 304 response, without a body, for a client that already has version `ver`.
-pub(super) fn not_modified(ver: u64) -> HttpResponse {
+pub(super) fn not_modified_response(ver: u64) -> HttpResponse {
     let mut response = HttpResponse::default();
     *response.status_mut() = StatusCode::NOT_MODIFIED;
     response.headers_mut().insert(CACHE_CONTROL, no_store_header_value());
@@ -141,7 +141,7 @@ pub(in crate::api) fn endless_response(
 
 /// Whether `response` was built by [`endless_response`], and so lasts until the client or the node
 /// ends it.
-pub(super) fn is_endless(response: &HttpResponse) -> bool {
+pub(super) fn is_endless_response(response: &HttpResponse) -> bool {
     response.extensions().get::<EndlessResponseMarker>().is_some()
 }
 

@@ -144,7 +144,7 @@ const MEMBER_PATH: &str = "/members/{node}";
 /// The path of the routes that change one user.
 const USER_PATH: &str = "/users/{name}";
 /// The value of the metrics label `kind` for requests that match no route.
-const UNMATCHED_KIND: &str = "other";
+const UNMATCHED_ROUTE_METRIC_LABEL: &str = "other";
 
 impl Route {
     /// If `path` matches this route, returns the part that matches the placeholder.
@@ -160,7 +160,7 @@ impl Route {
     /// method. That is normally the route's own label. For paths under `/kvstore/` the label is
     /// `other`, because each method has its own label there (`get`, `put` or `delete`).
     fn kind_for_unsupported_method(&self) -> &'static str {
-        if self.path.starts_with("/kvstore/") { UNMATCHED_KIND } else { self.kind }
+        if self.path.starts_with("/kvstore/") { UNMATCHED_ROUTE_METRIC_LABEL } else { self.kind }
     }
 }
 
@@ -186,7 +186,7 @@ fn find_route<'a>(method: &Method, path: &'a str, has_key_parameter: bool) -> Re
         ROUTES.iter().find_map(|route| if has_key_parameter { by_key_parameter(route) } else { by_path(route) });
     let Some((first, rest)) = found else {
         let error = HttpError::new(ErrorCode::NotFound, format!("there is nothing at {path}"));
-        return Err(RoutingError { error, kind: UNMATCHED_KIND });
+        return Err(RoutingError { error, kind: UNMATCHED_ROUTE_METRIC_LABEL });
     };
     let same_path = || ROUTES.iter().filter(|route| route.path == first.path);
     let method = if *method == Method::HEAD { "GET" } else { method.as_str() };
@@ -222,7 +222,7 @@ async fn handle_request(service: &Service, request: &HttpRequest, route: &Route,
 
 /// If `answer` is an error that denies access, returns the error's code, for the audit log. The
 /// audit log does not get the error's message, because the message may contain a key.
-fn denial_code(answer: &HandlerResult) -> Option<&'static str> {
+fn access_denied_error_code(answer: &HandlerResult) -> Option<&'static str> {
     let error = answer.as_ref().err()?;
     let codes = [ErrorCode::Unauthorized, ErrorCode::Forbidden, ErrorCode::ForeignPage];
     codes.into_iter().find(|code| error.code == *code).map(ErrorCode::name)
@@ -230,14 +230,15 @@ fn denial_code(answer: &HandlerResult) -> Option<&'static str> {
 
 /// Whether a request counts in the node's statistics of data requests. Administrative requests,
 /// backups and reads that wait for a key to change do not count.
-fn is_data_request(kind: &str, request: &HttpRequest) -> bool {
-    !matches!(kind, "operator" | "backup" | UNMATCHED_KIND) && !matches!(request.parameter("wait_ver_gt"), Ok(Some(_)))
+fn counts_in_data_request_stats(kind: &str, request: &HttpRequest) -> bool {
+    !matches!(kind, "operator" | "backup" | UNMATCHED_ROUTE_METRIC_LABEL)
+        && !matches!(request.parameter("wait_ver_gt"), Ok(Some(_)))
 }
 
 /// Returns the value of the metrics label `outcome` for an HTTP status.
 ///
 /// Status 403 maps to `malformed`, because not every 403 is a denial of access. Callers detect real
-/// denials with [`denial_code`], and label those `denied`.
+/// denials with [`access_denied_error_code`], and label those `denied`.
 pub(super) fn outcome(status: u16) -> &'static str {
     match status {
         200 | 304 => "done",
@@ -259,7 +260,7 @@ pub(crate) struct RequestCounterLabels {
 /// Returns all pairs of the labels `kind` and `outcome`, to initialize the request counters to 0.
 pub(crate) fn request_counter_labels() -> impl Iterator<Item = RequestCounterLabels> {
     let kinds: BTreeSet<&str> =
-        ROUTES.iter().map(|route| route.kind).chain([UNMATCHED_KIND, etcd::METRICS_KIND_LABEL]).collect();
+        ROUTES.iter().map(|route| route.kind).chain([UNMATCHED_ROUTE_METRIC_LABEL, etcd::METRICS_KIND_LABEL]).collect();
     kinds.into_iter().flat_map(|kind| {
         [200, 400, 401, 409, 500, 503, 504].map(|status| RequestCounterLabels { kind, outcome: outcome(status) })
     })
@@ -275,7 +276,7 @@ pub(super) fn routes(service: Service) -> impl Filter<Extract = (HttpResponse,),
             let (kind, answer) = match find_route(&request.method, &request.path, request.has_key_parameter) {
                 Ok(MatchedRoute { route, rest }) => {
                     let answer = handle_request(&service, &request, route, rest).await;
-                    if let Some(why) = denial_code(&answer) {
+                    if let Some(why) = access_denied_error_code(&answer) {
                         service.audit.record_denial(
                             request.context().caller,
                             &format!("{} {}", request.method, route.path),
@@ -287,12 +288,12 @@ pub(super) fn routes(service: Service) -> impl Filter<Extract = (HttpResponse,),
                 Err(RoutingError { error, kind }) => (kind, Err(error)),
             };
             request.note_user();
-            let is_denied = denial_code(&answer).is_some();
+            let is_denied = access_denied_error_code(&answer).is_some();
             let mut response = answer.unwrap_or_else(HttpError::into_response);
             super::response::add_content_length(&mut response, service.memory()).await;
             let outcome = if is_denied { "denied" } else { outcome(response.status().as_u16()) };
             let time = request.received.elapsed();
-            if is_data_request(kind, &request) {
+            if counts_in_data_request_stats(kind, &request) {
                 service.monitor.count_request(outcome, time);
             }
             metrics::counter!("paxos_http_requests_total", "kind" => kind, "outcome" => outcome).increment(1);

@@ -77,9 +77,13 @@ impl ClientSocket {
 
     /// Updates the connection's byte count and idle state after a write, and passes on the write's
     /// result, `written`. Fails instead if the client's host has stopped responding.
-    fn record_write(&mut self, cx: &mut Context<'_>, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+    fn record_write_and_check_host(
+        &mut self,
+        cx: &mut Context<'_>,
+        written: Poll<io::Result<usize>>,
+    ) -> Poll<io::Result<usize>> {
         if let ClientStream::Tcp(_) = self.socket {
-            self.host_check.note_write();
+            self.host_check.schedule_check_after_write();
         }
         self.check_host_responds(cx)?;
         if let Poll::Ready(Ok(bytes)) = written {
@@ -135,7 +139,7 @@ impl AsyncRead for ClientSocket {
 impl AsyncWrite for ClientSocket {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let written = on_stream!(&mut self.socket, it => Pin::new(it).poll_write(cx, bytes));
-        self.record_write(cx, written)
+        self.record_write_and_check_host(cx, written)
     }
 
     /// Checks whether the client is gone. hyper calls this each time it polls the connection.
@@ -155,7 +159,7 @@ impl AsyncWrite for ClientSocket {
         bytes: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = on_stream!(&mut self.socket, it => Pin::new(it).poll_write_vectored(cx, bytes));
-        self.record_write(cx, written)
+        self.record_write_and_check_host(cx, written)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -180,7 +184,11 @@ impl<S> WriteTimeout<S> {
 
     /// Passes on `written`, the result of polling a write. Returns a timeout error instead if the
     /// write has been blocked for too long.
-    fn apply_timeout<T>(&mut self, cx: &mut Context<'_>, written: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+    fn fail_if_write_blocked_too_long<T>(
+        &mut self,
+        cx: &mut Context<'_>,
+        written: Poll<io::Result<T>>,
+    ) -> Poll<io::Result<T>> {
         if written.is_ready() {
             self.blocked_write_timer = None;
             return written;
@@ -203,7 +211,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for WriteTimeout<S> {
 impl<S: AsyncWrite + Unpin> AsyncWrite for WriteTimeout<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let polled = Pin::new(&mut self.stream).poll_write(cx, bytes);
-        self.apply_timeout(cx, polled)
+        self.fail_if_write_blocked_too_long(cx, polled)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -220,7 +228,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for WriteTimeout<S> {
         bytes: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let polled = Pin::new(&mut self.stream).poll_write_vectored(cx, bytes);
-        self.apply_timeout(cx, polled)
+        self.fail_if_write_blocked_too_long(cx, polled)
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -13,9 +13,9 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep};
 
 /// A connection ends when its client's host has acknowledged nothing for this long.
-const UNACKNOWLEDGED_TIME_MAX: Duration = Duration::from_secs(60);
+const UNRESPONSIVE_HOST_TIMEOUT: Duration = Duration::from_secs(60);
 /// The interval between two checks. Checks run only while written data is unacknowledged.
-const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+const HOST_RESPONSE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(super) struct UnresponsiveHostCheck {
@@ -23,24 +23,24 @@ pub(super) struct UnresponsiveHostCheck {
 }
 
 impl UnresponsiveHostCheck {
-    pub(super) fn note_write(&mut self) {
-        self.next.get_or_insert_with(|| Box::pin(sleep(CHECK_INTERVAL)));
+    pub(super) fn schedule_check_after_write(&mut self) {
+        self.next.get_or_insert_with(|| Box::pin(sleep(HOST_RESPONSE_CHECK_INTERVAL)));
     }
 
-    /// Fails if the client's host has acknowledged nothing for [`UNACKNOWLEDGED_TIME_MAX`].
+    /// Fails if the client's host has acknowledged nothing for [`UNRESPONSIVE_HOST_TIMEOUT`].
     /// Otherwise it arranges for the task to be woken when the next check is due.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>, socket: &TcpStream) -> io::Result<()> {
         while let Some(next) = &mut self.next
             && next.as_mut().poll(cx).is_ready()
         {
             match remote_host_silence(socket) {
-                Some(time) if time >= UNACKNOWLEDGED_TIME_MAX => {
+                Some(time) if time >= UNRESPONSIVE_HOST_TIMEOUT => {
                     // Set linger to zero, or the kernel would keep retransmitting after the socket
                     // is closed.
                     let _ = rustix::net::sockopt::set_socket_linger(socket, Some(Duration::ZERO));
                     return Err(io::ErrorKind::TimedOut.into());
                 }
-                Some(_) => next.as_mut().reset(Instant::now() + CHECK_INTERVAL),
+                Some(_) => next.as_mut().reset(Instant::now() + HOST_RESPONSE_CHECK_INTERVAL),
                 None => self.next = None,
             }
         }

@@ -33,12 +33,12 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) fn run(client: &Client, task: &ImportTask) -> Result<(), Exit> {
     let mut etcd = EtcdClient::connect(task, client.timeout_ms).map_err(add_nothing_written_note)?;
     // Check the feature level now. The restore checks it too, but only after all of etcd was read.
-    if restore::is_below_level_2(client) {
+    if restore::is_below_feature_level_2(client) {
         let why = "an import needs feature level 2. Upgrade all nodes, and run `kv upgrade finish`";
         return Err(add_nothing_written_note(Exit::new(1, why)));
     }
     if !task.resume {
-        restore::refuse_unless_empty(client)?;
+        restore::require_empty_cluster(client)?;
     }
     let roles = importable_roles(client, &mut etcd);
     let copied = roles.as_ref().map(|roles| roles.holders.len() + roles.roles.len()).map_err(Clone::clone);

@@ -6,7 +6,7 @@
 
 use super::json_lines::{self, KeyLine};
 use super::output::{self, Exit};
-use super::process::InterruptMessage;
+use super::process::InterruptMessageGuard;
 use super::refusals::Refusal;
 use clap::Args;
 use paxos::model::mvcc::limits::OPERATIONS_MAX;
@@ -61,7 +61,7 @@ pub(crate) fn run(client: &Client, task: &LoadTask) -> Result<(), Exit> {
     // its copy would have no lease, so it would never expire.
     lines.retain(|line| task.ignore_leases || !line.has_lease);
 
-    let _interrupt_message = InterruptMessage::install(output::format_note(
+    let _interrupt_message = InterruptMessageGuard::install(output::format_note(
         "the load was interrupted. Run `kv load` again to load the remaining keys",
     ));
     let mut loader = Loader {

@@ -5,7 +5,7 @@
 //! group could not read from the terminal. `kv` then signals each descendant separately, once that
 //! descendant's parent has exited.
 //!
-//! The other commands of `kv` only print their [`InterruptMessage`] when a signal ends them.
+//! The other commands of `kv` only print their [`InterruptMessageGuard`] when a signal ends them.
 
 #![allow(unsafe_code, reason = "the standard library sends no signal other than SIGKILL")]
 
@@ -21,7 +21,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 const FORWARDED_SIGNALS: [c_int; 6] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2];
 
-fn is_ignored(signal: c_int) -> bool {
+fn is_signal_ignored(signal: c_int) -> bool {
     // SAFETY: all zeros are a valid `sigaction` struct. With a null pointer as the new action,
     // `libc::sigaction` only writes the current action into `action`.
     unsafe {
@@ -38,7 +38,7 @@ pub(crate) fn catch_signals() -> io::Result<Receiver<c_int>> {
     // Remove the handler of `exit_on_termination_signals` first, or `tokio` would call it, too.
     set_termination_handler(libc::SIG_DFL);
     let (sender, receiver) = mpsc::sync_channel(64);
-    for number in FORWARDED_SIGNALS.into_iter().filter(|number| !is_ignored(*number)).chain([SIGCHLD]) {
+    for number in FORWARDED_SIGNALS.into_iter().filter(|number| !is_signal_ignored(*number)).chain([SIGCHLD]) {
         let _entered = runtime.enter();
         let mut arrivals = signal(SignalKind::from_raw(number))?;
         let sender = sender.clone();
@@ -176,12 +176,12 @@ pub(crate) fn exit_on_termination_signals() {
 }
 
 /// A guard that makes a termination signal print a message before it ends the process.
-pub(crate) struct InterruptMessage;
+pub(crate) struct InterruptMessageGuard;
 
-impl InterruptMessage {
+impl InterruptMessageGuard {
     /// Installs signal handlers that print `line` and then end the process. The line can be set
     /// only once: later calls keep the `line` of the first call.
-    pub(crate) fn install(line: String) -> InterruptMessage {
+    pub(crate) fn install(line: String) -> InterruptMessageGuard {
         extern "C" fn print_and_exit(signal: c_int) {
             let line = INTERRUPT_MESSAGE.get().map_or("", String::as_str);
             // SAFETY: `write` is async-signal-safe, and `line` is static, so it is never freed.
@@ -190,18 +190,18 @@ impl InterruptMessage {
         }
         INTERRUPT_MESSAGE.get_or_init(|| line);
         set_termination_handler(print_and_exit as extern "C" fn(c_int) as libc::sighandler_t);
-        InterruptMessage
+        InterruptMessageGuard
     }
 }
 
-impl Drop for InterruptMessage {
+impl Drop for InterruptMessageGuard {
     fn drop(&mut self) {
         exit_on_termination_signals();
     }
 }
 
 fn set_termination_handler(handler: libc::sighandler_t) {
-    for signal in TERMINATION_SIGNALS.into_iter().filter(|signal| !is_ignored(*signal)) {
+    for signal in TERMINATION_SIGNALS.into_iter().filter(|signal| !is_signal_ignored(*signal)) {
         // SAFETY: every caller passes `SIG_DFL` or an async-signal-safe function as `handler`.
         unsafe { libc::signal(signal, handler) };
     }

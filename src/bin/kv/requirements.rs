@@ -16,7 +16,7 @@ const FREE_SPACE_MARGIN_BYTES_MAX: u64 = 64 << 20;
 
 /// The approximate size of a data directory without keys, in bytes. It consists of the write-ahead
 /// journal, and of a file that reserves space for when the disk is full.
-const EMPTY_STORE_BYTES: u64 = 12 << 20;
+const EMPTY_DATA_DIRECTORY_BYTES: u64 = 12 << 20;
 
 /// The requirements that a backup places on a cluster.
 #[derive(Default)]
@@ -46,8 +46,9 @@ impl RestoreRequirements {
     /// the backup's users.
     pub(super) fn check(&self, client: &Client, is_enforced: bool, resumes: bool) -> Result<(), Failure> {
         let statuses: Vec<Value> = query_every_node(client).into_iter().filter_map(|node| node.status.ok()).collect();
-        let mut problems: Vec<String> = statuses.iter().filter_map(|status| self.node_space_problem(status)).collect();
-        problems.extend(self.shared_file_system_space_problem(&statuses).filter(|_| problems.is_empty()));
+        let mut problems: Vec<String> =
+            statuses.iter().filter_map(|status| self.node_space_shortage_message(status)).collect();
+        problems.extend(self.shared_disk_shortage_message(&statuses).filter(|_| problems.is_empty()));
         if self.roles != Roles::default() && is_below_feature_level(client, LEVEL_3) {
             problems.push(format!("roles and passwords need feature level {LEVEL_3}: run `kv upgrade finish`"));
         }
@@ -56,7 +57,7 @@ impl RestoreRequirements {
             // client certificates.
             let takes_certificates = statuses.iter().any(|status| status["takes_certificates"] != false);
             let needs_tokens = is_enforced && !takes_certificates && !statuses.is_empty();
-            problems.extend(self.user_restore_problem(client, needs_tokens, resumes));
+            problems.extend(self.reason_users_cannot_be_restored(client, needs_tokens, resumes));
         }
         if problems.is_empty() {
             Ok(())
@@ -67,7 +68,7 @@ impl RestoreRequirements {
 
     /// Returns an error message if the keys do not fit into the store of the node that reported
     /// `status`. Prints a warning if they nearly fill it.
-    fn node_space_problem(&self, status: &Value) -> Option<String> {
+    fn node_space_shortage_message(&self, status: &Value) -> Option<String> {
         let node = &status["node"];
         let limit = status["sizes"]["store_limit_bytes"].as_u64()? / 10 * 9;
         let why = format!(
@@ -85,12 +86,13 @@ impl RestoreRequirements {
     /// Returns an error message if several nodes share a file system that cannot hold a copy of the
     /// keys for each of them. The check of a single node misses this, since each node counts all
     /// the free space as its own.
-    fn shared_file_system_space_problem(&self, statuses: &[Value]) -> Option<String> {
+    fn shared_disk_shortage_message(&self, statuses: &[Value]) -> Option<String> {
         statuses.iter().map(|status| &status["file_system"]).find_map(|disk| {
             let sharing = statuses.iter().filter(|other| other["file_system"]["id"] == disk["id"]);
             // Count the space that an interrupted restore has already used as available.
-            let written =
-                sharing.clone().filter_map(|it| it["sizes"]["store_bytes"].as_u64()?.checked_sub(EMPTY_STORE_BYTES));
+            let written = sharing
+                .clone()
+                .filter_map(|it| it["sizes"]["store_bytes"].as_u64()?.checked_sub(EMPTY_DATA_DIRECTORY_BYTES));
             let nodes = sharing.count() as u64;
             let free = disk["free_bytes"].as_u64()?.saturating_add(written.sum());
             let usable = free - (free / 10).min(FREE_SPACE_MARGIN_BYTES_MAX);
@@ -108,7 +110,7 @@ impl RestoreRequirements {
     /// Returns an error message if the caller may not add the backup's users, or if no
     /// administrator could log in afterwards. `needs_tokens` says that no node accepts client
     /// certificates, so that a user without a token or a password will be locked out.
-    fn user_restore_problem(&self, client: &Client, needs_tokens: bool, resumes: bool) -> Option<String> {
+    fn reason_users_cannot_be_restored(&self, client: &Client, needs_tokens: bool, resumes: bool) -> Option<String> {
         let has_users = match fetch_users(client) {
             Ok(users) => users["users"].as_array().is_some_and(|users| !users.is_empty()),
             Err(Failure::Usage(_)) if !resumes => {

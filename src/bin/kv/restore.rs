@@ -24,11 +24,11 @@ use std::thread;
 use std::time::Duration;
 
 /// The target size of one restore request, in bytes of keys and values.
-const REQUEST_TARGET_BYTES: usize = 256 << 10;
+const RESTORE_BATCH_TARGET_BYTES: usize = 256 << 10;
 /// The maximum number of attempts to send a request. Each attempt tries all nodes in turn.
 const RETRY_ROUNDS_MAX: u64 = 10;
 /// The pause between two attempts to send a request.
-const RETRY_PAUSE: Duration = Duration::from_millis(500);
+const RESTORE_REQUEST_RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// The stages of a restore, in order. Each stage writes one kind of line of the backup. After the
 /// last stage, the restore sets the version floor (the version that absent keys report), the
@@ -123,7 +123,7 @@ pub(super) fn restore_from_input(
             .text_reader()
             .map_err(&bad_file)
             .and_then(|text| resume::check_earlier_restore(client, text, &bad_file, input_kind)),
-        None => refuse_unless_empty(client).map(|()| EarlierRestoreState::Resumable),
+        None => require_empty_cluster(client).map(|()| EarlierRestoreState::Resumable),
     };
     let summary = earlier.and_then(|earlier| match earlier {
         EarlierRestoreState::Resumable => {
@@ -158,7 +158,7 @@ fn write_to_cluster(
     let interrupted = output::format_note(&format!(
         "interrupted: the cluster may have only a part of the data. Resume with {resume_command}"
     ));
-    let _interrupt_message = process::InterruptMessage::install(interrupted);
+    let _interrupt_message = process::InterruptMessageGuard::install(interrupted);
     let mut restore =
         RestoreSession { client, session, sequence: 0, has_written: false, restored: 0, present: 0, progress };
     let floor = restore.run(input, contents);
@@ -167,11 +167,13 @@ fn write_to_cluster(
     let entries_were = if restored == 1 { "entry was" } else { "entries were" };
     let floor = floor.map_err(|failure| match failure {
         Failure::Conflict(entry) => Failure::Conflict(entry),
-        Failure::Usage(_) if !has_written && contents.state.is_some() && is_below_level_2(client) => Failure::Refused(
-            "nothing was written: a backup of format 2 needs feature level 2. Upgrade all nodes, and run \
+        Failure::Usage(_) if !has_written && contents.state.is_some() && is_below_feature_level_2(client) => {
+            Failure::Refused(
+                "nothing was written: a backup of format 2 needs feature level 2. Upgrade all nodes, and run \
              `kv upgrade finish`"
-                .into(),
-        ),
+                    .into(),
+            )
+        }
         Failure::Usage(why) => Failure::Usage(format!(
             "{restored} {entries_were} restored; the cluster permanently refuses the next entries: {why}. This \
              restore cannot be resumed: stop the nodes, move their data directories aside (`logcat DIR` shows what a \
@@ -191,7 +193,7 @@ fn summary_json(contents: &BackupContents, restored: u64, present: u64, floor: u
     json!({"cluster": contents.head.cluster, "restored": restored, "present": present, "floor": floor})
 }
 
-pub(super) fn is_below_level_2(client: &Client) -> bool {
+pub(super) fn is_below_feature_level_2(client: &Client) -> bool {
     is_below_feature_level(client, mvcc::LEVEL)
 }
 
@@ -279,7 +281,7 @@ fn for_each_batch_of_stage(
         let Some((_, size)) = restore_stage_and_size(&line).filter(|(line_stage, _)| *line_stage == stage) else {
             return Ok(());
         };
-        if batch.len() >= count_max || !batch.is_empty() && bytes + size > REQUEST_TARGET_BYTES {
+        if batch.len() >= count_max || !batch.is_empty() && bytes + size > RESTORE_BATCH_TARGET_BYTES {
             each(&batch)?;
             batch.clear();
             bytes = 0;
@@ -294,7 +296,7 @@ fn for_each_batch_of_stage(
 /// Fails unless the cluster is empty, meaning that no key was ever written or deleted. To find out,
 /// this starts a backup of the cluster. The backup must have no entries, and its version floor,
 /// which rises when deleted keys are garbage-collected, must be 0.
-pub(super) fn refuse_unless_empty(client: &Client) -> Result<(), Failure> {
+pub(super) fn require_empty_cluster(client: &Client) -> Result<(), Failure> {
     let failed = |why| {
         Failure::Refused(format!(
             "nothing was written; the backup of the cluster, which is read to check that the cluster is empty, {why}"
@@ -367,7 +369,10 @@ impl RestoreSession<'_> {
             self.write_settings(&state.settings)?;
         }
         if has_revisions {
-            self.finish_with_users(users, state.as_ref().is_some_and(|state| state.users == Users::Enforced))?;
+            self.finish_restore_and_add_users(
+                users,
+                state.as_ref().is_some_and(|state| state.users == Users::Enforced),
+            )?;
         }
         Ok(floor["floor"].as_u64().unwrap_or_default())
     }
@@ -449,7 +454,7 @@ impl RestoreSession<'_> {
     }
 
     /// Ends the restore, and adds the backup's users and roles.
-    fn finish_with_users(&mut self, users: &[Line], enforced: bool) -> Result<(), Failure> {
+    fn finish_restore_and_add_users(&mut self, users: &[Line], enforced: bool) -> Result<(), Failure> {
         let (roles, accounts): (Vec<_>, Vec<_>) = users.iter().partition(|line| matches!(line, Line::Roles(_)));
         let mut body = json!({"end": {"users": accounts, "enforced": enforced}});
         roles.into_iter().for_each(|roles| body["end"]["roles"] = json!(roles));
@@ -500,7 +505,7 @@ impl RestoreSession<'_> {
                 }
             }
             round += 1;
-            thread::park_timeout(RETRY_PAUSE);
+            thread::park_timeout(RESTORE_REQUEST_RETRY_PAUSE);
         }
     }
 }

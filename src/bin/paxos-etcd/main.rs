@@ -31,7 +31,7 @@ mod yaml;
 use flags::{Flags, ParsedArguments};
 use paxos::checked_build;
 use paxos::daemon::serve::{self, SafetyOverrides, StartPolicy, TraceFlags};
-use paxos::daemon::signals::Signals;
+use paxos::daemon::signals::SignalHandler;
 use paxos::daemon::{log, output};
 use paxos::storage::process_limits;
 use paxos_runtime::memory;
@@ -118,7 +118,7 @@ fn run(flags: &Flags) -> Result<(), String> {
     });
     let overrides = SafetyOverrides { insecure: true, allow_network_disk: flags.is_true("allow-network-disk") };
     serve::block_on(memory, async {
-        let signals = Signals::listen()?;
+        let signals = SignalHandler::listen()?;
         let (config, local_node) = start::prepare(flags, memory, overrides).await?;
         let policy = StartPolicy { requires_init: false, may_repair: true };
         serve::run_node_with_signals(signals, config, None, local_node, policy, &TraceFlags::default(), overrides).await

@@ -7,7 +7,7 @@ use super::flags::Flags;
 use super::options::FlagOptions;
 use super::{bootstrap_marker, founder, security, urls};
 use paxos::daemon::directory::{
-    NewCluster, PlanInputs, Settings, StorePaths, apply, has_store, inspect, may_retire_old_data_directory,
+    PlanInputs, RecoveredClusterState, Settings, StorePaths, apply, has_store, inspect, may_retire_old_data_directory,
     retire_old_data_directory,
 };
 use paxos::daemon::serve::{LocalNode, SafetyOverrides, check_start_preconditions};
@@ -127,7 +127,7 @@ pub(crate) async fn prepare(
 
 /// Returns this member's identity after `--force-new-cluster`, as the only member of the `new`
 /// cluster. `old` is its identity in the previous cluster.
-fn bootstrap_of_survivor(flags: &Flags, old: Bootstrap, new: &NewCluster) -> Bootstrap {
+fn bootstrap_of_survivor(flags: &Flags, old: Bootstrap, new: &RecoveredClusterState) -> Bootstrap {
     let names_urls = flags.given("initial-cluster").or(flags.given("initial-advertise-peer-urls")).is_some();
     let peer_urls =
         own_peer_urls(flags).ok().filter(|_| names_urls).map_or(old.peer_urls, |own| urls::to_comma_list(&own));

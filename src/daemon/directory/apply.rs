@@ -3,7 +3,7 @@
 use super::etcd_files::{EtcdData, EtcdDirectory};
 use super::inspect::{FORCE_NEW_CLUSTER_MARKER_FILE, Inspection, REPLACED_STORE_DIRECTORY_PREFIX, StorePaths};
 use super::origin::{ORIGIN_FILE, Origin};
-use super::survivor::NewCluster;
+use super::survivor::RecoveredClusterState;
 use crate::addresses::NodeSockets;
 use crate::daemon::{files, placeholders};
 use crate::service::revision_jump;
@@ -13,7 +13,7 @@ use crate::transport::pins::Pins;
 use futures_util::future::LocalBoxFuture;
 use paxos_model::mvcc::Mvcc;
 use paxos_model::storage::planner::{Plan, Precondition, Step};
-use paxos_runtime::cluster::recovery::RETIRED_FILE;
+use paxos_runtime::cluster::recovery::RETIREMENT_MARKER_FILE;
 use paxos_runtime::options::Options;
 use paxos_runtime::storage::{BOOTSTRAP_FILE, NEW_TOKEN_FILE, STORE_FILE, free_bytes, required_free_bytes};
 use paxos_runtime::transport::joining::find_initial_member;
@@ -36,7 +36,7 @@ pub type StartCheck<'a> = LocalBoxFuture<'a, Result<Option<NodeSockets>, String>
 #[derive(Default)]
 pub struct PlanInputs<'a> {
     pub start: Option<StartCheck<'a>>,
-    pub new: Option<NewCluster>,
+    pub new: Option<RecoveredClusterState>,
     /// The bytes to write to `bootstrap.json`, the file that records which cluster member this node
     /// is.
     pub bootstrap: Vec<u8>,
@@ -239,7 +239,10 @@ impl PlanExecution<'_> {
                 files::remove(&store.join(ORIGIN_FILE))?;
             }
             Step::Retire => {
-                files::write(&store.join(RETIRED_FILE), Origin::read(new).unwrap_or_default().command.as_bytes())?;
+                files::write(
+                    &store.join(RETIREMENT_MARKER_FILE),
+                    Origin::read(new).unwrap_or_default().command.as_bytes(),
+                )?;
                 tracing::info!(data = %store.display(), "the old data directory is retired: nodes will refuse to start on that directory");
                 files::remove(&new.join(ORIGIN_FILE))?;
             }

@@ -16,7 +16,7 @@ mod survivor;
 pub use apply::{PlanInputs, SoloRestore, StartCheck, apply};
 pub use etcd_files::{EtcdData, EtcdDirectory};
 pub use inspect::{Inspection, StorePaths, has_store, inspect};
-pub use survivor::{NewCluster, OldStore, Settings};
+pub use survivor::{OldStore, RecoveredClusterState, Settings};
 
 use origin::Origin;
 use paxos_model::identity::succession::retires_survivor;

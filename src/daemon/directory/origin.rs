@@ -8,7 +8,7 @@
 use crate::daemon::files::write;
 use paxos_model::mvcc::Revision;
 use paxos_model::storage::planner::Source;
-use paxos_runtime::cluster::recovery::{RETIRED_FILE, retired_for};
+use paxos_runtime::cluster::recovery::{RETIREMENT_MARKER_FILE, retired_for};
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io;
@@ -63,7 +63,7 @@ pub(crate) fn refuse_retired_directory(data: &Path) -> Result<(), String> {
 }
 
 pub(super) fn retirement_message(data: &Path) -> String {
-    let path = data.join(RETIRED_FILE);
+    let path = data.join(RETIREMENT_MARKER_FILE);
     let command = fs::read(&path).unwrap_or_else(|_| "the command that `node recover` has printed".into());
     format!(
         "{} belongs to a cluster that `node recover` has replaced. To go back to that cluster, switch the new \

@@ -34,7 +34,7 @@ pub type OldStore = paxos_runtime::cluster::recovery::OldStore<Mvcc>;
 
 /// The initial state of the cluster that a recovery creates: everything that is written into the
 /// new data directory.
-pub struct NewCluster {
+pub struct RecoveredClusterState {
     pub name: String,
     pub node: u64,
     pub(crate) state: StoredOf<Mvcc>,
@@ -55,14 +55,14 @@ impl Settings {
 
     /// Builds, in memory, a new cluster that consists of the `old` node and of new nodes at the
     /// `added` addresses.
-    pub fn recovered(&self, old: &OldStore, added: &[Addresses]) -> NewCluster {
+    pub fn recovered(&self, old: &OldStore, added: &[Addresses]) -> RecoveredClusterState {
         let added = &added.iter().map(|node| [node.rpc.clone(), node.http.clone()]).collect::<Vec<_>>();
         let Settings { config, jump, .. } = self;
         let Identity { ref cluster, node, store, .. } = old.identity;
         let mut state = revision_jump::recover(&old.replica, node as usize, old.stored.clone(), added, *jump);
         replace_session_secret(&mut state.snapshot.machine);
 
-        NewCluster {
+        RecoveredClusterState {
             name: lineage::recovered_cluster_name(cluster, rand::random()),
             node,
             state: Arc::new(state),

@@ -31,7 +31,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 /// The connection timeout when probing whether something already listens at a new node's address.
 const ADDRESS_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long the result of a [`QuorumCheck`] stays valid. If a membership change had to wait longer
+/// How long the result of a [`NewVotersQuorumCheck`] stays valid. If a membership change had to wait longer
 /// than this for an earlier change, it checks the quorum again.
 const QUORUM_CHECK_AGE_MAX: Duration = Duration::from_secs(2);
 
@@ -95,12 +95,12 @@ pub(crate) struct PreparedMembershipChange {
     authorized_at_slot: Slot,
     /// The cluster-wide settings at the time of the authorization.
     common: Common,
-    quorum_check: Option<QuorumCheck>,
+    quorum_check: Option<NewVotersQuorumCheck>,
 }
 
 /// The result of checking whether a majority responds among the nodes that will be voters after a
 /// membership change.
-struct QuorumCheck {
+struct NewVotersQuorumCheck {
     members: Vec<(Id, Role)>,
     has_quorum: bool,
     checked_at: Instant,
@@ -267,12 +267,12 @@ impl Cluster {
         };
         let checking = OptionFuture::from(voters.map(|members| async move {
             let has_quorum = self.has_quorum(&members).await;
-            QuorumCheck { members, has_quorum, checked_at: Instant::now() }
+            NewVotersQuorumCheck { members, has_quorum, checked_at: Instant::now() }
         }));
         let authorizing =
             async { Ok::<_, Error>(self.node.confirmed_state(context, Consistency::Linearizable).await?.applied) };
         let (authorized_at_slot, quorum_check) = tokio::try_join!(authorizing, async { Ok(checking.await) })?;
-        let state = self.state_for_administrator(context, authorized_at_slot).await?;
+        let state = self.wait_for_state_and_check_admin(context, authorized_at_slot).await?;
         if let Desired::Votes(node) = desired
             && let MemberState::Learner(_) = member_state(&self.gate.membership(state.settings.clone()), node)
             && Mvcc::data_has_outgrown_node(&state, usize::from(node) as u64)
@@ -295,7 +295,7 @@ impl Cluster {
 
     /// Waits for a state in which all slots below `slot` are applied, and returns it. Fails if the
     /// caller is not an administrator in that state.
-    async fn state_for_administrator(&self, context: &Context<'_>, slot: Slot) -> Result<State, Error> {
+    async fn wait_for_state_and_check_admin(&self, context: &Context<'_>, slot: Slot) -> Result<State, Error> {
         let state = self.node.applied_state(context.latest_deadline(), slot).await?;
         self.auth.authorize_against(context, &Required::Admin, &state.machine.permissions())?;
         Ok(state)
@@ -329,9 +329,9 @@ impl Cluster {
         loop {
             let settings = common.settings.as_ref().unwrap_or(&before);
             let done = match desired.next_step(settings, common.is_complete) {
-                Step::Refused(why) => return Err(unfinished.error_for_caller(Error::invalid(why))),
+                Step::Refused(why) => return Err(unfinished.handle_step_error(Error::invalid(why))),
                 Step::Done(node) => Some(node),
-                Step::Wait if options.dry_run => return Ok(self.change_report(&desired, &before, None)),
+                Step::Wait if options.dry_run => return Ok(self.build_member_change_report(&desired, &before, None)),
                 Step::Wait => {
                     has_waited = true;
                     tokio::select! {
@@ -350,9 +350,9 @@ impl Cluster {
                         }
                         Ok(())
                     };
-                    checked.await.map_err(|error| unfinished.error_for_caller(error))?;
+                    checked.await.map_err(|error| unfinished.handle_step_error(error))?;
                     if options.dry_run {
-                        return Ok(self.change_report(&desired, &before, None));
+                        return Ok(self.build_member_change_report(&desired, &before, None));
                     }
                     audited.get_or_insert_with(|| {
                         self.audit.begin(context.caller, "change members", describe_for_audit(&desired))
@@ -364,10 +364,10 @@ impl Cluster {
             if let Some(node) = done {
                 audited.into_iter().for_each(AuditRecord::log_as_done);
                 unfinished.finish(node).await;
-                return Ok(self.change_report(&desired, &before, Some((node, settings))));
+                return Ok(self.build_member_change_report(&desired, &before, Some((node, settings))));
             }
-            let state = self.state_for_administrator(context, authorized_at_slot).await;
-            common = Common::from_state(&*state.map_err(|error| unfinished.error_for_caller(error))?);
+            let state = self.wait_for_state_and_check_admin(context, authorized_at_slot).await;
+            common = Common::from_state(&*state.map_err(|error| unfinished.handle_step_error(error))?);
         }
     }
 
@@ -436,13 +436,13 @@ impl Cluster {
         settings: &Settings,
         act: &Act<Command>,
         MembershipChangeOptions { dry_run, force }: MembershipChangeOptions,
-        quorum_check: Option<QuorumCheck>,
+        quorum_check: Option<NewVotersQuorumCheck>,
     ) -> Result<bool, Error> {
         // A dry run does not connect to the new address.
         let has_probed = !force && !dry_run && self.probe_peer_address(desired, act).await?;
         let Some(voters) = new_voters(settings, act).filter(|_| !force) else { return Ok(has_probed) };
         let is_valid =
-            |check: &QuorumCheck| check.members == voters && check.checked_at.elapsed() < QUORUM_CHECK_AGE_MAX;
+            |check: &NewVotersQuorumCheck| check.members == voters && check.checked_at.elapsed() < QUORUM_CHECK_AGE_MAX;
         let earlier_result = quorum_check.filter(is_valid).map(|check| check.has_quorum);
         if earlier_result == Some(true) || earlier_result.is_none() && self.has_quorum(&voters).await {
             return Ok(has_probed || earlier_result.is_none());
@@ -497,7 +497,12 @@ impl Cluster {
 
     /// Builds the report of how the `desired` change affects the cluster. `done` holds the affected
     /// node and the resulting settings, or is `None` if the change was not made.
-    fn change_report(&self, desired: &Desired, before: &Settings, done: Option<(Id, &Settings)>) -> MemberChangeReport {
+    fn build_member_change_report(
+        &self,
+        desired: &Desired,
+        before: &Settings,
+        done: Option<(Id, &Settings)>,
+    ) -> MemberChangeReport {
         let (voters_before, voters_after) = desired.voters(before);
         let may_fail = |voters| Configuration::of_voters(voters).may_fail();
         let added = done.filter(|_| matches!(desired, Desired::Add { .. }));

@@ -77,7 +77,7 @@ impl UserAdmin {
 
     /// Calls `inspect` on the current users, and returns its result with the store's revision.
     /// `inspect` must check the caller's permission itself.
-    pub(crate) async fn inspect_users<T>(
+    pub(crate) async fn read_users_with_revision<T>(
         &self,
         context: &Context<'_>,
         inspect: impl FnOnce(&Users, &Caller) -> Result<T, mvcc::Error>,

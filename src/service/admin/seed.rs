@@ -27,38 +27,38 @@ use tokio::time::{Instant, sleep, timeout};
 const RESTORE_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum total size of the snapshot's records that are restored with one request, in bytes.
 const RESTORE_REQUEST_BYTES_MAX: usize = 512 << 10;
-/// How often [`until_accepting_clients`] checks whether the node is stopping, or is barred from
+/// How often [`wait_until_ready_for_clients`] checks whether the node is stopping, or is barred from
 /// voting and serving (fenced). The function has to poll, because it is not notified of either
 /// event.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const STOP_OR_FENCE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The pause before a failed restore is retried. It is also the timeout for reading the applied
 /// state.
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const RESTORE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long, from the start of the restore, the node makes clients wait for the restore to finish.
 /// After that time it accepts connections, and refuses requests until the restore has finished.
-const CLIENT_WAIT_MAX: Duration = Duration::from_secs(5);
+const CLIENT_WAIT_FOR_RESTORE_MAX: Duration = Duration::from_secs(5);
 
 /// Returns the node's applied state, or `None` if it is not available in time.
-async fn try_applied_state(node: &Node) -> Option<State> {
-    node.applied_state(node.deadline_after(RETRY_INTERVAL), 0).await.ok()
+async fn applied_state_with_timeout(node: &Node) -> Option<State> {
+    node.applied_state(node.deadline_after(RESTORE_RETRY_INTERVAL), 0).await.ok()
 }
 
 /// Waits until the node should accept clients: the restore of the initial snapshot has finished, or
-/// has run for [`CLIENT_WAIT_MAX`]. Requests that arrived earlier would only be refused: see
+/// has run for [`CLIENT_WAIT_FOR_RESTORE_MAX`]. Requests that arrived earlier would only be refused: see
 /// [`Mvcc::check_seeding_begun`].
-pub(crate) async fn until_accepting_clients(node: &Node) {
+pub(crate) async fn wait_until_ready_for_clients(node: &Node) {
     let mut status = node.status().clone();
     let mut restoring_since = None;
     while node.deployment.serving.seed.is_some() && node.fenced().is_none() && !*node.stop.borrow() {
-        if let Some(state) = try_applied_state(node).await
+        if let Some(state) = applied_state_with_timeout(node).await
             && (state.machine.is_seeded()
                 || state.machine.is_restoring()
                     && restoring_since.get_or_insert_with(Instant::now).elapsed()
-                        >= node.timeouts().extend(CLIENT_WAIT_MAX))
+                        >= node.timeouts().extend(CLIENT_WAIT_FOR_RESTORE_MAX))
         {
             return;
         }
-        if timeout(POLL_INTERVAL, status.changed()).await.is_ok_and(|changed| changed.is_err()) {
+        if timeout(STOP_OR_FENCE_POLL_INTERVAL, status.changed()).await.is_ok_and(|changed| changed.is_err()) {
             return;
         }
     }
@@ -70,7 +70,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>, backups: Arc<Backups>) {
     let node = &cluster.node;
     let Some(BootstrapSnapshot { file, leftovers }) = &node.deployment.serving.seed else { return };
     let mut status = node.status().clone();
-    while !try_applied_state(node).await.is_some_and(|state| state.machine.is_seeded()) {
+    while !applied_state_with_timeout(node).await.is_some_and(|state| state.machine.is_seeded()) {
         if status.borrow().role != "leader" || node.request_limits().is_none() {
             if status.changed().await.is_err() {
                 return;
@@ -84,10 +84,10 @@ pub(crate) async fn run(cluster: Arc<Cluster>, backups: Arc<Backups>) {
                     file.display()
                 ),
             );
-            sleep(RETRY_INTERVAL).await;
+            sleep(RESTORE_RETRY_INTERVAL).await;
         }
     }
-    if try_applied_state(node)
+    if applied_state_with_timeout(node)
         .await
         .is_some_and(|state| state.machine.revision() < node.deployment.serving.revision_jump.floor)
     {
@@ -174,7 +174,7 @@ async fn restore_snapshot(cluster: &Cluster, backups: &Backups, file: std::io::R
         write(Restore::Leases(leases.to_vec())).await?;
     }
     let (sender, mut parts) = mpsc::channel(1);
-    let store = try_applied_state(node).await.map(|state| state.machine.clone()).unwrap_or_default();
+    let store = applied_state_with_timeout(node).await.map(|state| state.machine.clone()).unwrap_or_default();
     let reading = spawn_blocking(move || send_missing_records(&snapshot, &store, bytes_max, &sender));
     while let Some(part) = parts.recv().await {
         write(part).await?;

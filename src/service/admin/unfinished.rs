@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 /// up. The node adds extra time if its network or disks are slow.
 const BACKGROUND_COMPLETION_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause before a failed step is retried.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const FAILED_STEP_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// A membership change in progress. If it is dropped before [`PendingMembershipChange::finish`], a
 /// background task completes the change.
@@ -47,7 +47,7 @@ struct MembershipChangeProgress {
 
 /// Returns whether the operation `act` is the only change to the members and their addresses
 /// between the settings `before` and `after`.
-fn is_only_membership_change(before: &Settings, act: &Act<Command>, after: &Settings) -> bool {
+fn is_sole_change_between_settings(before: &Settings, act: &Act<Command>, after: &Settings) -> bool {
     let members = &after.latest().members;
     let is_unchanged = |node: &Id| after.registration(*node) == before.registration(*node);
     match act {
@@ -94,7 +94,7 @@ impl PendingMembershipChange {
         // holds back only promotions of learners, and this step is never a promotion.
         let done = self.0.cluster.node.submit_action_with_waiter(context.waiter, context.deadline, None, act).await;
         self.0.unconfirmed_step.take_if(|_| !matches!(done, Err(Error::Unknown(..))));
-        if let Done::Set { allowed: true, settings } = done.map_err(|error| self.error_for_caller(error))? {
+        if let Done::Set { allowed: true, settings } = done.map_err(|error| self.handle_step_error(error))? {
             self.0.settings_after_last_step = settings;
         }
         Ok(())
@@ -102,7 +102,7 @@ impl PendingMembershipChange {
 
     /// Returns the error to report to the caller after a step failed with `error`. If `error` means
     /// that the change was rejected, also ensures that no background task continues the change.
-    pub(super) fn error_for_caller(&mut self, error: Error) -> Error {
+    pub(super) fn handle_step_error(&mut self, error: Error) -> Error {
         use Unavailable::{TooFewVoters, WrongAddress};
         let has_begun = self.0.settings_after_last_step.is_some();
         self.0
@@ -167,7 +167,7 @@ impl MembershipChangeProgress {
             let settings = settings?;
             if let Some((before, act)) = self.unconfirmed_step.take_if(|(before, _)| before.since < settings.since) {
                 self.settings_after_last_step =
-                    Some(is_only_membership_change(&before, &act, &settings).then(|| settings.clone())?);
+                    Some(is_sole_change_between_settings(&before, &act, &settings).then(|| settings.clone())?);
             }
             let step = match &self.settings_after_last_step {
                 Some(settings_after_last_step) if settings_after_last_step.since < settings.since => return None,
@@ -192,7 +192,7 @@ impl MembershipChangeProgress {
                     self.unconfirmed_step = Some((settings, act.clone()));
                     if !matches!(self.cluster.node.act(deadline, None, act).await, Ok(Done::Set { allowed: true, .. }))
                     {
-                        sleep(RETRY_PAUSE).await;
+                        sleep(FAILED_STEP_RETRY_PAUSE).await;
                     }
                 }
             }

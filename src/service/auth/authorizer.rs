@@ -73,7 +73,7 @@ impl Authorizer {
     /// token's lifetime.
     pub(crate) fn extend_login(&self, caller: &request::Caller) {
         if let Some(users) = caller.token().filter(|token| is_login_token(token)).and_then(|_| self.local_users()) {
-            self.logins.record_use(&self.node, caller, &users);
+            self.logins.verify_and_record_token_use(&self.node, caller, &users);
         }
     }
 

@@ -8,7 +8,7 @@
 //! when a call arrives, so expiry never ends an open stream. Each request on a stream counts as a
 //! use of the token.
 //!
-//! A token also contains a number that encodes the log slot at which it was issued. [`LoginAges`]
+//! A token also contains a number that encodes the log slot at which it was issued. [`LoginAgeEstimator`]
 //! derives the token's age from that slot. Nodes of release 0.3.0 put a random number there
 //! instead, so the age of their tokens is computed from the time of issue and the wall clock.
 
@@ -16,7 +16,7 @@ use crate::service::node::{INTERNAL_OPERATION_TIMEOUT, Node};
 use crate::service::request::Caller;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use paxos_model::mvcc::{self, LoginAges, LoginLifetime, Maintenance, RoleHolder, TimedBarrier, Users};
+use paxos_model::mvcc::{self, LoginAgeEstimator, LoginLifetime, Maintenance, ReadBarrierTimes, RoleHolder, Users};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::message::Act;
 use paxos_runtime::machine::users::{hash, owner_tag};
@@ -37,9 +37,9 @@ const TOKEN_NUMBER_RANDOM_BITS: u32 = 16;
 /// How far the log slot at which a token claims to be issued may be ahead of this node's applied
 /// slot. A slot that is further ahead is ignored, because the token's number must then be random or
 /// come from another cluster.
-const TOKEN_SLOTS_AHEAD_MAX: Slot = 1 << 16;
+const TOKEN_SLOT_AHEAD_OF_APPLIED_MAX: Slot = 1 << 16;
 /// How many read barriers a node runs per token lifetime. The barriers record when each log slot
-/// was applied, from which [`LoginAges`] computes a token's age.
+/// was applied, from which [`LoginAgeEstimator`] computes a token's age.
 const BARRIERS_PER_TOKEN_LIFETIME: u64 = 64;
 /// The minimum time between two of the read barriers that measure the ages of tokens.
 const TOKEN_AGE_BARRIER_INTERVAL_MIN: Duration = Duration::from_millis(100);
@@ -57,7 +57,7 @@ pub(super) struct Logins {
 struct TokenUsage {
     /// The last use of each token, keyed by the token's time of issue and number.
     last_use: BTreeMap<(u64, u64), Instant>,
-    ages: LoginAges,
+    ages: LoginAgeEstimator,
     /// When expired tokens were last removed from `last_use`.
     swept_at: Instant,
 }
@@ -84,10 +84,10 @@ fn cluster_id(node: &Node) -> u64 {
 }
 
 /// Decodes from a token's `number` the log slot at which the token was issued. Returns `None` if
-/// that slot is more than [`TOKEN_SLOTS_AHEAD_MAX`] ahead of this node's applied slot.
-fn slot_in_token_number(node: &Node, number: u64) -> Option<Slot> {
+/// that slot is more than [`TOKEN_SLOT_AHEAD_OF_APPLIED_MAX`] ahead of this node's applied slot.
+fn decode_token_issue_slot(node: &Node, number: u64) -> Option<Slot> {
     let slot = (number ^ cluster_id(node)) >> TOKEN_NUMBER_RANDOM_BITS;
-    (slot <= node.status().borrow().applied + TOKEN_SLOTS_AHEAD_MAX).then_some(slot)
+    (slot <= node.status().borrow().applied + TOKEN_SLOT_AHEAD_OF_APPLIED_MAX).then_some(slot)
 }
 
 /// Returns the number for a new token, which encodes the current log slot. First commits an entry
@@ -147,14 +147,14 @@ impl Logins {
             started: Instant::now(),
             usage: Mutex::new(TokenUsage {
                 last_use: BTreeMap::new(),
-                ages: LoginAges::default(),
+                ages: LoginAgeEstimator::default(),
                 swept_at: Instant::now(),
             }),
         }
     }
 
     /// Runs one read barrier, and records its start time, end time and applied slot in
-    /// [`LoginAges`], which computes the ages of tokens from them. Then sleeps until the next
+    /// [`LoginAgeEstimator`], which computes the ages of tokens from them. Then sleeps until the next
     /// barrier is due.
     pub(super) async fn run_token_age_barrier(&self, node: &Node) {
         let began = self.uptime_ms();
@@ -163,7 +163,7 @@ impl Logins {
         else {
             return sleep(TOKEN_AGE_BARRIER_INTERVAL_MIN).await;
         };
-        let barrier = TimedBarrier { began, passed: self.uptime_ms(), applied };
+        let barrier = ReadBarrierTimes { began, passed: self.uptime_ms(), applied };
         self.usage.lock().unwrap_or_else(PoisonError::into_inner).ages.record_barrier(barrier, self.lifetime);
         let (LoginLifetime::Unused(ms) | LoginLifetime::Fixed(ms)) = self.lifetime;
         sleep(TOKEN_AGE_BARRIER_INTERVAL_MIN.max(Duration::from_millis(ms / BARRIERS_PER_TOKEN_LIFETIME))).await;
@@ -177,19 +177,19 @@ impl Logins {
     /// token.
     pub(super) fn set_verified_login(&self, node: &Node, caller: &Caller, users: &Users) {
         if caller.unverified_token().is_some() {
-            self.record_use(node, caller, users);
+            self.verify_and_record_token_use(node, caller, users);
         }
     }
 
     /// If `caller` has a valid, unexpired login token, sets the caller's identity and records that
     /// the token was used now. Unlike [`Logins::set_verified_login`], this also checks a token that
     /// was verified before. Using an expired token does not make it valid again.
-    pub(super) fn record_use(&self, node: &Node, caller: &Caller, users: &Users) {
+    pub(super) fn verify_and_record_token_use(&self, node: &Node, caller: &Caller, users: &Users) {
         let token = caller.token().filter(|_| self.accepts_tokens);
         let Some(VerifiedToken { holder, time, number }) = token.and_then(|token| verify_token(token, users)) else {
             return;
         };
-        let slot = slot_in_token_number(node, number);
+        let slot = decode_token_issue_slot(node, number);
         let key = (time, number);
         let mut usage = self.usage.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();

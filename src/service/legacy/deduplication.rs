@@ -45,7 +45,7 @@ use std::sync::Arc;
 use tokio::sync::Mutex;
 
 /// The number of deduplication tables. Idempotency keys are distributed over them by hash.
-pub(super) const TABLE_COUNT: usize = 16;
+pub(super) const DEDUPLICATION_TABLE_COUNT: usize = 16;
 /// An idempotency key is remembered until this many further writes have been added to its
 /// deduplication table.
 const IDEMPOTENCY_KEY_LIFETIME_IN_WRITES: u64 = 4096;
@@ -59,17 +59,17 @@ const CACHED_VALUE_BYTES_MAX: usize = 4 << 20;
 /// Each new write in a deduplication table also carries copies of the idempotency records of old
 /// writes, whose cached results are about to be dropped. Copying stops at this many bytes, so that
 /// the copies and the longest possible value fit into one log entry.
-const COPIED_RECORD_BYTES_MAX: usize = 64 << 10;
+const COPIED_BYTES_PER_ROW_MAX: usize = 64 << 10;
 /// A deduplication table stores its metadata in the keys of dummy puts ("markers"), which are
 /// always rejected. The key of the first dummy put in each command begins with this text.
-const MARKER_PREFIX: &str = "paxos idempotency 1";
+const METADATA_PUT_KEY_PREFIX: &str = "paxos idempotency 1";
 /// The session sequence number of the first write in a deduplication table. Sequence numbers 1 and
 /// 2 are taken by the two operations that set up the table (see the module's documentation).
 const FIRST_WRITE_SEQUENCE_NUMBER: u64 = 3;
 
 /// The record of an applied write that had an idempotency key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct WriteRecord {
+pub(super) struct IdempotencyRecord {
     /// The hash of the idempotency key.
     pub(super) key_hash: u128,
     /// A checksum of the request, which detects a different request that reuses the key.
@@ -84,7 +84,7 @@ pub(super) struct WriteRecord {
 /// and the client's request. It is encoded in the key of a dummy put that precedes the client's
 /// put.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct RowHeader {
+struct DeduplicationRowHeader {
     table: usize,
     ticket: SessionId,
     /// The sequence number of the oldest write whose cached result is still needed. The idempotency
@@ -97,16 +97,16 @@ struct RowHeader {
 /// One write in a deduplication table, parsed from the result that the table's session has cached.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct DeduplicationRow {
-    header: RowHeader,
+    header: DeduplicationRowHeader,
     /// The idempotency records of older writes, which were copied into this write so that they
     /// outlive the cached results of those writes.
-    copied: Vec<WriteRecord>,
+    copied: Vec<IdempotencyRecord>,
     /// The result of the client's write.
     pub(super) written: Written,
 }
 
 /// The session operation that adds one row (write) to a deduplication table.
-pub(super) struct RowOperation {
+pub(super) struct AppendRowOperation {
     pub(super) id: OperationId,
     /// The session may drop the cached results of operations with lower sequence numbers.
     pub(super) acknowledged_below: u64,
@@ -127,13 +127,13 @@ pub(super) struct DeduplicationTable {
     oldest_needed_row: u64,
     /// The value size and the hashed idempotency keys of each write that is still needed, by
     /// sequence number.
-    rows: BTreeMap<u64, RowSummary>,
-    records: BTreeMap<u128, WriteRecord>,
+    rows: BTreeMap<u64, DeduplicationRowSummary>,
+    records: BTreeMap<u128, IdempotencyRecord>,
 }
 
 /// What a node keeps in memory about one row (write) of a deduplication table.
 #[derive(Debug)]
-struct RowSummary {
+struct DeduplicationRowSummary {
     /// The hashes of the idempotency keys that are recorded with this write: its own key if the
     /// write was applied, and the keys that were copied from older writes.
     key_hashes: Vec<u128>,
@@ -142,7 +142,7 @@ struct RowSummary {
 
 /// This node's cached view of each deduplication table. A write request holds the lock of its table
 /// until its write has been added to that table.
-pub(super) type DeduplicationTables = [Mutex<Option<DeduplicationTable>>; TABLE_COUNT];
+pub(super) type DeduplicationTables = [Mutex<Option<DeduplicationTable>>; DEDUPLICATION_TABLE_COUNT];
 
 /// Parses the next word as a hexadecimal number.
 fn parse_next_hex_word(words: &mut dyn Iterator<Item = &str>) -> Option<u128> {
@@ -154,10 +154,10 @@ fn parse_next_decimal_word<T: FromStr>(words: &mut dyn Iterator<Item = &str>) ->
     words.next()?.parse().ok()
 }
 
-impl WriteRecord {
-    fn parse(text: &str) -> Option<WriteRecord> {
+impl IdempotencyRecord {
+    fn parse(text: &str) -> Option<IdempotencyRecord> {
         let words = &mut text.split('.');
-        let record = WriteRecord {
+        let record = IdempotencyRecord {
             key_hash: parse_next_hex_word(words)?,
             request_checksum: parse_next_hex_word(words)?.try_into().ok()?,
             ver: parse_next_hex_word(words)?.try_into().ok()?,
@@ -172,15 +172,15 @@ impl WriteRecord {
 
     /// Returns whether this idempotency record is still unexpired when its table reaches the
     /// sequence number `number`.
-    fn is_remembered(&self, number: u64) -> bool {
+    fn is_unexpired(&self, number: u64) -> bool {
         self.row.saturating_add(IDEMPOTENCY_KEY_LIFETIME_IN_WRITES) > number
     }
 }
 
-impl RowHeader {
-    fn parse(text: &str) -> Option<RowHeader> {
-        let words = &mut text.strip_prefix(MARKER_PREFIX)?.split_ascii_whitespace();
-        Some(RowHeader {
+impl DeduplicationRowHeader {
+    fn parse(text: &str) -> Option<DeduplicationRowHeader> {
+        let words = &mut text.strip_prefix(METADATA_PUT_KEY_PREFIX)?.split_ascii_whitespace();
+        Some(DeduplicationRowHeader {
             table: parse_next_decimal_word(words)?,
             ticket: SessionId { slot: parse_next_decimal_word(words)?, position: parse_next_decimal_word(words)? },
             oldest_needed_row: parse_next_decimal_word(words)?,
@@ -190,9 +190,16 @@ impl RowHeader {
     }
 
     fn to_text(&self) -> String {
-        let RowHeader { table, ticket: SessionId { slot, position }, oldest_needed_row, key_hash, request_checksum } =
-            self;
-        format!("{MARKER_PREFIX} {table} {slot} {position} {oldest_needed_row} {key_hash:x} {request_checksum:x}")
+        let DeduplicationRowHeader {
+            table,
+            ticket: SessionId { slot, position },
+            oldest_needed_row,
+            key_hash,
+            request_checksum,
+        } = self;
+        format!(
+            "{METADATA_PUT_KEY_PREFIX} {table} {slot} {position} {oldest_needed_row} {key_hash:x} {request_checksum:x}"
+        )
     }
 }
 
@@ -203,42 +210,42 @@ impl DeduplicationRow {
         let Reply::Written(results) = reply else { return None };
         let (written, markers) = results.split_last()?;
         let mut texts = markers.iter().map(|(Written::Applied(entry) | Written::Conflict(entry))| &*entry.key);
-        let header = RowHeader::parse(texts.next()?)?;
-        let copied = texts.flat_map(|text| text.split(' ')).map(WriteRecord::parse).collect::<Option<_>>()?;
+        let header = DeduplicationRowHeader::parse(texts.next()?)?;
+        let copied = texts.flat_map(|text| text.split(' ')).map(IdempotencyRecord::parse).collect::<Option<_>>()?;
         Some(DeduplicationRow { header, copied, written: written.clone() })
     }
 
     /// Returns whether this write was made for the request with this hashed idempotency key and
     /// this checksum.
-    pub(super) fn holds_request(&self, key_hash: u128, request_checksum: u32) -> bool {
+    pub(super) fn matches_request(&self, key_hash: u128, request_checksum: u32) -> bool {
         (self.header.key_hash, self.header.request_checksum) == (key_hash, request_checksum)
     }
 }
 
 /// Returns a dummy put that stores `text` in the session's cached results. The put has version 0,
 /// so it is always rejected and changes no data, but its result contains its key, `text`.
-fn metadata_put(text: impl Into<Arc<str>>) -> Put {
+fn dummy_put_carrying_metadata(text: impl Into<Arc<str>>) -> Put {
     Put { key: text.into(), val: "".into(), ver: Some(0) }
 }
 
 /// Returns the text that identifies a session as the deduplication table with the number `table`.
-fn table_label(table: usize) -> String {
-    format!("{MARKER_PREFIX} {table}")
+fn table_session_marker(table: usize) -> String {
+    format!("{METADATA_PUT_KEY_PREFIX} {table}")
 }
 
 /// Returns the first command of the session behind a new deduplication table. The command changes
 /// no data. Its cached result identifies the session as the table with the number `table`.
-pub(super) fn table_label_command(table: usize) -> Command {
-    Command::Write { puts: vec![metadata_put(table_label(table))], atomic: false }
+pub(super) fn mark_session_as_table_command(table: usize) -> Command {
+    Command::Write { puts: vec![dummy_put_carrying_metadata(table_session_marker(table))], atomic: false }
 }
 
 /// Returns the log position at which `session` was set up as deduplication table `number`, or
 /// `None` if the session is not that table. If several sessions were set up as the same table, all
 /// nodes use the one with the lowest position (the "ticket").
-fn table_setup_position(session: &Session<Mvcc>, number: usize) -> Option<SessionId> {
+fn table_setup_log_position(session: &Session<Mvcc>, number: usize) -> Option<SessionId> {
     let is_label = |done: &_| match done {
         Done::Applied(Reply::Written(results)) => match results.as_slice() {
-            [Written::Conflict(entry)] => *entry.key == *table_label(number),
+            [Written::Conflict(entry)] => *entry.key == *table_session_marker(number),
             _ => false,
         },
         _ => false,
@@ -258,7 +265,7 @@ impl DeduplicationTable {
     pub(super) fn find(executor: &Executor<Mvcc>, number: usize) -> Option<DeduplicationTable> {
         let clients = executor.sessions.iter().filter(|(_, session)| session.owner.is_none());
         let mut open: Vec<_> =
-            clients.filter_map(|(id, session)| Some((table_setup_position(session, number)?, *id))).collect();
+            clients.filter_map(|(id, session)| Some((table_setup_log_position(session, number)?, *id))).collect();
         open.sort_unstable();
         open.into_iter().find_map(|(ticket, session)| {
             let next_row_number = FIRST_WRITE_SEQUENCE_NUMBER;
@@ -297,14 +304,15 @@ impl DeduplicationTable {
         let bytes = entry.val.len();
         if matches!(written, Written::Applied(_)) {
             key_hashes.push(header.key_hash);
-            let RowHeader { key_hash, request_checksum, .. } = header;
-            self.records.insert(key_hash, WriteRecord { key_hash, request_checksum, ver: entry.ver, row: number });
+            let DeduplicationRowHeader { key_hash, request_checksum, .. } = header;
+            self.records
+                .insert(key_hash, IdempotencyRecord { key_hash, request_checksum, ver: entry.ver, row: number });
         }
-        self.rows.insert(number, RowSummary { key_hashes, value_bytes: bytes });
+        self.rows.insert(number, DeduplicationRowSummary { key_hashes, value_bytes: bytes });
         self.oldest_needed_row = self.oldest_needed_row.max(header.oldest_needed_row);
         let kept = self.rows.split_off(&self.oldest_needed_row);
         for key_hash in std::mem::replace(&mut self.rows, kept).into_values().flat_map(|row| row.key_hashes) {
-            if self.records.get(&key_hash).is_some_and(|record| !record.is_remembered(number)) {
+            if self.records.get(&key_hash).is_some_and(|record| !record.is_unexpired(number)) {
                 self.records.remove(&key_hash);
             }
         }
@@ -312,7 +320,7 @@ impl DeduplicationTable {
 
     /// Returns the record of the applied write whose idempotency key has the hash `key_hash`, if
     /// the table still remembers that write.
-    pub(super) fn find_record(&self, key_hash: u128) -> Option<WriteRecord> {
+    pub(super) fn find_idempotency_record(&self, key_hash: u128) -> Option<IdempotencyRecord> {
         self.records.get(&key_hash).copied()
     }
 
@@ -323,13 +331,18 @@ impl DeduplicationTable {
 
     /// Builds an operation that writes no data, and only uses up the table's next sequence number.
     /// Once that number has a result, no delayed write with this or a lower number can be applied.
-    pub(super) fn next_empty_row(&self) -> RowOperation {
-        self.next_row(0, 0, metadata_put(table_label(self.number)))
+    pub(super) fn next_empty_row(&self) -> AppendRowOperation {
+        self.build_append_row_operation(0, 0, dummy_put_carrying_metadata(table_session_marker(self.number)))
     }
 
     /// Builds the operation that applies `put` with the table's next sequence number. `key_hash` is
     /// the hash of the idempotency key, and `request_checksum` is a checksum of the request.
-    pub(super) fn next_row(&self, key_hash: u128, request_checksum: u32, put: Put) -> RowOperation {
+    pub(super) fn build_append_row_operation(
+        &self,
+        key_hash: u128,
+        request_checksum: u32,
+        put: Put,
+    ) -> AppendRowOperation {
         let number = self.next_row_number;
         let mut oldest_needed_row = self.oldest_needed_row;
         let mut bytes = put.val.len() + self.rows.values().map(|row| row.value_bytes).sum::<usize>();
@@ -339,12 +352,12 @@ impl DeduplicationTable {
         // oldest write, and copy its idempotency records into the new write.
         while oldest_needed_row < number
             && (number - oldest_needed_row >= CACHED_WRITE_RESULTS_MAX || bytes > CACHED_VALUE_BYTES_MAX)
-            && (copied_bytes == 0 || copied_bytes < COPIED_RECORD_BYTES_MAX)
+            && (copied_bytes == 0 || copied_bytes < COPIED_BYTES_PER_ROW_MAX)
         {
             let (key_hashes, size) =
                 self.rows.get(&oldest_needed_row).map_or((&[][..], 0), |row| (&row.key_hashes[..], row.value_bytes));
             let records = key_hashes.iter().filter_map(|key_hash| self.records.get(key_hash));
-            for record in records.filter(|record| record.is_remembered(number)) {
+            for record in records.filter(|record| record.is_unexpired(number)) {
                 let text = record.to_text();
                 copied_bytes += text.len();
                 match markers.last_mut().filter(|last| fits_in_metadata_key(last, &text)) {
@@ -358,14 +371,19 @@ impl DeduplicationTable {
             bytes -= size;
             oldest_needed_row += 1;
         }
-        markers[0] =
-            RowHeader { table: self.number, ticket: self.ticket, oldest_needed_row, key_hash, request_checksum }
-                .to_text();
-        let puts = markers.into_iter().map(metadata_put).chain([put]).collect();
+        markers[0] = DeduplicationRowHeader {
+            table: self.number,
+            ticket: self.ticket,
+            oldest_needed_row,
+            key_hash,
+            request_checksum,
+        }
+        .to_text();
+        let puts = markers.into_iter().map(dummy_put_carrying_metadata).chain([put]).collect();
         // Let the session drop only those results whose idempotency records an earlier write has
         // already copied. The copies in the new write do not count yet: another node may use the
         // same sequence number first, and then the new write is never applied.
-        RowOperation {
+        AppendRowOperation {
             id: OperationId { session: self.session, sequence: number },
             acknowledged_below: self.oldest_needed_row,
             command: Command::Write { puts, atomic: false },
@@ -374,7 +392,7 @@ impl DeduplicationTable {
 }
 
 /// Returns whether `text` can be appended to `last`, the key of the last dummy put, without
-/// exceeding the maximum key length. An empty `last` is reserved for the [`RowHeader`], so nothing
+/// exceeding the maximum key length. An empty `last` is reserved for the [`DeduplicationRowHeader`], so nothing
 /// may be appended to that key.
 fn fits_in_metadata_key(last: &str, text: &str) -> bool {
     !last.is_empty() && last.len() + 1 + text.len() <= KEY_MAX

@@ -18,7 +18,9 @@
 //! change of the users, a node writes an empty row. That row takes the row number that any earlier
 //! attempt would need.
 
-use super::deduplication::{self, DeduplicationRow, DeduplicationTable, RowOperation, TABLE_COUNT, WriteRecord};
+use super::deduplication::{
+    self, AppendRowOperation, DEDUPLICATION_TABLE_COUNT, DeduplicationRow, DeduplicationTable, IdempotencyRecord,
+};
 use super::reads::to_write_result;
 use super::state::{Failure, HashesAtUserChange, Legacy, LegacyResult, fail_if_level_raised};
 use crate::service::request::{
@@ -127,7 +129,7 @@ impl Legacy {
                     *cached_table = DeduplicationTable::find(&state, number);
                 }
                 self.is_table_gone[number].store(cached_table.is_none(), Ordering::Relaxed);
-                cached_table.as_ref().and_then(|table| table.find_record(key_hash))
+                cached_table.as_ref().and_then(|table| table.find_idempotency_record(key_hash))
             };
             // A record under the key's former hash (from before the users changed) may belong to
             // another client. If that record is for a different request, ignore it instead of
@@ -145,7 +147,7 @@ impl Legacy {
 
 /// Returns the index of the deduplication table that stores the idempotency key with this hash.
 fn table_number_for_hash(key_hash: u128) -> usize {
-    (key_hash % TABLE_COUNT as u128) as usize
+    (key_hash % DEDUPLICATION_TABLE_COUNT as u128) as usize
 }
 
 impl HashedIdempotencyKey {
@@ -156,7 +158,7 @@ impl HashedIdempotencyKey {
 
     /// Rebuilds the answer to a repeated `write` from its `record`. Fails if the record belongs to
     /// a different request.
-    fn replay_answer(&self, record: &WriteRecord, write: &mvcc::Write) -> Result<WriteResult, Error> {
+    fn replay_answer(&self, record: &IdempotencyRecord, write: &mvcc::Write) -> Result<WriteResult, Error> {
         if record.request_checksum != self.request_checksum {
             let why = "a different request has already used the same idempotency key; this request was not carried out";
             return Err(Rejection::IdempotencyKeyReused.because(why));
@@ -210,7 +212,7 @@ impl Legacy {
         let mut cached_table = self.lock_deduplication_table(context.deadline, former.table_number()).await?;
         self.refresh_deduplication_table(context, &former, &mut cached_table, 0).await?;
         if is_among_frozen().is_none() {
-            if let Some(RowOperation { id, acknowledged_below, command }) =
+            if let Some(AppendRowOperation { id, acknowledged_below, command }) =
                 cached_table.as_ref().map(DeduplicationTable::next_empty_row)
             {
                 let done = self.node.act(context.deadline, Some((id, acknowledged_below)), Act::Apply(command)).await;
@@ -221,7 +223,7 @@ impl Legacy {
             *hashes_at_user_change() = Some(HashesAtUserChange { users_version: hashed_key.users_version, key_hashes });
         }
         // Ignore a different request with the same key, since it may come from another client.
-        let record = cached_table.as_ref().and_then(|table| table.find_record(key_hash));
+        let record = cached_table.as_ref().and_then(|table| table.find_idempotency_record(key_hash));
         Ok(record.and_then(|record| hashed_key.replay_answer(&record, write).ok()))
     }
 
@@ -246,11 +248,11 @@ impl Legacy {
                 self.open_deduplication_table(deadline, hashed_key).await?;
                 continue;
             };
-            if let Some(record) = table.find_record(hashed_key.key_hash) {
+            if let Some(record) = table.find_idempotency_record(hashed_key.key_hash) {
                 return Ok(hashed_key.replay_answer(&record, write)?);
             }
-            let RowOperation { id, acknowledged_below, command } =
-                table.next_row(hashed_key.key_hash, hashed_key.request_checksum, put.clone());
+            let AppendRowOperation { id, acknowledged_below, command } =
+                table.build_append_row_operation(hashed_key.key_hash, hashed_key.request_checksum, put.clone());
             let done = self.node.act(deadline, Some((id, acknowledged_below)), Act::Apply(command)).await;
             let done = done.map_err(|error| match error {
                 // Replace the error's text, which would mention the deduplication table's internal
@@ -265,7 +267,7 @@ impl Legacy {
             // request, perhaps from another node, try again with the next sequence number.
             if let Done::Applied(reply) = &fail_if_level_raised(done)?
                 && let Some(row) = DeduplicationRow::parse(reply)
-                && row.holds_request(hashed_key.key_hash, hashed_key.request_checksum)
+                && row.matches_request(hashed_key.key_hash, hashed_key.request_checksum)
             {
                 return Ok(to_write_result(row.written));
             }
@@ -282,7 +284,7 @@ impl Legacy {
         let mut cached_table = self.lock_deduplication_table(context.deadline, hashed_key.table_number()).await?;
         let confirmed = self.node.barrier(context.deadline, Consistency::Linearizable).await?;
         self.refresh_deduplication_table(context, hashed_key, &mut cached_table, confirmed).await?;
-        let record = cached_table.as_ref().and_then(|table| table.find_record(hashed_key.key_hash));
+        let record = cached_table.as_ref().and_then(|table| table.find_idempotency_record(hashed_key.key_hash));
         Ok(record.map(|record| hashed_key.replay_answer(&record, write)).transpose()?)
     }
 
@@ -330,7 +332,7 @@ impl Legacy {
             Done::Opened(session) => session,
             other => return Err(Error::unexpected(&other).into()),
         };
-        let marker = Act::Apply(deduplication::table_label_command(hashed_key.table_number()));
+        let marker = Act::Apply(deduplication::mark_session_as_table_command(hashed_key.table_number()));
         for (sequence, act) in [(1, marker), (2, Act::OpenSession)] {
             let id = OperationId { session, sequence };
             fail_if_level_raised(self.node.act(deadline, Some((id, 1)), act).await.map_err(as_definite_failure)?)?;
@@ -374,7 +376,11 @@ mod tests {
             let id = OperationId { session: node, sequence };
             let open = Operation::InSession { id, by_node: true, acknowledged_below: 1, act: Act::OpenSession };
             let Some(Done::Opened(session)) = self.apply(open) else { panic!("a session is opened") };
-            self.act(OperationId { session, sequence: 1 }, 1, Act::Apply(deduplication::table_label_command(0)));
+            self.act(
+                OperationId { session, sequence: 1 },
+                1,
+                Act::Apply(deduplication::mark_session_as_table_command(0)),
+            );
             self.act(OperationId { session, sequence: 2 }, 1, Act::OpenSession);
         }
 
@@ -411,16 +417,19 @@ mod tests {
         // Both nodes submit a write with the same sequence number of the table's session, but with
         // different idempotency keys. The second node receives the result of the first node's
         // write.
-        let RowOperation { id, acknowledged_below, command } = a.next_row(7, 1, put("a"));
+        let AppendRowOperation { id, acknowledged_below, command } = a.build_append_row_operation(7, 1, put("a"));
         let first = log.act(id, acknowledged_below, Act::Apply(command)).expect("it is applied");
-        let RowOperation { id, acknowledged_below, command } = b.next_row(8, 1, put("b"));
+        let AppendRowOperation { id, acknowledged_below, command } = b.build_append_row_operation(8, 1, put("b"));
         assert_eq!(log.act(id, acknowledged_below, Act::Apply(command)), Some(first.clone()));
         let Done::Applied(reply) = first else { panic!("{first:?}") };
         let row = DeduplicationRow::parse(&reply).expect("it is a row");
-        assert!(row.holds_request(7, 1) && !row.holds_request(8, 1) && !row.holds_request(7, 2));
+        assert!(row.matches_request(7, 1) && !row.matches_request(8, 1) && !row.matches_request(7, 2));
         assert!(b.catch_up(&log.0));
         assert_eq!(
-            (b.find_record(7).map(|record| (record.request_checksum, record.ver)), b.find_record(8)),
+            (
+                b.find_idempotency_record(7).map(|record| (record.request_checksum, record.ver)),
+                b.find_idempotency_record(8)
+            ),
             (Some((1, 1)), None)
         );
         // Simulate a client that guesses the name of the table's session and writes in it. This
@@ -430,8 +439,8 @@ mod tests {
             log.act(foreign, acknowledged_below, Act::Apply(Command::RaiseFloor { to: 0 }));
             assert!(!b.catch_up(&log.0));
         }
-        let RowOperation { id: next, .. } =
-            DeduplicationTable::find(&log.0, 0).expect("there is the other").next_row(9, 1, put("c"));
+        let AppendRowOperation { id: next, .. } =
+            DeduplicationTable::find(&log.0, 0).expect("there is the other").build_append_row_operation(9, 1, put("c"));
         assert_ne!(next.session, id.session);
     }
 
@@ -447,7 +456,8 @@ mod tests {
         let large = "v".repeat(1 << 20);
         for key_hash in 0..6000u128 {
             let put = put(if key_hash % 500 < 10 { &large } else { "small" });
-            let RowOperation { id, acknowledged_below, command } = known.next_row(key_hash, 5, put);
+            let AppendRowOperation { id, acknowledged_below, command } =
+                known.build_append_row_operation(key_hash, 5, put);
             assert!(is_accepted_by_peers(&command), "other nodes accept row {key_hash}");
             assert!(
                 matches!(log.act(id, acknowledged_below, Act::Apply(command)), Some(Done::Applied(_))),
@@ -457,13 +467,16 @@ mod tests {
             if key_hash % 1000 == 999 {
                 let fresh = DeduplicationTable::find(&log.0, 0).expect("there is one");
                 for earlier in key_hash.saturating_sub(4000)..=key_hash {
-                    assert_eq!(fresh.find_record(earlier), known.find_record(earlier));
-                    assert_eq!(fresh.find_record(earlier).map(|record| u128::from(record.ver)), Some(earlier + 1));
+                    assert_eq!(fresh.find_idempotency_record(earlier), known.find_idempotency_record(earlier));
+                    assert_eq!(
+                        fresh.find_idempotency_record(earlier).map(|record| u128::from(record.ver)),
+                        Some(earlier + 1)
+                    );
                 }
             }
         }
         let session = log.0.sessions.values().find(|session| session.done.len() > 2).expect("the table");
         assert!(session.done.len() < 1000, "{}", session.done.len());
-        assert_eq!(known.find_record(0), None, "old ones are forgotten");
+        assert_eq!(known.find_idempotency_record(0), None, "old ones are forgotten");
     }
 }

@@ -37,7 +37,8 @@ impl Legacy {
             && let Some(text) = key.as_text()
         {
             let required = Required::Read(KeyRange::one(key.clone()));
-            let (record, applied) = self.authorized_record(context, &required, &text.into(), consistency).await?;
+            let (record, applied) =
+                self.read_record_with_permission(context, &required, &text.into(), consistency).await?;
             return Ok((Arc::new(reply_without_revision(Response::Record(record))), applied));
         }
         Box::pin(self.fail_as_unsupported(context)).await
@@ -45,7 +46,7 @@ impl Legacy {
 
     /// Reads a key, and checks that the caller has the `required` permission in the same state of
     /// the store.
-    pub(super) async fn authorized_record(
+    pub(super) async fn read_record_with_permission(
         &self,
         context: &Context<'_>,
         required: &Required,

@@ -2,7 +2,7 @@
 //! called legacy operations.
 
 use super::auth_cache::AuthCache;
-use super::deduplication::{DeduplicationTables, TABLE_COUNT};
+use super::deduplication::{DEDUPLICATION_TABLE_COUNT, DeduplicationTables};
 use crate::service::auth::Authorizer;
 use crate::service::node::Node;
 use crate::service::request::{Context, Error};
@@ -51,10 +51,10 @@ pub(crate) struct Legacy {
     /// user accounts last changed. Such a change can alter a key's hash, so a write also has to
     /// look for its old hash, usually in another table. The cache lets most writes skip locking
     /// that table.
-    pub(super) hashes_at_user_change: [Mutex<Option<HashesAtUserChange>>; TABLE_COUNT],
+    pub(super) hashes_at_user_change: [Mutex<Option<HashesAtUserChange>>; DEDUPLICATION_TABLE_COUNT],
     /// For each deduplication table, whether a lookup at feature level 2 found the table missing.
     /// Tables are no longer created at that level, so later requests skip the lookup.
-    pub(super) is_table_gone: [AtomicBool; TABLE_COUNT],
+    pub(super) is_table_gone: [AtomicBool; DEDUPLICATION_TABLE_COUNT],
 }
 
 /// The sorted hashes of the idempotency keys that one deduplication table held after a change of

@@ -131,7 +131,8 @@ impl Legacy {
     ) -> LegacyResult<WriteResult> {
         let required = Required::Write(KeyRange::one(write.key.clone()));
         loop {
-            let (current, _) = self.authorized_record(context, &required, &put.key, Consistency::Linearizable).await?;
+            let (current, _) =
+                self.read_record_with_permission(context, &required, &put.key, Consistency::Linearizable).await?;
             let next_version = current.ver + 1;
             let holds = condition_holds(write, &current);
             if !holds || next_version > VERSION_MAX || put.ver.is_some_and(|ver| ver < next_version) {

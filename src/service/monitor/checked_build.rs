@@ -14,16 +14,16 @@ use paxos_model::OVERFLOW_CHECKS;
 macro_rules! with_check_status {
     ($($before:expr),*) => {
         match PANICS_AT_OVERFLOW {
-            Some(false) if DIGEST_MATCHES_RECORD => concat!(
+            Some(false) if DIGEST_MATCHES_SPEC_RECORD => concat!(
                 $($before,)* env!("PAXOS_PROTOCOL_NAME"),
                 ": NOT checked as it was built: `overflow-checks` is off in the profile of this binary"
             ),
-            None if DIGEST_MATCHES_RECORD => concat!(
+            None if DIGEST_MATCHES_SPEC_RECORD => concat!(
                 $($before,)* env!("PAXOS_PROTOCOL_NAME"),
                 ": NOT checked as far as this binary can tell: the binary doesn't know whether it was built with \
                  `overflow-checks` on"
             ),
-            Some(true) if DIGEST_MATCHES_RECORD => concat!(
+            Some(true) if DIGEST_MATCHES_SPEC_RECORD => concat!(
                 $($before,)* env!("PAXOS_PROTOCOL_TOLD"), compiler_flags::changed_dependencies_note!(paxos_model)
             ),
             _ => concat!($($before,)* env!("PAXOS_PROTOCOL_TOLD")),
@@ -36,7 +36,7 @@ pub const DIGEST: &str = env!("PAXOS_PROTOCOL_DIGEST");
 /// Whether this build has the same protocol code as the last successful model check. That requires
 /// two conditions: [`DIGEST`] equals the digest in `spec/record.json`, and integer overflow panics.
 /// This guards against a forgotten check, not against an attacker, who could change that file, too.
-pub const CHECKED: bool = DIGEST_MATCHES_RECORD && matches!(PANICS_AT_OVERFLOW, Some(true));
+pub const CHECKED: bool = DIGEST_MATCHES_SPEC_RECORD && matches!(PANICS_AT_OVERFLOW, Some(true));
 /// The number of scopes (bounded models of a cluster) in which this protocol has passed the model
 /// check. It counts the default scopes, and the larger ones that were run since the protocol last
 /// changed. `None` if this build is not [`CHECKED`].
@@ -51,7 +51,7 @@ pub const TOLD: &str = with_check_status!();
 pub const VERSION: &str = with_check_status!(env!("CARGO_PKG_VERSION"), "\n");
 
 /// Whether [`DIGEST`] equals the digest in `spec/record.json`.
-const DIGEST_MATCHES_RECORD: bool = matches!(env!("PAXOS_PROTOCOL_CHECKED").as_bytes(), b"true");
+const DIGEST_MATCHES_SPEC_RECORD: bool = matches!(env!("PAXOS_PROTOCOL_CHECKED").as_bytes(), b"true");
 
 /// Whether integer overflow panics in the model, the runtime and this crate; `None` if unknown. All
 /// three crates matter, because generic code of the standard library, such as `sum`, uses the

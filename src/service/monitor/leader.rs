@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout_at};
 
 /// How often the leader tracker rereads the node's status without being notified. The tracker
 /// notices within this time that the node's event loop has ended.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const LEADER_STATUS_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Tracks the leader and its term, as this node sees them.
 pub(crate) struct LeaderTracker {
@@ -39,12 +39,12 @@ impl LeaderTracker {
     }
 
     /// Resolves once this node knows a leader.
-    pub(crate) async fn until_leader_known(&self) {
+    pub(crate) async fn wait_until_leader_known(&self) {
         let _ = self.has_leader.subscribe().wait_for(|has_leader| *has_leader).await;
     }
 
     /// Resolves once this node has known no leader for longer than a failover takes.
-    pub(crate) async fn until_leader_lost(&self) {
+    pub(crate) async fn wait_until_leader_lost(&self) {
         let mut has_leader = self.has_leader.subscribe();
         while has_leader.wait_for(|has_leader| !has_leader).await.is_ok() {
             let since = Instant::now();
@@ -67,7 +67,8 @@ impl LeaderTracker {
             self.term.fetch_max(leader_round.map_or(0, |round| round.max(1)), Relaxed);
             let has_leader = leader_round.is_some();
             self.has_leader.send_if_modified(|known| std::mem::replace(known, has_leader) != has_leader);
-            let _ = tokio::time::timeout(POLL_INTERVAL, self.health_samples.leader_changed.notified()).await;
+            let _ =
+                tokio::time::timeout(LEADER_STATUS_POLL_INTERVAL, self.health_samples.leader_changed.notified()).await;
         }
         self.has_leader.send_replace(false);
         std::future::pending().await

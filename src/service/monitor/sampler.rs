@@ -101,7 +101,7 @@ impl HealthSampler {
             exposed: self.node.deployment.is_exposed,
             tls: deployment.requires_tls,
             takes_certificates: deployment.takes_certificates || serving.tls.requires_client_certificate,
-            client_at_peer_port: self.node.deployment.refused_stores.has_refused_client(),
+            client_at_peer_port: self.node.deployment.refused_stores.has_refused_client_on_peer_port(),
             implicit_certificate_login: serving.tls.login == CertificateLogin::Implicit,
             gateway_certificate_login: serving.has_gateway_certificate_login(),
             demands_certificates: deployment.demands_certificates,

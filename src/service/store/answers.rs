@@ -191,13 +191,13 @@ impl Store {
         let slot = state.applied;
         let caller = self.auth.caller_for_state_machine(context, &state);
         if matches!(read, Read::Range(_) | Read::Txn(_))
-            && let Some(returned) = state.machine.read_bounded(&caller, &read, INLINE_READ_KEYS_MAX)
+            && let Some(returned) = state.machine.read_with_visit_limit(&caller, &read, INLINE_READ_KEYS_MAX)
         {
             return Ok((into_read_result(Arc::new(returned))?, DeferredRecords::default()));
         }
         drop(state);
         let (returned, listings) =
-            self.scan(context, slot, move |store, caller| store.read_lazily(caller, &read)).await?;
+            self.scan(context, slot, move |store, caller| store.read_with_paged_listings(caller, &read)).await?;
         Ok((
             into_read_result(Arc::new(returned))?,
             self.sort_listings(context, listings, sort_memory_bytes_max(self.node.memory())).await?,

@@ -29,7 +29,7 @@ impl Store {
 fn checksum(store: &Mvcc, caller: &Caller, revision: Revision) -> Result<u32, Error> {
     let mut sum = crc32fast::Hasher::new();
     let (returned, listings) =
-        store.read_lazily(caller, &Read::Range(Range { revision, ..Range::of(KeyRange::all()) }));
+        store.read_with_paged_listings(caller, &Read::Range(Range { revision, ..Range::of(KeyRange::all()) }));
     returned.result?;
     for mut listing in listings {
         for record in std::iter::from_fn(|| listing.next_page(KEYS_PER_PAGE)).flatten() {

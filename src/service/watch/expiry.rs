@@ -45,8 +45,11 @@ fn estimate_expiring_revision(node: &Node, state: &State, aging_revision: Revisi
     let limit = memory_share
         .min(store.history_bytes_max())
         .min(usage.limit.saturating_sub(store.current_keys_disk_bytes()) / 2);
-    let by_size =
-        if history_bytes > limit / 2 { store.revision_that_frees(history_bytes - limit / 2, current) } else { 0 };
+    let by_size = if history_bytes > limit / 2 {
+        store.compaction_revision_for_bytes(history_bytes - limit / 2, current)
+    } else {
+        0
+    };
     let by_age = match retention {
         Some(HistoryRetention::Revisions(count)) => current.saturating_sub_unsigned(count / 2),
         None if !uses_default_retention || history_bytes <= HISTORY_BYTES / 2 => 0,

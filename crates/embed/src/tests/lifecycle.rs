@@ -3,7 +3,7 @@
 use super::cluster::{TestCluster, until_health, until_voters, within_timeout, write};
 use super::machine::{Command, Shapes};
 use crate::{Backup, Config, Error, Node, NodeState, StartError, Ticket, Warning};
-use paxos_runtime::cluster::recovery::{OldStore, RETIRED_FILE};
+use paxos_runtime::cluster::recovery::{OldStore, RETIREMENT_MARKER_FILE};
 use std::fs;
 use std::sync::Arc;
 
@@ -109,7 +109,7 @@ async fn a_recovery_that_cannot_retire_its_survivor_starts_no_second_cluster() {
     let old = OldStore::read(&cluster.path(0), 1, &(&cluster.config.options).into()).unwrap();
     // Make writing the marker file fail by creating a directory with its name. Removing permissions
     // would not work if the test runs as root.
-    let obstacle = cluster.path(0).join(RETIRED_FILE);
+    let obstacle = cluster.path(0).join(RETIREMENT_MARKER_FILE);
     fs::create_dir(&obstacle).unwrap();
 
     let state = old.replica.recover(0.into(), (*old.stored).clone());

@@ -198,7 +198,8 @@ impl Policy {
             self.nearly_full_since = usage.is_nearly_full().then(|| self.nearly_full_since.unwrap_or(now));
             self.nearly_full_since
                 .take_if(|since| now >= *since + NEARLY_FULL_GRACE_PERIOD || usage.used > usage.limit)?;
-            (!store.needs_sweep()).then(|| store.revision_that_frees(usage.used - usage.limit / 5 * 4, last))?
+            (!store.needs_sweep())
+                .then(|| store.compaction_revision_for_bytes(usage.used - usage.limit / 5 * 4, last))?
         } else {
             (is_tight || store.history_bytes() > self.store_bytes_max.min(usage.limit) / 3).then_some(last)?
         };

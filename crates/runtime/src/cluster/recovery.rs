@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 
 /// The file that marks a data directory as retired, which means that a new node has taken over its
 /// data. The file holds the command that starts the new node.
-pub const RETIRED_FILE: &str = "retired";
+pub const RETIREMENT_MARKER_FILE: &str = "retired";
 
 /// Returns a checksum of `command`, the command line that starts a new node. A recovery compares
 /// such commands by their checksums.
@@ -28,10 +28,10 @@ pub fn digest(command: &[u8]) -> u32 {
     crc32fast::hash(command)
 }
 
-/// If the directory `data` has a [`RETIRED_FILE`], returns the checksum of the command in that
+/// If the directory `data` has a [`RETIREMENT_MARKER_FILE`], returns the checksum of the command in that
 /// file, which starts the node that has taken over the data.
 pub fn retired_for(data: &Path) -> Option<u32> {
-    let path = data.join(RETIRED_FILE);
+    let path = data.join(RETIREMENT_MARKER_FILE);
     path.exists().then(|| digest(&fs::read(path).unwrap_or_default()))
 }
 

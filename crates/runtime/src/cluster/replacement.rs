@@ -39,7 +39,7 @@ pub(crate) async fn run<M: Hosted>(pins: Arc<Pins>, node: NodeHandle<M>) {
         pins.wake_replacement_task.notified().await;
         let waiting = pins.newcomers().borrow().clone();
         for (peer, store) in waiting {
-            if let Some(barrier) = read_index(&node).await {
+            if let Some(barrier) = request_read_index(&node).await {
                 admit_replacement_disk(peer, store, barrier, &pins, &node).await;
             } else {
                 let why = format_args!(
@@ -54,7 +54,7 @@ pub(crate) async fn run<M: Hosted>(pins: Arc<Pins>, node: NodeHandle<M>) {
             identity.owes_vote(view) || identity.record().pins.keys().any(|peer| identity.owes_save(*peer, view))
         });
         if owes_write {
-            force_save_with_two_writes(&node).await;
+            persist_progress_by_noop_writes(&node).await;
         }
     }
 }
@@ -76,7 +76,7 @@ async fn admit_replacement_disk<M: Hosted>(
         }
         match pins.apply(|identity, view| identity.replace(Id::from(peer as usize), store.0, barrier, view)) {
             Step::Wait => sleep(MEMBER_CHANGE_POLL_INTERVAL).await,
-            Step::Save => force_save_with_two_writes(node).await,
+            Step::Save => persist_progress_by_noop_writes(node).await,
             Step::Submit(act) => drop(submit_in_own_session(node, act).await),
             _ => return,
         }
@@ -86,14 +86,14 @@ async fn admit_replacement_disk<M: Hosted>(
 /// Makes this node save its progress to disk, by writing two log entries that have no lasting
 /// effect. When the node saves its vote for the second entry, it also saves that the first is
 /// decided.
-async fn force_save_with_two_writes<M: Hosted>(node: &NodeHandle<M>) {
+async fn persist_progress_by_noop_writes<M: Hosted>(node: &NodeHandle<M>) {
     if let Some(Done::Opened(session)) = submit(node, Act::OpenSession).await {
         submit(node, Act::ExpireSession(session)).await;
     }
 }
 
 /// Returns the read index of a linearizable read that begins now, or `None` if the read fails.
-async fn read_index<M: Hosted>(node: &NodeHandle<M>) -> Option<Slot> {
+async fn request_read_index<M: Hosted>(node: &NodeHandle<M>) -> Option<Slot> {
     let barrier =
         node.queue_barrier(Consistency::Linearizable, node.timeouts().extend_ms(READ_BARRIER_TIMEOUT_MS)).ok()?;
     node.ring();

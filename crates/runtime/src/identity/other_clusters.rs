@@ -2,7 +2,7 @@
 //! such clusters refuse each other, but both keep running. So each node shows a summary of both
 //! sides, from which the operator can see which cluster has the right data.
 
-use super::refused_stores::REFUSAL_TTL;
+use super::refused_stores::DISK_REFUSAL_RECORD_TTL;
 use crate::advice::NodeSetup;
 use crate::machine::{DataSummary, Hosted};
 use crate::node::NodeHandle;
@@ -61,7 +61,7 @@ pub struct OtherClusters {
 impl OtherClusters {
     fn recent(&self) -> MutexGuard<'_, RecentClusterSummaries> {
         let mut summaries = self.summaries.lock();
-        summaries.others.retain(|(at, _)| at.elapsed() < REFUSAL_TTL);
+        summaries.others.retain(|(at, _)| at.elapsed() < DISK_REFUSAL_RECORD_TTL);
         summaries
     }
 
@@ -73,14 +73,17 @@ impl OtherClusters {
             let Ok(state) = node.applied().await else { return };
             let data_summary = spawn_blocking(move || state.machine.data_summary()).await.ok().flatten();
             self.recent().data_summary = data_summary.map(|data_summary| (Instant::now(), data_summary));
-            sleep(REFUSAL_TTL / 2).await;
+            sleep(DISK_REFUSAL_RECORD_TTL / 2).await;
         }
     }
 
     /// Returns the summary of this node's data, if it is recent. An outdated summary could make the
     /// cluster that has the data look empty.
     pub fn own_data_summary(&self) -> Option<DataSummary> {
-        self.recent().data_summary.filter(|(at, _)| at.elapsed() < REFUSAL_TTL).map(|(_, data_summary)| data_summary)
+        self.recent()
+            .data_summary
+            .filter(|(at, _)| at.elapsed() < DISK_REFUSAL_RECORD_TTL)
+            .map(|(_, data_summary)| data_summary)
     }
 
     /// Asks [`OtherClusters::count_keys`] to compute a summary of this node's data, so that the

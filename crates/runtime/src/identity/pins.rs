@@ -408,7 +408,8 @@ impl Pins {
         let admission = Admission {
             is_too_small: false,
             participation: identity.participation(view),
-            fenced: explanation::explain_exclusion(identity, view, self.refused.setup_for_advice(*node)).map(Arc::from),
+            fenced: explanation::explain_exclusion(identity, view, self.refused.node_setup_for_error_advice(*node))
+                .map(Arc::from),
             is_removed: identity.record().fence == Some(Fence::Removed),
         };
         self.admission.send_if_modified(|known| {

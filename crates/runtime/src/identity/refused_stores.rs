@@ -22,10 +22,11 @@ use tokio::time::Instant;
 /// How long this node remembers that it refused a peer's disk, or that a peer refused its own,
 /// unless the refusal is repeated. This must exceed the time between a refused node's attempts to
 /// connect, which is up to six seconds on a slow network.
-pub(super) const REFUSAL_TTL: Duration = Duration::from_secs(10);
+pub(super) const DISK_REFUSAL_RECORD_TTL: Duration = Duration::from_secs(10);
 
 /// Part of the advice for a peer that must start again with an empty data directory.
-const MOVE_ASIDE_ADVICE: &str = "move its data directory aside (`kv backup --data DIR -` prints the keys in it)";
+const MOVE_DIRECTORY_ASIDE_ADVICE: &str =
+    "move its data directory aside (`kv backup --data DIR -` prints the keys in it)";
 
 /// Why this node refuses the disk of a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,11 +61,12 @@ impl<T: Copy> RecentPeerRecords<T> {
         self.0.lock()
     }
 
-    /// Returns the node number and the value of each record that is younger than [`REFUSAL_TTL`] at
+    /// Returns the node number and the value of each record that is younger than [`DISK_REFUSAL_RECORD_TTL`] at
     /// `now`.
-    fn unexpired_at(&self, now: Instant) -> Vec<(u64, T)> {
+    fn unexpired_records(&self, now: Instant) -> Vec<(u64, T)> {
         let notes = self.lock();
-        let recent = notes.iter().filter(|(_, (_, noted))| now.saturating_duration_since(*noted) < REFUSAL_TTL);
+        let recent =
+            notes.iter().filter(|(_, (_, noted))| now.saturating_duration_since(*noted) < DISK_REFUSAL_RECORD_TTL);
         recent.map(|(node, (note, _))| (*node, *note)).collect()
     }
 }
@@ -84,7 +86,7 @@ pub struct RefusedStores {
     displaced: RecentPeerRecords<()>,
     /// Whether a client has mistakenly connected to the port for peers, and was refused, since this
     /// node started.
-    pub(crate) has_refused_client: AtomicBool,
+    pub(crate) has_refused_client_on_peer_port: AtomicBool,
     /// The nodes that are refused because they belong to another cluster.
     pub other_clusters: OtherClusters,
     /// Whether a peer has said that this node was removed from the cluster.
@@ -98,7 +100,7 @@ impl RefusedStores {
     /// Returns this node's addresses and paths, for the commands that error messages suggest to the
     /// operator. Returns placeholders if they were never set, as in a node that is embedded as a
     /// library.
-    pub(crate) fn setup_for_advice(&self, this_node: u64) -> &NodeSetup {
+    pub(crate) fn node_setup_for_error_advice(&self, this_node: u64) -> &NodeSetup {
         self.setup.get_or_init(|| NodeSetup::unknown(this_node))
     }
 
@@ -142,31 +144,31 @@ impl RefusedStores {
     }
 
     /// Notes that another cluster has answered at the address of `peer`.
-    pub(crate) fn record_other_cluster_at(&self, peer: u64) {
+    pub(crate) fn record_other_cluster_at_peer(&self, peer: u64) {
         self.displaced.lock().insert(peer, ((), Instant::now()));
     }
 
     /// Returns the peers at whose addresses another cluster answers.
     #[doc(hidden)]
     pub fn peers_with_other_cluster_at_address(&self) -> Vec<u64> {
-        self.displaced.unexpired_at(Instant::now()).into_iter().map(|(peer, ())| peer).collect()
+        self.displaced.unexpired_records(Instant::now()).into_iter().map(|(peer, ())| peer).collect()
     }
 
     /// Whether a client has mistakenly connected to the port for peers, and was refused, since this
     /// node started.
     #[doc(hidden)]
-    pub fn has_refused_client(&self) -> bool {
-        self.has_refused_client.load(Ordering::Relaxed)
+    pub fn has_refused_client_on_peer_port(&self) -> bool {
+        self.has_refused_client_on_peer_port.load(Ordering::Relaxed)
     }
 
     /// Returns the peers whose store this node refuses. Each peer comes with a text that gives the
     /// reason and tells the operator what to do. `this_node` is this node's number, for use in that
     /// text.
     pub fn of_peers(&self, this_node: u64) -> Vec<(u64, String)> {
-        let refused = self.of_peers.unexpired_at(Instant::now());
+        let refused = self.of_peers.unexpired_records(Instant::now());
         refused
             .into_iter()
-            .map(|(peer, reason)| (peer, refusal_advice(self.setup_for_advice(this_node), peer, reason)))
+            .map(|(peer, reason)| (peer, refusal_advice(self.node_setup_for_error_advice(this_node), peer, reason)))
             .collect()
     }
 
@@ -177,7 +179,7 @@ impl RefusedStores {
 
     /// Returns the peers that currently refuse this node because of its disk ID.
     pub fn by_peers(&self) -> Vec<u64> {
-        self.by_peers.unexpired_at(Instant::now()).into_iter().map(|(peer, ())| peer).collect()
+        self.by_peers.unexpired_records(Instant::now()).into_iter().map(|(peer, ())| peer).collect()
     }
 }
 
@@ -207,11 +209,11 @@ fn refusal_advice(setup: &NodeSetup, peer: u64, reason: RefusalReason) -> String
         ),
         RefusalReason::NotEmpty => format!(
             "node {peer} was replaced, but its new disk has data that may belong to another cluster. Stop node \
-             {peer}, {MOVE_ASIDE_ADVICE}, and start it again"
+             {peer}, {MOVE_DIRECTORY_ASIDE_ADVICE}, and start it again"
         ),
         RefusalReason::Copy => format!(
             "two copies of the data directory of node {peer} were started, and this node refuses one of them. Stop \
-             the refused copy for good. If it is the only one left, {MOVE_ASIDE_ADVICE}, and replace node {peer} as one \
+             the refused copy for good. If it is the only one left, {MOVE_DIRECTORY_ASIDE_ADVICE}, and replace node {peer} as one \
              that lost its disk"
         ),
         RefusalReason::NotSaved => {
@@ -231,8 +233,11 @@ mod tests {
         refused.record_answer(1, true);
         assert!(matches!(&*refused.of_peers(0), [(2, why)] if why.contains("`node replace CONFIG 0 2`")));
         assert_eq!(refused.by_peers(), [1]);
-        let later = Instant::now() + REFUSAL_TTL;
-        assert!(refused.of_peers.unexpired_at(later).is_empty() && refused.by_peers.unexpired_at(later).is_empty());
+        let later = Instant::now() + DISK_REFUSAL_RECORD_TTL;
+        assert!(
+            refused.of_peers.unexpired_records(later).is_empty()
+                && refused.by_peers.unexpired_records(later).is_empty()
+        );
         refused.admit(2);
         refused.record_answer(1, false);
         assert!(refused.of_peers(0).is_empty() && refused.by_peers().is_empty());

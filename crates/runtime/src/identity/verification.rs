@@ -225,10 +225,9 @@ impl AddressBook {
             Refused::Store(refusal) => explanation::explain_refusal(*refusal, self.me.from, hello.from),
             Refused::Outright(_) => None,
         };
-        advice
-            .map(|(_, why)| why)
-            .or(in_words)
-            .unwrap_or_else(|| explanation::explain_rejection(&rejection, pins.refused.setup_for_advice(self.me.from)))
+        advice.map(|(_, why)| why).or(in_words).unwrap_or_else(|| {
+            explanation::explain_rejection(&rejection, pins.refused.node_setup_for_error_advice(self.me.from))
+        })
     }
 }
 

@@ -60,7 +60,7 @@ pub(crate) fn finish(path: &Path, identity: &Identity, bytes_max: usize) -> Resu
         path.join(file_names::FILE).try_exists()
     };
     let is_created = move_files().map_err(|error| OpenError::from_io(path, &error))?;
-    if is_created { Ok(()) } else { create::create_unchecked(path, identity, bytes_max) }
+    if is_created { Ok(()) } else { create::create_without_leftover_check(path, identity, bytes_max) }
 }
 
 fn ignore_not_found(result: io::Result<()>) -> io::Result<()> {

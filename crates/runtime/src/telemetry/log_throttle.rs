@@ -231,7 +231,7 @@ mod tests {
     /// literals, so this test does not see them.
     #[test]
     fn the_table_has_the_reason_of_each_call() {
-        let mut paths = ["node", "transport"].map(|folder| crate::util::source_directory().join(folder)).to_vec();
+        let mut paths = ["node", "transport"].map(|folder| crate::util::crate_source_directory().join(folder)).to_vec();
         while let Some(path) = paths.pop() {
             if path.is_dir() {
                 paths.extend(path.read_dir().expect("a directory").map(|file| file.expect("a file").path()));

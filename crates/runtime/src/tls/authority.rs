@@ -109,7 +109,8 @@ impl Authority {
         let trusted_pem = pem::read_pem(&file)?;
         let key = pem::key(&pem::read_pem(&key_file)?).and_then(CaKey::new);
         let key = key.map_err(|why| format!("{}: {why}", key_file.display()))?;
-        let own_ca = pem::certificates(&trusted_pem).map_err(file_error)?.into_iter().find(|ca| key.belongs_to(ca));
+        let own_ca =
+            pem::certificates(&trusted_pem).map_err(file_error)?.into_iter().find(|ca| key.matches_certificate(ca));
         let key_mismatch = || {
             file_error(format!(
                 "no CA in this file belongs to the key {}: copy both files again from the host that has the CA",

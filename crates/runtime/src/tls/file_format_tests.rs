@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use tempfile::TempDir;
 
 fn sample(name: &str) -> String {
-    fs::read_to_string(crate::util::source_directory().join("tls/test_data").join(name)).unwrap()
+    fs::read_to_string(crate::util::crate_source_directory().join("tls/test_data").join(name)).unwrap()
 }
 
 /// Returns the certificates in the named sample files, without their keys.

@@ -49,7 +49,7 @@ impl CaKey {
     }
 
     /// Returns whether this is the private key of `certificate`.
-    pub(super) fn belongs_to(&self, certificate: &CertificateDer<'_>) -> bool {
+    pub(super) fn matches_certificate(&self, certificate: &CertificateDer<'_>) -> bool {
         let public_key_info = Certificate::from_der(certificate)
             .and_then(|parsed| parsed.tbs_certificate().subject_public_key_info().to_der());
         public_key_info.is_ok_and(|public_key_info| public_key_info == self.public_key_info)
@@ -100,12 +100,12 @@ impl Issuer {
         let mut params = CertificateParams::default();
         params.key_identifier_method = key_id.clone();
         let issuer = Issuer { certificate, content, key_id, unnamed_issuer: rcgen::Issuer::new(params, key) };
-        issuer.check_purpose().map(|()| issuer)
+        issuer.check_ca_extensions().map(|()| issuer)
     }
 
     /// Checks that the CA's certificate has the extensions that OpenSSL requires of a CA. rustls
     /// does not check them, because it accepts any certificate as a trust anchor.
-    fn check_purpose(&self) -> Result<(), String> {
+    fn check_ca_extensions(&self) -> Result<(), String> {
         let content = &self.content;
         let constraints = content.get_extension::<BasicConstraints>().map_err(damaged_certificate_error)?;
         let is_ca = constraints.map_or(content.version() == Version::V1, |(_, constraints)| constraints.ca);

@@ -499,7 +499,7 @@ async fn accept_handshake(
     let mut start = [0; 8];
     stream.read_exact(&mut start).await.map_err(fault)?;
     if CLIENT_REQUEST_PREFIXES.contains(&&start) {
-        pins.refused.has_refused_client.store(true, Ordering::Relaxed);
+        pins.refused.has_refused_client_on_peer_port.store(true, Ordering::Relaxed);
         let why = "the request has had no effect: point the client at one of the client URLs instead";
         log_throttle::warn("a client has called the peer port", "client", why);
         return Err(("introduction", "the connection comes from a client, not from a peer".into()));

@@ -8,7 +8,7 @@ pub mod strict_json;
 /// unit tests are also compiled as a part of the package `paxos-tests`, which has another
 /// directory.
 #[cfg(test)]
-pub(crate) fn source_directory() -> std::path::PathBuf {
+pub(crate) fn crate_source_directory() -> std::path::PathBuf {
     let above = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).ancestors();
     above
         .map(|it| it.join("crates/runtime/src"))

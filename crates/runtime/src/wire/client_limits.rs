@@ -38,14 +38,14 @@ pub(crate) fn is_allowed_from_peer<M: Hosted>(message: &MessageOf<M>) -> bool {
 }
 
 /// The maximum number of members in a cluster.
-const MEMBERS_MAX: usize = 64;
+const CLUSTER_MEMBERS_MAX: usize = 64;
 /// The maximum number of settings that one operation changes.
-const SETTING_CHANGES_MAX: usize = 16;
+const SETTINGS_PER_OPERATION_MAX: usize = 16;
 
 fn is_membership_within_limits(settings: &Settings) -> bool {
     let is_short = |(_, registration): &(_, Registration)| registration.is_short();
-    settings.configurations.iter().all(|(_, configuration)| configuration.members.len() <= MEMBERS_MAX)
-        && settings.registered.len() <= 2 * MEMBERS_MAX
+    settings.configurations.iter().all(|(_, configuration)| configuration.members.len() <= CLUSTER_MEMBERS_MAX)
+        && settings.registered.len() <= 2 * CLUSTER_MEMBERS_MAX
         && settings.registered.iter().all(is_short)
 }
 
@@ -57,8 +57,8 @@ fn is_operation_allowed<M: Hosted>(operation: &Operation<M::Command>) -> bool {
             // The replica validates the contents of these operations when it applies them. Only
             // their size is checked here.
             Act::RaiseLevel(settings) => is_membership_within_limits(settings),
-            Act::ChangeSettings(changes) => changes.len() <= SETTING_CHANGES_MAX,
-            Act::ChangeMembers { members, .. } => members.len() <= MEMBERS_MAX,
+            Act::ChangeSettings(changes) => changes.len() <= SETTINGS_PER_OPERATION_MAX,
+            Act::ChangeMembers { members, .. } => members.len() <= CLUSTER_MEMBERS_MAX,
             Act::Register { registration, .. } => registration.is_short(),
             Act::Apply(command) => M::is_allowed(command),
         },

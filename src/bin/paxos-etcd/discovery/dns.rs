@@ -14,7 +14,7 @@ use tokio::time::timeout;
 const DNS_PORT: u16 = 53;
 
 /// Returns the `host:port` of each SRV record of `name`. Fails if there is none.
-pub(super) async fn srv_targets(name: &str) -> Result<Vec<String>, String> {
+pub(super) async fn lookup_srv_targets(name: &str) -> Result<Vec<String>, String> {
     // As in the C library, the defaults apply if the file is missing or a line is invalid.
     let (config, _) = Config::parse_with_errors(&std::fs::read("/etc/resolv.conf").unwrap_or_default());
     let mut first_error = None;

@@ -116,11 +116,11 @@ pub(super) struct Connection<'a> {
 
 impl<'a> Connection<'a> {
     pub(super) async fn open(endpoint: &'a Endpoint, settings: &DiscoverySettings) -> Result<Connection<'a>, Failure> {
-        trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
-        impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
+        trait AsyncByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
+        impl<T: AsyncRead + AsyncWrite + Send + Unpin> AsyncByteStream for T {}
         let dial = async {
             let stream = TcpStream::connect(&endpoint.address).await.map_err(transient_failure)?;
-            let socket: Box<dyn Socket> = match &endpoint.tls {
+            let socket: Box<dyn AsyncByteStream> = match &endpoint.tls {
                 Some(tls) => Box::new(tls.connect(stream).await.map_err(Failure::Transient)?),
                 None => Box::new(stream),
             };
@@ -159,7 +159,7 @@ impl<'a> Connection<'a> {
 
     /// Waits until a key below `prefix` has changed after `revision`, but at most
     /// [`WATCH_TIMEOUT`].
-    pub(super) async fn wait_for_change(&mut self, prefix: &str, revision: i64) -> Result<(), Failure> {
+    pub(super) async fn wait_for_change_under_prefix(&mut self, prefix: &str, revision: i64) -> Result<(), Failure> {
         let range = RangeRequest::for_prefix(prefix);
         let create = WatchCreateRequest {
             key: range.key,
@@ -186,7 +186,12 @@ impl<'a> Connection<'a> {
     }
 
     /// Sends the first `message` of a call, and waits for the headers of the response.
-    async fn begin_call(&mut self, method: &str, message: &impl Message, is_last: bool) -> Result<Call, Failure> {
+    async fn begin_call(
+        &mut self,
+        method: &str,
+        message: &impl Message,
+        is_last: bool,
+    ) -> Result<PendingGrpcCall, Failure> {
         let scheme = if self.endpoint.tls.is_some() { "https" } else { "http" };
         let mut request = Request::post(format!("{scheme}://{}/etcdserverpb.{method}", self.endpoint.address))
             .header("content-type", "application/grpc")
@@ -210,13 +215,13 @@ impl<'a> Connection<'a> {
                 head.status
             )));
         }
-        check_status(&head.headers)?;
-        Ok(Call { receiver, received: BytesMut::new(), _sender: sender })
+        check_grpc_status(&head.headers)?;
+        Ok(PendingGrpcCall { receiver, received: BytesMut::new(), _sender: sender })
     }
 }
 
 /// A gRPC call whose response is being received.
-struct Call {
+struct PendingGrpcCall {
     receiver: RecvStream,
     /// The received bytes that have not been decoded into a message yet.
     received: BytesMut,
@@ -224,7 +229,7 @@ struct Call {
     _sender: SendStream<Bytes>,
 }
 
-impl Call {
+impl PendingGrpcCall {
     async fn receive<R: Message + Default>(&mut self) -> Result<R, Failure> {
         loop {
             if let Some(mut length) = self.received.get(1..MESSAGE_PREFIX_BYTES) {
@@ -240,7 +245,7 @@ impl Call {
                 }
             }
             let Some(chunk) = self.receiver.data().await.transpose().map_err(transient_failure)? else {
-                check_status(&self.receiver.trailers().await.map_err(transient_failure)?.unwrap_or_default())?;
+                check_grpc_status(&self.receiver.trailers().await.map_err(transient_failure)?.unwrap_or_default())?;
                 return Err(transient_failure("the discovery endpoint ended the gRPC call without sending a response"));
             };
             self.receiver.flow_control().release_capacity(chunk.len()).map_err(transient_failure)?;
@@ -250,7 +255,7 @@ impl Call {
 }
 
 /// Fails if these headers or trailers end a call with an error.
-fn check_status(headers: &HeaderMap) -> Result<(), Failure> {
+fn check_grpc_status(headers: &HeaderMap) -> Result<(), Failure> {
     let Some(code) = headers.get("grpc-status").filter(|code| *code != "0") else { return Ok(()) };
     let message = headers.get("grpc-message").map_or(&[][..], |message| message.as_bytes());
     let why = format!("the discovery cluster answers: {}", percent_decode(message).decode_utf8_lossy().escape_debug());

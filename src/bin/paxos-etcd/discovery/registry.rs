@@ -103,7 +103,7 @@ impl DiscoveryRegistration {
                             "discovery waits for the other initial members to register"
                         );
                     }
-                    connection.wait_for_change(&self.members_prefix, listing.revision()).await?;
+                    connection.wait_for_change_under_prefix(&self.members_prefix, listing.revision()).await?;
                 }
                 // This member's key exists with a different value. Do not overwrite the value,
                 // since other members may have read it already.

@@ -24,7 +24,7 @@ pub(super) async fn discover(flags: &Flags, domain: &str) -> Result<InitialClust
     // depend on when a member starts.
     let scheme = if is_https { "https" } else { "http" };
     let mut members = BTreeMap::new();
-    for address in dns::srv_targets(&record_name).await? {
+    for address in dns::lookup_srv_targets(&record_name).await? {
         let url = Url::parse("discovery-srv", &format!("{scheme}://{address}"))?;
         members.insert(address, vec![url]);
     }

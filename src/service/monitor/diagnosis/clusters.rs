@@ -19,7 +19,7 @@ pub(super) struct Cluster<'a> {
     nodes: Vec<NodeSummary>,
 }
 
-pub(super) fn refuse_each_other(one: &Status, other: &Status) -> bool {
+pub(super) fn are_refusing_each_other(one: &Status, other: &Status) -> bool {
     let refuses = |by: &Status, peer: &Status| by.is_active() && by.refuses.iter().any(|it| it.node == peer.node);
     refuses(one, other) && refuses(other, one)
 }
@@ -33,7 +33,7 @@ fn are_in_different_clusters(one: &Status, other: &Status) -> bool {
         by.applied > 0 && peer.applied > 0 && peer.cluster_id.is_none() && by.other_clusters.iter().any(is_peer)
     };
     !one.may_share_cluster_with(other)
-        || refuse_each_other(one, other)
+        || are_refusing_each_other(one, other)
         || reports_as_foreign(one, other)
         || reports_as_foreign(other, one)
 }
@@ -104,7 +104,7 @@ impl Cluster<'_> {
     /// Returns the members of this cluster whose address is now used by a node of the cluster
     /// `other`. Each element is the member's number, and the status of that other node if it
     /// responded.
-    pub(super) fn members_displaced_by<'b>(&self, other: &Cluster<'b>) -> Vec<(u64, Option<&'b Status>)> {
+    pub(super) fn members_with_address_taken<'b>(&self, other: &Cluster<'b>) -> Vec<(u64, Option<&'b Status>)> {
         let members = self.answered.iter().take(1).flat_map(|it| &it.members);
         let absent = members.filter(|member| self.answered.iter().all(|it| it.node != member.node));
         let displaced = absent.filter(|member| other.nodes.iter().any(|it| it.address == member.rpc));
@@ -114,7 +114,7 @@ impl Cluster<'_> {
     /// Returns whether this cluster has seen a node of `other`, or has a member whose address a
     /// node of `other` uses. If neither cluster knows of the other, the two clusters only appear in
     /// the same list of endpoints.
-    pub(super) fn knows_node_of(&self, other: &Cluster<'_>) -> bool {
+    pub(super) fn knows_node_of_other_cluster(&self, other: &Cluster<'_>) -> bool {
         let heard = self.answered.iter().flat_map(|it| &it.other_clusters).map(|it| &it.address);
         let mut known = heard.chain(self.answered.iter().flat_map(|it| &it.members).map(|it| &it.rpc));
         known.any(|address| other.nodes.iter().any(|it| it.address == *address))
@@ -139,7 +139,7 @@ impl Cluster<'_> {
                 best.setup().rpc
             );
         };
-        for (node, status) in others.iter().flat_map(|other| self.members_displaced_by(other)) {
+        for (node, status) in others.iter().flat_map(|other| self.members_with_address_taken(other)) {
             steps += &format!("; start node {node} on this cluster's disk, or if that disk is lost, ");
             let Some(mut setup) = status.map(Status::setup) else {
                 steps += "start the node on a new data directory; the node then prints the commands that replace it";

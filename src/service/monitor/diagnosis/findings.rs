@@ -1,7 +1,7 @@
 //! The rules of a diagnosis, which turn the cluster's overview into findings with a severity and a
 //! remedy.
 
-use super::clusters::{self, Cluster, refuse_each_other};
+use super::clusters::{self, Cluster, are_refusing_each_other};
 use super::status::{CertificateExpiry, Memory, ReportedHealth, Status};
 use super::{ClusterOverview, Member};
 use crate::service::level::highest_non_draft_level;
@@ -364,9 +364,9 @@ impl FindingCollector<'_> {
         let all = self.clusters;
         let Some((first, rest @ [second, ..])) = all.split_first() else { return };
         let rivals_of = |one: &Cluster<'_>| {
-            Vec::from_iter(
-                all.iter().filter(|it| !std::ptr::eq(*it, one) && (it.knows_node_of(one) || one.knows_node_of(it))),
-            )
+            Vec::from_iter(all.iter().filter(|it| {
+                !std::ptr::eq(*it, one) && (it.knows_node_of_other_cluster(one) || one.knows_node_of_other_cluster(it))
+            }))
         };
         let title = format!("{} different clusters answer", all.len());
         let detail = join_with_semicolons(all.iter().map(Cluster::describe));
@@ -374,7 +374,7 @@ impl FindingCollector<'_> {
             return self.add(ENDPOINTS_OF_DIFFERENT_CLUSTERS, &[], title, detail);
         }
         let nodes: Vec<u64> =
-            rest.iter().flat_map(|other| first.members_displaced_by(other)).map(|(node, _)| node).collect();
+            rest.iter().flat_map(|other| first.members_with_address_taken(other)).map(|(node, _)| node).collect();
         let (kind, title) = match nodes.is_empty() {
             _ if !first.can_serve_clients() || second.can_serve_clients() => (TWO_CLUSTERS, title),
             true => (FOREIGN_NODE, format!("a node of another cluster runs at {}", clusters::addresses(rest))),
@@ -549,7 +549,7 @@ impl FindingCollector<'_> {
         // directory.
         let is_credible = status.is_active() && !self.is_address_taken_by_other_cluster(node);
         for peer in status.refuses.iter().filter(|_| is_credible) {
-            let has_other_finding = |it: &Status| !it.is_active() || refuse_each_other(status, it);
+            let has_other_finding = |it: &Status| !it.is_active() || are_refusing_each_other(status, it);
             let member = self.overview.members.iter().find(|it| it.node == peer.node);
             if !self.is_address_taken_by_other_cluster(peer.node)
                 && member.is_some_and(|it| !it.status.as_ref().is_some_and(has_other_finding))

@@ -63,8 +63,8 @@ impl<M: Hosted> CatchUpTransfer<M> {
         self.has_more && !self.in_flight.is_empty()
     }
 
-    pub(super) fn expects_answer(&self, conditions: &LinkAndDiskConditions) -> bool {
-        self.retry.as_ref().is_some_and(|retry| retry.expects_answer(conditions))
+    pub(super) fn can_still_expect_answer(&self, conditions: &LinkAndDiskConditions) -> bool {
+        self.retry.as_ref().is_some_and(|retry| retry.can_still_expect_answer(conditions))
     }
 
     fn bytes_in_flight(&self) -> usize {
@@ -160,7 +160,8 @@ impl<M: Hosted> CatchUpTransfer<M> {
         );
         let bytes = self.bytes_in_flight();
         if self.retry.as_mut().is_some_and(|retry| retry.is_due(conditions, bytes, conditions.options.resend)) {
-            self.chunks_since_loss = self.retry.as_ref().is_some_and(ResendTimer::was_ignored).then_some(0);
+            self.chunks_since_loss =
+                self.retry.as_ref().is_some_and(ResendTimer::has_resent_on_open_connection).then_some(0);
             self.in_flight.clear();
         }
     }

@@ -69,7 +69,7 @@ pub(super) struct FlowControl<M: Hosted> {
     election: ElectionTimer,
     capacity: WriteCapacity,
     batches: RoundPacer,
-    batches_max: usize,
+    batches_in_flight_max: usize,
     read_rounds: RoundPacer,
     /// If set, overrides [`Options::tail`], the number of old log entries to keep for lagging
     /// peers. It is set on high-latency links, where several batches are in flight and the log
@@ -128,7 +128,7 @@ impl<M: Hosted> FlowControl<M> {
         let budget = bytes_transferred(ASSUMED_BANDWIDTH, conditions.target_latency(id));
         FlowControl {
             batches: RoundPacer::default(),
-            batches_max: 0,
+            batches_in_flight_max: 0,
             read_rounds: RoundPacer::default(),
             tail: None,
             has_fixed_pipeline: conditions.options.pipeline != Options::default().pipeline,
@@ -220,7 +220,8 @@ impl<M: Hosted> FlowControl<M> {
     /// hop to the leader, the maximum size of a batch, and the time until the next batch and the
     /// next read confirmation may start.
     pub(super) fn flow_for_flush(&self, state: &State<M>, now: Instant) -> Flow {
-        let has_free_slot = matches!(&state.role, Role::Leading(leader) if leader.proposals.len() < self.batches_max);
+        let has_free_slot =
+            matches!(&state.role, Role::Leading(leader) if leader.proposals.len() < self.batches_in_flight_max);
         let next_batch = self.batches.time_until_next_round(now).filter(|_| has_free_slot);
         let next_round = self.read_rounds.time_until_next_round(now);
         Flow {
@@ -239,7 +240,7 @@ impl<M: Hosted> FlowControl<M> {
     fn extended_log_tail_length(&self) -> Option<u64> {
         let LinkAndDiskConditions { options: Options { tail, .. }, links, .. } = &self.conditions;
         let longest = links.values().filter(|link| link.is_connected).map(|link| link.base_round_trip).max();
-        let factor = overlap::slot_usage_multiplier(longest?);
+        let factor = overlap::pipelining_slot_usage_factor(longest?);
         (factor > 1 && *tail == Options::default().tail).then(|| tail * factor)
     }
 
@@ -322,7 +323,7 @@ impl<M: Hosted> FlowControl<M> {
         let window = state.executor.window(&conditions.options);
         let sync = conditions.round_time(peer) - base_round_trip;
         self.batches.spacing = spacing(base_round_trip, sync, window).filter(|_| !self.has_fixed_pipeline);
-        self.batches_max = overlap::batches_max(base_round_trip, sync, self.batches.spacing);
+        self.batches_in_flight_max = overlap::batches_in_flight_max(base_round_trip, sync, self.batches.spacing);
         let to_leader = self.route.next_hop.map_or(Duration::ZERO, |peer| conditions.link(peer).base_round_trip);
         let read_spacing = spacing(base_round_trip.max(to_leader), Duration::ZERO, window);
         self.read_rounds.spacing = read_spacing;

@@ -15,7 +15,7 @@
 use super::catch_up::CatchUpTransfer;
 use super::conditions::LinkAndDiskConditions;
 use super::links::time_since;
-use super::overlap::LONG_ROUND_TRIP;
+use super::overlap::LONG_LINK_ROUND_TRIP_MIN;
 use super::proposals::ProposalTracker;
 use super::retry::ResendTimer;
 use crate::MessageOf;
@@ -158,7 +158,8 @@ impl<M: Hosted> Outbound<M> {
         for (peer, progress) in &mut self.peers {
             progress.is_blocked = !conditions.link(*peer).is_connected || conditions.is_congested(*peer, backlog);
             progress.transfer.tick(conditions);
-            flow.awaits_chunk |= state.serving.contains_key(peer) && progress.transfer.expects_answer(conditions);
+            flow.awaits_chunk |=
+                state.serving.contains_key(peer) && progress.transfer.can_still_expect_answer(conditions);
             if let Some(promise) = progress.promise.as_mut().filter(|promise| !promise.is_due) {
                 promise.is_due = promise.retry.is_due(conditions, promise.bytes, Duration::ZERO);
             }
@@ -229,7 +230,7 @@ impl<M: Hosted> Outbound<M> {
         let peer = self.peers.entry(dst).or_default();
         match message {
             Message::Accept { slot, .. } if !peer.accepts_proposals() => {
-                peer.replication.withhold(*slot);
+                peer.replication.record_withheld_proposal(*slot);
                 return false;
             }
             // The leader is sending its own vote to a follower, so that the follower learns the
@@ -238,7 +239,7 @@ impl<M: Hosted> Outbound<M> {
             Message::Accepted { ballot, .. } if dst != ballot.node => {
                 let link = conditions.link(dst);
                 let idle = time_since(peer.forwarded_write_at, conditions.now);
-                let helps = link.base_round_trip >= LONG_ROUND_TRIP || idle < FORWARDED_REQUEST_RECENCY_WINDOW;
+                let helps = link.base_round_trip >= LONG_LINK_ROUND_TRIP_MIN || idle < FORWARDED_REQUEST_RECENCY_WINDOW;
                 return helps && link.probe().is_some() && peer.accepts_proposals();
             }
             Message::Promise { ballot, votes, .. } if !votes.is_empty() => match &mut peer.promise {

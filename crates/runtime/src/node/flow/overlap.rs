@@ -12,12 +12,12 @@ use std::time::{Duration, Instant};
 
 /// A link counts as long if its round trip takes at least this time. A shorter round trip is mostly
 /// processing time at the two nodes.
-pub(super) const LONG_ROUND_TRIP: Duration = Duration::from_millis(1);
+pub(super) const LONG_LINK_ROUND_TRIP_MIN: Duration = Duration::from_millis(1);
 const ROUND_SPACING_MIN: Duration = Duration::from_micros(250);
 
 /// Returns the duration of a disk sync (`sync`) plus a pause of one eighth of that duration. The
 /// node needs such pauses between syncs, because it can send no message while a commit is running.
-fn sync_time_with_pause(sync: Duration) -> Duration {
+fn disk_sync_time_plus_pause(sync: Duration) -> Duration {
     sync * 9 / 8
 }
 
@@ -31,8 +31,8 @@ pub(super) fn spacing(round_trip: Duration, sync: Duration, window: u64) -> Opti
     // Use only three quarters of the rounds that may be in flight. The rest is a reserve for late
     // answers, and for batches that are sent early because they are full.
     let even_spacing = (round_trip + sync).div_f64(window as f64 * 0.75);
-    let spacing = even_spacing.max(sync_time_with_pause(sync)).max(ROUND_SPACING_MIN);
-    (round_trip >= spacing.max(LONG_ROUND_TRIP)).then_some(spacing)
+    let spacing = even_spacing.max(disk_sync_time_plus_pause(sync)).max(ROUND_SPACING_MIN);
+    (round_trip >= spacing.max(LONG_LINK_ROUND_TRIP_MIN)).then_some(spacing)
 }
 
 /// Returns how many batches of proposals may be in flight. `spacing` is the interval between two
@@ -40,16 +40,16 @@ pub(super) fn spacing(round_trip: Duration, sync: Duration, window: u64) -> Opti
 ///
 /// The number is limited only if the disk is what bounds the interval. With the limit, each new
 /// batch waits for the decision of an earlier one, so that decisions arrive while the disk is idle.
-pub(super) fn batches_max(round_trip: Duration, sync: Duration, spacing: Option<Duration>) -> usize {
-    let sync_bound_spacing = spacing.filter(|spacing| *spacing <= sync_time_with_pause(sync));
+pub(super) fn batches_in_flight_max(round_trip: Duration, sync: Duration, spacing: Option<Duration>) -> usize {
+    let sync_bound_spacing = spacing.filter(|spacing| *spacing <= disk_sync_time_plus_pause(sync));
     sync_bound_spacing.map_or(usize::MAX, |spacing| ((round_trip + sync).div_duration_f64(spacing) as usize).max(2))
 }
 
 /// Estimates how many times more log slots the leader uses if it proposes batches without waiting
 /// for the previous one to be decided. The batches are then smaller, and each takes a slot.
 /// `round_trip` is the round-trip time of the link.
-pub(super) fn slot_usage_multiplier(round_trip: Duration) -> u64 {
-    (round_trip.div_duration_f64(2 * LONG_ROUND_TRIP) as u64).clamp(1, WINDOW_MAX * 3 / 4)
+pub(super) fn pipelining_slot_usage_factor(round_trip: Duration) -> u64 {
+    (round_trip.div_duration_f64(2 * LONG_LINK_ROUND_TRIP_MIN) as u64).clamp(1, WINDOW_MAX * 3 / 4)
 }
 
 /// Keeps a minimum interval between the leader's rounds. One pacer does this for batches of
@@ -91,8 +91,8 @@ mod tests {
             let spacing = spacing(round_trip, sync, 32);
             (
                 spacing.map(|it| it.as_millis()),
-                batches_max(round_trip, sync, spacing).min(32),
-                slot_usage_multiplier(round_trip),
+                batches_in_flight_max(round_trip, sync, spacing).min(32),
+                pipelining_slot_usage_factor(round_trip),
             )
         };
         assert_eq!([(200, 100), (2000, 10_000)].map(pacing), [(None, 32, 1); 2]);

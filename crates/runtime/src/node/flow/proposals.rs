@@ -24,7 +24,7 @@ pub(super) struct ProposalTracker {
 }
 
 impl ProposalTracker {
-    pub(super) fn withhold(&mut self, slot: Slot) {
+    pub(super) fn record_withheld_proposal(&mut self, slot: Slot) {
         self.withheld = Some(self.withheld.map_or((slot, slot), |(first, last)| (first.min(slot), last.max(slot))));
     }
 

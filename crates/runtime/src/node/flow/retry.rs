@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 /// The backoff doubles with each resend, but exceeds the base timeout by at most this much. A peer
 /// that recovers therefore gets the messages again soon.
-const BACKOFF_GROWTH_MAX: Duration = Duration::from_secs(2);
+const RESEND_EXTRA_BACKOFF_MAX: Duration = Duration::from_secs(2);
 /// A peer counts as unresponsive once messages have been resent to it more than this many times
 /// without an answer.
 const RESENDS_UNTIL_UNRESPONSIVE: u32 = 2;
@@ -26,7 +26,7 @@ const PEER_PROCESSING_BYTES_PER_SECOND: u64 = 10 << 20;
 pub(super) struct ResendTimer {
     peer: Id,
     connection: u64,
-    stage: DeliveryStage,
+    stage: UnansweredMessagesStage,
     /// How long to wait for the peer's answer before the first resend. This timeout is recomputed
     /// on each tick, but never shrinks once the messages have arrived at the peer.
     timeout: Duration,
@@ -35,7 +35,7 @@ pub(super) struct ResendTimer {
 
 /// How far the unanswered messages have got on their way to the peer.
 #[derive(Clone, Copy)]
-enum DeliveryStage {
+enum UnansweredMessagesStage {
     /// The messages may be waiting for this node's disk. They count as sent once the total number
     /// of completed commits reaches this value.
     AwaitingCommit(u64),
@@ -51,7 +51,7 @@ impl ResendTimer {
     pub(super) fn new(peer: Id, conditions: &LinkAndDiskConditions) -> ResendTimer {
         // The messages are sent only after the state on which they depend is synced. That may take
         // the running commit and the next one.
-        let stage = DeliveryStage::AwaitingCommit(conditions.commits.completed + 2);
+        let stage = UnansweredMessagesStage::AwaitingCommit(conditions.commits.completed + 2);
         ResendTimer { peer, connection: conditions.link(peer).connections, stage, timeout: Duration::ZERO, repeats: 0 }
     }
 
@@ -62,12 +62,12 @@ impl ResendTimer {
 
     /// Whether an answer can still be expected: the peer is reachable, and has left at most
     /// [`RESENDS_UNTIL_UNRESPONSIVE`] resends unanswered.
-    pub(super) fn expects_answer(&self, conditions: &LinkAndDiskConditions) -> bool {
+    pub(super) fn can_still_expect_answer(&self, conditions: &LinkAndDiskConditions) -> bool {
         self.repeats <= RESENDS_UNTIL_UNRESPONSIVE && conditions.reaches(self.peer)
     }
 
     /// Whether the messages had to be repeated although the connection stayed open.
-    pub(super) fn was_ignored(&self) -> bool {
+    pub(super) fn has_resent_on_open_connection(&self) -> bool {
         self.repeats > 0
     }
 
@@ -85,24 +85,31 @@ impl ResendTimer {
         // slow link.
         let rate = if link.probe().is_some() { PEER_PROCESSING_BYTES_PER_SECOND } else { ASSUMED_BANDWIDTH };
         let expected = options.resend + 3 * conditions.sync_time(self.peer) + transfer_time(bytes, rate) + answer_time;
-        self.timeout =
-            if matches!(self.stage, DeliveryStage::Arrived(_)) { self.timeout.max(expected) } else { expected };
+        self.timeout = if matches!(self.stage, UnansweredMessagesStage::Arrived(_)) {
+            self.timeout.max(expected)
+        } else {
+            expected
+        };
         let mut waited = Duration::ZERO;
         match (self.stage, link.probe()) {
-            (DeliveryStage::AwaitingCommit(count), _)
+            (UnansweredMessagesStage::AwaitingCommit(count), _)
                 if commits.running_since.is_some() && commits.completed < count => {}
-            (DeliveryStage::AwaitingCommit(_), _) | (DeliveryStage::Arrived(_), None) => {
-                self.stage = DeliveryStage::Sent(*now)
+            (UnansweredMessagesStage::AwaitingCommit(_), _) | (UnansweredMessagesStage::Arrived(_), None) => {
+                self.stage = UnansweredMessagesStage::Sent(*now)
             }
-            (DeliveryStage::Sent(at), Some(probe)) if link.confirmed_sent_at > Some(at + options.resend / 2) => {
-                self.stage = DeliveryStage::Arrived(probe.stamp)
+            (UnansweredMessagesStage::Sent(at), Some(probe))
+                if link.confirmed_sent_at > Some(at + options.resend / 2) =>
+            {
+                self.stage = UnansweredMessagesStage::Arrived(probe.stamp)
             }
-            (DeliveryStage::Sent(_), Some(_)) => {}
-            (DeliveryStage::Sent(at), None) => waited = now.saturating_duration_since(at),
-            (DeliveryStage::Arrived(stamp), Some(probe)) => waited = Duration::from_micros(probe.stamp.abs_diff(stamp)),
+            (UnansweredMessagesStage::Sent(_), Some(_)) => {}
+            (UnansweredMessagesStage::Sent(at), None) => waited = now.saturating_duration_since(at),
+            (UnansweredMessagesStage::Arrived(stamp), Some(probe)) => {
+                waited = Duration::from_micros(probe.stamp.abs_diff(stamp))
+            }
         }
         let backoff =
-            self.timeout.saturating_mul(2u32.saturating_pow(self.repeats)).min(self.timeout + BACKOFF_GROWTH_MAX);
+            self.timeout.saturating_mul(2u32.saturating_pow(self.repeats)).min(self.timeout + RESEND_EXTRA_BACKOFF_MAX);
         let is_due = link.is_connected && waited >= backoff;
         if is_due {
             *self = ResendTimer { repeats: self.repeats.saturating_add(1), ..ResendTimer::new(self.peer, conditions) };

@@ -1,6 +1,6 @@
 //! File system types, disk block allocation, and the page cache.
 
-use super::status_to_result;
+use super::c_status_to_io_result;
 use rustix::fs::{CWD, CloneFlags, StatFs, statfs};
 use rustix::io::Errno;
 use std::fs::File;
@@ -41,7 +41,8 @@ pub(crate) fn allocate(file: &File, at: u64, bytes: u64) -> rustix::io::Result<(
         fst_bytesalloc: 0,
     };
     // SAFETY: this command reads and writes one `fstore_t`.
-    let allocated = status_to_result(unsafe { libc::fcntl(file.as_raw_fd(), libc::F_PREALLOCATE, &raw mut request) });
+    let allocated =
+        c_status_to_io_result(unsafe { libc::fcntl(file.as_raw_fd(), libc::F_PREALLOCATE, &raw mut request) });
     match allocated.map_err(|error| Errno::from_io_error(&error)) {
         Ok(()) => rustix::fs::ftruncate(file, at + bytes),
         Err(None | Some(Errno::NOTSUP | Errno::INVAL)) => Err(Errno::OPNOTSUPP),

@@ -1,7 +1,7 @@
 //! The memory of the machine and of this process.
 
 use super::process::task_info;
-use super::{status_to_result, sysctl};
+use super::{c_status_to_io_result, sysctl};
 use crate::platform::ProcessMemory;
 use std::mem;
 use std::path::PathBuf;
@@ -21,7 +21,8 @@ pub(crate) fn process_memory() -> Option<ProcessMemory> {
     // for `RUSAGE_INFO_V0`.
     let anonymous = unsafe {
         let mut usage: libc::rusage_info_v0 = mem::zeroed();
-        status_to_result(libc::proc_pid_rusage(libc::getpid(), libc::RUSAGE_INFO_V0, (&raw mut usage).cast())).ok()?;
+        c_status_to_io_result(libc::proc_pid_rusage(libc::getpid(), libc::RUSAGE_INFO_V0, (&raw mut usage).cast()))
+            .ok()?;
         usage.ri_phys_footprint
     };
     Some(ProcessMemory { anonymous, data: anonymous, address_space: task_info().ok()?.ptinfo.pti_virtual_size })

@@ -9,7 +9,7 @@ use std::ffi::{CStr, c_int};
 use std::{io, ptr};
 
 /// Converts the status of a C function that returns -1 on failure to a `Result`.
-fn status_to_result(status: c_int) -> io::Result<()> {
+fn c_status_to_io_result(status: c_int) -> io::Result<()> {
     if status == -1 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 

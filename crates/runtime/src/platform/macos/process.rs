@@ -1,6 +1,6 @@
 //! Queries and controls this process and its children, and identifies the host.
 
-use super::{status_to_result, sysctl};
+use super::{c_status_to_io_result, sysctl};
 use crate::platform::ProcessStatistics;
 use std::ffi::{CStr, c_int};
 use std::process::Command;
@@ -22,7 +22,7 @@ pub(crate) fn process_statistics() -> io::Result<ProcessStatistics> {
     // machine.
     let mut cpu = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: the call writes one `timespec`.
-    status_to_result(unsafe { libc::clock_gettime(libc::CLOCK_PROCESS_CPUTIME_ID, &mut cpu) })?;
+    c_status_to_io_result(unsafe { libc::clock_gettime(libc::CLOCK_PROCESS_CPUTIME_ID, &mut cpu) })?;
     Ok(ProcessStatistics {
         start_seconds: info.pbsd.pbi_start_tvsec,
         cpu_seconds: cpu.tv_sec as u64,

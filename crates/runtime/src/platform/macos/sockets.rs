@@ -1,6 +1,6 @@
 //! Socket options and addresses.
 
-use super::status_to_result;
+use super::c_status_to_io_result;
 use std::ffi::{OsStr, c_int};
 use std::io;
 use std::os::fd::{AsFd, AsRawFd};
@@ -16,7 +16,7 @@ fn set_tcp_option(socket: &impl AsFd, option: c_int, value: u32) -> io::Result<(
     let socket = socket.as_fd().as_raw_fd();
     let bytes = size_of_val(&value) as libc::socklen_t;
     // SAFETY: `setsockopt` only reads `value`, and the length passed to it is the size of `value`.
-    match status_to_result(unsafe {
+    match c_status_to_io_result(unsafe {
         libc::setsockopt(socket, libc::IPPROTO_TCP, option, (&raw const value).cast(), bytes)
     }) {
         // macOS refuses to set options on a closed connection. Ignore the error, because the next

@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 
 const CHECKSUM_BYTES: usize = 4;
 /// The initial buffer capacity. Most records then need no reallocation.
-const INITIAL_CAPACITY: usize = 256;
+const RECORD_BUFFER_INITIAL_BYTES: usize = 256;
 
 fn checksum(key: &[u8], value: &[u8]) -> [u8; CHECKSUM_BYTES] {
     let mut hasher = crc32fast::Hasher::new();
@@ -18,12 +18,12 @@ fn checksum(key: &[u8], value: &[u8]) -> [u8; CHECKSUM_BYTES] {
 
 /// Encodes `value` as the record of `key`.
 pub(crate) fn encode<T: Serialize>(key: &[u8], value: &T) -> Vec<u8> {
-    encode_with(key, Vec::with_capacity(INITIAL_CAPACITY), |record| append_encoded(value, record))
+    encode_into_buffer(key, Vec::with_capacity(RECORD_BUFFER_INITIAL_BYTES), |record| append_encoded(value, record))
 }
 
 /// Builds the record for `key`. `append` writes the encoded value, and `record` is a buffer to
 /// reuse.
-pub(crate) fn encode_with(key: &[u8], mut record: Vec<u8>, append: impl FnOnce(Vec<u8>) -> Vec<u8>) -> Vec<u8> {
+pub(crate) fn encode_into_buffer(key: &[u8], mut record: Vec<u8>, append: impl FnOnce(Vec<u8>) -> Vec<u8>) -> Vec<u8> {
     record.resize(CHECKSUM_BYTES, 0);
     let mut record = append(record);
     let sum = checksum(key, &record[CHECKSUM_BYTES..]);
@@ -46,4 +46,4 @@ pub(crate) fn verify_and_strip_checksum<'r>(key: &[u8], record: &'r [u8]) -> Res
 }
 
 /// A callback that gets the size of each record before it is decoded, and fails if memory runs out.
-pub(crate) type MemoryCheck<'a> = &'a mut dyn FnMut(usize) -> Result<(), String>;
+pub(crate) type DecodeMemoryCheck<'a> = &'a mut dyn FnMut(usize) -> Result<(), String>;

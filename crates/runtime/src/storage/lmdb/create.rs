@@ -19,17 +19,21 @@ use std::io::{ErrorKind, Write};
 use std::path::Path;
 
 /// The temporary subdirectory in which a new store is built.
-const BUILD_DIRECTORY: &str = "store.new";
+const NEW_STORE_TEMP_DIRECTORY: &str = "store.new";
 
 /// Creates an empty store in the directory `path`, which must not hold any file of another store.
 pub(crate) fn create(path: &Path, identity: &Identity, bytes_max: usize) -> Result<(), OpenError> {
     check_no_leftover_files(path)?;
-    create_unchecked(path, identity, bytes_max)
+    create_without_leftover_check(path, identity, bytes_max)
 }
 
 /// Like [`create`], but the caller guarantees that the other files in `path` belong to the new
 /// store.
-pub(crate) fn create_unchecked(path: &Path, identity: &Identity, bytes_max: usize) -> Result<(), OpenError> {
+pub(crate) fn create_without_leftover_check(
+    path: &Path,
+    identity: &Identity,
+    bytes_max: usize,
+) -> Result<(), OpenError> {
     let unusable = |error| OpenError::from_io(path, &error);
     if bytes_max < SMALL_COMMIT_BYTES {
         return Err(OpenError::NoRoom(
@@ -38,12 +42,12 @@ pub(crate) fn create_unchecked(path: &Path, identity: &Identity, bytes_max: usiz
         ));
     }
     // An earlier process may have died while it created the store.
-    match fs::remove_dir_all(path.join(BUILD_DIRECTORY)) {
+    match fs::remove_dir_all(path.join(NEW_STORE_TEMP_DIRECTORY)) {
         Err(error) if error.kind() == ErrorKind::NotFound => {}
         removed => removed.map_err(unusable)?,
     }
     let build_directory =
-        tempfile::Builder::new().prefix(BUILD_DIRECTORY).rand_bytes(0).tempdir_in(path).map_err(unusable)?;
+        tempfile::Builder::new().prefix(NEW_STORE_TEMP_DIRECTORY).rand_bytes(0).tempdir_in(path).map_err(unusable)?;
     allocate_reader_table(build_directory.path()).map_err(unusable)?;
     build_data_file(build_directory.path(), identity, bytes_max).map_err(|error| match error {
         heed::Error::Io(error) => unusable(error),

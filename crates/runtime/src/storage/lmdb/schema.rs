@@ -22,7 +22,7 @@
 //! Format 1 has no snapshots. Formats before 4 do not split long records, and those up to 4 have no
 //! settings.
 
-use super::codec::MemoryCheck;
+use super::codec::DecodeMemoryCheck;
 use super::codec::{decode, encode};
 use super::split_table::{SplitTable, Table, write_changes};
 use super::state_tables::{SnapshotHeader, SnapshotTables};
@@ -345,7 +345,7 @@ impl Tables {
     pub(crate) fn read<M: Hosted>(
         &self,
         txn: &RoTxn<'_, WithoutTls>,
-        check_memory: MemoryCheck<'_>,
+        check_memory: DecodeMemoryCheck<'_>,
     ) -> Result<Option<LoadedState<M>>, String> {
         let Some(marks) = self.read_metadata_record::<M>(txn)? else {
             let empty = self.is_empty(txn).unwrap_or(false);
@@ -542,7 +542,7 @@ fn read_table_by_slot<T: DeserializeOwned + Clone>(
     txn: &RoTxn<'_, WithoutTls>,
     name: &str,
     from: SplitTable,
-    check_memory: MemoryCheck<'_>,
+    check_memory: DecodeMemoryCheck<'_>,
 ) -> Result<OrdMap<Slot, T>, String> {
     let mut values = OrdMap::new();
     for record in from.iter(txn).map_err(error_text)? {

@@ -16,8 +16,8 @@
 //! Two numbers are stored elsewhere, in the `marks` record of the `meta` table: the snapshot's
 //! slot, and the version that is reported for keys that do not exist. See [`SnapshotHeader`].
 
-use super::codec::MemoryCheck;
-use super::codec::{decode, encode, encode_with, verify_and_strip_checksum};
+use super::codec::DecodeMemoryCheck;
+use super::codec::{decode, encode, encode_into_buffer, verify_and_strip_checksum};
 use super::split_table::{SplitTable, write_changes};
 use crate::machine::Hosted;
 use heed::{RoTxn, RwTxn, WithoutTls};
@@ -67,7 +67,7 @@ impl SnapshotTables {
         &self,
         txn: &RoTxn<'_, WithoutTls>,
         header: SnapshotHeader,
-        check_memory: MemoryCheck<'_>,
+        check_memory: DecodeMemoryCheck<'_>,
     ) -> Result<Executor<M>, String> {
         let mut state = Executor::<M> { applied: header.applied, ..Executor::default() };
         if header.floor > 0 {
@@ -122,7 +122,7 @@ impl SnapshotTables {
             let Some(key) = M::key(&place) else { continue };
             match item {
                 Some(item) => {
-                    record = encode_with(&key, record, |record| M::write_item(&place, &item, record));
+                    record = encode_into_buffer(&key, record, |record| M::write_item(&place, &item, record));
                     bytes += self.items.put(txn, &key, &record)?;
                 }
                 None => self.items.delete(txn, &key)?,

@@ -233,7 +233,7 @@ async fn perform_handshake(
     // lose. The record leads to a log message on which a container image acts by discarding the
     // node's data.
     if is_of_other_cluster && !is_probe && pins.apply(|_, view| Identity::has_no_vote_or_snapshot(view)) {
-        pins.refused.record_other_cluster_at(node);
+        pins.refused.record_other_cluster_at_peer(node);
     }
     // If the peer has rejected this node for another reason than a disk ID, such as its cluster
     // name, the peer's handshake was needed only for the checks above. Ignore it from here on.
@@ -273,8 +273,9 @@ async fn perform_handshake(
     }
     verdict.map_err(|rejection| {
         let why = refusal.and_then(|refusal| explanation::explain_refusal(refusal, node, book.me.from));
-        let why = why
-            .unwrap_or_else(|| explanation::explain_rejection(&rejection, pins.refused.setup_for_advice(book.me.from)));
+        let why = why.unwrap_or_else(|| {
+            explanation::explain_rejection(&rejection, pins.refused.node_setup_for_error_advice(book.me.from))
+        });
         format!("this node was rejected by the peer: {why}")
     })?;
     let peer = peer.ok_or_else(no_handshake)?;

@@ -95,7 +95,7 @@ fn init_dialing(book: &AddressBook, named: Addresses, pins: &Pins, stored: &Comm
         let (mut dialing, have_all_moved) = Calling::start((book.me.from, file), saved, replica);
         pins.roster.wait_for_dial_if_moved(&mut dialing, stored);
         if have_all_moved {
-            let is_embedded = pins.refused.setup_for_advice(book.me.from).is_embedded;
+            let is_embedded = pins.refused.node_setup_for_error_advice(book.me.from).is_embedded;
             let joined = if is_embedded {
                 ""
             } else {

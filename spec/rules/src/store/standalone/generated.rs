@@ -5,7 +5,9 @@ use super::requests::{put, txn};
 use super::{Case, Check, raised};
 use crate::scopes::sequences::lists;
 use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::{EtcdDirectory, LoginAges, LoginLifetime, Mvcc, Retention, RevisionJump, TimedBarrier};
+use paxos_model::mvcc::{
+    EtcdDirectory, LoginAgeEstimator, LoginLifetime, Mvcc, ReadBarrierTimes, Retention, RevisionJump,
+};
 use paxos_model::replica::Options;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::durable::Durable;
@@ -26,13 +28,13 @@ fn logins() -> Check {
     const TTL: u64 = 8;
     let lifetime = LoginLifetime::Fixed(TTL);
     for barriers in lists(&[(1, 0), (5, 0), (5, 5)], 4) {
-        let mut ages = LoginAges::default();
+        let mut ages = LoginAgeEstimator::default();
         let mut all = Vec::new();
         let mut passed = 0;
         for (takes, sees) in barriers {
             let began = passed + 2;
             passed = began + takes;
-            let barrier = TimedBarrier { began, passed, applied: began + sees };
+            let barrier = ReadBarrierTimes { began, passed, applied: began + sees };
             ages.record_barrier(barrier, lifetime);
             all.push(barrier);
             for (now, slot) in (passed..passed + 3).flat_map(|now| (1..=now).map(move |slot| (now, slot))) {
@@ -46,7 +48,7 @@ fn logins() -> Check {
                 );
             }
         }
-        let mut recent = LoginAges::default();
+        let mut recent = LoginAgeEstimator::default();
         let needed = all.iter().rposition(|it| passed - it.passed >= TTL).unwrap_or(0);
         all[needed..].iter().for_each(|barrier| recent.record_barrier(*barrier, lifetime));
         same!(format!("{ages:?}"), format!("{recent:?}"), "the barriers that are kept");

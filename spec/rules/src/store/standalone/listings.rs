@@ -28,7 +28,7 @@ fn ranges() -> Check {
     same!([keys("a", "g"), keys("f", "")].map(|keys| store.count(&keys)), [5, 0], "the numbers of keys");
     for (sort_order, wanted) in [(SortOrder::None, ["ab", "cd", "e"]), (SortOrder::Descend, ["ed", "cb", "a"])] {
         let read = Read::Range(Range { sort_order, ..Range::of(keys("a", "g")) });
-        let mut listing = store.read_lazily(&Caller::Anonymous, &read).1.remove(0);
+        let mut listing = store.read_with_paged_listings(&Caller::Anonymous, &read).1.remove(0);
         listing.sort();
         same!((listing.left(), listing.sort_bytes()), (5, 0), "what is left, and the memory for another sort");
         let pages = std::iter::from_fn(|| listing.next_page(2)).take(PAGES_MAX);

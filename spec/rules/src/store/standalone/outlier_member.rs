@@ -6,7 +6,7 @@ use super::{Case, Check, at_level_2, raised};
 use crate::scopes::probe::{applied, change_members};
 use crate::scopes::sequences::lists;
 use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::{LoginAges, LoginLifetime, Mvcc, NEWEST_LEVEL, TimedBarrier};
+use paxos_model::mvcc::{LoginAgeEstimator, LoginLifetime, Mvcc, NEWEST_LEVEL, ReadBarrierTimes};
 use paxos_model::replica::Options;
 use paxos_model::replica::configuration::{Configuration, Role};
 use paxos_model::replica::executor::Executor;
@@ -83,12 +83,12 @@ fn clocks() -> Check {
 /// and each barrier takes one tick.
 fn check_clock(login: u64, pace: u64, offset: i64, start: u64) -> Check {
     const TTL: u64 = 12;
-    let mut ages = LoginAges::default();
+    let mut ages = LoginAgeEstimator::default();
     let lifetime = LoginLifetime::Fixed(TTL);
     for now in start + 1..login + 4 * TTL {
         if (now - 1 - start).is_multiple_of(pace) {
             ages.record_barrier(
-                TimedBarrier { began: now - 1, passed: now, applied: u64::from(now > login) },
+                ReadBarrierTimes { began: now - 1, passed: now, applied: u64::from(now > login) },
                 lifetime,
             );
         }

@@ -261,7 +261,8 @@ fn abridged_replies() -> Check {
 
 fn pages() -> Check {
     let mut store = leased_keys(raised(), 2001);
-    let listing = |store: &Mvcc, range| store.read_lazily(&Caller::Anonymous, &Read::Range(range)).1.remove(0);
+    let listing =
+        |store: &Mvcc, range| store.read_with_paged_listings(&Caller::Anonymous, &Read::Range(range)).1.remove(0);
     let all = || Range::of(KeyRange::all());
     let sort_order = SortOrder::Descend;
     for (range, sort_bytes) in [(all(), 0), (Range { sort_order, ..all() }, 2 * 2000 * 72)] {
@@ -271,8 +272,9 @@ fn pages() -> Check {
         let lengths = Vec::from_iter(std::iter::from_fn(|| listing.next_page(900)).map(|page| page.len()));
         same!((lengths, listing.sort_bytes(), listing.left()), (vec![900, 900, 200], 0, 0), "the pages of 2,000 keys");
     }
-    let few =
-        |visits| store.read_bounded(&Caller::Anonymous, &Read::Range(Range { limit: 1, ..all() }), visits).is_some();
+    let few = |visits| {
+        store.read_with_visit_limit(&Caller::Anonymous, &Read::Range(Range { limit: 1, ..all() }), visits).is_some()
+    };
     same!([1999, 2000].map(few), [false, true], "whether 2,000 keys are few");
     store.apply(&call(Request::Revoke(1)));
     let cursor = store.watch(KeyRange::all(), store.revision());

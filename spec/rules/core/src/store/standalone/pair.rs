@@ -346,14 +346,14 @@ impl Pair {
         let wanted = self.reference.read(caller, read);
         fields::note("Read", || read);
         compare_size(&found)?;
-        let (mut lazy, listings) = self.machine.read_lazily(caller, read);
+        let (mut lazy, listings) = self.machine.read_with_paged_listings(caller, read);
         match &mut lazy.result {
             Ok(Response::Range(range)) => range.records.extend(all_of(&mut listings.into_iter(), 2)),
             Ok(Response::Txn(txn)) => *txn = filled(std::mem::take(txn), &mut listings.into_iter(), 1),
             _ => {}
         }
         same!(lazy, found, "in pages, the read {}", brief(read));
-        let few = self.machine.read_bounded(caller, read, 2);
+        let few = self.machine.read_with_visit_limit(caller, read, 2);
         same!(*few.as_ref().unwrap_or(&found), found, "as one of few keys, the read {}", brief(read));
         if found != wanted {
             let found = self.normalised(caller, &found);
