@@ -91,7 +91,7 @@ impl UploadQueue {
 impl MemoryPools {
     /// Returns the one set of pools for the process whose memory usage `memory` tracks. Creates the
     /// pools on first use.
-    pub(super) fn for_gauge(memory: Gauge) -> &'static MemoryPools {
+    pub(super) fn shared_for_memory_gauge(memory: Gauge) -> &'static MemoryPools {
         memory.pool(|| MemoryPools {
             memory,
             reserved_bytes: 0.into(),
@@ -228,7 +228,7 @@ impl Drop for PendingMessage {
 }
 
 /// Memory reserved by a connection. It is released when this guard is dropped.
-pub(super) struct Reservation {
+pub(super) struct MemoryReservation {
     share: Arc<ConnectionMemoryShare>,
     bytes: usize,
     unread_bytes: usize,
@@ -250,8 +250,8 @@ pub(super) struct UploadReservation {
 impl ConnectionMemoryShare {
     /// Reserves `bytes` of memory for this connection. Returns `None` if the connection would
     /// exceed its limit, which depends on how much memory is still free.
-    pub(super) fn reserve(self: &Arc<Self>, bytes: usize) -> Option<Reservation> {
-        let mut reservation = Reservation { share: self.clone(), bytes: 0, unread_bytes: 0 };
+    pub(super) fn reserve(self: &Arc<Self>, bytes: usize) -> Option<MemoryReservation> {
+        let mut reservation = MemoryReservation { share: self.clone(), bytes: 0, unread_bytes: 0 };
         reservation.grow(bytes).then_some(reservation)
     }
 
@@ -348,7 +348,7 @@ impl UploadReservation {
     }
 }
 
-impl Reservation {
+impl MemoryReservation {
     /// Enlarges the reservation by `bytes`. Returns false, and changes nothing, if the connection
     /// would exceed its memory limit.
     pub(super) fn grow(&mut self, bytes: usize) -> bool {
@@ -365,7 +365,7 @@ impl Reservation {
     }
 
     /// Counts `bytes` as received from the client but not yet consumed by the call, until
-    /// [`Reservation::note_bytes_consumed`] is called or the reservation is dropped.
+    /// [`MemoryReservation::note_bytes_consumed`] is called or the reservation is dropped.
     pub(super) fn note_bytes_received(&mut self, bytes: usize) {
         self.unread_bytes += bytes;
         self.share.unread_bytes.fetch_add(bytes, Relaxed);
@@ -383,7 +383,7 @@ impl Reservation {
     }
 }
 
-impl Drop for Reservation {
+impl Drop for MemoryReservation {
     fn drop(&mut self) {
         self.shrink(self.bytes);
         self.note_bytes_consumed(self.unread_bytes);
@@ -397,7 +397,7 @@ mod tests {
 
     #[test]
     fn a_connection_at_its_memory_limit_leaves_memory_for_later_connections() {
-        let pools = MemoryPools::for_gauge(Gauge::new(Some(1 << 30)));
+        let pools = MemoryPools::shared_for_memory_gauge(Gauge::new(Some(1 << 30)));
         let fill = |share: &Arc<ConnectionMemoryShare>| Vec::from_iter(std::iter::from_fn(|| share.reserve(4096)));
         let all = [(); 20].map(|()| fill(&Arc::new(ConnectionMemoryShare::new(pools))));
         let bytes = all.each_ref().map(|reservations| 4096 * reservations.len());
@@ -415,7 +415,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_uploads_of_a_connection_wait_for_each_other_and_leave_memory_to_others() {
-        let pools = MemoryPools::for_gauge(Gauge::new(Some(1 << 30)));
+        let pools = MemoryPools::shared_for_memory_gauge(Gauge::new(Some(1 << 30)));
         let busy = ConnectionMemoryShare::new(pools);
         let other = ConnectionMemoryShare::new(pools);
         let first = busy.reserve_upload(pools.large_upload_budget_bytes() / 2).await;

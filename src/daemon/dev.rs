@@ -2,7 +2,8 @@
 
 use super::output::{self, print_line};
 use super::serve::{
-    LocalNode, SafetyOverrides, TraceFlags, limit_connections, open_store, open_trace, run_until_stopped, start,
+    LocalNode, SafetyOverrides, TraceFlags, fit_connections_to_file_limit, open_store, open_trace_files,
+    run_until_stopped, start,
 };
 use super::signals::SignalHandler;
 use super::started_with::absolute;
@@ -123,7 +124,7 @@ impl DevCluster {
             sockets.push(bound);
         }
         let mut config = with_flags(Options::of_nodes(nodes));
-        limit_connections(&mut config, self.nodes)?;
+        fit_connections_to_file_limit(&mut config, self.nodes)?;
         config.limit_store(self.nodes)?;
         let token = self.uses_tls.then(|| enable_tls(&mut config, &root, self.listen.advertised_host())).transpose()?;
         config.validate().map_err(|error| error.to_string())?;
@@ -131,7 +132,7 @@ impl DevCluster {
         let mut servers = Vec::new();
         for (index, sockets) in sockets.into_iter().enumerate() {
             let local_node = LocalNode::InFile(index);
-            let trace = open_trace(trace, &config, local_node)?;
+            let trace = open_trace_files(trace, &config, local_node)?;
             let (store, pins) = open_store(&config, local_node, overrides.allow_network_disk)?;
             pins.init(false)?;
             servers

@@ -14,7 +14,7 @@ fn sync_parent(path: &Path) -> io::Result<()> {
 
 /// Replaces the file `path` atomically, unless it already contains `bytes`.
 pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    if has_contents(path, bytes) {
+    if file_contents_equal(path, bytes) {
         return Ok(());
     }
     let mut file = NewFile::in_data_directory(path)?;
@@ -23,7 +23,7 @@ pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
 }
 
 /// Returns whether the file `path` contains exactly `bytes`.
-pub fn has_contents(path: &Path, bytes: &[u8]) -> bool {
+pub fn file_contents_equal(path: &Path, bytes: &[u8]) -> bool {
     path.metadata().is_ok_and(|it| it.len() == bytes.len() as u64) && fs::read(path).is_ok_and(|it| it == bytes)
 }
 
@@ -65,7 +65,7 @@ pub fn link(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 /// Returns an unused path in `folder`: `name`, or else `name-2`, `name-3` and so on.
-pub fn unused_path(folder: &Path, name: &str) -> PathBuf {
+pub fn find_unused_path(folder: &Path, name: &str) -> PathBuf {
     let numbered = (2..u32::MAX).map(|number| folder.join(format!("{name}-{number}")));
     std::iter::once(folder.join(name)).chain(numbered).find(|path| !path.exists()).unwrap_or_default()
 }

@@ -29,8 +29,8 @@ const DB_PLACEHOLDER_TEXT: &str = "This file is not a database, and a copy of it
 
 /// Returns whether `file` is the placeholder for a `db` or for a WAL segment.
 pub fn is_placeholder(file: &Path) -> bool {
-    files::has_contents(file, DB_PLACEHOLDER_TEXT.as_bytes())
-        || file.ends_with(FIRST_WAL_SEGMENT) && files::has_contents(file, b"")
+    files::file_contents_equal(file, DB_PLACEHOLDER_TEXT.as_bytes())
+        || file.ends_with(FIRST_WAL_SEGMENT) && files::file_contents_equal(file, b"")
 }
 
 /// Atomically writes a placeholder that makes etcd fail to start on the directory `member`. The

@@ -34,7 +34,7 @@ use tokio::time::Instant;
 
 /// The number of file descriptors reserved for peers, the disk, the log, and connections beyond
 /// `connections_max`. The rest of the process's limit is for client connections.
-const RESERVED_DESCRIPTORS: u64 = 128;
+const NON_CLIENT_FILE_DESCRIPTORS: u64 = 128;
 /// How often the node checks whether it must report a new leader to the service manager.
 const LEADER_REPORT_INTERVAL: Duration = Duration::from_secs(2);
 /// How long to wait for a stopped node of this process to release its ports and its trace files.
@@ -122,7 +122,7 @@ impl LocalNode {
 
 /// How a node handles an empty or a damaged data directory.
 #[derive(Clone, Copy)]
-pub struct StartPolicy {
+pub struct DataDirectoryStartPolicy {
     /// Whether the node refuses to bootstrap a cluster on an empty data directory.
     pub requires_init: bool,
     /// Whether the node repairs a damaged store from its peers, instead of exiting.
@@ -136,7 +136,7 @@ pub async fn run_node(
     config: Options,
     file: Option<&Path>,
     local_node: LocalNode,
-    policy: StartPolicy,
+    policy: DataDirectoryStartPolicy,
     trace: &TraceFlags,
     overrides: SafetyOverrides,
 ) -> Result<(), String> {
@@ -149,11 +149,11 @@ pub async fn run_node_with_signals(
     mut config: Options,
     file: Option<&Path>,
     local_node: LocalNode,
-    StartPolicy { requires_init, may_repair }: StartPolicy,
+    DataDirectoryStartPolicy { requires_init, may_repair }: DataDirectoryStartPolicy,
     trace: &TraceFlags,
     overrides: SafetyOverrides,
 ) -> Result<(), String> {
-    limit_connections(&mut config, 1)?;
+    fit_connections_to_file_limit(&mut config, 1)?;
     config.limit_store(1)?;
     let index = local_node.index();
     origin::refuse_retired_directory(&config.node(index).map_err(|error| error.to_string())?.data)?;
@@ -161,9 +161,9 @@ pub async fn run_node_with_signals(
     // process: until the node starts serving, a stop signal ends the process immediately.
     let mut sockets = NodeSockets::of_node(&config, index).await?;
     if !sockets.are_on_loopback() {
-        refuse_insecure(&config, local_node, overrides.insecure)?;
+        refuse_start_without_tls(&config, local_node, overrides.insecure)?;
     }
-    let mut opened_trace = open_trace(trace, &config, local_node)?;
+    let mut opened_trace = open_trace_files(trace, &config, local_node)?;
     let metrics = metrics::install()?;
     directory::retire_old_data_directory(
         &config,
@@ -227,7 +227,7 @@ pub async fn run_node_with_signals(
                     local_node,
                     empty_store,
                     pins,
-                    retry_until_released(bind).await?,
+                    retry_until_resources_released(bind).await?,
                     metrics.clone(),
                     None,
                 )?,
@@ -240,8 +240,9 @@ pub async fn run_node_with_signals(
                 return Ok(());
             }
             tracing::info!("the memory limit was raised: this node loads its data directory again");
-            sockets = retry_until_released(bind).await?;
-            opened_trace = retry_until_released(async || open_trace(trace, &config, local_node)).await?;
+            sockets = retry_until_resources_released(bind).await?;
+            opened_trace =
+                retry_until_resources_released(async || open_trace_files(trace, &config, local_node)).await?;
             continue;
         }
         let paxos_runtime::cluster::repair::StartedRepair { mut repair, store, pins } =
@@ -253,15 +254,23 @@ pub async fn run_node_with_signals(
         }
         let mut fenced = vec![(
             local_node.number(),
-            start(&config, local_node, store, pins, retry_until_released(bind).await?, metrics.clone(), None)?,
+            start(
+                &config,
+                local_node,
+                store,
+                pins,
+                retry_until_resources_released(bind).await?,
+                metrics.clone(),
+                None,
+            )?,
         )];
         let Some(record) = run_until_stopped(&mut fenced, &mut signals, |_| {}, repair.wait_for_repair_grant()).await?
         else {
             return Ok(());
         };
         repair.save_new_identity(record)?;
-        sockets = retry_until_released(bind).await?;
-        opened_trace = retry_until_released(async || open_trace(trace, &config, local_node)).await?;
+        sockets = retry_until_resources_released(bind).await?;
+        opened_trace = retry_until_resources_released(async || open_trace_files(trace, &config, local_node)).await?;
     }
 }
 
@@ -276,8 +285,8 @@ pub fn check_start_preconditions(
 ) -> StartCheck<'_> {
     Box::pin(async move {
         let NodeConfig { data, rpc, .. } = &config.nodes[local_node.index()];
-        limit_connections(&mut config.clone(), 1)?;
-        crate::tls::check_files(config, local_node.number(), rpc)?;
+        fit_connections_to_file_limit(&mut config.clone(), 1)?;
+        crate::tls::check_tls_files(config, local_node.number(), rpc)?;
         crate::storage::refuse_network(data, overrides.allow_network_disk)?;
         Ok(if binds { Some(NodeSockets::of_node(config, local_node.index()).await?) } else { None })
     })
@@ -286,7 +295,7 @@ pub fn check_start_preconditions(
 /// Retries `take`, which acquires ports or trace files that a stopped node may still hold, until it
 /// succeeds or [`RESOURCE_RELEASE_TIMEOUT`] has passed. Polling is needed because no event signals
 /// their release.
-async fn retry_until_released<T>(take: impl AsyncFn() -> Result<T, String>) -> Result<T, String> {
+async fn retry_until_resources_released<T>(take: impl AsyncFn() -> Result<T, String>) -> Result<T, String> {
     let end = Instant::now() + RESOURCE_RELEASE_TIMEOUT;
     loop {
         match take().await {
@@ -304,7 +313,7 @@ async fn retry_until_released<T>(take: impl AsyncFn() -> Result<T, String>) -> R
 /// - `--insecure` was given (`allows_insecure`).
 /// - The node's configuration file uses only options of this program's first release.
 /// - TLS is configured but not required everywhere, as during a migration.
-fn refuse_insecure(config: &Options, local_node: LocalNode, allows_insecure: bool) -> Result<(), String> {
+fn refuse_start_without_tls(config: &Options, local_node: LocalNode, allows_insecure: bool) -> Result<(), String> {
     if config.requires_tls() {
         return Ok(());
     }
@@ -322,11 +331,11 @@ fn refuse_insecure(config: &Options, local_node: LocalNode, allows_insecure: boo
 /// `nodes` nodes with `connections_max` connections each, lowers `connections_max`. The default
 /// `connections_max` is also capped, so that connections take at most a quarter of the memory
 /// quota.
-pub(super) fn limit_connections(config: &mut Options, nodes: usize) -> Result<(), String> {
+pub(super) fn fit_connections_to_file_limit(config: &mut Options, nodes: usize) -> Result<(), String> {
     let limit = rlimit::increase_nofile_limit(u64::MAX)
         .map_err(|error| format!("cannot raise the limit of open files: {error}"))?;
     let connections_per_node =
-        usize::try_from(limit.saturating_sub(RESERVED_DESCRIPTORS)).unwrap_or(usize::MAX) / nodes;
+        usize::try_from(limit.saturating_sub(NON_CLIENT_FILE_DESCRIPTORS)).unwrap_or(usize::MAX) / nodes;
     if connections_per_node == 0 {
         return Err(format!(
             "this process may have only {limit} open files, too few to serve any client: raise the limit (`ulimit -n`)"
@@ -349,7 +358,7 @@ pub(super) fn limit_connections(config: &mut Options, nodes: usize) -> Result<()
 }
 
 /// Opens the files to which the node writes each of its steps, if `--trace` was given.
-pub(super) fn open_trace(
+pub(super) fn open_trace_files(
     flags: &TraceFlags,
     config: &Options,
     local_node: LocalNode,

@@ -13,7 +13,7 @@ fn checksum(bytes: &[u8]) -> [u8; 4] {
 /// Writes `bytes` to `path` if the file differs, and returns whether it did. A failure, as on a
 /// full disk, is only logged, since the node can run without the write.
 fn write_unless_equal(path: &Path, bytes: &[u8]) -> bool {
-    !files::has_contents(path, bytes)
+    !files::file_contents_equal(path, bytes)
         && files::write(path, bytes)
             .inspect_err(|error| {
                 tracing::warn!(%error, "{} cannot be written; \

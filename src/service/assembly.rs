@@ -1,6 +1,6 @@
 //! Builds the components of the service, and runs their background tasks.
 
-use super::admin::root_password::ClientGate;
+use super::admin::root_password::AuthenticationStartupGate;
 use super::admin::{Cluster, UserAdmin, first_token, seed};
 use super::auth::{Audit, Authorizer};
 use super::backup::Backups;
@@ -38,7 +38,7 @@ pub struct Service {
     pub(crate) monitor: Arc<Monitor>,
     pub(crate) leader: Arc<LeaderTracker>,
     pub(crate) audit: Arc<Audit>,
-    pub(crate) client_gate: ClientGate,
+    pub(crate) client_gate: AuthenticationStartupGate,
     auth: Arc<Authorizer>,
     default_timeout: DefaultTimeout,
     pub(super) gate: Arc<LevelGate>,
@@ -130,7 +130,7 @@ impl Service {
                 metrics,
             )),
             leader: Arc::new(LeaderTracker::new(node.status().clone(), node.health_samples().clone())),
-            client_gate: ClientGate::new(&node.deployment.serving),
+            client_gate: AuthenticationStartupGate::new(&node.deployment.serving),
             default_timeout,
             store,
             watches,

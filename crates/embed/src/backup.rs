@@ -64,7 +64,7 @@ impl<M: Hosted> Backup<M> {
                 &Executor::default(),
             )
             .map_err(invalid_data)?;
-            let mut file = BufWriter::new(NewFile::at_user_path(path.as_ref())?);
+            let mut file = BufWriter::new(NewFile::create_for_user_given_path(path.as_ref())?);
             let mut checksum = crc32fast::Hasher::new();
             let mut write = |bytes: postcard::Result<Vec<u8>>| {
                 let bytes = bytes.map_err(invalid_data)?;

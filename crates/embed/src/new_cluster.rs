@@ -11,7 +11,7 @@ use crate::shared::SharedMachine;
 use crate::ticket::replace_file_with_line;
 use crate::{Backup, Config, Node, StartError, Ticket};
 use paxos_model::identity::lineage;
-use paxos_model::identity::succession::retires_survivor;
+use paxos_model::identity::succession::must_retire_survivor_directory;
 use paxos_model::machine::StateMachine;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::durable::Durable;
@@ -185,7 +185,7 @@ fn retire_old_data_directory<M: Hosted>(old: &OldStore<M>, address: &str, succes
         .into_iter()
         .chain(registration.map(|member| member.rpc.to_string()));
     let successor = std::path::absolute(successor).unwrap_or_else(|_| successor.into());
-    if !retires_survivor(address, &Vec::from_iter(old_addresses)) {
+    if !must_retire_survivor_directory(address, &Vec::from_iter(old_addresses)) {
         return Ok(());
     }
     match replace_file_with_line(&old.data.join(RETIREMENT_MARKER_FILE), successor.display()) {

@@ -206,7 +206,7 @@ impl<M: Hosted> Drop for Node<M> {
 }
 
 pub(crate) async fn listen(config: &Config, options: &Options, index: usize) -> Result<NodeSockets, StartError> {
-    let sockets = NodeSockets::bind_without_warning(options, index).await.map_err(StartError::Listen)?;
+    let sockets = NodeSockets::bind_without_port_zero_warning(options, index).await.map_err(StartError::Listen)?;
     let is_encrypted = options.tls.as_ref().is_some_and(|tls| tls.peers == TlsMode::Required);
     if !sockets.peers.are_on_loopback() && !is_encrypted && !config.insecure {
         let why = "other hosts could connect to this node without TLS. Call `Config::with_tls`, or set `insecure`";

@@ -289,7 +289,7 @@ impl<M: Hosted> Running<M> {
                 delay,
             )));
         }
-        let accepts_datagrams = pins.tls.as_ref().is_none_or(|tls| tls.peer_mode() != TlsMode::Required);
+        let accepts_datagrams = pins.tls.as_ref().is_none_or(|tls| tls.peer_tls_mode() != TlsMode::Required);
         for socket in datagrams.into_iter().filter(|_| accepts_datagrams && !stays_out) {
             background.push(peer_runtime.spawn(udp::listen(socket, book.clone(), pins.clone(), node.clone())));
         }

@@ -90,9 +90,9 @@ impl Dispatcher {
 }
 
 impl Poll {
-    /// Returns the next batch of events, of about `budget` bytes: see [`Mvcc::poll_page`].
+    /// Returns the next batch of events, of about `budget` bytes: see [`Mvcc::poll_with_event_limit`].
     pub fn run(&self, budget: usize) -> Result<Batch, Error> {
-        self.state.machine.poll_page(&self.caller, &self.cursor, budget, EVENTS_PER_PAGE_MAX)
+        self.state.machine.poll_with_event_limit(&self.caller, &self.cursor, budget, EVENTS_PER_PAGE_MAX)
     }
 
     /// Whether this poll may reuse the result of `other` instead of running.

@@ -68,7 +68,7 @@ impl IdempotencyTable {
 
     /// Forgets the requests with serial numbers up to `until`, and then the oldest ones until at
     /// most [`REMEMBERED_MAX`] remain.
-    pub(super) fn forget_up_to(&mut self, until: u64) {
+    pub(super) fn forget_requests_up_to_serial(&mut self, until: u64) {
         while let Some((serial, oldest)) = self.requests.get_min().cloned()
             && (serial <= until || self.requests.len() > REMEMBERED_MAX)
         {
@@ -132,8 +132,8 @@ impl Mvcc {
             _ => Response::Done,
         };
         let request = Remembered { owner, key, revision: self.revision(), response };
-        let serial = self.next_serial();
+        let serial = self.allocate_serial_number();
         self.remembered.insert(serial, Arc::new(request));
-        self.remembered.forget_up_to(0);
+        self.remembered.forget_requests_up_to_serial(0);
     }
 }

@@ -81,9 +81,9 @@ impl Mvcc {
         if !self.make_space_for_lease() {
             return Err(Error::TooManyLeases);
         }
-        let mut serial = self.next_serial();
+        let mut serial = self.allocate_serial_number();
         while id == 0 || self.leases.contains_key(&id) {
-            serial = self.next_serial();
+            serial = self.allocate_serial_number();
             id = FIRST_ASSIGNED_LEASE_ID.wrapping_add_unsigned(serial);
         }
         let ttl = ttl.max(TTL_MIN);
@@ -94,7 +94,7 @@ impl Mvcc {
     /// Renews a lease. Returns its TTL, or `None` if there is no such lease.
     pub(super) fn renew(&mut self, id: LeaseId) -> Option<i64> {
         let ttl = self.lease(id)?.ttl;
-        let serial = self.next_serial();
+        let serial = self.allocate_serial_number();
         self.leases.insert(id, Lease { ttl, serial });
         self.owners.set_origin(id, LeaseOrigin::Explicit);
         Some(ttl)

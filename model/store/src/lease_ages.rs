@@ -90,7 +90,7 @@ impl Mvcc {
     pub(super) fn store_age_report(&mut self, ages: &[Age]) {
         let mut ages = ages.to_vec();
         ages.sort();
-        self.age_report = Some(Arc::new(AgeReport { serial: self.next_serial(), ages }));
+        self.age_report = Some(Arc::new(AgeReport { serial: self.allocate_serial_number(), ages }));
     }
 }
 

@@ -97,7 +97,7 @@ pub use login_ages::{LoginAgeEstimator, ReadBarrierTimes};
 pub use password::{LoginLifetime, PasswordHash};
 pub use permission::{Caller, Permission, Required};
 #[doc(hidden)]
-pub use quotas::{Declaration, FRAMING_BYTES_MAX, Quotas, RequestLimits};
+pub use quotas::{Declaration, Quotas, REQUEST_OVERHEAD_BYTES_MAX, RequestLimits};
 pub use range::{Range, RangeResponse, SortOrder, SortTarget};
 pub use record::{KeyRange, LeaseId, Position, Record, Revision};
 pub use request::{Call, Read, Request, Response, Returned};
@@ -281,7 +281,7 @@ impl Mvcc {
         self.head.last_serial
     }
 
-    fn next_serial(&mut self) -> u64 {
+    fn allocate_serial_number(&mut self) -> u64 {
         self.head.last_serial = self.head.last_serial.saturating_add(1);
         self.head.last_serial
     }
@@ -440,9 +440,14 @@ impl Mvcc {
             Request::Revoke(id) => self.revoke(*id).map(|()| Response::Done),
             Request::Users { change, takes_certificates } => {
                 self.check_administrator(caller)?;
-                self.set_users(self.users.with_change(|users| users.apply_change(change, *takes_certificates))?);
+                self.set_users(
+                    self.users.next_version_with_change(|users| users.apply_change(change, *takes_certificates))?,
+                );
                 let UserChange::Set { name, .. } = change else { return Ok(Response::Done) };
-                Ok(self.users.user_named(name).map_or(Response::Done, |user| Response::User(user.account.clone())))
+                Ok(self
+                    .users
+                    .find_user_by_name(name)
+                    .map_or(Response::Done, |user| Response::User(user.account.clone())))
             }
             Request::SetHistory(bytes) => {
                 self.keyspace.counters.history_bytes_max = *bytes;
@@ -456,10 +461,10 @@ impl Mvcc {
                 if !is_open {
                     self.check_administrator(caller)?;
                 }
-                self.set_users(self.users.with_change(|users| {
+                self.set_users(self.users.next_version_with_change(|users| {
                     users.set_secret_if_empty(secret);
                     users.change_roles(change)?;
-                    if users.are_enforced() { users.check_administrator(*takes_certificates) } else { Ok(()) }
+                    if users.are_enforced() { users.check_an_admin_can_log_in(*takes_certificates) } else { Ok(()) }
                 })?);
                 Ok(Response::Done)
             }
@@ -514,15 +519,15 @@ impl Mvcc {
                 self.keyspace.compact(self.revision().min(*revision).saturating_add(1));
                 self.keyspace.sweep(RECORDS_PER_SWEEP);
             }
-            Maintenance::Forget(serial) => self.remembered.forget_up_to(*serial),
+            Maintenance::Forget(serial) => self.remembered.forget_requests_up_to_serial(*serial),
             Maintenance::FirstToken(token) if self.users.has_applied_token(token) => {}
             Maintenance::FirstToken(token) => {
-                self.set_users(self.users.with_change(|users| users.add_first_token(token))?)
+                self.set_users(self.users.next_version_with_change(|users| users.add_first_token(token))?)
             }
             Maintenance::Ages(_) | Maintenance::Declare(..) | Maintenance::Label(_) if self.head.level < LEVEL_3 => {
                 return Err(Error::LevelTooLow);
             }
-            Maintenance::Declare(node, declaration) => self.record_declaration(*node, *declaration),
+            Maintenance::Declare(node, declaration) => self.record_declared_node_limits(*node, *declaration),
             Maintenance::Label(labels) => self.set_labels(labels),
             Maintenance::Ages(ages) => self.store_age_report(ages),
         }

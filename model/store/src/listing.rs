@@ -91,8 +91,8 @@ impl Listing {
 }
 
 impl PendingScan {
-    /// Returns the next page of at most `records_max` records, and whether it is the last page.
-    fn next_page(&mut self, visits: usize, records_max: usize) -> Option<(Vec<Record>, bool)> {
+    /// Returns the next page of at most `result_records_max` records, and whether it is the last page.
+    fn next_page(&mut self, visits: usize, result_records_max: usize) -> Option<(Vec<Record>, bool)> {
         let keys = self.range.keys.clone();
         let visited = Cell::new(0);
         let mut page = Vec::new();
@@ -104,7 +104,9 @@ impl PendingScan {
             if record.exists() && self.range.passes_filters(&record) {
                 page.push(if self.range.keys_only { Record { value: Default::default(), ..record } } else { record });
             }
-            let Some(next) = found.next().filter(|_| page.len() < records_max) else { return Some((page, true)) };
+            let Some(next) = found.next().filter(|_| page.len() < result_records_max) else {
+                return Some((page, true));
+            };
             if visited.get() >= visits {
                 self.range.keys.key = next.key;
                 return Some((page, false));
@@ -163,7 +165,7 @@ impl ListingBuilder<'_> {
             revision => self.store.check_revision(revision).map(|()| Position::last_of(revision))?,
         };
         let keyspace = &self.store.keyspace;
-        let limit = range.records_max();
+        let limit = range.result_records_max();
         let count = keyspace.count(&range.keys, until);
         let found = match (range.count_only, range.has_filter()) {
             (true, _) => 0,

@@ -159,7 +159,7 @@ impl Users {
 
     /// Whether `caller` is a user of etcd's API who has no permissions apart from its roles.
     fn has_only_roles(&self, caller: &Caller) -> bool {
-        self.role_holder_of(caller).and(self.user_of(caller)).is_some_and(|user| user.permissions.is_empty())
+        self.role_holder_for_caller(caller).and(self.user_of(caller)).is_some_and(|user| user.permissions.is_empty())
     }
 
     /// Fails unless `caller` may ask `paxos-etcd` for a hash of the data. Any user may ask, with
@@ -190,7 +190,7 @@ impl Mvcc {
         }
         let (name, permissions) = self.users.identify(caller)?;
         let keys = self.keyspace.keys_attached_to_lease(id);
-        let spans = match self.users.role_holder_of(caller) {
+        let spans = match self.users.role_holder_for_caller(caller) {
             Some(holder) if holder.has_role(ROOT) => return Ok(()),
             Some(holder) => self.users.roles.spans(holder, access, &KeyRange::all()),
             None => Vec::new(),
@@ -230,7 +230,8 @@ impl Mvcc {
     /// user with roles, this method therefore adds the missing requirements.
     pub(super) fn required_for_request(&self, caller: &Caller, request: &Request) -> Vec<Required> {
         let mut required = request.required();
-        let Some(user) = self.users.role_holder_of(caller).and_then(|holder| self.users.user_named(&holder.name))
+        let Some(user) =
+            self.users.role_holder_for_caller(caller).and_then(|holder| self.users.find_user_by_name(&holder.name))
         else {
             return required;
         };

@@ -17,11 +17,11 @@ use std::sync::Arc;
 /// The maximum encoding overhead of a request (bytes other than keys and values) that is not
 /// counted towards its size limit. This margin ensures that a request which etcd accepts under the
 /// same limit is accepted here, too.
-pub const FRAMING_BYTES_MAX: usize = 256 << 10;
+pub const REQUEST_OVERHEAD_BYTES_MAX: usize = 256 << 10;
 /// The maximum number of nodes whose memory quota and request size limit ([`Declaration`]) the
 /// store remembers. If there are more, it forgets the node with the lowest number, which is the
 /// oldest.
-const DECLARATIONS_MAX: usize = 1024;
+const NODES_WITH_DECLARED_LIMITS_MAX: usize = 1024;
 
 /// How large a request may be: etcd's `--max-txn-ops` and `--max-request-bytes`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -123,12 +123,12 @@ impl Mvcc {
             .unwrap_or_default()
     }
 
-    pub(super) fn record_declaration(&mut self, node: u64, declaration: Declaration) {
+    pub(super) fn record_declared_node_limits(&mut self, node: u64, declaration: Declaration) {
         let declared = &mut Arc::make_mut(&mut self.quotas).declared;
         declared.retain(|(declarer, _)| *declarer != node);
         declared.push((node, declaration));
         declared.sort_unstable();
-        if declared.len() > DECLARATIONS_MAX {
+        if declared.len() > NODES_WITH_DECLARED_LIMITS_MAX {
             declared.remove(0);
         }
     }
@@ -140,7 +140,7 @@ impl Mvcc {
     }
 
     /// Returns the memory quota of `node`, or `u64::MAX` if it has declared none.
-    fn memory_quota_of(&self, node: u64) -> u64 {
+    fn declared_memory_quota(&self, node: u64) -> u64 {
         self.declaration(node).memory_bytes.unwrap_or(u64::MAX)
     }
 
@@ -148,8 +148,9 @@ impl Mvcc {
     /// For three voters with 1, 2 and 4 GiB, it is 2 GiB. Returns `None` if there is no limit.
     #[doc(hidden)]
     pub fn memory_quota(state: &Executor<Mvcc>) -> Option<u64> {
-        let mut quotas =
-            smallvec::SmallVec::<[u64; 9]>::from_iter(voters(state).map(|node| state.machine.memory_quota_of(node)));
+        let mut quotas = smallvec::SmallVec::<[u64; 9]>::from_iter(
+            voters(state).map(|node| state.machine.declared_memory_quota(node)),
+        );
         quotas.sort_unstable();
         StorePoint::QuotaOfQuorum.hit_if(quotas.first() != quotas.last());
         quotas.get(state.settings.as_ref()?.latest().may_fail()).copied().filter(|quota| *quota < u64::MAX)
@@ -160,7 +161,7 @@ impl Mvcc {
     /// further.
     #[doc(hidden)]
     pub fn data_has_outgrown_node(state: &Executor<Mvcc>, node: u64) -> bool {
-        let node_quota = state.machine.memory_quota_of(node);
+        let node_quota = state.machine.declared_memory_quota(node);
         StorePoint::MemberFilled.hit_if(state.machine.footprint().data >= node_quota / 2);
         state.machine.footprint().fills_quota(node_quota)
             && Mvcc::memory_quota(state).is_none_or(|quota| node_quota < quota)
@@ -171,9 +172,9 @@ impl Mvcc {
     /// If the cluster has a memory quota, the learner must first have announced its own quota in
     /// the log. That is not required in a cluster that was upgraded from feature level 2.
     #[doc(hidden)]
-    pub fn may_promote(state: &Executor<Mvcc>, learner: u64) -> bool {
+    pub fn has_memory_to_become_voter(state: &Executor<Mvcc>, learner: u64) -> bool {
         let will_declare = !state.machine.is_upgraded() && Mvcc::memory_quota(state).is_some();
-        let is_unknown = will_declare && state.machine.memory_quota_of(learner) == u64::MAX;
+        let is_unknown = will_declare && state.machine.declared_memory_quota(learner) == u64::MAX;
         StorePoint::LearnerUndeclared.hit_if(is_unknown);
         !is_unknown && !Mvcc::data_has_outgrown_node(state, learner)
     }
@@ -183,19 +184,19 @@ impl Mvcc {
     #[doc(hidden)]
     pub fn voters_with_more_memory(state: &Executor<Mvcc>, leader: u64, quota: u64) -> Vec<u64> {
         StorePoint::LargerVotersSought.hit();
-        voters(state).filter(|node| *node != leader && state.machine.memory_quota_of(*node) > quota).collect()
+        voters(state).filter(|node| *node != leader && state.machine.declared_memory_quota(*node) > quota).collect()
     }
 
     /// Returns the value of [`Mvcc::data_bytes`] at which the cluster's memory quota is full, and
     /// writes that add data are refused.
     #[doc(hidden)]
-    pub fn data_bytes_max(state: &Executor<Mvcc>) -> Option<u64> {
+    pub fn data_bytes_at_full_quota(state: &Executor<Mvcc>) -> Option<u64> {
         Mvcc::memory_quota(state).map(|quota| state.machine.footprint().data_memory_max(quota))
     }
 
     /// Whether the cluster's memory quota is full, so that writes that add data must be refused.
     #[doc(hidden)]
     pub fn lacks_memory(state: &Executor<Mvcc>) -> bool {
-        Mvcc::data_bytes_max(state).is_some_and(|limit| state.machine.data_bytes() >= limit)
+        Mvcc::data_bytes_at_full_quota(state).is_some_and(|limit| state.machine.data_bytes() >= limit)
     }
 }

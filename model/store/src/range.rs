@@ -93,7 +93,7 @@ impl Range {
 
     /// Returns the maximum number of records in the result, or `usize::MAX` if there is no limit.
     #[doc(hidden)]
-    pub fn records_max(&self) -> usize {
+    pub fn result_records_max(&self) -> usize {
         usize::try_from(self.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX)
     }
 
@@ -135,7 +135,7 @@ impl Range {
         found: impl Iterator<Item = Result<Record, Error>>,
         known_count: Option<usize>,
     ) -> Result<RangeResponse, Error> {
-        let limit = self.records_max();
+        let limit = self.result_records_max();
         let wanted = if self.needs_only_first_keys() { limit.saturating_add(1) } else { usize::MAX };
         let mut records = Vec::new();
         let mut count = 0;

@@ -8,7 +8,7 @@ use super::idempotency::IdempotencyKey;
 use super::lease::Lease;
 use super::limits::LEASE_BATCH_MAX;
 use super::permission::{Caller, Permission, Required};
-use super::quotas::{FRAMING_BYTES_MAX, RequestLimits};
+use super::quotas::{REQUEST_OVERHEAD_BYTES_MAX, RequestLimits};
 use super::range::{Range, RangeResponse};
 use super::record::{KeyRange, LeaseId, Record, Revision};
 use super::restore::Restore;
@@ -273,9 +273,9 @@ impl Request {
                 permissions.iter().try_for_each(Permission::validate)?;
             }
             // A request may exceed the size limit by its encoding overhead, up to
-            // `FRAMING_BYTES_MAX`. Always allow a restore that full amount, so that any value that
+            // `REQUEST_OVERHEAD_BYTES_MAX`. Always allow a restore that full amount, so that any value that
             // a put could write can also be restored.
-            Request::Restore(part) => framing = part.validate().map(|()| FRAMING_BYTES_MAX)?,
+            Request::Restore(part) => framing = part.validate().map(|()| REQUEST_OVERHEAD_BYTES_MAX)?,
             _ => {}
         }
         // For restored records, exclude the revisions and other metadata of one record from the
@@ -331,7 +331,7 @@ impl Request {
 /// Fails if a request of `size` bytes is too large. `framing` is the part of that size which is
 /// neither keys nor values.
 fn check_size(size: usize, framing: usize, limits: Option<RequestLimits>) -> Result<(), Error> {
-    let free = limits.map_or(0, |_| framing.min(FRAMING_BYTES_MAX));
+    let free = limits.map_or(0, |_| framing.min(REQUEST_OVERHEAD_BYTES_MAX));
     if size > limits.unwrap_or_default().bytes + free { Err(Error::RequestTooLarge) } else { Ok(()) }
 }
 

@@ -361,12 +361,14 @@ impl Mvcc {
             }
             Restore::Users { accounts, enforced, secret } => {
                 if !accounts.is_empty() {
-                    self.set_users(self.users.with_change(|users| users.restore(accounts, *enforced, secret))?);
+                    self.set_users(
+                        self.users.next_version_with_change(|users| users.restore(accounts, *enforced, secret))?,
+                    );
                 }
                 self.end_restore();
             }
             Restore::Roles { accounts, enforced, secret, roles } => {
-                self.set_users(self.users.with_change(|users| {
+                self.set_users(self.users.next_version_with_change(|users| {
                     users.restore_roles(accounts, roles).and_then(|()| users.restore(accounts, *enforced, secret))
                 })?);
                 self.end_restore();

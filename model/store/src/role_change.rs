@@ -108,7 +108,7 @@ impl Users {
     /// Returns the entry that holds the roles and the password of the user `name`, and creates the
     /// entry if the user has none. Fails if there is no such user.
     fn role_holder_mut(&mut self, name: &Arc<str>) -> Result<&mut RoleHolder, Error> {
-        self.user_named(name).ok_or(Error::NoSuchUser)?;
+        self.find_user_by_name(name).ok_or(Error::NoSuchUser)?;
         let holders = &mut Arc::make_mut(&mut self.roles).holders;
         let at = holders.binary_search_by(|holder| holder.name.cmp(name)).unwrap_or_else(|at| {
             holders.insert(at, RoleHolder { name: name.clone(), ..RoleHolder::default() });
@@ -118,7 +118,7 @@ impl Users {
     }
 
     fn set_password(&mut self, name: &Arc<str>, password: Option<&PasswordHash>) -> Result<(), Error> {
-        let serial = self.next_serial();
+        let serial = self.allocate_serial_number();
         let holder = self.role_holder_mut(name)?;
         holder.password = password.filter(|_| !holder.has_no_password).cloned();
         holder.serial = serial;
@@ -128,7 +128,7 @@ impl Users {
     fn add_user_with_role_entry(&mut self, account: Account, has_no_password: bool) -> Result<(), Error> {
         let name = account.name.clone();
         check_name(&name, RoleError::EmptyUser)?;
-        refuse_if(self.user_named(&name).is_some(), RoleError::UserExists)?;
+        refuse_if(self.find_user_by_name(&name).is_some(), RoleError::UserExists)?;
         self.insert(account)?;
         self.role_holder_mut(&name).map(|holder| holder.has_no_password = has_no_password)
     }
@@ -193,13 +193,13 @@ impl Users {
             }
             RoleChange::Enforce(enforced) => {
                 if *enforced && !self.are_enforced() {
-                    refuse_if(self.user_named(ROOT).is_none(), RoleError::NoRootUser)?;
+                    refuse_if(self.find_user_by_name(ROOT).is_none(), RoleError::NoRootUser)?;
                     refuse_if(!self.roles.holder(ROOT).is_some_and(|root| root.has_role(ROOT)), RoleError::NoRootRole)?;
                 }
                 // Turning enforcement off gives each password a new serial number, which
                 // invalidates all login tokens.
                 for at in (0..self.roles.holders.len()).filter(|_| !enforced) {
-                    Arc::make_mut(&mut self.roles).holders[at].serial = self.next_serial();
+                    Arc::make_mut(&mut self.roles).holders[at].serial = self.allocate_serial_number();
                 }
                 self.enforced = *enforced;
             }
@@ -220,7 +220,8 @@ impl Users {
             }
         }
         for account in accounts {
-            let Some(holder) = restored.holder(&account.name).filter(|holder| self.user_named(&holder.name).is_none())
+            let Some(holder) =
+                restored.holder(&account.name).filter(|holder| self.find_user_by_name(&holder.name).is_none())
             else {
                 continue;
             };
@@ -238,14 +239,14 @@ impl Users {
         if self.user_of(caller).is_none_or(|user| *user.name != *name) {
             self.authorize(caller, &Required::Admin)?;
         }
-        self.user_named(name).ok_or(Error::NoSuchUser)?;
+        self.find_user_by_name(name).ok_or(Error::NoSuchUser)?;
         Ok(self.roles.holder(name).map_or(&[], |holder| &holder.roles))
     }
 
     /// Returns the permissions of the role `name`. The caller must have that role or be an
     /// administrator.
     pub fn grants_of(&self, caller: &Caller, name: &str) -> Result<&[Grant], Error> {
-        if !self.role_holder_of(caller).is_some_and(|holder| holder.has_role(name)) {
+        if !self.role_holder_for_caller(caller).is_some_and(|holder| holder.has_role(name)) {
             self.authorize(caller, &Required::Admin)?;
         }
         self.roles.role(name).map(|role| &role.grants[..]).ok_or(Error::Roles(RoleError::NoSuchRole))

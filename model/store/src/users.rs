@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The maximum length of a user name, a token hash or the cluster's secret, in bytes.
-const NAME_BYTES_MAX: usize = 64;
+const NAME_OR_SECRET_BYTES_MAX: usize = 64;
 /// The maximum number of tokens per user. A user has two during a rotation.
 const TOKENS_PER_USER_MAX: usize = 2;
 /// The maximum number of nodes for which the store remembers the last administrator token created
@@ -139,13 +139,14 @@ impl Account {
     }
 
     fn has_valid_name(&self) -> bool {
-        (1..=NAME_BYTES_MAX).contains(&self.name.len()) && !self.name.chars().any(|c| c.is_control() || c == '/')
+        (1..=NAME_OR_SECRET_BYTES_MAX).contains(&self.name.len())
+            && !self.name.chars().any(|c| c.is_control() || c == '/')
     }
 
     fn is_within_limits(&self) -> bool {
         self.permissions.len() <= PERMISSIONS_MAX
             && self.tokens.len() <= TOKENS_PER_USER_MAX
-            && self.tokens.iter().all(|hash| hash.len() <= NAME_BYTES_MAX)
+            && self.tokens.iter().all(|hash| hash.len() <= NAME_OR_SECRET_BYTES_MAX)
     }
 }
 
@@ -186,7 +187,7 @@ impl Users {
         self.roles
             .holder(name)
             .filter(|holder| holder.serial == *serial && holder.password.is_some())
-            .and(self.user_named(name))
+            .and(self.find_user_by_name(name))
     }
 
     /// Returns the roles, and the users who have roles or passwords.
@@ -199,7 +200,7 @@ impl Users {
         Users { roles, ..self }
     }
 
-    pub(super) fn role_holder_of(&self, caller: &Caller) -> Option<&RoleHolder> {
+    pub(super) fn role_holder_for_caller(&self, caller: &Caller) -> Option<&RoleHolder> {
         self.user_of(caller).and_then(|user| self.roles.holder(&user.name))
     }
 
@@ -215,7 +216,7 @@ impl Users {
         find_user(&self.former, caller)
     }
 
-    pub(super) fn user_named(&self, name: &str) -> Option<&User> {
+    pub(super) fn find_user_by_name(&self, name: &str) -> Option<&User> {
         self.users.binary_search_by(|user| (*user.name).cmp(name)).ok().map(|at| &self.users[at])
     }
 
@@ -228,7 +229,10 @@ impl Users {
 
     /// Returns the next version of the table, with `change` applied. Fails if the result exceeds a
     /// limit.
-    pub(super) fn with_change(&self, change: impl FnOnce(&mut Users) -> Result<(), Error>) -> Result<Users, Error> {
+    pub(super) fn next_version_with_change(
+        &self,
+        change: impl FnOnce(&mut Users) -> Result<(), Error>,
+    ) -> Result<Users, Error> {
         let mut next = Users { version: self.version.saturating_add(1), ..self.clone() };
         change(&mut next)?;
         let bytes = next.users.iter().map(|user| user.size()).sum::<usize>() + next.roles.size();
@@ -236,7 +240,7 @@ impl Users {
         // them.
         if next.users.len() > USERS_MAX + next.roles.holders.len()
             || bytes > USERS_BYTES_MAX
-            || next.secret.len() > NAME_BYTES_MAX
+            || next.secret.len() > NAME_OR_SECRET_BYTES_MAX
         {
             return Err(Error::InvalidUser);
         }
@@ -247,13 +251,13 @@ impl Users {
         if account.has_valid_name() { self.insert(account) } else { Err(Error::InvalidUser) }
     }
 
-    pub(super) fn next_serial(&mut self) -> u64 {
+    pub(super) fn allocate_serial_number(&mut self) -> u64 {
         self.last_serial = self.last_serial.saturating_add(1);
         self.last_serial
     }
 
     pub(super) fn remove(&mut self, name: &str) -> Result<(), Error> {
-        self.user_named(name).ok_or(Error::NoSuchUser)?;
+        self.find_user_by_name(name).ok_or(Error::NoSuchUser)?;
         self.users.retain(|user| *user.name != *name);
         Arc::make_mut(&mut self.roles).holders.retain(|holder| *holder.name != *name);
         Ok(())
@@ -268,7 +272,7 @@ impl Users {
         match self.users.binary_search_by(|user| user.name.cmp(&account.name)) {
             Ok(index) => self.users[index].account = account,
             Err(index) => {
-                let serial = self.next_serial();
+                let serial = self.allocate_serial_number();
                 let owner = format!("{}/{serial}", account.name).into();
                 self.users.insert(index, User { account, serial, owner });
             }
@@ -277,7 +281,7 @@ impl Users {
     }
 
     /// Fails unless at least one administrator can authenticate.
-    pub(super) fn check_administrator(&self, takes_certificates: bool) -> Result<(), Error> {
+    pub(super) fn check_an_admin_can_log_in(&self, takes_certificates: bool) -> Result<(), Error> {
         let has_password = |user: &User| self.roles.holder(&user.name).is_some_and(|holder| holder.password.is_some());
         let can_authenticate = |user: &User| takes_certificates || !user.tokens.is_empty() || has_password(user);
         let has_administrator =
@@ -288,7 +292,7 @@ impl Users {
     pub(super) fn apply_change(&mut self, change: &UserChange, takes_certificates: bool) -> Result<(), Error> {
         match change {
             UserChange::Set { name, permissions, token } => {
-                let before = self.user_named(name);
+                let before = self.find_user_by_name(name);
                 let kept = before.map(|user| user.permissions.clone());
                 let permissions = permissions.clone().or(kept).ok_or(Error::NoSuchUser)?;
                 let old = before.map_or(&[][..], |user| &user.tokens);
@@ -310,7 +314,7 @@ impl Users {
             }
             UserChange::Enforce(enforced) => self.enforced = *enforced,
         }
-        self.check_administrator(takes_certificates)
+        self.check_an_admin_can_log_in(takes_certificates)
     }
 
     /// Whether `token`, an administrator token created with `node token`, has already been added to
@@ -320,13 +324,14 @@ impl Users {
     }
 
     pub(super) fn add_first_token(&mut self, token: &FirstToken) -> Result<(), Error> {
-        if token.number.len() > NAME_BYTES_MAX {
+        if token.number.len() > NAME_OR_SECRET_BYTES_MAX {
             return Err(Error::InvalidUser);
         }
         self.first_tokens.retain(|(node, _)| *node != token.node);
         self.first_tokens.drain(..(self.first_tokens.len() + 1).saturating_sub(REMEMBERED_ADMIN_TOKENS_MAX));
         self.first_tokens.push((token.node, token.number.clone()));
-        let mut permissions = self.user_named(&token.name).map_or_else(Vec::new, |user| user.permissions.clone());
+        let mut permissions =
+            self.find_user_by_name(&token.name).map_or_else(Vec::new, |user| user.permissions.clone());
         if !permissions.contains(&Permission::Admin) {
             permissions.push(Permission::Admin);
         }
@@ -338,7 +343,7 @@ impl Users {
     /// Restores users from a backup: adds each of `accounts`, unless a user with that name exists.
     pub(super) fn restore(&mut self, accounts: &[Account], enforced: bool, secret: &Arc<str>) -> Result<(), Error> {
         for account in accounts {
-            if self.user_named(&account.name).is_none() {
+            if self.find_user_by_name(&account.name).is_none() {
                 self.insert_if_name_valid(account.clone())?;
             }
         }
@@ -346,7 +351,7 @@ impl Users {
         self.enforced |= enforced;
         // etcd allows users to be set up before any of them is an administrator.
         let needs_no_administrator = !self.enforced && (self.users.is_empty() || *self.roles != Roles::default());
-        if needs_no_administrator { Ok(()) } else { self.check_administrator(true) }
+        if needs_no_administrator { Ok(()) } else { self.check_an_admin_can_log_in(true) }
     }
 
     pub(super) fn set_secret_if_empty(&mut self, secret: &Arc<str>) {

@@ -12,7 +12,7 @@ use super::record::{KeyRange, Position, Record, Revision};
 
 /// The number of bytes by which each examined record reduces the `budget` of [`Mvcc::poll`],
 /// whether or not the record yields an event.
-const BUDGET_BYTES_PER_VISIT: usize = 16;
+const POLL_COST_BYTES_PER_RECORD: usize = 16;
 
 /// The position of a watch in the history.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -66,13 +66,13 @@ impl Mvcc {
     /// keys in this state. Once the batch has reached `budget` bytes, it ends after the revision
     /// that is being read, so no revision is split.
     pub fn poll(&self, caller: &Caller, cursor: &Cursor, budget: usize) -> Result<Batch, Error> {
-        self.poll_page(caller, cursor, budget, usize::MAX)
+        self.poll_with_event_limit(caller, cursor, budget, usize::MAX)
     }
 
     /// Like [`Mvcc::poll`], but stops after `events_max` events, even within a revision.
     /// [`Batch::rest`] then says where to continue.
     #[doc(hidden)]
-    pub fn poll_page(
+    pub fn poll_with_event_limit(
         &self,
         caller: &Caller,
         cursor: &Cursor,
@@ -109,7 +109,7 @@ impl Mvcc {
                 break;
             }
             last = Some(position.revision);
-            bytes += BUDGET_BYTES_PER_VISIT;
+            bytes += POLL_COST_BYTES_PER_RECORD;
             if let Some(event) = self.event_for_record(cursor, *position, &version.record) {
                 bytes += event.record.size() + event.previous.as_ref().map_or(0, Record::size);
                 events.push(event);

@@ -2,7 +2,7 @@
 //! admission, and the events that end it early.
 
 use super::METRICS_KIND_LABEL;
-use super::inbox::{CALL_WAIT_TIME_MAX, RequestReceiver, RequestSource};
+use super::inbox::{RequestReceiver, RequestSource, UNARY_CALL_QUEUE_WAIT_MAX};
 use super::messages::Header;
 use super::methods::{Admission, Method, ResponseShape};
 use super::metrics::RpcMetrics;
@@ -169,7 +169,7 @@ impl Call {
         let waiter = match context.waiter {
             Waiter::ExtendableDeadline => Waiter::Sliding(SlidingDeadline {
                 timeout: context.deadline - now,
-                limit: cap_at_client_deadline(context.deadline.max(now + CALL_WAIT_TIME_MAX)).into_std(),
+                limit: cap_at_client_deadline(context.deadline.max(now + UNARY_CALL_QUEUE_WAIT_MAX)).into_std(),
                 waited: Duration::from_millis(self.deadline_inputs.waited_ms.load(Relaxed)),
             }),
             // The operator has configured a fixed timeout.
@@ -341,7 +341,7 @@ impl Call {
             Admission::Admin | Admission::Unqueued => None,
             Admission::Write => {
                 inbox
-                    .wait_in_queue(
+                    .wait_for_permit_as_queued_write(
                         RequestReceiver::next_grpc_message_length,
                         self.share.acquire_call_permit(true, self.service.writes_in_flight_max()),
                     )

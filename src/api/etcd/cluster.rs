@@ -39,14 +39,14 @@ fn to_node_id(id: u64) -> Id {
     Id::from(id.wrapping_sub(member_id(0)) as usize)
 }
 
-fn to_member(call: &Call, ListedMember { node, member_state, addresses, store, labels }: ListedMember) -> Member {
+fn to_etcd_member(call: &Call, ListedMember { node, member_state, addresses, store, labels }: ListedMember) -> Member {
     let url = |is_https, address: &str| format!("{}://{address}", if is_https { "https" } else { "http" });
     let list = |urls: Arc<str>| Vec::from_iter(urls.split(',').map(str::to_owned));
     let crate::service::MemberLabels { name, peer_urls, client_urls } = labels;
     let is_learner = member_state != MemberState::Voter;
     // `kv member set-address` changes the address but not the stored peer URLs, which may therefore
     // be outdated.
-    let is_current = |urls: &Vec<String>| match peer_address(urls) {
+    let is_current = |urls: &Vec<String>| match first_peer_url_address(urls) {
         Ok(address) => address == addresses.rpc || addresses.rpc.is_empty(),
         // The stored URL has no `host:port`, so it names a Unix socket. It is still current if the
         // member has no TCP address: the address is empty or has port 0.
@@ -67,7 +67,7 @@ fn to_member(call: &Call, ListedMember { node, member_state, addresses, store, l
 }
 
 fn list_response(call: &Call, members: Vec<ListedMember>) -> MemberListResponse {
-    let members = members.into_iter().map(|member| to_member(call, member)).collect();
+    let members = members.into_iter().map(|member| to_etcd_member(call, member)).collect();
     MemberListResponse { header: call.header(0), members }
 }
 
@@ -79,7 +79,7 @@ async fn membership_change_response(call: &Call) -> MemberListResponse {
 }
 
 /// Validates a member's peer URLs, and returns the `host:port` of the first one, which peers dial.
-fn peer_address(urls: &[String]) -> Result<String, Status> {
+fn first_peer_url_address(urls: &[String]) -> Result<String, Status> {
     let address = |url: &String| {
         let (scheme, address) = url.split_once("://")?;
         let is_http = scheme.eq_ignore_ascii_case("http") || scheme.eq_ignore_ascii_case("https");
@@ -105,7 +105,7 @@ pub(super) async fn list(call: &Call, request: MemberListRequest) -> Result<Memb
 }
 
 pub(super) async fn add(call: &Call, request: MemberAddRequest) -> Result<MemberAddResponse, Status> {
-    let rpc = peer_address(&request.peer_urls)?;
+    let rpc = first_peer_url_address(&request.peer_urls)?;
     let new =
         NewMember { rpc: rpc.clone(), http: None, role: request.is_learner.then_some(Role::Learner), replaces: None };
     let mut prepared =
@@ -131,7 +131,7 @@ pub(super) async fn remove(call: &Call, request: MemberRequest) -> Result<Member
 }
 
 pub(super) async fn update(call: &Call, request: MemberRequest) -> Result<MemberListResponse, Status> {
-    let rpc = peer_address(&request.peer_urls)?;
+    let rpc = first_peer_url_address(&request.peer_urls)?;
     let desired = Desired::At { node: to_node_id(request.id), rpc: Some(rpc.clone()), http: None };
     // With etcd, operators change a member's address first, and only then restart the member at the
     // new address. So when imitating etcd, skip the check that the member answers there.

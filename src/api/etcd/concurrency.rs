@@ -204,7 +204,7 @@ pub(super) async fn leader(call: &Call, request: LeaderRequest) -> Result<Leader
 /// Implements etcd's `Observe` call: sends a message each time the election gets a new leader, or
 /// the leader changes its value with `Proclaim`.
 pub(super) async fn observe(call: &Call, inbox: &mut RequestReceiver, outbox: &Outbox) -> Result<(), Status> {
-    let LeaderRequest { name } = inbox.receive_single().await?;
+    let LeaderRequest { name } = inbox.receive_single_request().await?;
     let mut last_sent = None;
     loop {
         // If the observer fell so far behind that its next events were compacted, start again from

@@ -12,12 +12,12 @@ use super::methods::{self, ResponseShape};
 use super::outbox::{Outbox, ResponseSink};
 use super::paced_socket::PacedSocket;
 use super::request_body::RequestBody;
-use super::response_stream::{ResponseStream, SendBudget};
+use super::response_stream::{ResponseStream, SendBufferBudget};
 use super::status::{Code, STREAM_OVERLOADED, Status, TOO_MANY_REQUESTS};
 use super::windows::ReceiveWindows;
 use crate::api::http::{HEAD_BYTES_MAX, HttpResponse};
 use crate::api::listener::{ConnectionActivity, stopped};
-use crate::api::shares::Reservation;
+use crate::api::shares::MemoryReservation;
 use crate::service::Service;
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -81,7 +81,7 @@ pub(in crate::api) async fn serve(
     }
     let mut stop = service.stop().clone();
     let socket = PacedSocket::new(AuthorityRewriter::new(stream));
-    let send_budget = Arc::new(SendBudget::new(client.share.pools));
+    let send_budget = Arc::new(SendBufferBudget::new(client.share.pools));
     let mut windows = ReceiveWindows::new(service.memory());
     let handshake = Builder::new()
         .max_header_list_size(HEAD_BYTES_MAX as u32)
@@ -205,7 +205,7 @@ async fn serve_stream(
             Ok(admitted) => admitted,
             Err(error) => {
                 if error == TOO_MANY_REQUESTS {
-                    service.write_queues().note_refusal();
+                    service.write_queues().count_refused_write();
                 }
                 outbox.finish(Err(error)).await;
                 return false;
@@ -222,7 +222,7 @@ async fn serve_stream(
 /// which means to [`serve_stream`] that the client need not reconnect.
 async fn serve_plain_http(
     route: &PlainHttpHandler<'_>,
-    reservation: Reservation,
+    reservation: MemoryReservation,
     request: Request<RecvStream>,
     mut stream: ResponseStream,
 ) -> bool {

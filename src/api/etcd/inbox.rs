@@ -33,7 +33,7 @@ const AUTHORIZED_UPLOAD_GRACE_PERIOD: Duration = Duration::from_secs(10);
 const ETCD_UPLOAD_TIMEOUT_FACTOR: usize = 4;
 /// The longest time that a unary call may wait in a queue before it runs. Once it runs, it may wait
 /// as long again for the cluster's answer.
-pub(super) const CALL_WAIT_TIME_MAX: Duration = Duration::from_secs(120);
+pub(super) const UNARY_CALL_QUEUE_WAIT_MAX: Duration = Duration::from_secs(120);
 const RECEIVE_TIMED_OUT: Status =
     Code::Unavailable.with_text("the request did not arrive in time, and was not carried out");
 static RECEIVED_BYTES_COUNTER: LazyLock<Counter> =
@@ -74,7 +74,7 @@ fn unreadable_request_error(why: String) -> Status {
     Code::InvalidArgument.with_message(format!("the request cannot be read: {why}"))
 }
 
-fn check_length(length: usize, max: usize) -> Result<usize, Status> {
+fn check_message_length(length: usize, max: usize) -> Result<usize, Status> {
     if length <= max {
         return Ok(length);
     }
@@ -170,7 +170,7 @@ impl RequestReceiver {
     /// Waits for `permit`. While the request waits, it is included in the node's statistics of
     /// queued writes, with the size that `bytes` returns. Fails if the deadline passes or the node
     /// loses its leader.
-    pub(super) async fn wait_in_queue<T>(
+    pub(super) async fn wait_for_permit_as_queued_write<T>(
         &mut self,
         bytes: impl FnOnce(&RequestReceiver) -> usize,
         permit: impl Future<Output = T>,
@@ -182,10 +182,10 @@ impl RequestReceiver {
             let queued = inbox.service.write_queues().enter(bytes(inbox));
             async move {
                 let _queued = queued;
-                let latest = now + CALL_WAIT_TIME_MAX;
+                let latest = now + UNARY_CALL_QUEUE_WAIT_MAX;
                 let deadline = inbox.deadline.map_or(latest, |own| own.min(latest));
                 let _ = timeout_at(deadline, inbox.service.leader.wait_until_leader_lost()).await;
-                inbox.service.write_queues().note_refusal();
+                inbox.service.write_queues().count_refused_write();
             }
         };
         let permit = run_unless_interrupted(end, permit).await.ok_or(TOO_MANY_REQUESTS);
@@ -199,7 +199,7 @@ impl RequestReceiver {
             Instant::now() + if stalls.is_authorized() { AUTHORIZED_UPLOAD_GRACE_PERIOD } else { Duration::ZERO };
         run_unless_interrupted(
             || stalls.until_call_evicted(since),
-            self.wait_in_queue(|_| bytes, stalls.share.reserve_upload(bytes)),
+            self.wait_for_permit_as_queued_write(|_| bytes, stalls.share.reserve_upload(bytes)),
         )
         .await
         .ok_or(TOO_MANY_REQUESTS)?
@@ -214,7 +214,7 @@ impl RequestReceiver {
     /// Returns the next message, or `None` at the end of the stream. This method is cancel safe.
     pub(super) async fn receive<M: Message>(&mut self) -> Result<Option<M>, Status> {
         loop {
-            let needed = self.bytes_needed()?;
+            let needed = self.next_message_memory_bytes()?;
             if needed <= SMALL_REQUEST_BYTES_MAX {
                 self.upload = None;
             } else if self.upload.as_ref().is_none_or(|upload| upload.bytes < needed) {
@@ -283,7 +283,7 @@ impl RequestReceiver {
 
     /// Returns the number of bytes of memory that the next message needs, judging by what has
     /// arrived so far. Fails if a gRPC message is too large, or uses an unsupported compression.
-    fn bytes_needed(&self) -> Result<usize, Status> {
+    fn next_message_memory_bytes(&self) -> Result<usize, Status> {
         match (&self.source, self.parse_grpc_prefix()) {
             (RequestSource::Gateway(..), _) if self.buffer.len() <= SMALL_REQUEST_BYTES_MAX => Ok(0),
             (RequestSource::Gateway(body, _), _) => {
@@ -296,7 +296,7 @@ impl RequestReceiver {
             }
             (RequestSource::Grpc { .. }, Some((is_compressed, length))) => {
                 let whole = self.buffer[GRPC_PREFIX_BYTES..].get(..length).filter(|_| is_compressed);
-                check_length(length.max(whole.map_or(0, gzip_uncompressed_length)), self.message_bytes_max())
+                check_message_length(length.max(whole.map_or(0, gzip_uncompressed_length)), self.message_bytes_max())
             }
         }
     }
@@ -329,11 +329,11 @@ impl RequestReceiver {
                 // scanner starts on an object.
                 self.buffer.advance(self.buffer.len() - self.buffer.trim_ascii_start().len());
                 let length = scanner.scan_object_length(&self.buffer, fields).map_err(unreadable_request_error)?;
-                check_length(length.unwrap_or(self.buffer.len()), 2 * max)?;
+                check_message_length(length.unwrap_or(self.buffer.len()), 2 * max)?;
                 let Some(length) = length else { return Ok(None) };
                 let message: M =
                     encoding::from_json(&self.buffer.split_to(length)).map_err(unreadable_request_error)?;
-                check_length(message.encoded_len(), max).map(|_| Some(message))
+                check_message_length(message.encoded_len(), max).map(|_| Some(message))
             }
         }
     }
@@ -341,7 +341,7 @@ impl RequestReceiver {
     /// Receives the request of a call that takes exactly one request message. At the JSON gateway,
     /// an empty body counts as the default request, and anything after the first request is
     /// ignored.
-    pub(super) async fn receive_single<M: Message>(&mut self) -> Result<M, Status> {
+    pub(super) async fn receive_single_request<M: Message>(&mut self) -> Result<M, Status> {
         let message = self.receive().await?;
         if let RequestSource::Gateway(..) = self.source {
             self.buffer = BytesMut::new();

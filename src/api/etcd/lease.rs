@@ -47,7 +47,7 @@ pub(super) async fn keep_alive(call: &Call, inbox: &mut RequestReceiver, outbox:
         // A client sends the renewals of all its leases together. Batch them, so that they share
         // one log slot.
         let mut ids = vec![id];
-        let delay_of = |id| call.service().store.delay_renewal(id, call.context().deadline);
+        let delay_of = |id| call.service().store.add_renewal_to_batch(id, call.context().deadline);
         let mut delay = delay_of(id);
         while ids.len() < LEASE_BATCH_MAX && ended.is_none() {
             let next = match &mut delay {
@@ -57,7 +57,7 @@ pub(super) async fn keep_alive(call: &Call, inbox: &mut RequestReceiver, outbox:
             match next {
                 Some(Ok(Some(LeaseId { id }))) => {
                     ids.push(id);
-                    // The store may delay a renewal (see `delay_renewal`). If it does not delay
+                    // The store may delay a renewal (see `add_renewal_to_batch`). If it does not delay
                     // this one, stop delaying the whole batch, because the responses must stay in
                     // order.
                     delay = delay.filter(|_| delay_of(id).is_some());

@@ -188,7 +188,7 @@ async fn send_etcd_snapshot(call: &Call, outbox: &Outbox) -> Result<(), Status> 
 /// native backup, padded with empty lines to a whole block, followed by the SHA-256 of the padded
 /// backup.
 pub(super) async fn snapshot(call: &Call, inbox: &mut RequestReceiver, outbox: &Outbox) -> Result<(), Status> {
-    let Empty {} = inbox.receive_single().await?;
+    let Empty {} = inbox.receive_single_request().await?;
     if call.service().has_etcd_snapshots() {
         return send_etcd_snapshot(call, outbox).await;
     }

@@ -102,7 +102,7 @@ macro_rules! methods {
 macro_rules! handler {
     (Unary $handler:path) => {
         |call, inbox, outbox| Box::pin(async move {
-            let request = inbox.receive_single().await?;
+            let request = inbox.receive_single_request().await?;
             call.record_request_size_and_wait(prost::Message::encoded_len(&request), inbox.waited);
             let answer = $handler(call, request).await?;
             inbox.release_upload_memory();

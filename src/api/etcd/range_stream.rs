@@ -115,7 +115,7 @@ fn refuse_unsupported_options(request: &RangeRequest) -> Result<(), Status> {
 }
 
 pub(super) async fn range_stream(call: &Call, inbox: &mut RequestReceiver, outbox: &Outbox) -> Result<(), Status> {
-    let request: RangeRequest = inbox.receive_single().await?;
+    let request: RangeRequest = inbox.receive_single_request().await?;
     // Report an empty key or an unknown sort option first, with the same error as `Range`.
     if !request.key.is_empty() {
         kv::to_range(&request)?;

@@ -6,7 +6,7 @@
 //! counts towards the connection's memory share.
 
 use super::status::{CLIENT_GONE, Status, TOO_MANY_REQUESTS};
-use crate::api::shares::Reservation;
+use crate::api::shares::MemoryReservation;
 use bytes::{Bytes, BytesMut};
 use h2::RecvStream;
 use hyper::body::{Body, Frame, SizeHint};
@@ -28,7 +28,7 @@ struct ReceiveState {
     /// Set once the stream has ended. The reader sees this result after the last of `chunks`.
     end: Option<Result<(), Status>>,
     /// The memory reserved for the stream and its `chunks`.
-    reservation: Reservation,
+    reservation: MemoryReservation,
     /// The number of bytes not yet consumed, if the client has announced a content length.
     remaining_bytes: Option<u64>,
     /// Wakes the task that reads this stream as a [`Body`].
@@ -89,7 +89,7 @@ impl ReceiveState {
 }
 
 impl RequestBody {
-    pub(super) fn new(stream: RecvStream, reservation: Reservation, length: Option<u64>) -> RequestBody {
+    pub(super) fn new(stream: RecvStream, reservation: MemoryReservation, length: Option<u64>) -> RequestBody {
         RequestBody(Arc::new(Mutex::new(ReceiveState {
             stream,
             chunks: VecDeque::new(),

@@ -25,16 +25,16 @@ const BORROWED_SEND_BUFFER_BYTES_MAX: usize = 256 << 10;
 
 /// Limits the unsent bytes that `h2` buffers for a connection. Flow control is not enough, because
 /// a client can grant a huge window and then read nothing.
-pub(super) struct SendBudget {
+pub(super) struct SendBufferBudget {
     shared: &'static MemoryPools,
     guaranteed_bytes_free: Semaphore,
     guaranteed_bytes_used: AtomicUsize,
     borrowed_bytes: AtomicUsize,
 }
 
-impl SendBudget {
-    pub(super) fn new(shared: &'static MemoryPools) -> SendBudget {
-        SendBudget {
+impl SendBufferBudget {
+    pub(super) fn new(shared: &'static MemoryPools) -> SendBufferBudget {
+        SendBufferBudget {
             shared,
             guaranteed_bytes_free: Semaphore::new(GUARANTEED_SEND_BUFFER_BYTES),
             guaranteed_bytes_used: AtomicUsize::new(0),
@@ -70,7 +70,7 @@ impl SendBudget {
     }
 }
 
-impl Drop for SendBudget {
+impl Drop for SendBufferBudget {
     fn drop(&mut self) {
         self.release_all();
     }
@@ -78,7 +78,7 @@ impl Drop for SendBudget {
 
 pub(super) struct ResponseStream {
     handles: Mutex<SendHandles>,
-    send_budget: Arc<SendBudget>,
+    send_budget: Arc<SendBufferBudget>,
     activity: Arc<ConnectionActivity>,
     /// Whether the stream belongs to etcd's API. If not, the write timeout of the native HTTP API
     /// applies.
@@ -94,7 +94,7 @@ struct SendHandles {
 impl ResponseStream {
     pub(super) fn new(
         head: SendResponse<Bytes>,
-        send_budget: Arc<SendBudget>,
+        send_budget: Arc<SendBufferBudget>,
         activity: Arc<ConnectionActivity>,
     ) -> ResponseStream {
         ResponseStream {
@@ -124,7 +124,7 @@ impl ResponseStream {
 
     /// Returns how many of the `wanted` bytes the client's flow-control window allows sending.
     /// Returns `Pending` while the window is empty.
-    fn poll_window(&self, cx: &mut Context<'_>, wanted: usize) -> Poll<Result<usize, Status>> {
+    fn poll_flow_control_window(&self, cx: &mut Context<'_>, wanted: usize) -> Poll<Result<usize, Status>> {
         self.with_send_stream(|stream| {
             stream.reserve_capacity(wanted);
             while stream.capacity() == 0 {
@@ -139,7 +139,7 @@ impl ResponseStream {
     async fn wait_for_capacity(&self, wanted: usize) -> Result<usize, Status> {
         let capacity = run_unless_interrupted(
             || until_write_timeout(&self.activity, self.uses_etcd_api),
-            poll_fn(|cx| self.poll_window(cx, wanted)),
+            poll_fn(|cx| self.poll_flow_control_window(cx, wanted)),
         )
         .await;
         let capacity = capacity.ok_or_else(|| self.reset())??;

@@ -7,7 +7,7 @@
 //! response is aborted.
 
 use crate::api::body::{Body, CHUNK_BYTES, ChunkSource};
-use crate::api::shares::{ConnectionMemoryShare, Reservation};
+use crate::api::shares::{ConnectionMemoryShare, MemoryReservation};
 use crate::service::{PinnedResource, Service};
 use bytes::Bytes;
 use paxos_runtime::memory::Pressure;
@@ -36,7 +36,7 @@ struct UnreadResponse {
     rest: Option<Body>,
     /// The total length of `copied_chunks` and `rest`.
     bytes: usize,
-    reservation: Option<Reservation>,
+    reservation: Option<MemoryReservation>,
     last_read_at: Instant,
 }
 

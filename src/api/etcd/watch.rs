@@ -16,7 +16,7 @@ use super::slow_reader::{READ_TIMEOUT, wait_for_large_compaction};
 use super::status::{CLIENT_STALLED, REVISION_COMPACTED, Status};
 use super::watch_requests::{Request, RequestQueue};
 use crate::api::body;
-use crate::api::shares::Reservation;
+use crate::api::shares::MemoryReservation;
 use crate::service::{self, BarrierPosition, Error, Paged, PinnedResource, PollResult, WatchGroup};
 use futures_util::future::OptionFuture;
 use paxos_model::mvcc::{self, Event, Revision};
@@ -63,7 +63,7 @@ struct Watch {
     /// The revision last sent to the client, in an event or a progress notification. If the client
     /// reconnects, it resumes the watch after this revision or a later one.
     reported_revision: Revision,
-    _reservation: Reservation,
+    _reservation: MemoryReservation,
 }
 
 impl Watch {
@@ -115,7 +115,7 @@ impl FilteredEvents {
     /// Copies the remaining events, so that they no longer keep their version of the store in
     /// memory. Returns the memory reserved for the copy, or `None` if the connection cannot reserve
     /// that much.
-    async fn copy_out_of_store(&mut self, call: &Call) -> Option<Reservation> {
+    async fn copy_out_of_store(&mut self, call: &Call) -> Option<MemoryReservation> {
         let reservation =
             call.share.reserve(body::total_bytes(self, |event| EVENT_MEMORY_BYTES + event_len(event)).await)?;
         let mut all = Vec::new();
@@ -255,7 +255,7 @@ impl WatchStream<'_> {
     async fn create(
         &mut self,
         request: WatchCreateRequest,
-        reservation: Reservation,
+        reservation: MemoryReservation,
         confirmed: BarrierPosition,
     ) -> Result<(), Status> {
         let keys = key_range(if request.key.is_empty() { &[0] } else { &request.key }, &request.range_end);

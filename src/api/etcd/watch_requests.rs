@@ -8,7 +8,7 @@ use super::call::Call;
 use super::inbox::RequestReceiver;
 use super::messages::{WatchCreateRequest, WatchRequest};
 use super::status::{STREAM_OVERLOADED, Status};
-use crate::api::shares::Reservation;
+use crate::api::shares::MemoryReservation;
 use crate::service::BarrierPosition;
 use futures_util::FutureExt;
 use futures_util::future::OptionFuture;
@@ -25,7 +25,7 @@ const REQUESTS_PER_BARRIER_MAX: usize = 1024;
 const QUEUED_REQUESTS_MAX: usize = 64 << 10;
 
 pub(super) enum Request {
-    Create(WatchCreateRequest, Reservation, BarrierPosition),
+    Create(WatchCreateRequest, MemoryReservation, BarrierPosition),
     Cancel(i64),
     Progress,
 }
@@ -37,7 +37,7 @@ enum QueueEntry {
     /// The barrier runs in its own task, so that a slow client cannot delay it. A delayed barrier
     /// would keep an old version of the store in memory.
     Barrier(JoinSet<Result<BarrierPosition, Status>>),
-    Request(WatchRequest, Reservation),
+    Request(WatchRequest, MemoryReservation),
 }
 
 pub(super) struct RequestQueue<'a> {

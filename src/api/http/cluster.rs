@@ -19,7 +19,7 @@ fn settings_response(
         "since": in_force.since,
         "settings": settings,
         "members": members,
-        "differs_in_file": cluster_settings::differences(in_force, file),
+        "differs_in_file": cluster_settings::settings_differing_in_file(in_force, file),
     });
     json_response(200, &body)
 }

@@ -60,7 +60,7 @@ fn parse_request_with_only_lease_id(request: &HttpRequest, rest: &str) -> Result
 /// `PUT /leases/{id}`: renews a lease, which restarts its time to live.
 pub(super) async fn renew(service: &Service, request: &HttpRequest, rest: &str) -> HandlerResult {
     let id = parse_request_with_only_lease_id(request, rest)?;
-    if let Some(mut delay) = service.store.delay_renewal(id, request.context().deadline) {
+    if let Some(mut delay) = service.store.add_renewal_to_batch(id, request.context().deadline) {
         delay.wait().await;
     }
     let renewed =

@@ -125,8 +125,9 @@ pub(super) fn read_request(service: Arc<Service>) -> impl Filter<Extract = (Http
             let (certificate, from, share, connection) = client
                 .map(|it| (it.certificate, Some(it.address), Some(it.share), Some(it.activity)))
                 .unwrap_or_default();
-            let share =
-                share.unwrap_or_else(|| ConnectionMemoryShare::new(MemoryPools::for_gauge(service.memory())).into());
+            let share = share.unwrap_or_else(|| {
+                ConnectionMemoryShare::new(MemoryPools::shared_for_memory_gauge(service.memory())).into()
+            });
             let received = Instant::now();
             let path = path.as_str().to_owned();
             let has_key = || query.split('&').any(|pair| pair.split('=').next() == Some(KEY_PARAMETER));
@@ -532,7 +533,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_a_large_body_reserves_upload_memory_and_an_overlong_one_is_refused() {
-        let share = ConnectionMemoryShare::new(MemoryPools::for_gauge(Default::default()));
+        let share = ConnectionMemoryShare::new(MemoryPools::shared_for_memory_gauge(Default::default()));
         let max = 20_000;
         let end = Instant::now() + Duration::from_secs(60);
         let small = read_body(body_in_chunks(&[300, 300]), None, max, &share, end).await.expect("it fits");

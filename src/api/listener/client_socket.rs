@@ -87,7 +87,7 @@ impl ClientSocket {
         }
         self.check_host_responds(cx)?;
         if let Poll::Ready(Ok(bytes)) = written {
-            self.activity.load.count_sent(bytes);
+            self.activity.load.count_sent_bytes(bytes);
         }
         self.is_write_blocked = written.is_pending();
         self.activity.note_sent(self.is_write_blocked);
@@ -127,7 +127,7 @@ impl AsyncRead for ClientSocket {
         let before = buffer.filled().len();
         let read = on_stream!(&mut self.socket, it => Pin::new(it).poll_read(cx, buffer));
         if read.is_ready() {
-            self.activity.load.count_received(buffer.filled().len() - before);
+            self.activity.load.count_received_bytes(buffer.filled().len() - before);
             self.activity.note_received();
         } else if !self.is_write_blocked {
             self.activity.note_idle();

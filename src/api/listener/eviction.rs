@@ -68,7 +68,7 @@ impl ConnectionActivity {
         for activity in open {
             let totals = clients.entry(activity.load.client()).or_default();
             totals.connections += 1;
-            activity.load.add_to(totals);
+            activity.load.add_to_totals(totals);
         }
         clients
     }
@@ -347,7 +347,7 @@ mod tests {
     #[test]
     fn the_connection_that_was_unused_longest_is_evicted_first() {
         let connections = OpenConnections::new(
-            MemoryPools::for_gauge(Default::default()),
+            MemoryPools::shared_for_memory_gauge(Default::default()),
             Instant::now().checked_sub(MINUTE).expect("the monotonic clock started over a minute ago"),
         );
         let search_again = || connections.lock_table().last_search = None;
@@ -382,7 +382,7 @@ mod tests {
     #[test]
     fn a_closed_connection_is_not_evicted() {
         let connections = OpenConnections::new(
-            MemoryPools::for_gauge(Default::default()),
+            MemoryPools::shared_for_memory_gauge(Default::default()),
             Instant::now().checked_sub(MINUTE).expect("the monotonic clock started over a minute ago"),
         );
         let [first, ended, sending] = [(); 3].map(|()| connections.register([127, 0, 0, 1].into()));

@@ -58,11 +58,11 @@ impl LoadCounters {
         self.requests.fetch_add(1, Relaxed);
     }
 
-    pub(super) fn count_received(&self, bytes: usize) {
+    pub(super) fn count_received_bytes(&self, bytes: usize) {
         self.received_bytes.fetch_add(bytes as u64, Relaxed);
     }
 
-    pub(super) fn count_sent(&self, bytes: usize) {
+    pub(super) fn count_sent_bytes(&self, bytes: usize) {
         self.sent_bytes.fetch_add(bytes as u64, Relaxed);
     }
 
@@ -88,7 +88,7 @@ impl LoadCounters {
         ClientName { host: self.host, user: self.user.get().cloned() }
     }
 
-    pub(super) fn add_to(&self, totals: &mut LoadTotals) {
+    pub(super) fn add_to_totals(&self, totals: &mut LoadTotals) {
         totals.has_other_users |= self.has_other_users.load(Relaxed);
         totals.requests += self.requests.load(Relaxed);
         totals.received_bytes += self.received_bytes.load(Relaxed);
@@ -120,7 +120,7 @@ impl ClosedConnectionTotals {
         self.count += 1;
         let ClientClosedConnections { last_close, totals } = self.clients.entry(load.client()).or_default();
         *last_close = self.count;
-        load.add_to(totals);
+        load.add_to_totals(totals);
         if self.clients.len() > CLIENTS_WITH_CLOSED_CONNECTIONS_MAX {
             let oldest = self.clients.values().map(|closed| closed.last_close).min();
             self.clients.retain(|_, closed| Some(closed.last_close) != oldest);

@@ -95,7 +95,7 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
 ) {
     let permits = ConnectionPermits::default();
     let over_limit_permits = Arc::new(Semaphore::new(OVER_LIMIT_CONNECTIONS_MAX));
-    let open = OpenConnections::new(MemoryPools::for_gauge(memory), Instant::now());
+    let open = OpenConnections::new(MemoryPools::shared_for_memory_gauge(memory), Instant::now());
     let mut background = JoinSet::new();
     background.spawn(evict_while_memory_is_short(open.clone()));
     let mut over_limit_tasks = VecDeque::<(Arc<ConnectionActivity>, JoinHandle<()>)>::new();

@@ -124,9 +124,9 @@ mod tests {
 
     #[test]
     fn only_stalled_connections_are_evictable_and_long_lived_calls_only_beyond_their_share() {
-        let stalls = StallTracker::new(ConnectionMemoryShare::new(crate::api::shares::MemoryPools::for_gauge(
-            Default::default(),
-        )));
+        let stalls = StallTracker::new(ConnectionMemoryShare::new(
+            crate::api::shares::MemoryPools::shared_for_memory_gauge(Default::default()),
+        ));
         assert_eq!(stalls.rank(), None);
         let _stall = stalls.stalled_calls.subscribe();
         assert_eq!(stalls.rank(), Some(EvictionRank::Unauthorized));

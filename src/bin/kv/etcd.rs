@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The longest answer that is read, in bytes. A longer page is requested again with fewer keys.
-const ANSWER_BYTES_MAX: u64 = 32 << 20;
+const ETCD_RESPONSE_BYTES_MAX: u64 = 32 << 20;
 /// The target size of a page, in bytes of keys and values. The number of keys that is requested is
 /// adjusted after each page to approach this size.
 const PAGE_TARGET_BYTES: usize = 2 << 20;
@@ -22,9 +22,9 @@ const PAGE_TARGET_BYTES: usize = 2 << 20;
 const PAGE_KEYS_MAX: usize = 2048;
 /// How many times a request is sent before the import gives up. Each retry asks for fewer keys, so
 /// that the last attempt asks for only one key.
-const ATTEMPTS_MAX: u32 = 6;
+const REQUEST_ATTEMPTS_MAX: u32 = 6;
 /// The pause between two attempts.
-const RETRY_PAUSE: Duration = Duration::from_millis(500);
+const REQUEST_RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// How many characters of an unexpected answer an error message shows.
 const ANSWER_EXCERPT_CHARS_MAX: usize = 200;
 /// The workaround that error messages suggest if the gateway cannot be used.
@@ -34,7 +34,7 @@ const SNAPSHOT_WORKAROUND_HINT: &str = "Alternatively, save a snapshot of etcd, 
 enum RequestError {
     /// Another attempt may succeed.
     Transient(String),
-    /// The answer is longer than [`ANSWER_BYTES_MAX`] bytes.
+    /// The answer is longer than [`ETCD_RESPONSE_BYTES_MAX`] bytes.
     TooLong,
     /// etcd refuses the request, with this message.
     Refused(String),
@@ -95,7 +95,7 @@ impl EtcdClient {
                 ));
             }
         }
-        etcd.log_in().map_err(|error| etcd.error_to_exit(error))?;
+        etcd.log_in().map_err(|error| etcd.exit_for_request_error(error))?;
         Ok(etcd)
     }
 
@@ -119,7 +119,7 @@ impl EtcdClient {
             |limit| json!({"key": key, "range_end": end, "revision": at, "limit": limit}),
         )?;
         let records: Vec<Record> =
-            parse_list(&answer["kvs"], parse_record).ok_or_else(|| self.malformed_answer_error())?;
+            parse_json_array(&answer["kvs"], parse_record).ok_or_else(|| self.malformed_answer_error())?;
         let has_more = answer["more"] == true;
         // Reject a page that makes no progress, or the import could request it forever.
         let advances = !(has_more && records.is_empty()) && records.iter().all(|record| range.contains(&record.key));
@@ -135,7 +135,8 @@ impl EtcdClient {
     /// Returns the IDs of all current leases.
     pub(super) fn leases(&mut self) -> Result<Vec<LeaseId>, Exit> {
         let answer = self.post_with_retries("/v3/lease/leases", |_| json!({}))?;
-        parse_list(&answer["leases"], |lease| parse_number(&lease["ID"])).ok_or_else(|| self.malformed_answer_error())
+        parse_json_array(&answer["leases"], |lease| parse_number(&lease["ID"]))
+            .ok_or_else(|| self.malformed_answer_error())
     }
 
     /// Returns the TTL with which a lease was granted, or `None` if the lease has ended.
@@ -150,16 +151,16 @@ impl EtcdClient {
         let mut all = Roles::default();
         let text = |name: &Value| name.as_str().map(Arc::<str>::from);
         let role_list = self.post_with_retries("/v3/auth/role/list", |_| json!({}))?;
-        for name in parse_list(&role_list["roles"], text).ok_or_else(|| self.malformed_answer_error())? {
+        for name in parse_json_array(&role_list["roles"], text).ok_or_else(|| self.malformed_answer_error())? {
             let answer = self.post_with_retries("/v3/auth/role/get", |_| json!({"role": name}))?;
             let permissions =
-                parse_list(&answer["perm"], parse_permission).ok_or_else(|| self.malformed_answer_error())?;
+                parse_json_array(&answer["perm"], parse_permission).ok_or_else(|| self.malformed_answer_error())?;
             all.roles.push(role_from_etcd(&name, permissions.into_iter()));
         }
         let user_list = self.post_with_retries("/v3/auth/user/list", |_| json!({}))?;
-        for name in parse_list(&user_list["users"], text).ok_or_else(|| self.malformed_answer_error())? {
+        for name in parse_json_array(&user_list["users"], text).ok_or_else(|| self.malformed_answer_error())? {
             let answer = self.post_with_retries("/v3/auth/user/get", |_| json!({"name": name}))?;
-            let roles = parse_list(&answer["roles"], text).ok_or_else(|| self.malformed_answer_error())?;
+            let roles = parse_json_array(&answer["roles"], text).ok_or_else(|| self.malformed_answer_error())?;
             all.holders.push(RoleHolder { name, roles, ..RoleHolder::default() });
         }
         Ok(all)
@@ -191,15 +192,17 @@ impl EtcdClient {
                 Err(error) => error,
             };
             match error {
-                _ if attempt == ATTEMPTS_MAX => return Err(self.error_to_exit(error)),
+                _ if attempt == REQUEST_ATTEMPTS_MAX => return Err(self.exit_for_request_error(error)),
                 RequestError::Refused(why)
                     if why.ends_with("invalid auth token") || why.ends_with("auth store is old") =>
                 {
-                    self.log_in().map_err(|error| self.error_to_exit(error))?;
+                    self.log_in().map_err(|error| self.exit_for_request_error(error))?;
                 }
                 RequestError::TooLong => {}
-                RequestError::Transient(_) => std::thread::park_timeout(RETRY_PAUSE),
-                RequestError::Refused(_) | RequestError::NotFromGateway(..) => return Err(self.error_to_exit(error)),
+                RequestError::Transient(_) => std::thread::park_timeout(REQUEST_RETRY_PAUSE),
+                RequestError::Refused(_) | RequestError::NotFromGateway(..) => {
+                    return Err(self.exit_for_request_error(error));
+                }
             }
             // Shrink the page, since it may have been too large to arrive before the timeout.
             self.page_key_limit = self.page_key_limit.div_ceil(8);
@@ -212,7 +215,7 @@ impl EtcdClient {
         request.body = body;
         request.headers.push(("content-type", "application/json".into()));
         request.headers.extend(self.token.iter().map(|token| ("authorization", token.clone())));
-        let fetched = self.client.endpoints[0].fetch(&request, ANSWER_BYTES_MAX);
+        let fetched = self.client.endpoints[0].fetch(&request, ETCD_RESPONSE_BYTES_MAX);
         let (status, bytes) =
             fetched.map_err(|failure| RequestError::Transient(Exit::from(failure).why.unwrap_or_default()))?;
         let bytes = bytes.ok_or(RequestError::TooLong)?;
@@ -232,7 +235,7 @@ impl EtcdClient {
     }
 
     /// Converts a failed request into an exit status and a message with a remedy.
-    fn error_to_exit(&self, error: RequestError) -> Exit {
+    fn exit_for_request_error(&self, error: RequestError) -> Exit {
         let (status, what) = match error {
             RequestError::Refused(why) if why.ends_with("has been compacted") => {
                 let remedy = "Stop the programs that compact etcd, such as Kubernetes' API servers, and import the current revision";
@@ -280,7 +283,9 @@ impl EtcdClient {
             RequestError::Transient(why) => (1, format!("is unavailable: {why}")),
             RequestError::TooLong => (
                 2,
-                format!("answers with more than {ANSWER_BYTES_MAX} bytes for a single key, or for its list of leases"),
+                format!(
+                    "answers with more than {ETCD_RESPONSE_BYTES_MAX} bytes for a single key, or for its list of leases"
+                ),
             ),
         };
         Exit::new(status, format!("etcd at {} {what}", self.client.endpoints[0].address))
@@ -301,7 +306,7 @@ fn parse_number(field: &Value) -> Option<i64> {
     }
 }
 
-fn parse_list<T>(field: &Value, element: impl Fn(&Value) -> Option<T>) -> Option<Vec<T>> {
+fn parse_json_array<T>(field: &Value, element: impl Fn(&Value) -> Option<T>) -> Option<Vec<T>> {
     if field.is_null() { Some(Vec::new()) } else { field.as_array()?.iter().map(element).collect() }
 }
 

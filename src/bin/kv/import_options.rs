@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use ureq::tls::TlsConfig;
 
 /// The environment variable with the password of the etcd user. `etcdctl` reads the same variable.
-const PASSWORD_VARIABLE: &str = "ETCDCTL_PASSWORD";
+const ETCD_PASSWORD_ENV_VAR: &str = "ETCDCTL_PASSWORD";
 
 #[derive(Args)]
 pub(crate) struct ImportTask {
@@ -93,9 +93,10 @@ impl ImportTask {
             }
             (None, Some((name, password))) => (name, password.to_owned()),
             (None, None) => {
-                let lacking =
-                    |_| format!("--etcd-user needs a password: give --etcd-password-file, or set {PASSWORD_VARIABLE}");
-                (user.as_str(), std::env::var(PASSWORD_VARIABLE).map_err(lacking)?)
+                let lacking = |_| {
+                    format!("--etcd-user needs a password: give --etcd-password-file, or set {ETCD_PASSWORD_ENV_VAR}")
+                };
+                (user.as_str(), std::env::var(ETCD_PASSWORD_ENV_VAR).map_err(lacking)?)
             }
         };
         Ok(Some(EtcdLogin { name: name.to_owned(), password }))

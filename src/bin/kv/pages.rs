@@ -24,10 +24,10 @@ const PATH_BYTES_MAX: usize = 4000;
 /// The maximum number of attempts to read a page, except for the first page, which is not retried.
 /// Together with the pauses between them, the attempts take longer than a leader election.
 const PAGE_READ_ATTEMPTS_MAX: u32 = 10;
-const RETRY_PAUSE: Duration = Duration::from_millis(500);
+const PAGE_RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// The key `\0`. As in etcd, a range that starts with it begins at the smallest key, and a range
 /// that ends with it has no upper bound.
-const ZERO_KEY: [u8; 1] = [0];
+const UNBOUNDED_RANGE_KEY: [u8; 1] = [0];
 
 /// A key with the fields that `kv` prints.
 pub(crate) struct Entry {
@@ -62,18 +62,18 @@ pub(crate) struct Query {
 
 impl Query {
     pub(crate) fn prefix(prefix: &str) -> Query {
-        let start = if prefix.is_empty() { ZERO_KEY.to_vec() } else { prefix.into() };
+        let start = if prefix.is_empty() { UNBOUNDED_RANGE_KEY.to_vec() } else { prefix.into() };
         let end = prefix_end(prefix.as_bytes());
         Query { start, end, revision: None, limit: u64::MAX, keys_only: false, local: false }
     }
 
     pub(crate) fn key(key: &str) -> Query {
-        Query { end: successor(key.as_bytes()), ..Query::prefix(key) }
+        Query { end: next_possible_key(key.as_bytes()), ..Query::prefix(key) }
     }
 
     /// Returns whether no key can match.
     pub(crate) fn is_empty(&self) -> bool {
-        self.limit == 0 || (self.end != ZERO_KEY && self.start >= self.end)
+        self.limit == 0 || (self.end != UNBOUNDED_RANGE_KEY && self.start >= self.end)
     }
 }
 
@@ -81,13 +81,13 @@ impl Query {
 fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     match prefix.iter().rposition(|byte| *byte < u8::MAX) {
         Some(last) => [&prefix[..last], &[prefix[last] + 1]].concat(),
-        None => ZERO_KEY.to_vec(),
+        None => UNBOUNDED_RANGE_KEY.to_vec(),
     }
 }
 
 /// Returns the smallest key that is greater than `key` and no longer than [`KEY_BYTES_MAX`].
-fn successor(key: &[u8]) -> Vec<u8> {
-    if key.len() < KEY_BYTES_MAX { [key, &ZERO_KEY].concat() } else { prefix_end(key) }
+fn next_possible_key(key: &[u8]) -> Vec<u8> {
+    if key.len() < KEY_BYTES_MAX { [key, &UNBOUNDED_RANGE_KEY].concat() } else { prefix_end(key) }
 }
 
 fn is_range_response(body: &Value) -> bool {
@@ -138,7 +138,7 @@ impl PageReader<'_> {
                 let bytes: usize = entries.iter().map(|entry| entry.key.len() + entry.val.len()).sum();
                 let fitting = PAGE_TARGET_BYTES * count / (bytes as u64).max(1);
                 self.page_key_limit = fitting.clamp(1, PAGE_KEYS_MAX.min(PAGE_GROWTH_FACTOR * self.page_key_limit));
-                self.remaining_query.start = successor(&last.key);
+                self.remaining_query.start = next_possible_key(&last.key);
                 self.remaining_query.limit = self.remaining_query.limit.saturating_sub(count);
             }
             _ => self.remaining_query.limit = 0,
@@ -154,7 +154,7 @@ impl PageReader<'_> {
                 // Retry only after the first page has been read. If the first page fails, the
                 // endpoints are probably wrong.
                 Err(Failure::Refused(_)) if self.has_read_first_page && attempt < PAGE_READ_ATTEMPTS_MAX => {
-                    thread::park_timeout(RETRY_PAUSE)
+                    thread::park_timeout(PAGE_RETRY_PAUSE)
                 }
                 Err(failure) => return Err(failure),
             }

@@ -335,7 +335,7 @@ fn run(cli: Cli) -> Result<(), String> {
         };
         Options { serving, watch_progress, has_small_journal: cli.small_journal, own_limits, memory, ..config }
     };
-    let start_policy = |requires_init| serve::StartPolicy { requires_init, may_repair: !cli.no_repair };
+    let start_policy = |requires_init| serve::DataDirectoryStartPolicy { requires_init, may_repair: !cli.no_repair };
     match cli.command {
         Some(NodeCommand::Init { config, index: Some(index), force }) => {
             init::init(&config, index, force, cli.overrides)
@@ -345,7 +345,7 @@ fn run(cli: Cli) -> Result<(), String> {
             replace::replace(&from, config.as_deref(), index, peer, accept_lost_writes)
         }
         Some(NodeCommand::Recover { from, index, into, config, accept_lost_writes, add }) => {
-            recover::Recovery { from, index, into, config, accept_lost_writes, add }.run(revision_jump)
+            recover::RecoverArguments { from, index, into, config, accept_lost_writes, add }.run(revision_jump)
         }
         Some(NodeCommand::Join {
             cluster,

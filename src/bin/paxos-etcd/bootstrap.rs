@@ -77,7 +77,7 @@ impl Bootstrap {
             }
             tracing::warn!("{problem}; otherwise no other member can join this cluster");
         }
-        let advertised = urls::parse_flag(flags, "initial-advertise-peer-urls")?;
+        let advertised = urls::parse_url_list_flag(flags, "initial-advertise-peer-urls")?;
         let is_from_dns = flags.given("discovery-srv").is_some();
         let initial_member = Bootstrap {
             cluster: cluster_name_for_token(&initial.token),
@@ -126,7 +126,7 @@ impl Bootstrap {
         own: &str,
         config: &Options,
     ) -> Result<bool, String> {
-        let listeners = NodeSockets::bind_without_warning(config, 0).await?.peers;
+        let listeners = NodeSockets::bind_without_port_zero_warning(config, 0).await?.peers;
         all_members_allow_bootstrap(
             others,
             own,

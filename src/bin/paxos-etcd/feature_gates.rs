@@ -71,7 +71,7 @@ pub(crate) fn peer_source(flags: &Flags, peer_urls: &[Url]) -> Option<IpAddr> {
     if last_value(LOCAL_ADDRESS_GATE).or(last_value(ALL_ALPHA_GATE)) != Some(true) {
         return None;
     }
-    let mut addresses = peer_urls.iter().filter_map(|url| url.bare_host().parse::<IpAddr>().ok());
+    let mut addresses = peer_urls.iter().filter_map(|url| url.host_without_brackets().parse::<IpAddr>().ok());
     let source = addresses.find(|address| !address.is_loopback() && !address.is_unspecified());
     match source {
         Some(address) => tracing::info!(%address, "this member uses this source address for its connections to peers"),

@@ -65,7 +65,7 @@ pub(crate) fn initial_member_from_etcd_data(
     // Most runbooks restore a single member with etcdutl's default peer URL. So if there is only
     // one member, `--initial-advertise-peer-urls` overrides the URL in etcd's files.
     if let ([(_, own)], Some(_)) = (&mut initial_members[..], flags.given("initial-advertise-peer-urls")) {
-        *own = urls::to_comma_list(&urls::parse_flag(flags, "initial-advertise-peer-urls")?);
+        *own = urls::to_comma_list(&urls::parse_url_list_flag(flags, "initial-advertise-peer-urls")?);
     }
     let node = members.iter().position(|member| member.id == data.cluster.own);
     let node = node.ok_or_else(|| {

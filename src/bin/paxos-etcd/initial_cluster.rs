@@ -20,7 +20,7 @@ impl InitialCluster {
     /// Reads the members from `--initial-cluster`. Fails unless this member is among them.
     pub(crate) fn from_flags(flags: &Flags) -> Result<InitialCluster, String> {
         let name = flags.text("name");
-        let advertised = urls::parse_flag(flags, "initial-advertise-peer-urls")?;
+        let advertised = urls::parse_url_list_flag(flags, "initial-advertise-peer-urls")?;
         let members = urls::initial_cluster(flags)?;
         let listed =
             members.get(name).ok_or_else(|| format!("--initial-cluster has no member with the --name {name:?}"))?;

@@ -30,7 +30,7 @@ mod yaml;
 
 use flags::{Flags, ParsedArguments};
 use paxos::checked_build;
-use paxos::daemon::serve::{self, SafetyOverrides, StartPolicy, TraceFlags};
+use paxos::daemon::serve::{self, DataDirectoryStartPolicy, SafetyOverrides, TraceFlags};
 use paxos::daemon::signals::SignalHandler;
 use paxos::daemon::{log, output};
 use paxos::storage::process_limits;
@@ -120,7 +120,7 @@ fn run(flags: &Flags) -> Result<(), String> {
     serve::block_on(memory, async {
         let signals = SignalHandler::listen()?;
         let (config, local_node) = start::prepare(flags, memory, overrides).await?;
-        let policy = StartPolicy { requires_init: false, may_repair: true };
+        let policy = DataDirectoryStartPolicy { requires_init: false, may_repair: true };
         serve::run_node_with_signals(signals, config, None, local_node, policy, &TraceFlags::default(), overrides).await
     })
 }

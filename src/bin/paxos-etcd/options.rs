@@ -182,7 +182,8 @@ fn advertises_ip_of_srv_target(flags: &Flags, bootstrap: &Bootstrap, advertised:
     let Ok(known) = Url::parse("initial-cluster", bootstrap.peer_urls.split(',').next().unwrap_or_default()) else {
         return false;
     };
-    let is_in_domain = known.bare_host().contains(&format!(".{}", domain.trim_end_matches('.').to_ascii_lowercase()));
+    let is_in_domain =
+        known.host_without_brackets().contains(&format!(".{}", domain.trim_end_matches('.').to_ascii_lowercase()));
     // A member that was restored from a snapshot never ran discovery, so `advertised_at_discovery`
     // is unset. Its host name counts as an SRV target if it lies in the discovery domain.
     let is_srv_target = bootstrap.advertised_at_discovery.is_some() || is_in_domain;
@@ -214,7 +215,7 @@ impl<'a> FlagOptions<'a> {
         }
         let advertises = flags.given("advertise-client-urls").is_some();
         let client_urls =
-            urls::parse_flag(flags, if advertises { "advertise-client-urls" } else { "listen-client-urls" })?;
+            urls::parse_url_list_flag(flags, if advertises { "advertise-client-urls" } else { "listen-client-urls" })?;
         let quota_bytes = set_timeouts_and_quota(flags, &mut config)?;
         let history_retention = parse_history_retention(flags)?;
         let ports = urls::ports(flags)?;
@@ -224,7 +225,7 @@ impl<'a> FlagOptions<'a> {
         };
         config.watch_progress =
             parse_watch_progress_interval(flags)?.unwrap_or(ETCD_WATCH_PROGRESS_INTERVAL).max(Duration::from_millis(1));
-        let peer_urls = urls::parse_flag(flags, "initial-advertise-peer-urls")?;
+        let peer_urls = urls::parse_url_list_flag(flags, "initial-advertise-peer-urls")?;
         let mut serving =
             ServingOptions { is_like_etcd: true, ports, history_retention, quota_bytes, ..ServingOptions::default() };
         serving.is_auth_open = true;
@@ -252,7 +253,7 @@ impl<'a> FlagOptions<'a> {
         let serving = &mut config.serving;
         let self_signed = |subdirectory: &str, urls: &[Url]| security::SelfSignedCertificateOptions {
             directory: folder.join(subdirectory),
-            hosts: Vec::from_iter(urls.iter().map(|url| url.bare_host().to_owned())),
+            hosts: Vec::from_iter(urls.iter().map(|url| url.host_without_brackets().to_owned())),
         };
         serving.peer_tls = security::peer_settings(flags, &serving.ports, self_signed("fixtures/peer", peer_urls))?;
         let (options, tls) =

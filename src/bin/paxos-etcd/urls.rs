@@ -8,7 +8,7 @@ use std::net::IpAddr;
 
 /// The placeholder for the TCP address of a member that has only a Unix socket. Nobody connects to
 /// this address.
-const NO_TCP_ADDRESS: &str = "localhost:0";
+const PLACEHOLDER_TCP_ADDRESS: &str = "localhost:0";
 
 /// etcd's default for `--initial-cluster`.
 pub(crate) const DEFAULT_INITIAL_CLUSTER: &str = "default=http://localhost:2380";
@@ -18,7 +18,7 @@ pub(crate) const DEFAULT_INITIAL_CLUSTER: &str = "default=http://localhost:2380"
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Url {
     pub(crate) is_https: bool,
-    /// The URL's `host:port`. For a Unix socket, this is the placeholder `NO_TCP_ADDRESS`.
+    /// The URL's `host:port`. For a Unix socket, this is the placeholder `PLACEHOLDER_TCP_ADDRESS`.
     pub(crate) address: String,
     /// The path of the socket, if the URL names a Unix socket.
     pub(crate) socket: Option<String>,
@@ -35,7 +35,11 @@ impl Url {
             if path.is_empty() {
                 return Err(invalid_value("must end with the path of a socket"));
             }
-            return Ok(Url { is_https: scheme == "unixs", address: NO_TCP_ADDRESS.into(), socket: Some(path.into()) });
+            return Ok(Url {
+                is_https: scheme == "unixs",
+                address: PLACEHOLDER_TCP_ADDRESS.into(),
+                socket: Some(path.into()),
+            });
         }
         let (is_https, address) = match (scheme.as_str(), rest.trim_end_matches('/').strip_prefix("//")) {
             ("http", Some(address)) => (false, address),
@@ -50,13 +54,13 @@ impl Url {
     }
 
     /// Returns the host, without the brackets of an IPv6 address.
-    pub(crate) fn bare_host(&self) -> &str {
+    pub(crate) fn host_without_brackets(&self) -> &str {
         split(&self.address).map_or("", |(host, _)| host).trim_matches(['[', ']'])
     }
 
     /// Returns whether the host is a name rather than an IP address.
     pub(crate) fn has_host_name(&self) -> bool {
-        self.bare_host().parse::<IpAddr>().is_err()
+        self.host_without_brackets().parse::<IpAddr>().is_err()
     }
 
     pub(crate) fn port(&self) -> Option<u16> {
@@ -80,7 +84,7 @@ pub(crate) fn to_comma_list(urls: &[Url]) -> String {
 }
 
 /// Parses the URLs of the flag `name`. Returns at least one, unless the flag's default is empty.
-pub(crate) fn parse_flag(flags: &Flags, name: &str) -> Result<Vec<Url>, String> {
+pub(crate) fn parse_url_list_flag(flags: &Flags, name: &str) -> Result<Vec<Url>, String> {
     let urls = flags.list(name).iter().map(|text| Url::parse(name, text)).collect::<Result<Vec<_>, _>>()?;
     if urls.is_empty() && flags.given(name).is_some() || to_comma_list(&urls).len() > LABEL_BYTES_MAX {
         return Err(flags.invalid_value(name, &format!("a list of URLs, of at most {LABEL_BYTES_MAX} bytes")));
@@ -105,7 +109,8 @@ pub(crate) fn ports(flags: &Flags) -> Result<Vec<Port>, String> {
         ("listen-client-http-urls", PortAudience::Clients { grpc: false, gateway, metrics: true }),
         ("listen-metrics-urls", PortAudience::Probes),
     ] {
-        let urls = if audience == PortAudience::Peers { peer_listen_urls(flags)? } else { parse_flag(flags, name)? };
+        let urls =
+            if audience == PortAudience::Peers { peer_listen_urls(flags)? } else { parse_url_list_flag(flags, name)? };
         let mut ports_of_flag = Vec::new();
         for url in urls {
             // For etcd, as for any Go program, listening on 0.0.0.0 includes all IPv6 addresses.
@@ -147,9 +152,9 @@ fn merge_tls_and_plain_ports(mut ports: Vec<Port>) -> Vec<Port> {
 /// Parses `--listen-peer-urls`. Either all peers use TLS or none does, so if the list mixes
 /// schemes, only URLs with the scheme of the first advertised URL are kept.
 fn peer_listen_urls(flags: &Flags) -> Result<Vec<Url>, String> {
-    let mut urls = parse_flag(flags, "listen-peer-urls")?;
+    let mut urls = parse_url_list_flag(flags, "listen-peer-urls")?;
     if urls.iter().any(|url| url.is_https != urls[0].is_https) {
-        let is_https = parse_flag(flags, "initial-advertise-peer-urls")?[0].is_https;
+        let is_https = parse_url_list_flag(flags, "initial-advertise-peer-urls")?[0].is_https;
         let unused = Vec::from_iter(urls.extract_if(.., |url| url.is_https != is_https));
         tracing::warn!(
             "{} in --listen-peer-urls has no effect: peers connect only with the scheme of the first advertised URL",
@@ -167,21 +172,24 @@ pub(crate) fn allowed_http_hosts(flags: &Flags) -> Vec<String> {
 
 /// Parses `--initial-cluster` into each member's URLs, by member name.
 pub(crate) fn initial_cluster(flags: &Flags) -> Result<BTreeMap<String, Vec<Url>>, String> {
-    const FLAG_NAME: &str = "initial-cluster";
+    const INITIAL_CLUSTER_FLAG: &str = "initial-cluster";
     // Sample configuration files contain etcd's default for `--initial-cluster`. Treat that value
     // as absent, so that the cluster consists of this member alone, whatever its `--name` is.
     let has_discovery = flags.given("discovery-srv").or(flags.given("discovery-token")).is_some();
-    let is_default =
-        flags.text(FLAG_NAME) == DEFAULT_INITIAL_CLUSTER && (flags.text("name") != "default" || has_discovery);
-    let mut members = parse_members(FLAG_NAME, if is_default { "" } else { flags.text(FLAG_NAME) })?;
+    let is_default = flags.text(INITIAL_CLUSTER_FLAG) == DEFAULT_INITIAL_CLUSTER
+        && (flags.text("name") != "default" || has_discovery);
+    let mut members = parse_initial_cluster_members(
+        INITIAL_CLUSTER_FLAG,
+        if is_default { "" } else { flags.text(INITIAL_CLUSTER_FLAG) },
+    )?;
     if members.is_empty() {
-        members.insert(flags.text("name").into(), parse_flag(flags, "initial-advertise-peer-urls")?);
+        members.insert(flags.text("name").into(), parse_url_list_flag(flags, "initial-advertise-peer-urls")?);
     }
     Ok(members)
 }
 
 /// Parses `list`, which consists of comma-separated `name=URL` pairs. Errors mention `flag`.
-pub(crate) fn parse_members(flag: &str, list: &str) -> Result<BTreeMap<String, Vec<Url>>, String> {
+pub(crate) fn parse_initial_cluster_members(flag: &str, list: &str) -> Result<BTreeMap<String, Vec<Url>>, String> {
     let mut members = BTreeMap::<String, Vec<Url>>::new();
     for member in list.split(',').map(str::trim).filter(|member| !member.is_empty()) {
         let (name, url) =

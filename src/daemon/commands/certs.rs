@@ -63,7 +63,7 @@ fn host(address: &str) -> String {
 /// certificate. Returns `why` unchanged if the node's TLS files are usable.
 pub fn with_certificate_hint(why: String, config: &Options, local_node: LocalNode, command: &str) -> String {
     let own = config.nodes.get(local_node.index());
-    if own.is_none_or(|own| crate::tls::check_files(config, local_node.number(), &own.rpc).is_ok()) {
+    if own.is_none_or(|own| crate::tls::check_tls_files(config, local_node.number(), &own.rpc).is_ok()) {
         return why;
     }
     format!(

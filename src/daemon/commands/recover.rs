@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// The arguments of `node recover`.
-pub struct Recovery {
+pub struct RecoverArguments {
     /// The configuration file, or the data directory of a node that has none.
     pub from: PathBuf,
     pub index: Option<usize>,
@@ -50,17 +50,17 @@ struct RecoveryTarget {
 }
 
 /// The node whose data is recovered.
-struct Survivor {
+struct SurvivingNode {
     config: Options,
     /// The node's old data directory.
     data: PathBuf,
     started: LastStartOptions,
 }
 
-impl Recovery {
+impl RecoverArguments {
     /// Finds the configuration and the data directory of the node to recover, and the options with
     /// which it was last started.
-    fn locate_survivor(&self) -> Result<Survivor, String> {
+    fn locate_survivor(&self) -> Result<SurvivingNode, String> {
         match self.index {
             None if self.from.is_dir() => {
                 let data = data_directory(&self.from);
@@ -69,7 +69,7 @@ impl Recovery {
                 if joined_existing_cluster(&data)? {
                     config.nodes.clear();
                 }
-                Ok(Survivor { config, data, started })
+                Ok(SurvivingNode { config, data, started })
             }
             None => Err(format!(
                 "{} is not a directory. If this path is a configuration file, also give the node number",
@@ -80,7 +80,7 @@ impl Recovery {
                 let data = config.node(index).map_err(|error| error.to_string())?.data.clone();
                 let client_cert_auth = LastStartOptions::read(&data, Some(&self.from))?.client_cert_auth;
                 let started = LastStartOptions::new(Some(&self.from), config.details(index).listen, client_cert_auth);
-                Ok(Survivor { config, data, started })
+                Ok(SurvivingNode { config, data, started })
             }
         }
     }
@@ -101,7 +101,7 @@ impl Recovery {
     /// Prints a summary of the survivor's data, and creates the new cluster from it if the operator
     /// has accepted the loss of writes.
     pub fn run(&self, jump: RevisionJump) -> Result<(), String> {
-        let Survivor { config, data, started } = self.locate_survivor()?;
+        let SurvivingNode { config, data, started } = self.locate_survivor()?;
         let target = self.target(&data)?;
         if target.new_data.canonicalize().is_ok_and(|into| data.canonicalize().is_ok_and(|from| from == into)) {
             return Err(

@@ -224,7 +224,7 @@ impl PlanExecution<'_> {
                 revision_jump::warn_about_raised_revision(cluster.jump, cluster.state.snapshot.machine.revision());
             }
             Step::MoveOldStoreAside => {
-                let aside = files::unused_path(self.target_directory(), REPLACED_STORE_DIRECTORY_PREFIX);
+                let aside = files::find_unused_path(self.target_directory(), REPLACED_STORE_DIRECTORY_PREFIX);
                 files::rename(store, &aside)?;
                 tracing::warn!(
                     old_files = %aside.display(),
@@ -266,7 +266,7 @@ impl PlanExecution<'_> {
 
     fn move_earlier_attempt_aside(&self) -> io::Result<()> {
         let new = &self.found.paths.new;
-        let aside = files::unused_path(self.target_directory(), ABANDONED_RECOVERY_DIRECTORY);
+        let aside = files::find_unused_path(self.target_directory(), ABANDONED_RECOVERY_DIRECTORY);
         if self.found.paths.etcd.is_some() {
             files::rename(new, &aside)?;
         } else {

@@ -234,7 +234,7 @@ impl EtcdData {
         files::write(&member.join(INITIAL_MEMBERS_FILE), &serde_json::to_vec(&self.cluster)?)?;
         let aside = member.join(ETCD_ORIGINALS_STAGING_DIRECTORY);
         if aside.exists() {
-            let kept = files::unused_path(member, ETCD_ORIGINALS_DIRECTORY);
+            let kept = files::find_unused_path(member, ETCD_ORIGINALS_DIRECTORY);
             files::rename(&aside, &kept)?;
             tracing::info!(path = %kept.display(), "etcd's original files are preserved in this directory");
         }

@@ -19,7 +19,7 @@ pub use inspect::{Inspection, StorePaths, has_store, inspect};
 pub use survivor::{OldStore, RecoveredClusterState, Settings};
 
 use origin::Origin;
-use paxos_model::identity::succession::retires_survivor;
+use paxos_model::identity::succession::must_retire_survivor_directory;
 use paxos_model::storage::planner::{Refusal, Request, plan};
 use paxos_runtime::options::Options;
 use paxos_runtime::transport::pins::was_ever_started;
@@ -42,7 +42,7 @@ pub async fn retire_old_data_directory(
 ) -> Result<(), String> {
     let node = &config.nodes[index];
     let Some(origin) = Origin::read(&node.data) else { return Ok(()) };
-    let takes_address = retires_survivor(&node.rpc, &origin.addresses);
+    let takes_address = must_retire_survivor_directory(&node.rpc, &origin.addresses);
     if !takes_address && (origin.addresses.is_empty() || was_ever_started(&node.data) != Ok(false)) {
         return Ok(());
     }

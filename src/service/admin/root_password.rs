@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 /// The pause between two attempts to enable authentication.
-const RETRY_PAUSE: Duration = Duration::from_millis(200);
+const ENABLE_AUTH_RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// Failed attempts to enable authentication are logged only after this time. Earlier failures are
 /// normal, because a new cluster must first elect a leader and raise its feature level.
 const FAILURE_LOGGING_DELAY: Duration = Duration::from_secs(10);
@@ -42,13 +42,13 @@ pub fn hash_password_in_file(file: &Path, cost: Option<u32>) -> Result<PasswordH
 /// Holds back client connections until authentication is enabled, if the node was started with a
 /// root password.
 #[derive(Clone)]
-pub(crate) struct ClientGate {
+pub(crate) struct AuthenticationStartupGate {
     is_open: watch::Sender<bool>,
 }
 
-impl ClientGate {
-    pub(crate) fn new(serving: &ServingOptions) -> ClientGate {
-        ClientGate { is_open: watch::Sender::new(serving.root_password.is_none()) }
+impl AuthenticationStartupGate {
+    pub(crate) fn new(serving: &ServingOptions) -> AuthenticationStartupGate {
+        AuthenticationStartupGate { is_open: watch::Sender::new(serving.root_password.is_none()) }
     }
 
     /// Waits up to [`CLIENT_GATE_TIMEOUT`] until authentication is enabled. Returns whether a new
@@ -90,7 +90,7 @@ async fn enable_authentication_with_retries(users: &UserAdmin, password: &Passwo
                 why,
             );
         }
-        sleep(RETRY_PAUSE).await;
+        sleep(ENABLE_AUTH_RETRY_PAUSE).await;
     }
 }
 

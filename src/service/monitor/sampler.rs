@@ -87,7 +87,8 @@ impl HealthSampler {
     pub(super) fn health_samples(&self) -> ReportedHealth {
         let deployment = &self.node.deployment;
         let serving = &deployment.serving;
-        let expiries = deployment.tls.iter().chain(&deployment.peer_tls).filter_map(|tls| tls.first_expiry());
+        let expiries =
+            deployment.tls.iter().chain(&deployment.peer_tls).filter_map(|tls| tls.soonest_certificate_expiry());
         ReportedHealth {
             reading: self.node.health_samples().read(),
             connected: self.node.deployment.versions.levels().into_keys().collect(),

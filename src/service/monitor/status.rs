@@ -296,7 +296,7 @@ impl Monitor {
             history_bytes: store.history_bytes(),
             leases: store.leases().len(),
             data_bytes: store.data_bytes(),
-            data_limit_bytes: Mvcc::data_bytes_max(state),
+            data_limit_bytes: Mvcc::data_bytes_at_full_quota(state),
             quota_needed_bytes: store.footprint().quota_needed(),
             is_outgrown: Mvcc::data_has_outgrown_node(state, self.node.about.node),
         }))

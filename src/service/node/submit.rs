@@ -202,8 +202,11 @@ impl Node {
     /// forward whenever this node makes progress on its queued writes.
     fn current_deadline(&self, context: &Context<'_>) -> Instant {
         let Waiter::Sliding(sliding) = context.waiter else { return context.deadline };
-        let moved =
-            self.health_samples().write_queues.last_progress_at().map(|at| sliding.deadline_after_progress(at).into());
+        let moved = self
+            .health_samples()
+            .write_queues
+            .last_write_progress_time()
+            .map(|at| sliding.deadline_after_progress(at).into());
         moved.unwrap_or(context.deadline).max(context.deadline)
     }
 

@@ -80,7 +80,7 @@ impl Store {
         slot: Slot,
         read: impl FnOnce(&Mvcc, &mvcc::Caller) -> T + Send + 'static,
     ) -> Result<T, Error> {
-        let semaphore = self.scan_semaphore_for(context.caller.address);
+        let semaphore = self.connection_scan_semaphore(context.caller.address);
         let permits = async { (semaphore.acquire_owned().await, self.scans.clone().acquire_owned().await) };
         let timed_out = |_| Error::read_failed("this read timed out waiting for other large reads to finish");
         let permit = timeout_at(context.latest_deadline(), permits).await.map_err(timed_out)?;
@@ -101,7 +101,7 @@ impl Store {
     }
 
     /// Returns the semaphore that serializes the scans of `connection`.
-    fn scan_semaphore_for(&self, connection: Option<SocketAddr>) -> Arc<Semaphore> {
+    fn connection_scan_semaphore(&self, connection: Option<SocketAddr>) -> Arc<Semaphore> {
         let mut all = self.scans_by_connection.lock().unwrap_or_else(PoisonError::into_inner);
         all.retain(|_, semaphore| semaphore.strong_count() > 0);
         all.get(&connection).and_then(Weak::upgrade).unwrap_or_else(|| {

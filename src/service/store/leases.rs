@@ -62,7 +62,7 @@ impl Store {
     /// Adds a renewal to the current batch, so that it shares a disk sync with other renewals. Wait
     /// for the returned delay before calling [`Store::renew_leases`]. Returns `None` if the renewal
     /// should not wait.
-    pub(crate) fn delay_renewal(&self, id: LeaseId, deadline: Instant) -> Option<RenewalDelay<'_>> {
+    pub(crate) fn add_renewal_to_batch(&self, id: LeaseId, deadline: Instant) -> Option<RenewalDelay<'_>> {
         let paxos_runtime::cluster::leases::LeaseTimes { ttl, remaining } = self.lease_timers.ttl_and_remaining(id)?;
         // Do not delay the renewal if the lease is close to expiry. Do not delay it either if the
         // lease still has its full TTL: it was then renewed within the last timer tick, so its

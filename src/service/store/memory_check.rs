@@ -36,7 +36,7 @@ fn sort_bytes(request: &Request, count: KeyCounter<'_>) -> u64 {
     let Request::Txn(txn) = request else { return 0 };
     let records = heaviest_branch_weight(txn, &|operation| match operation {
         Operation::Range(range) if !range.count_only && !range.is_in_key_order() => {
-            count(&range.keys).min(range.records_max() as u64)
+            count(&range.keys).min(range.result_records_max() as u64)
         }
         _ => 0,
     });

@@ -159,7 +159,7 @@ impl Watches {
         // Poll once without fetching events, to refuse a watch that would fail at once. For a watch
         // in a group, a compacted start revision is not an error here: the watch's first real poll
         // reports it.
-        match state.machine.poll_page(&context.caller.to_store_caller(), &cursor, 0, 0) {
+        match state.machine.poll_with_event_limit(&context.caller.to_store_caller(), &cursor, 0, 0) {
             Err(mvcc::Error::Compacted(_)) if group_notifier.is_some() => {}
             polled => drop(polled?),
         }

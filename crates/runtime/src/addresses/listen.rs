@@ -16,16 +16,16 @@ use std::time::Duration;
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::time::{Instant, sleep};
 
-/// The first pause between two attempts to listen. It doubles up to [`BACKOFF_MAX`].
-const BACKOFF_MIN: Duration = Duration::from_millis(100);
-const BACKOFF_MAX: Duration = Duration::from_secs(2);
+/// The first pause between two attempts to listen. It doubles up to [`LISTEN_RETRY_DELAY_MAX`].
+const LISTEN_RETRY_DELAY_MIN: Duration = Duration::from_millis(100);
+const LISTEN_RETRY_DELAY_MAX: Duration = Duration::from_secs(2);
 /// How long the node waits for its configured address to appear on this host while the network
 /// starts. The wait is bounded so that a wrong address is reported.
 const MISSING_ADDRESS_TIMEOUT: Duration = Duration::from_secs(30);
 /// While the node cannot listen, it logs an unchanged reason again only after this time.
 const LISTEN_FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(30);
 /// How many connections may wait to be accepted.
-const BACKLOG: i32 = 1024;
+const LISTEN_BACKLOG: i32 = 1024;
 /// If the configured port is 0, how many times the node asks the system for a port until it gets
 /// one that is free at all of its addresses.
 const FREE_PORT_ATTEMPTS_MAX: usize = 16;
@@ -78,16 +78,19 @@ impl NodeSockets {
                 config.field(index, "store")
             );
         }
-        NodeSockets::bind_without_warning(config, index)
+        NodeSockets::bind_without_port_zero_warning(config, index)
     }
 
     /// Like [`NodeSockets::of_node`], but without the warning about port 0, for a node that clients
     /// need not find.
     #[doc(hidden)]
-    pub fn bind_without_warning(config: &Options, index: usize) -> BoxFuture<'_, Result<NodeSockets, String>> {
+    pub fn bind_without_port_zero_warning(
+        config: &Options,
+        index: usize,
+    ) -> BoxFuture<'_, Result<NodeSockets, String>> {
         Box::pin(async move {
             let begun = Instant::now();
-            let mut pause = BACKOFF_MIN;
+            let mut pause = LISTEN_RETRY_DELAY_MIN;
             let mut logged: Option<(String, Instant)> = None;
             loop {
                 let why = match try_bind_node_sockets(config, index).await {
@@ -103,7 +106,7 @@ impl NodeSockets {
                     logged = Some((why, Instant::now()));
                 }
                 sleep(pause).await;
-                pause = (pause * 2).min(BACKOFF_MAX);
+                pause = (pause * 2).min(LISTEN_RETRY_DELAY_MAX);
             }
         })
     }
@@ -123,17 +126,17 @@ struct ListenAddress {
 }
 
 impl ListenAddress {
-    async fn look_up(config: &Options, index: usize, name: &str) -> Result<ListenAddress, ListenError> {
+    async fn resolve_from_config(config: &Options, index: usize, name: &str) -> Result<ListenAddress, ListenError> {
         let node = config.node(index).map_err(|error| ListenError::Fatal(error.to_string()))?;
         let advertised = if name == "rpc" { &node.rpc } else { &node.store };
         let (is_advertised, (field, text)) = match config.listen(index, name) {
             Some(listen) => (false, (listen.path, listen.address)),
             None => (true, (config.field(index, name), advertised.clone())),
         };
-        ListenAddress::resolve(field, text, is_advertised).await
+        ListenAddress::resolve_host_port(field, text, is_advertised).await
     }
 
-    async fn resolve(field: String, text: String, is_advertised: bool) -> Result<ListenAddress, ListenError> {
+    async fn resolve_host_port(field: String, text: String, is_advertised: bool) -> Result<ListenAddress, ListenError> {
         match all_addresses(text.clone()).await {
             Ok(addresses) => Ok(ListenAddress { field, text, is_advertised, addresses, is_shared: false }),
             Err(error) if is_ip_address(&text) => {
@@ -182,7 +185,7 @@ async fn try_bind_ports(ports: &[Port]) -> Result<NodeSockets, ListenError> {
         sockets.clients.add_unix(UnixSocket::bind(path.as_ref()).map_err(cannot_listen)?, port);
     }
     for port in ports.iter().filter(|port| !port.is_unix) {
-        let mut listen = ListenAddress::resolve(port.address.clone(), port.address.clone(), false).await?;
+        let mut listen = ListenAddress::resolve_host_port(port.address.clone(), port.address.clone(), false).await?;
         listen.is_shared = port.is_shared;
         // Skip addresses that are already bound: the configuration may list both `localhost` and
         // `127.0.0.1`.
@@ -191,7 +194,7 @@ async fn try_bind_ports(ports: &[Port]) -> Result<NodeSockets, ListenError> {
         let is_for_peers = port.audience == PortAudience::Peers;
         if !listen.addresses.is_empty() {
             let (listeners, datagrams) =
-                listen_on(&listen, if is_for_peers { "peers" } else { "clients" }, is_for_peers)?;
+                bind_all_resolved_addresses(&listen, if is_for_peers { "peers" } else { "clients" }, is_for_peers)?;
             if is_for_peers { &mut sockets.peers } else { &mut sockets.clients }.add(listeners, port);
             sockets.datagrams.extend(datagrams);
         }
@@ -204,8 +207,8 @@ async fn try_bind_node_sockets(config: &Options, index: usize) -> Result<NodeSoc
     if !ports.is_empty() {
         return try_bind_ports(&ports).await;
     }
-    let mut rpc = ListenAddress::look_up(config, index, "rpc").await?;
-    let mut http = ListenAddress::look_up(config, index, "store").await?;
+    let mut rpc = ListenAddress::resolve_from_config(config, index, "rpc").await?;
+    let mut http = ListenAddress::resolve_from_config(config, index, "store").await?;
     let name_resolves_to_loopback = rpc.name_resolves_to_loopback() || http.name_resolves_to_loopback();
     if name_resolves_to_loopback || rpc.advertises_loopback() {
         match own_host::locate_peers(config, index).await {
@@ -232,8 +235,8 @@ async fn try_bind_node_sockets(config: &Options, index: usize) -> Result<NodeSoc
             PeerLocation::Here | PeerLocation::Unknown => {}
         }
     }
-    let (peers, datagrams) = listen_on(&rpc, "peers", true)?;
-    let (clients, _) = listen_on(&http, "clients", false)?;
+    let (peers, datagrams) = bind_all_resolved_addresses(&rpc, "peers", true)?;
+    let (clients, _) = bind_all_resolved_addresses(&http, "clients", false)?;
     Ok(NodeSockets { peers, datagrams, clients })
 }
 
@@ -242,7 +245,11 @@ type BoundSockets = (Listeners, Vec<Arc<UdpSocket>>);
 
 /// Listens at each address of `listen` that this host has. If the port is 0, it picks one port that
 /// is free at all of these addresses.
-fn listen_on(listen: &ListenAddress, whom: &str, datagrams: bool) -> Result<BoundSockets, ListenError> {
+fn bind_all_resolved_addresses(
+    listen: &ListenAddress,
+    whom: &str,
+    datagrams: bool,
+) -> Result<BoundSockets, ListenError> {
     let mut listening = try_listen_on_addresses(listen, whom, datagrams);
     if listen.addresses.iter().all(|address| address.port() == 0) {
         // Retry with another port if binding failed. The system picks a port that is free at the
@@ -314,7 +321,7 @@ fn bind(at: SocketAddr, datagrams: bool, is_shared: bool) -> io::Result<(TcpList
         Ok::<_, io::Error>(socket)
     };
     let listener = socket(at, Type::STREAM)?;
-    listener.listen(BACKLOG)?;
+    listener.listen(LISTEN_BACKLOG)?;
     let listener = TcpListener::from_std(listener.into())?;
     if !datagrams {
         return Ok((listener, None));

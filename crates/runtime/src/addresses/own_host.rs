@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// How long the look-up of a peer's name may take.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+const PEER_DNS_LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Whether this node's peers run on the same host as this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,7 +51,7 @@ pub(super) async fn locate_peers(config: &Options, index: usize) -> PeerLocation
         if host(node) == host(index) {
             return PeerLocation::Here;
         }
-        match timeout(LOOKUP_TIMEOUT, all_addresses(config.nodes[node].rpc.clone())).await {
+        match timeout(PEER_DNS_LOOKUP_TIMEOUT, all_addresses(config.nodes[node].rpc.clone())).await {
             Ok(Ok(found)) if is_loopback(&found) => PeerLocation::Here,
             Ok(Ok(_)) => PeerLocation::Elsewhere,
             Ok(Err(_)) | Err(_) => PeerLocation::Unknown,

@@ -59,13 +59,15 @@ pub(super) fn get(address: &str, path: &str, client: &PeerClient) -> Result<(u16
     };
     let get_with_scheme = |scheme: &str, agent: Agent| get_url(&agent, &format!("{scheme}://{address}{path}"), client);
     let plain = || get_with_scheme("http", Agent::new_with_config(config().build()));
-    let Some(tls) =
-        client.tls.as_ref().filter(|tls| tls.client_mode() != TlsMode::Off && !tls.rules().queries_peers_without_tls)
+    let Some(tls) = client
+        .tls
+        .as_ref()
+        .filter(|tls| tls.client_tls_mode() != TlsMode::Off && !tls.rules().queries_peers_without_tls)
     else {
         return plain();
     };
     match get_with_scheme("https", tls.agent(address, config())) {
-        Err(why) if tls.client_mode() == TlsMode::Optional => plain().or(Err(why)),
+        Err(why) if tls.client_tls_mode() == TlsMode::Optional => plain().or(Err(why)),
         answer => answer,
     }
 }

@@ -91,7 +91,7 @@ impl<M: Hosted> OldStore<M> {
     pub fn predecessors(&self) -> Predecessors {
         let cluster = self.voted.settings.as_ref().map(|it| it.cluster_id);
         let survivor = Id::from(self.identity.node as usize);
-        PredecessorFile::open(&self.data).get().with_latest(Predecessor {
+        PredecessorFile::open(&self.data).get().with_newest_predecessor(Predecessor {
             cluster,
             survivor,
             store: self.identity.store.0,

@@ -48,7 +48,7 @@ impl ScrubThread {
     /// reads the damage from the disk. Call this once the store is closed.
     pub(crate) fn evict_damaged_files_from_cache(&self) {
         if self.health_samples.read().damage.is_some()
-            && let Err(error) = self.scrub.evict()
+            && let Err(error) = self.scrub.evict_from_page_cache()
         {
             tracing::warn!(
                 %error,
@@ -61,7 +61,7 @@ impl ScrubThread {
 
 fn run(scrub: &Scrub, health_samples: &HealthSamples, remedy: &str, passes: &metrics::Counter, stop: &Receiver<()>) {
     let pause = |time| {
-        health_samples.set_has_quarantined_files(scrub.has_files_aside());
+        health_samples.set_has_quarantined_files(scrub.has_damaged_files_directory());
         stop.recv_timeout(time) == Err(RecvTimeoutError::Timeout)
     };
     let mut wait = SCRUB_PAUSE_MIN;

@@ -86,7 +86,7 @@ pub(crate) struct Handshake {
     pub(crate) digests: DigestKind,
 }
 
-fn append(bytes: Vec<u8>, part: &impl Serialize) -> Vec<u8> {
+fn append_serialized(bytes: Vec<u8>, part: &impl Serialize) -> Vec<u8> {
     postcard::to_extend(part, bytes).expect("serializing a handshake into a vector should not fail")
 }
 
@@ -126,14 +126,14 @@ impl Handshake {
 
     /// Appends the handshake to `bytes`.
     pub(crate) fn write(&self, bytes: Vec<u8>) -> Vec<u8> {
-        let bytes = append(bytes, &(&self.hello, self.versions, &self.advertised));
+        let bytes = append_serialized(bytes, &(&self.hello, self.versions, &self.advertised));
         let Some(identity_part) = &self.identity_part else { return bytes };
-        let bytes = append(bytes, identity_part);
+        let bytes = append_serialized(bytes, identity_part);
         // Peers refuse a handshake that is too long, so drop hosts until it fits. Drop the lowest
         // node numbers first: peers are least likely to know the newest members.
         let mut hosts = self.hosts.clone();
         loop {
-            let whole = append(
+            let whole = append_serialized(
                 bytes.clone(),
                 &(
                     &hosts,
@@ -144,9 +144,11 @@ impl Handshake {
                     self.initial_members_digest,
                 ),
             );
-            let whole =
-                append(whole, &(self.reads_probes, self.lacks_quorum, self.data_summary, self.reads_delegations));
-            let whole = append(whole, &self.digests);
+            let whole = append_serialized(
+                whole,
+                &(self.reads_probes, self.lacks_quorum, self.data_summary, self.reads_delegations),
+            );
+            let whole = append_serialized(whole, &self.digests);
             if whole.len() <= HANDSHAKE_BYTES_MAX || hosts.pop_first().is_none() {
                 return whole;
             }
@@ -154,15 +156,15 @@ impl Handshake {
     }
 
     /// Decodes an answer: the verdict of the dialed node, and its handshake if it sent one.
-    pub(crate) fn read_answer(bytes: &[u8]) -> Option<(Result<(), Rejection>, Option<Handshake>)> {
+    pub(crate) fn decode_verdict_and_handshake(bytes: &[u8]) -> Option<(Result<(), Rejection>, Option<Handshake>)> {
         let (verdict, rest) = postcard::take_from_bytes::<Result<(), Rejection>>(bytes).ok()?;
         Some((verdict, Handshake::read(rest)))
     }
 
     /// Encodes the reply to a peer's handshake: `verdict` (accept or reject), followed by this
-    /// node's handshake `own`, if given. [`Handshake::read_answer`] decodes it.
-    pub(crate) fn write_answer(verdict: &Result<(), Rejection>, own: Option<&Handshake>) -> Vec<u8> {
-        own.into_iter().fold(append(Vec::new(), verdict), |bytes, own| own.write(bytes))
+    /// node's handshake `own`, if given. [`Handshake::decode_verdict_and_handshake`] decodes it.
+    pub(crate) fn encode_verdict_and_handshake(verdict: &Result<(), Rejection>, own: Option<&Handshake>) -> Vec<u8> {
+        own.into_iter().fold(append_serialized(Vec::new(), verdict), |bytes, own| own.write(bytes))
     }
 
     /// Converts this handshake to a [`Greeting`], which has only the fields that
@@ -203,7 +205,7 @@ mod tests {
         let (released, _) = postcard::take_from_bytes::<(Hello, Versions, Advertisement)>(&bytes).unwrap();
         assert_eq!(released, (me.clone(), Versions::OWN, own.advertised.clone()));
         assert_eq!(
-            Handshake::read(&append(Vec::new(), &released)),
+            Handshake::read(&append_serialized(Vec::new(), &released)),
             Some(Handshake {
                 identity_part: None,
                 reads_reports: false,
@@ -212,7 +214,7 @@ mod tests {
                 ..own.clone()
             })
         );
-        let first = append(Vec::new(), &me);
+        let first = append_serialized(Vec::new(), &me);
         assert_eq!(Handshake::read(&first).map(|read| read.versions), Some(Versions::RELEASED));
         assert_eq!(Handshake::read(&[first.as_slice(), &[0x80]].concat()), None);
         let with_hosts = |count| Handshake { hosts: (0..count).map(|n| (n, "h".repeat(250))).collect(), ..own.clone() };
@@ -222,10 +224,10 @@ mod tests {
         let crowded = with_hosts(64).write(Vec::new());
         assert!(crowded.len() <= HANDSHAKE_BYTES_MAX && Handshake::read(&crowded).unwrap().hosts.contains_key(&63));
         for verdict in [Ok(()), Err(Rejection::Store(1))] {
-            let answer = Handshake::write_answer(&verdict, Some(&own));
+            let answer = Handshake::encode_verdict_and_handshake(&verdict, Some(&own));
             let (released, _) = postcard::take_from_bytes::<Result<Hello, Rejection>>(&answer).unwrap();
             assert_eq!(released, verdict.clone().map(|()| me.clone()));
-            assert_eq!(Handshake::read_answer(&answer), Some((verdict, Some(own.clone()))));
+            assert_eq!(Handshake::decode_verdict_and_handshake(&answer), Some((verdict, Some(own.clone()))));
         }
     }
 }

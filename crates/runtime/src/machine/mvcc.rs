@@ -11,8 +11,8 @@ use paxos_model::kv::{Kv, Versioned};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::limits::{DEPTH_MAX, KEY_BYTES_MAX, LEASE_BATCH_MAX};
 use paxos_model::mvcc::{
-    AGES_PER_REPORT_MAX, AlarmKind, Command, FRAMING_BYTES_MAX, Item, ItemKey, Maintenance, Mvcc, Position, Query,
-    RequestLimits, TableItem, Users,
+    AGES_PER_REPORT_MAX, AlarmKind, Command, Item, ItemKey, Maintenance, Mvcc, Position, Query,
+    REQUEST_OVERHEAD_BYTES_MAX, RequestLimits, TableItem, Users,
 };
 use paxos_model::replica::executor::Executor;
 use stateright::actor::Id;
@@ -20,7 +20,7 @@ use std::borrow::Cow;
 
 /// The maximum size of a command beyond the keys and values of its request, in bytes. This covers
 /// the encoding overhead and the credentials of the client that sent the request.
-const COMMAND_OVERHEAD_BYTES: usize = FRAMING_BYTES_MAX + (16 << 10);
+const COMMAND_OVERHEAD_BYTES: usize = REQUEST_OVERHEAD_BYTES_MAX + (16 << 10);
 /// The size of the largest command, in bytes.
 pub(crate) const COMMAND_BYTES_MAX: usize = RequestLimits::CEILING.bytes + COMMAND_OVERHEAD_BYTES;
 /// An upper bound on the size of any snapshot item, in bytes. An item may be one revision of a key,
@@ -112,7 +112,7 @@ impl Hosted for Mvcc {
     }
 
     fn is_fit_to_vote(state: &Executor<Mvcc>, learner: Id) -> bool {
-        Mvcc::may_promote(state, usize::from(learner) as u64)
+        Mvcc::has_memory_to_become_voter(state, usize::from(learner) as u64)
     }
 
     fn share_memory(&self, item: &mut Item) {

@@ -47,7 +47,7 @@ impl LimitSources {
     pub(super) fn read(explicit_quota: Option<u64>) -> LimitSources {
         let mut sources = LimitSources {
             explicit_quota,
-            machine: platform::machine_memory().unwrap_or(16 << 30),
+            machine: platform::machine_memory_bytes().unwrap_or(16 << 30),
             // Use only two thirds, because this limit also counts pages that are mapped but unused.
             data_max: Resource::DATA.get().ok().map(|(soft, _)| soft / 3 * 2),
             cgroups: BTreeMap::new(),
@@ -62,7 +62,7 @@ impl LimitSources {
         // In a container with LXCFS, the machine's memory is reported as the container's limit. So
         // read it again when that limit has changed.
         if self.cgroup_limit() != before {
-            self.machine = platform::machine_memory().unwrap_or(self.machine);
+            self.machine = platform::machine_memory_bytes().unwrap_or(self.machine);
         }
     }
 

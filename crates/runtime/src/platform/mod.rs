@@ -25,7 +25,7 @@ pub(crate) use system::files::{
     DSYNC_IS_DURABLE, allocate, clone_file, evict_from_page_cache, is_on_copy_on_write_file_system,
     network_file_system, open_uncached,
 };
-pub(crate) use system::memory::{cgroup_limits, machine_memory, process_memory};
+pub(crate) use system::memory::{cgroup_limits, machine_memory_bytes, process_memory};
 pub use system::memory::{disable_huge_pages, trim_c_heap};
 pub(crate) use system::process::process_statistics;
 pub use system::process::{adopt_orphans, boot_id, children, kill_with_parent};

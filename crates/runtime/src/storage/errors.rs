@@ -123,7 +123,7 @@ fn describe_unsupported_format(found: u32) -> String {
     let draft = found % identity::DRAFT_FORMAT_MULTIPLIER;
     let release_format = found / identity::DRAFT_FORMAT_MULTIPLIER;
     let newest_supported = identity::FORMAT;
-    if identity::is_known_format(found) {
+    if identity::is_known_disk_format(found) {
         format!(
             "format {found}, for a feature level that this program's state machine does not support: run the program that wrote this directory"
         )

@@ -28,7 +28,7 @@ pub const FORMAT: u32 = 9;
 pub(super) const DRAFT_FORMAT_MULTIPLIER: u32 = 1000;
 /// Disk format 5, which only unreleased versions wrote. It encodes the cluster's settings
 /// differently from the released formats, so it is refused.
-pub(super) const FORMAT_UNRELEASED: u32 = 5;
+pub(super) const UNRELEASED_DISK_FORMAT: u32 = 5;
 /// The disk format of a new store, until the cluster's feature level is raised above 0. Even the
 /// first release can read this format.
 pub const FORMAT_AT_LEVEL_0: u32 = 4;
@@ -58,7 +58,7 @@ const _: () = {
 };
 
 /// Whether this binary knows the layout of the disk format `format`.
-pub(super) fn is_known_format(format: u32) -> bool {
+pub(super) fn is_known_disk_format(format: u32) -> bool {
     format <= FORMAT || format == format_for_feature_level(NEWEST_LEVEL)
 }
 

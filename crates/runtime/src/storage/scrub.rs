@@ -13,9 +13,9 @@ use super::lmdb::file_names;
 use super::lmdb::layout::{CheckResult, FileReader};
 use super::lmdb::open_check::{verify_commit_headers, verify_file};
 use super::lmdb::schema::{self, JOURNAL_KEY, record_tail_table_of};
-use super::lmdb::split_table::may_be_split;
+use super::lmdb::split_table::may_be_split_record_head;
 use super::lmdb::transaction::WriterLock;
-use super::lmdb::verify::{verify_free_lists, visit_records_from};
+use super::lmdb::verify::{verify_free_lists, visit_records_from_key};
 use super::{OpenError, journal};
 use crate::memory::Gauge;
 use paxos_model::storage::Format;
@@ -36,7 +36,7 @@ const CHECKPOINT_SLOWDOWN_DURATION: Duration = Duration::from_secs(1);
 /// 512 reads per second.
 const COUNTED_BYTES_PER_READ_MIN: usize = 16 << 10;
 /// The scrubber checks this many bytes of LMDB's file in one batch, and then pauses.
-const BATCH_BYTES: usize = 512 << 10;
+const BYTES_CHECKED_PER_BATCH: usize = 512 << 10;
 /// The size of one read of the journal. It is small, because a direct read blocks appends to the
 /// file.
 const JOURNAL_READ_BYTES: usize = 64 << 10;
@@ -102,7 +102,7 @@ struct SingleCommitReader<'a> {
 
 impl FileReader for SingleCommitReader<'_> {
     fn read_bytes(&self, bytes: &mut [u8], at: u64) -> io::Result<()> {
-        if self.file.bytes.get() >= BATCH_BYTES && !(self.file.throttle().is_ok() && (self.is_idle)()) {
+        if self.file.bytes.get() >= BYTES_CHECKED_PER_BATCH && !(self.file.throttle().is_ok() && (self.is_idle)()) {
             return Err(ErrorKind::Interrupted.into());
         }
         self.file.read_bytes(bytes, at)
@@ -132,7 +132,7 @@ impl Scrub {
         };
         let file = self.open(file_names::FILE, pause)?;
         let (identity, start) = self.read_and_confirm_damage(|| {
-            let (identity, newest) = verify_commit_headers(&self.path, &file).map_err(damage_text)?;
+            let (identity, newest) = verify_commit_headers(&self.path, &file).map_err(describe_open_error)?;
             Ok((identity, schema::journal_start(newest.meta.get(JOURNAL_KEY).map(Vec::as_slice), newest.transaction)?))
         })?;
         let sectors = journal::sector_codec_of(identity.store);
@@ -161,7 +161,7 @@ impl Scrub {
             let rests = record_tail_table_of(table, identity.format);
             let mut next = Some(Vec::new());
             while let Some(from) = next {
-                next = self.read_and_confirm_damage(|| check_next_records(&file, table, rests, &from))?;
+                next = self.read_and_confirm_damage(|| verify_next_record_batch(&file, table, rests, &from))?;
                 file.throttle()?;
             }
         }
@@ -174,13 +174,13 @@ impl Scrub {
     /// Evicts LMDB's data file from the page cache. The next start of the node then sees the damage
     /// on the disk, instead of an intact cached copy. The store must be closed. The journal needs
     /// no eviction, because it is rewritten at each start.
-    pub(crate) fn evict(&self) -> io::Result<()> {
+    pub(crate) fn evict_from_page_cache(&self) -> io::Result<()> {
         DirectFile::open(&self.path.join(file_names::FILE))?.evict()
     }
 
     /// Whether the data directory still has the subdirectory `damaged`, into which a repair moves
     /// the files of a damaged store.
-    pub(crate) fn has_files_aside(&self) -> bool {
+    pub(crate) fn has_damaged_files_directory(&self) -> bool {
         self.path.join(super::set_aside::DIRECTORY).exists()
     }
 
@@ -222,7 +222,7 @@ impl Scrub {
         let found = verify().or_else(|_| verify());
         file.throttle()?;
         match found {
-            Err(error) if is_idle() => Err(ScrubError::Damaged(damage_text(error))),
+            Err(error) if is_idle() => Err(ScrubError::Damaged(describe_open_error(error))),
             _ => Ok(()),
         }
     }
@@ -267,7 +267,7 @@ impl Scrub {
 /// Verifies the checksums of the next batch of records of `table`, starting at the key `from`. Long
 /// records are split in two, and `rests` names the table that holds their last bytes. Returns the
 /// key at which to continue, or `None` at the end of the table.
-fn check_next_records(
+fn verify_next_record_batch(
     file: &ThrottledFile<'_>,
     table: &str,
     rests: Option<&str>,
@@ -275,21 +275,22 @@ fn check_next_records(
 ) -> CheckResult<Option<Vec<u8>>> {
     let begin = file.bytes.get();
     let mut next = None;
-    let checked = visit_records_from(file, table, from, &mut |key, mut record| {
-        if let Some(rests) = rests.filter(|_| may_be_split(&record) && verify_and_strip_checksum(key, &record).is_err())
+    let checked = visit_records_from_key(file, table, from, &mut |key, mut record| {
+        if let Some(rests) =
+            rests.filter(|_| may_be_split_record_head(&record) && verify_and_strip_checksum(key, &record).is_err())
         {
-            visit_records_from(file, rests, key, &mut |rest_key, rest| {
+            visit_records_from_key(file, rests, key, &mut |rest_key, rest| {
                 record.extend(rest.iter().filter(|_| rest_key == key));
                 Ok(false)
             })?;
         }
         verify_and_strip_checksum(key, &record)?;
-        next = (file.bytes.get() - begin >= BATCH_BYTES).then(|| [key, &[0]].concat());
+        next = (file.bytes.get() - begin >= BYTES_CHECKED_PER_BATCH).then(|| [key, &[0]].concat());
         Ok(next.is_none())
     });
     checked.map(|()| next).map_err(|why| format!("{}: {why}", file_names::FILE))
 }
 
-fn damage_text(error: OpenError) -> String {
+fn describe_open_error(error: OpenError) -> String {
     if let OpenError::Damaged(_, why) = error { why } else { error.to_string() }
 }

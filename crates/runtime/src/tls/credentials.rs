@@ -35,11 +35,11 @@ pub(crate) struct LocalNode {
 impl LocalNode {
     /// Returns the names that peers accept in this node's certificate.
     fn names(&self) -> Vec<ServerName<'static>> {
-        self.accepted_names(self.number, Some(&self.host))
+        self.accepted_peer_certificate_names(self.number, Some(&self.host))
     }
 
     /// Returns the names that are accepted in the certificate of node `number` of this cluster.
-    pub(super) fn accepted_names(&self, number: u64, host: Option<&str>) -> Vec<ServerName<'static>> {
+    pub(super) fn accepted_peer_certificate_names(&self, number: u64, host: Option<&str>) -> Vec<ServerName<'static>> {
         let mut names = node_names(&self.cluster, number, host);
         names.extend(self.rules.shared_name.clone().and_then(|name| ServerName::try_from(name).ok()));
         names

@@ -180,28 +180,28 @@ impl Tls {
     }
 
     /// Returns the TLS mode for connections between nodes.
-    pub(crate) fn peer_mode(&self) -> TlsMode {
+    pub(crate) fn peer_tls_mode(&self) -> TlsMode {
         self.options.peers
     }
 
     /// Returns the TLS mode for client connections.
-    pub(crate) fn client_mode(&self) -> TlsMode {
+    pub(crate) fn client_tls_mode(&self) -> TlsMode {
         self.options.clients
     }
 
     /// Returns the names that a certificate may contain to be accepted as that of the peer with the
     /// node number `number`. `host` is the peer's host, if the configuration or the log gives one.
-    pub(crate) fn accepted_names(&self, number: u64, host: Option<&str>) -> Vec<ServerName<'static>> {
-        self.node.accepted_names(number, host)
+    pub(crate) fn accepted_peer_certificate_names(&self, number: u64, host: Option<&str>) -> Vec<ServerName<'static>> {
+        self.node.accepted_peer_certificate_names(number, host)
     }
 
     /// Returns whether the certificate `chain` is accepted as that of the peer with the node number
     /// `number`. `host` is the host in that peer's address, if known.
     pub(crate) fn is_chain_valid_for_node(&self, chain: &Chain, number: u64, host: Option<&str>) -> bool {
         rules::is_valid_for_any_host(self.rules(), chain)
-            || chain
-                .first()
-                .is_some_and(|certificate| credentials::has_name(certificate, &self.accepted_names(number, host)))
+            || chain.first().is_some_and(|certificate| {
+                credentials::has_name(certificate, &self.accepted_peer_certificate_names(number, host))
+            })
     }
 
     /// Returns whether `chain` is valid for a peer at `host`.
@@ -230,7 +230,7 @@ impl Tls {
 
     /// Applies the [`TlsRules`] to the certificate chain of an incoming connection, after the
     /// handshake.
-    async fn check_incoming_chain(&self, chain: Vec<CertificateDer<'static>>) -> Result<(), String> {
+    async fn check_incoming_cert_chain(&self, chain: Vec<CertificateDer<'static>>) -> Result<(), String> {
         rules::check_allowed_names_and_hosts(self.rules(), &chain)?;
         if !self.rules().checks_incoming_like_etcd() || chain.is_empty() {
             return Ok(());
@@ -268,7 +268,7 @@ impl Tls {
     pub(crate) async fn accept_peer(&self, stream: TcpStream) -> Result<MaybeTlsStream<TcpStream>, String> {
         let config = self.credentials().peer_server_config.clone();
         let from = stream.peer_addr().map_err(|error| describe_io_error(&error))?.ip();
-        match accept(stream, self.peer_mode(), config, self.send_buffer_bytes())
+        match accept(stream, self.peer_tls_mode(), config, self.send_buffer_bytes())
             .await
             .map_err(|error| describe_io_error(&error))?
         {
@@ -277,7 +277,7 @@ impl Tls {
                 if self.rules().checks_incoming_like_etcd() && !self.rules().allows_any_peer_host {
                     like_etcd::check_source_address(&chain, from)?;
                 }
-                self.check_incoming_chain(chain).await.map(|()| stream)
+                self.check_incoming_cert_chain(chain).await.map(|()| stream)
             }
             Incoming::Refused(_) => Err("the peer does not use TLS, which this node requires".into()),
         }
@@ -294,10 +294,10 @@ impl Tls {
         if prefers_http1 {
             Arc::make_mut(&mut config).alpn_protocols.reverse();
         }
-        let incoming = accept(stream, self.client_mode(), Some(config), self.send_buffer_bytes()).await?;
+        let incoming = accept(stream, self.client_tls_mode(), Some(config), self.send_buffer_bytes()).await?;
         if let Incoming::MaybeTlsStream(stream) = &incoming {
             let chain = stream.certificates().unwrap_or_default();
-            self.check_incoming_chain(chain).await.map_err(io::Error::other)?;
+            self.check_incoming_cert_chain(chain).await.map_err(io::Error::other)?;
         }
         Ok(incoming)
     }
@@ -420,7 +420,7 @@ impl Tls {
 
     /// Finds the certificate that expires first. Returns the number of whole days until it expires,
     /// and the name of the configuration option that holds the path of its file.
-    pub fn first_expiry(&self) -> Option<(u64, &'static str)> {
+    pub fn soonest_certificate_expiry(&self) -> Option<(u64, &'static str)> {
         #[allow(clippy::disallowed_methods, reason = "certificates end by the clock")]
         let now = SystemTime::now();
         self.credentials()
@@ -471,7 +471,7 @@ pub fn open(
 /// Checks the TLS files that `config` names. Fails if they would prevent node `number`, at
 /// `address`, from starting.
 #[doc(hidden)]
-pub fn check_files(config: &Options, number: u64, address: &str) -> Result<(), String> {
+pub fn check_tls_files(config: &Options, number: u64, address: &str) -> Result<(), String> {
     let serving = config.serving.clone();
     let mut tls_setups = config.tls.clone().map(|options| (options, serving.tls)).into_iter().chain(serving.peer_tls);
     tls_setups.try_for_each(|(options, rules)| open(config, &options, rules, number, address).map(drop))

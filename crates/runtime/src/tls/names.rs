@@ -24,12 +24,12 @@ const HASHED_LABEL_PREFIX: &str = "x--";
 
 /// Returns the DNS name that identifies node `node` of `cluster` in its certificate.
 pub fn of_node(cluster: &str, node: u64) -> String {
-    format!("node-{node}.{}{NODE_DOMAIN_SUFFIX}", cluster_label(cluster))
+    format!("node-{node}.{}{NODE_DOMAIN_SUFFIX}", cluster_name_to_dns_label(cluster))
 }
 
 /// Converts a cluster name to a DNS label, which is unique to that name. A name that is not a valid
 /// label, or is too long, is hashed.
-fn cluster_label(cluster: &str) -> String {
+fn cluster_name_to_dns_label(cluster: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
     let fits = (1..=UNHASHED_CLUSTER_NAME_BYTES_MAX).contains(&cluster.len()) && cluster.bytes().all(is_plain);
     if fits && !cluster.starts_with('-') && !cluster.ends_with('-') && !cluster.starts_with(HASHED_LABEL_PREFIX) {
@@ -113,7 +113,7 @@ impl CertificateInfo {
 
     /// Returns the node of `cluster` that the certificate names, or else the user in its subject.
     pub(crate) fn holder(&self, cluster: &str) -> Holder {
-        let node_suffix = format!(".{}{NODE_DOMAIN_SUFFIX}", cluster_label(cluster));
+        let node_suffix = format!(".{}{NODE_DOMAIN_SUFFIX}", cluster_name_to_dns_label(cluster));
         let node = self.names.iter().find(|name| name.ends_with(&node_suffix));
         node.map_or_else(|| Holder::User(self.subject.clone()), |name| Holder::Node(name.clone()))
     }

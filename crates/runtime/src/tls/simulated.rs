@@ -40,7 +40,7 @@ impl Nodes {
 
     /// Connects node `from` to node `to`, and completes the handshake.
     pub fn connect(&self, from: usize, to: usize) -> Result<Link, String> {
-        let names = self.0[from].accepted_names(to as u64, None);
+        let names = self.0[from].accepted_peer_certificate_names(to as u64, None);
         let config =
             self.0[from].credentials().config_for_dialing(&names).ok_or("the dialing node has no CA configured")?;
         let name = names.into_iter().next().ok_or("the dialed node has no name to verify its certificate against")?;

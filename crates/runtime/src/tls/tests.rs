@@ -58,7 +58,7 @@ async fn try_connect(server: &Tls, client: &Tls, number: u64) -> ConnectionOutco
     let connect = async {
         let stream = TcpStream::connect(address).await.expect("the server accepts the connection");
         let mut stream = client
-            .connect(stream, &client.accepted_names(number, None))
+            .connect(stream, &client.accepted_peer_certificate_names(number, None))
             .await
             .map_err(|error| describe_io_error(&error))?;
         stream.read_u8().await.map(drop).map_err(|error| describe_io_error(&error))
@@ -255,7 +255,7 @@ async fn an_open_connection_notices_that_its_certificate_expired() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address");
     let serve = async { good.accept_peer(listener.accept().await.expect("a connection").0).await.expect("a peer") };
-    let names = peer.accepted_names(0, None);
+    let names = peer.accepted_peer_certificate_names(0, None);
     let connect = async {
         peer.connect(TcpStream::connect(address).await.expect("the server accepts the connection"), &names).await
     };

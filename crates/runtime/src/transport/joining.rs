@@ -149,7 +149,7 @@ async fn send_join_request_on_stream(
 ) -> Result<JoinResponse, String> {
     let mut stream = match tls {
         Some(tls) => tls
-            .connect(stream, &tls.accepted_names(0, split(member).map(|(host, _)| host)))
+            .connect(stream, &tls.accepted_peer_certificate_names(0, split(member).map(|(host, _)| host)))
             .await
             .map_err(|it| describe_io_error(&it))?,
         None => MaybeTlsStream::plain(stream),

@@ -104,7 +104,7 @@ impl<M: Hosted> Network<M> {
                 let has_report = self.versions.capabilities(usize::from(dst) as u64).reads_reports
                     && with_report.len() <= MESSAGE_MAX;
                 let encoded = with_report.slice(..if has_report { with_report.len() } else { length });
-                let fits = !is_promise && encoded.len() <= udp::BODY_MAX;
+                let fits = !is_promise && encoded.len() <= udp::DATAGRAM_BODY_BYTES_MAX;
                 let by_udp = self.kind == Kind::Udp && self.tcp.links.should_send_as_datagram(dst, fits);
                 let connected_address = by_udp.then(|| self.tcp.connected_address(dst)).flatten();
                 if by_udp && (connected_address.is_some() || !self.awaits_handshake) {

@@ -117,7 +117,10 @@ async fn run_peer_sender(
                 let seal = Seal::of(&Hello { to: node, ..book.me.clone() });
                 let presented = PresentedChain::from_stream(pins.tls.as_ref(), &stream);
                 let host = pins.roster.host(node, &book);
-                let names = pins.tls.as_ref().map_or_else(Vec::new, |tls| tls.accepted_names(node, host.as_deref()));
+                let names = pins
+                    .tls
+                    .as_ref()
+                    .map_or_else(Vec::new, |tls| tls.accepted_peer_certificate_names(node, host.as_deref()));
                 let distrusted = async {
                     match &presented {
                         Some(presented) => presented.until_refused(|now, chain| now.check_server(chain, &names)).await,
@@ -138,7 +141,7 @@ async fn run_peer_sender(
                     ended = write_queued_messages(stream, seal, &mut queue, peer.reads_delegations) => ended,
                     never = stalls => match never {},
                 };
-                links.disconnected(id(node));
+                links.record_disconnection(id(node));
                 queue.connected_address.store(None);
                 drop(queue.take_back_connection());
                 match ended {
@@ -623,7 +626,7 @@ async fn accept_handshake(
         }
         Err(_) => None,
     };
-    let answered = write(&mut stream, &Handshake::write_answer(&verdict, own.as_ref())).await;
+    let answered = write(&mut stream, &Handshake::encode_verdict_and_handshake(&verdict, own.as_ref())).await;
     checked.map_err(|refused| (refused.rejection(hello).name(), book.explain(&refused, hello, pins)))?;
     answered.map_err(fault)?;
     Ok((!peer.is_probe()).then_some((peer, stream)))

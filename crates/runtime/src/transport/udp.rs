@@ -40,7 +40,7 @@ const RECEIVE_RETRY_DELAY: Duration = Duration::from_millis(20);
 const HANDSHAKE_BYTES_MAX: usize = 128;
 /// The largest message that is sent in a datagram, in bytes.
 #[doc(hidden)]
-pub const BODY_MAX: usize = SENT_DATAGRAM_BYTES_MAX - HEADER - HANDSHAKE_BYTES_MAX;
+pub const DATAGRAM_BODY_BYTES_MAX: usize = SENT_DATAGRAM_BYTES_MAX - HEADER - HANDSHAKE_BYTES_MAX;
 
 /// The sockets from which datagrams are sent.
 #[derive(Clone, Debug)]

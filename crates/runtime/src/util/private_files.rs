@@ -41,11 +41,11 @@ pub fn create_directory(path: &Path) -> io::Result<()> {
     if path.as_os_str().is_empty() || path.is_dir() {
         return Ok(());
     }
-    let parent = directory_of(path);
+    let parent = parent_directory(path);
     create_directory(parent)?;
     match DirBuilder::new().mode(DIRECTORY_MODE).create(path) {
         Ok(()) => {
-            copy_owner(&File::open(path)?, &fs::metadata(parent)?);
+            copy_file_owner(&File::open(path)?, &fs::metadata(parent)?);
             Ok(())
         }
         Err(error) if error.kind() == ErrorKind::AlreadyExists && path.is_dir() => Ok(()),
@@ -118,20 +118,20 @@ fn make_private(file: &File, path: &Path) -> io::Result<()> {
         // support modes.
         let _ = file.set_permissions(Permissions::from_mode(FILE_MODE));
     }
-    copy_owner(file, &fs::metadata(directory_of(path))?);
+    copy_file_owner(file, &fs::metadata(parent_directory(path))?);
     Ok(())
 }
 
 /// Changes the owner of `file` to that of `source`. Does nothing unless the process is root and the
 /// file system supports ownership.
-fn copy_owner(file: &File, source: &Metadata) {
+fn copy_file_owner(file: &File, source: &Metadata) {
     if file.metadata().is_ok_and(|metadata| metadata.uid() != source.uid()) {
         let _ = fchown(file, Some(source.uid()), Some(source.gid()));
     }
 }
 
 /// Returns the directory that contains `path`.
-fn directory_of(path: &Path) -> &Path {
+fn parent_directory(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
@@ -146,29 +146,29 @@ pub struct NewFile {
 impl NewFile {
     /// Creates a temporary file that will become `path` in a data directory.
     pub fn in_data_directory(path: &Path) -> io::Result<NewFile> {
-        let file = NewFile::create_temporary_for(path)?;
-        copy_owner(file.as_file(), &fs::metadata(directory_of(path))?);
+        let file = NewFile::create_temporary_beside_path(path)?;
+        copy_file_owner(file.as_file(), &fs::metadata(parent_directory(path))?);
         Ok(file)
     }
 
     /// Creates a temporary file that will be renamed to `path`, a path given by the user. If a file
     /// already exists there, the new file gets the same owner.
     #[doc(hidden)]
-    pub fn at_user_path(path: &Path) -> io::Result<NewFile> {
+    pub fn create_for_user_given_path(path: &Path) -> io::Result<NewFile> {
         // Keep a symbolic link, and replace the file that it points to.
         let path = fs::canonicalize(path).unwrap_or_else(|_| path.into());
-        let file = NewFile::create_temporary_for(&path)?;
+        let file = NewFile::create_temporary_beside_path(&path)?;
         if let Ok(replaced) = path.symlink_metadata() {
-            copy_owner(file.as_file(), &replaced);
+            copy_file_owner(file.as_file(), &replaced);
         }
         Ok(file)
     }
 
-    fn create_temporary_for(path: &Path) -> io::Result<NewFile> {
+    fn create_temporary_beside_path(path: &Path) -> io::Result<NewFile> {
         let temporary = tempfile::Builder::new()
             .prefix(TEMPORARY_PREFIX)
             .suffix(TEMPORARY_SUFFIX)
-            .tempfile_in(directory_of(path))?;
+            .tempfile_in(parent_directory(path))?;
         Ok(NewFile { temporary, path: path.into() })
     }
 
@@ -183,7 +183,7 @@ impl NewFile {
         temporary.as_file().sync_all()?;
         if may_replace { temporary.persist(&path) } else { temporary.persist_noclobber(&path) }?;
         // Sync the directory, so that the new name survives a power cut too.
-        File::open(directory_of(&path))?.sync_all()
+        File::open(parent_directory(&path))?.sync_all()
     }
 }
 
@@ -216,7 +216,7 @@ impl Output {
         if Output::is_stream(path) {
             return Ok(Output::Stream(Box::new(OpenOptions::new().write(true).open(path)?)));
         }
-        NewFile::at_user_path(path).map(Output::File)
+        NewFile::create_for_user_given_path(path).map(Output::File)
     }
 
     /// Whether `path` is written to directly, instead of being replaced by a new file.

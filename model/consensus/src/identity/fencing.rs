@@ -203,7 +203,7 @@ impl Identity {
             self.apply_legacy_rule(LegacyEvidence::Witness(peer, evidence, dial), view);
         } else {
             LaterPoint::OtherClusterOnlyRefused.hit();
-            self.pause_if_wiped(peer, evidence, dial, view);
+            self.pause_if_likely_wiped_member(peer, evidence, dial, view);
         }
     }
 

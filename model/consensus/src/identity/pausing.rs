@@ -72,7 +72,13 @@ impl Identity {
     /// Pauses this single-node cluster if it is probably a wiped member of `peer`'s cluster. The
     /// sign is that `peer` dials this node's address expecting one of its own members, and that
     /// `peer`'s cluster could form a quorum.
-    pub(super) fn pause_if_wiped(&mut self, peer: &Greeting, evidence: &Testimony, dial: DialKind, view: &View) {
+    pub(super) fn pause_if_likely_wiped_member(
+        &mut self,
+        peer: &Greeting,
+        evidence: &Testimony,
+        dial: DialKind,
+        view: &View,
+    ) {
         LaterPoint::WitnessLacksQuorum.hit_if(peer.lacks_quorum && self.may_be_wiped_member(view));
         let is_address_proven = !matches!(dial, DialKind::Misdirected { is_address_proven: false });
         let is_its_member = evidence.is_at_its_address && evidence.of_receiver != Known::Removed;

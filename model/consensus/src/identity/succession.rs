@@ -42,7 +42,7 @@ impl Predecessors {
     /// Returns the predecessors of a new cluster that is recovered from the cluster `latest`, whose
     /// own predecessors are `self`. The result is `latest` followed by `self`. If the list is full,
     /// its oldest entry is dropped.
-    pub fn with_latest(&self, latest: Predecessor) -> Predecessors {
+    pub fn with_newest_predecessor(&self, latest: Predecessor) -> Predecessors {
         Predecessors([latest].into_iter().chain(self.0.iter().copied()).take(PREDECESSORS_MAX).collect())
     }
 
@@ -94,7 +94,7 @@ impl Identity {
 /// Returns whether the old data directory from which a node was recovered must be retired, so that
 /// it is not used again. That is the case if the recovered node's `address` is one of the addresses
 /// in `before`, at which the old directory last ran.
-pub fn retires_survivor(address: &str, before: &[String]) -> bool {
+pub fn must_retire_survivor_directory(address: &str, before: &[String]) -> bool {
     before.iter().any(|old| old == address)
 }
 

@@ -347,7 +347,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             Role::Polling { .. } => self.send_pre_votes(),
             Role::Preparing(_) => {
                 self.send_prepares();
-                self.lead_if_promised();
+                self.lead_if_quorum_promised();
             }
             Role::Leading(_) => self.resend_heartbeats_and_proposals(),
         }
@@ -432,8 +432,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             Message::Fetch { from, arriving } => self.on_fetch(src, from, arriving),
             Message::Decided { from, entries } => self.on_decided(src, from, entries),
             Message::Part { slot, after, pieces, last } => self.on_snapshot_chunk(src, slot, after, pieces, last),
-            Message::AskLevel { ballot } => self.on_ask_level(src, ballot),
-            Message::KnownLevel { ballot, level, decided } => self.on_known_level(src, ballot, level, decided),
+            Message::AskLevel { ballot } => self.on_feature_level_request(src, ballot),
+            Message::KnownLevel { ballot, level, decided } => self.on_feature_level_report(src, ballot, level, decided),
             Message::HandOver { to } => self.on_hand_over(to),
             Message::TakeOver { ballot, decided } => self.on_take_over(ballot, decided),
             Message::Compare { slot, after, agreed } => self.on_compare(src, slot, after, agreed),

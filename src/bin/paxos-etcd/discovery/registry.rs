@@ -35,7 +35,7 @@ pub(super) async fn discover(flags: &Flags, token: &str) -> Result<InitialCluste
     let settings = DiscoverySettings::read(flags)?;
     let name = flags.text("name");
     let registration =
-        DiscoveryRegistration::new(token, name, &urls::parse_flag(flags, "initial-advertise-peer-urls")?);
+        DiscoveryRegistration::new(token, name, &urls::parse_url_list_flag(flags, "initial-advertise-peer-urls")?);
     let mut pause = FIRST_RETRY_PAUSE;
     loop {
         for endpoint in &settings.endpoints {
@@ -144,7 +144,7 @@ impl DiscoveryRegistration {
 
 /// Parses the registry's `entries`. Fails unless each entry describes a distinct member.
 fn parse_registry_entries(entries: &[String]) -> Result<BTreeMap<String, Vec<Url>>, String> {
-    let members = urls::parse_members("discovery-token", &entries.join(","))?;
+    let members = urls::parse_initial_cluster_members("discovery-token", &entries.join(","))?;
     let mut addresses = BTreeSet::new();
     let are_distinct = members.values().flatten().all(|url| addresses.insert(&url.address));
     if members.len() != entries.len() || !are_distinct {

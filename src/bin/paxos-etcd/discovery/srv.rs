@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 use tokio::net::lookup_host;
 
 pub(super) async fn discover(flags: &Flags, domain: &str) -> Result<InitialCluster, String> {
-    let advertised = urls::parse_flag(flags, "initial-advertise-peer-urls")?;
+    let advertised = urls::parse_url_list_flag(flags, "initial-advertise-peer-urls")?;
     // Either all members of a cluster use TLS or none does, so only one of etcd's two SRV services
     // can apply.
     let is_https = advertised[0].is_https;

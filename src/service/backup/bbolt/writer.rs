@@ -9,7 +9,7 @@ use std::io::{self, Write};
 const PAGE_BYTES: usize = 4096;
 /// The target size of a leaf, in bytes. A leaf of several pages wastes less space when values are
 /// about one page long.
-const LEAF_BYTES: usize = 4 * PAGE_BYTES;
+const LEAF_TARGET_BYTES: usize = 4 * PAGE_BYTES;
 /// The number of children per branch page. The last branch on each level of the tree may have one
 /// more child.
 const CHILDREN_PER_BRANCH: usize = 100;
@@ -29,17 +29,17 @@ impl Layout {
 }
 
 /// A key with its value (in a leaf) or its child's page number (in a branch).
-type Entry<V> = (Vec<u8>, V);
+type KeyedPageElement<V> = (Vec<u8>, V);
 
 pub(crate) struct Writer<W> {
     output: W,
     pages: u64,
     /// The entries of the leaf that is being filled.
-    leaf: Vec<Entry<Vec<u8>>>,
+    leaf: Vec<KeyedPageElement<Vec<u8>>>,
     leaf_bytes: usize,
     /// The first key and the page number of each finished leaf of the current bucket.
-    leaves: Vec<Entry<u64>>,
-    buckets: Vec<Entry<Vec<u8>>>,
+    leaves: Vec<KeyedPageElement<u64>>,
+    buckets: Vec<KeyedPageElement<Vec<u8>>>,
 }
 
 /// Encodes `numbers` as little-endian 32-bit integers.
@@ -74,7 +74,7 @@ impl<W: Write> Writer<W> {
         self.output.write_all(&page).map(|()| number)
     }
 
-    fn write_leaf(&mut self, entries: &[Entry<Vec<u8>>], has_buckets: bool) -> io::Result<u64> {
+    fn write_leaf(&mut self, entries: &[KeyedPageElement<Vec<u8>>], has_buckets: bool) -> io::Result<u64> {
         let mut page = vec![0; HEADER_BYTES];
         let mut next_offset = (1 + entries.len()) * HEADER_BYTES;
         for (key, value) in entries {
@@ -86,7 +86,7 @@ impl<W: Write> Writer<W> {
         self.write_page(LEAF_PAGE, entries.len(), page)
     }
 
-    fn write_branch(&mut self, children: &[Entry<u64>]) -> io::Result<u64> {
+    fn write_branch(&mut self, children: &[KeyedPageElement<u64>]) -> io::Result<u64> {
         let mut page = vec![0; HEADER_BYTES];
         let mut next_offset = (1 + children.len()) * HEADER_BYTES;
         for (key, child) in children {
@@ -111,7 +111,7 @@ impl<W: Write> Writer<W> {
         let key = key.into();
         let value = value.into();
         let bytes = HEADER_BYTES + key.len() + value.len();
-        if !self.leaf.is_empty() && HEADER_BYTES + self.leaf_bytes + bytes > LEAF_BYTES {
+        if !self.leaf.is_empty() && HEADER_BYTES + self.leaf_bytes + bytes > LEAF_TARGET_BYTES {
             self.end_leaf()?;
         }
         self.leaf_bytes += bytes;

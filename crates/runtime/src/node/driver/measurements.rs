@@ -39,7 +39,7 @@ impl<M: Hosted> ReplicaDriver<M> {
                 // If only reads are queued, nothing is proposed, and no space is needed.
                 let has_entries = matches!(&state.role, Role::Leading(leader) if !leader.queue.is_empty());
                 if has_entries || !state.gateway.writes.is_empty() || !Common::from_state(&state.executor).is_complete {
-                    measured.credit = self.reports.quorum_credit(&self.replica, state);
+                    measured.credit = self.reports.quorum_reserved_bytes_left(&self.replica, state);
                 }
                 // A write that has already reached this replica can no longer be refused, so
                 // holding it back would only make it time out. Do not report a lack of memory while

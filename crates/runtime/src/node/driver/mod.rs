@@ -343,7 +343,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.replica.options = options.clone();
         self.flow.iter_mut().for_each(|flow| flow.set_options(options));
         if let Some(trace) = self.router.trace() {
-            trace.change_options(options, self.state());
+            trace.record_options_change(options, self.state());
         }
     }
 

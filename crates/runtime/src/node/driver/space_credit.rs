@@ -49,7 +49,7 @@ impl SpaceCredit {
     /// free space of `store` and from the durable state `stored`.
     pub(crate) fn grant_initial_credit<M: Hosted, S: Store<M> + ?Sized>(&mut self, store: &mut S, stored: &Durable<M>) {
         if let Some(room) = store.room() {
-            self.grant = CreditGrant::at_start(stored, room);
+            self.grant = CreditGrant::assumed_after_restart(stored, room);
         }
         self.refresh(store, None);
     }

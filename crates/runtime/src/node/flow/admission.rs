@@ -87,7 +87,9 @@ impl WriteCapacity {
     /// because all waiting writes will be sent in one burst to the next leader, which may be any
     /// voter.
     pub(super) fn leaderless(members: &Configuration, conditions: &LinkAndDiskConditions) -> WriteCapacity {
-        let budget = |peer| bytes_transferred(conditions.link(peer).bandwidth_in(), conditions.target_latency(peer));
+        let budget = |peer| {
+            bytes_transferred(conditions.link(peer).measured_bandwidth_from_peer(), conditions.target_latency(peer))
+        };
         let budget = members
             .voters()
             .filter(|peer| *peer != conditions.id)
@@ -107,7 +109,7 @@ impl WriteCapacity {
         conditions: &LinkAndDiskConditions,
     ) -> Option<WriteCapacity> {
         let round = conditions.quorum_round_time(members);
-        let speed = |peer| Reverse(conditions.link(peer).bandwidth_out().unwrap_or(u64::MAX));
+        let speed = |peer| Reverse(conditions.link(peer).reported_bandwidth_to_peer().unwrap_or(u64::MAX));
         let peer = conditions
             .quorum_bottleneck_peer(members, speed)
             .or(members.voters().all(|it| it == conditions.id).then_some(conditions.id))?;
@@ -126,7 +128,7 @@ impl WriteCapacity {
                 ..WriteCapacity::unmeasured(round)
             });
         }
-        let Some(bandwidth) = conditions.link(peer).bandwidth_out() else {
+        let Some(bandwidth) = conditions.link(peer).reported_bandwidth_to_peer() else {
             return Some(WriteCapacity::unmeasured(round));
         };
         let link_budget = bytes_transferred(bandwidth, conditions.target_latency(peer));
@@ -138,9 +140,10 @@ impl WriteCapacity {
         let allowed = target + 2 * largest;
         let lag = |peer: Id| {
             let link = conditions.link(peer);
-            let speed = link.bandwidth_out().filter(|speed| 2 * speed >= bandwidth && conditions.reaches(peer))?;
+            let speed =
+                link.reported_bandwidth_to_peer().filter(|speed| 2 * speed >= bandwidth && conditions.reaches(peer))?;
             link.is_saturated()
-                .then(|| bytes_transferred(speed, link.queue_time(conditions.now)) as f64 / allowed as f64)
+                .then(|| bytes_transferred(speed, link.outbound_queue_delay(conditions.now)) as f64 / allowed as f64)
         };
         let lag = caught_up_peers
             .filter(|peer| members.is_voter(*peer))
@@ -184,12 +187,12 @@ impl WriteCapacity {
     pub(super) fn for_follower(peer: Id, admitted: usize, conditions: &LinkAndDiskConditions) -> WriteCapacity {
         let link = conditions.link(peer);
         let round = conditions.round_time(peer);
-        let Some((probe, bandwidth_to_peer)) = link.probe().zip(link.bandwidth_out()) else {
+        let Some((probe, bandwidth_to_peer)) = link.probe().zip(link.reported_bandwidth_to_peer()) else {
             return WriteCapacity::unmeasured(round);
         };
         // A forwarded value travels to the leader, and comes back to this node in a proposal. More
         // bytes must be in flight to keep this longer path busy.
-        let bandwidth = bandwidth_to_peer.min(link.bandwidth_in());
+        let bandwidth = bandwidth_to_peer.min(link.measured_bandwidth_from_peer());
         let own_budget = bytes_transferred(
             bandwidth,
             conditions.target_latency(peer) + 2 * probe.load.round.get().saturating_sub(round),

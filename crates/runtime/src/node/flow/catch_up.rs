@@ -100,7 +100,7 @@ impl<M: Hosted> CatchUpTransfer<M> {
             + link.base_round_trip * 3 / 2
             + 2 * (conditions.sync_time(member) + conditions.sync_time(conditions.id));
         let bytes = link
-            .bandwidth_out()
+            .reported_bandwidth_to_peer()
             .map_or(bytes_max, |bandwidth| bytes_transferred(bandwidth.min(CATCH_UP_BANDWIDTH_MAX), window_time));
         let bytes = bytes.min(conditions.memory.share(shares::CATCH_UP, WINDOW_BYTES_MAX)).max(WINDOW_BYTES_MIN);
         let chunk_bytes = bytes_max.min(bytes / CHUNKS_PER_WINDOW_MIN);

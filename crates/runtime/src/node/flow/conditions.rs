@@ -99,7 +99,7 @@ impl LinkAndDiskConditions {
     /// Whether the queueing delay to `peer` exceeds the expected `backlog` by so much that further
     /// values should be held back.
     pub(super) fn is_congested(&self, peer: Id, backlog: Duration) -> bool {
-        self.link(peer).queue_time(self.now)
+        self.link(peer).outbound_queue_delay(self.now)
             > backlog + self.healthy_link_silence_max(peer) + 4 * self.target_latency(peer)
             && self.reaches(peer)
     }

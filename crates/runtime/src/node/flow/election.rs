@@ -25,7 +25,7 @@ const ELECTION_DURATION_IN_ROUNDS: u32 = 4;
 const BACKOFF_ROUNDS_MAX: u32 = 8;
 /// The assumed time of a network round trip plus a disk sync, for a peer that sends no latency
 /// measurements (probes). It is used only to cap the election backoff.
-const UNMEASURED_ROUND_TIME: Duration = Duration::from_millis(300);
+const ASSUMED_ROUND_TRIP_AND_SYNC: Duration = Duration::from_millis(300);
 /// The election backoff shrinks each time that the same leader has lasted for this many election
 /// timeouts.
 const TIMEOUTS_UNTIL_BACKOFF_SHRINKS: u32 = 10;
@@ -59,7 +59,7 @@ impl ElectionTimer {
     }
 
     /// Returns `base_timeout`, lengthened by the backoff.
-    fn with_backoff<M: Hosted>(
+    fn timeout_with_backoff<M: Hosted>(
         &self,
         base_timeout: Duration,
         state: &State<M>,
@@ -74,10 +74,10 @@ impl ElectionTimer {
         // there is no leader. Such a peer is no reason to wait longer for a leader that was
         // working.
         let is_guessed = state.following.is_none() && members.voters().any(is_unmeasured);
-        let round =
-            conditions.quorum_round_time(members) + if is_guessed { UNMEASURED_ROUND_TIME } else { Duration::ZERO };
+        let round = conditions.quorum_round_time(members)
+            + if is_guessed { ASSUMED_ROUND_TRIP_AND_SYNC } else { Duration::ZERO };
         let vote_bytes = state.durable.accepted.keys().map(|slot| entry_bytes::<M>(&state.durable.log[slot])).sum();
-        let bandwidth = members.voters().filter_map(|peer| conditions.link(peer).bandwidth_out()).min();
+        let bandwidth = members.voters().filter_map(|peer| conditions.link(peer).reported_bandwidth_to_peer()).min();
         let transfer = 2 * transfer_time(vote_bytes, bandwidth.filter(|_| !is_guessed).unwrap_or(ASSUMED_BANDWIDTH));
         self.backoff.timeout(base_timeout, base_timeout + BACKOFF_ROUNDS_MAX * round + transfer)
     }
@@ -99,7 +99,7 @@ impl ElectionTimer {
             self.backoff.on_stable_leader();
             self.stable_since = conditions.now;
         }
-        self.with_backoff(base_timeout, state, members, conditions)
+        self.timeout_with_backoff(base_timeout, state, members, conditions)
     }
 
     /// Returns how much longer to wait, or `None` if the timer must fire. Call this when the
@@ -111,19 +111,22 @@ impl ElectionTimer {
         conditions: &LinkAndDiskConditions,
     ) -> Option<Duration> {
         let members = state.executor.configurations(&replica.configurations).at(state.durable.decided);
-        let with_backoff = |expected| self.with_backoff(self.random_timeout + expected, state, members, conditions);
+        let timeout_with_backoff =
+            |expected| self.timeout_with_backoff(self.random_timeout + expected, state, members, conditions);
         let timeout = match (&state.role, state.following) {
             // A leader keeps sending heartbeats while it syncs its disk, so the timeout is extended
             // only by the network delay, not by the sync time.
             (Role::Following, Some(leader)) => {
-                with_backoff(TCP_LOSS_RECOVERY_ROUND_TRIPS * conditions.link(leader.node).round_trip())
+                timeout_with_backoff(TCP_LOSS_RECOVERY_ROUND_TRIPS * conditions.link(leader.node).round_trip())
             }
             (Role::Polling { .. }, _) => self.random_timeout + conditions.quorum_round_time(members),
             _ => {
                 let round_trip = |peer| conditions.link(peer).round_trip();
                 let with_queues =
                     conditions.quorum_bottleneck_peer(members, round_trip).map(round_trip).unwrap_or_default();
-                with_backoff(ELECTION_DURATION_IN_ROUNDS * conditions.quorum_round_time(members).max(with_queues))
+                timeout_with_backoff(
+                    ELECTION_DURATION_IN_ROUNDS * conditions.quorum_round_time(members).max(with_queues),
+                )
             }
         };
         self.started =

@@ -116,7 +116,7 @@ impl<M: Hosted> FlowControl<M> {
         let syncs = 2 * (conditions.sync_time(conditions.id) + conditions.sync_time(voter));
         let latency =
             self.write_latency(voter, health_samples).unwrap_or_default().min(conditions.options.election.end);
-        SUCCESSOR_TIMEOUT_MIN + latency + syncs + conditions.link(voter).queue_time(conditions.now)
+        SUCCESSOR_TIMEOUT_MIN + latency + syncs + conditions.link(voter).outbound_queue_delay(conditions.now)
     }
 }
 
@@ -141,14 +141,14 @@ mod tests {
         let [down, behind, far, old, near] = [1, 2, 3, 4, 5].map(Id::from);
         for (peer, trip) in [(down, 1), (behind, 1), (far, 100), (old, 30), (near, 2)] {
             flow.links.connected(peer, peer != old);
-            flow.links.next_probes(1, NodeLoad::default(), start);
+            flow.links.encode_probes_for_peers(1, NodeLoad::default(), start);
             if peer == old {
                 health_samples.note_round_trip(peer, RoundTripKind::Vote, start, start + ms(trip));
             } else {
                 flow.links.record_probe(peer, Probe { echo: 1, ..Probe::default() }, start + ms(trip));
             }
         }
-        flow.links.disconnected(down);
+        flow.links.record_disconnection(down);
         let chunk = Message::Decided { from: 0, entries: vec![Entry::Noop] };
         let replica = Replica::<Kv>::new(Configuration::of_voters(6), Default::default());
         let mut state = replica.on_start(0.into(), &None, &mut Out::new());

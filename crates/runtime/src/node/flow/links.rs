@@ -172,20 +172,20 @@ impl Link {
     }
 
     /// Returns the bandwidth from the peer, in bytes per second.
-    pub(super) fn bandwidth_in(&self) -> u64 {
+    pub(super) fn measured_bandwidth_from_peer(&self) -> u64 {
         let window_limit = BANDWIDTH_TO_TRAFFIC_RATIO_MAX * self.meter.recent_bytes / UTILIZATION_DECAY_SECONDS
             + IDLE_CONGESTION_WINDOW_BYTES / self.base_round_trip.as_secs_f64();
         ((self.meter.bytes / self.meter.seconds).min(window_limit) as u64).clamp(BANDWIDTH_MIN, u32::MAX.into())
     }
 
     /// Returns the bandwidth to the peer, as the peer reports it, in bytes per second.
-    pub(super) fn bandwidth_out(&self) -> Option<u64> {
+    pub(super) fn reported_bandwidth_to_peer(&self) -> Option<u64> {
         self.probe().map(|probe| BANDWIDTH_MIN.max(probe.bandwidth.into()))
     }
 
     /// Returns how long messages to the peer wait in queues. Unlike the round trip, this excludes
     /// the return path.
-    pub(super) fn queue_time(&self, now: Instant) -> Duration {
+    pub(super) fn outbound_queue_delay(&self, now: Instant) -> Duration {
         let Some(probe) = self.probe().filter(|_| self.confirmed_sent_at.is_some()) else { return Duration::ZERO };
         let micros = probe.stamp.wrapping_sub(probe.echo).wrapping_sub(self.clock_offset) as i64;
         // The two clocks may have drifted apart, so limit the result to between zero and the age of
@@ -200,7 +200,7 @@ impl Link {
     }
 
     pub(super) fn reading(&self) -> Option<LinkReading> {
-        let bytes_per_second = self.bandwidth_out()?;
+        let bytes_per_second = self.reported_bandwidth_to_peer()?;
         let utilization = f64::from(self.probe()?.utilization) / 100.0;
         Some(LinkReading { round_trip_ms: in_ms(self.round_trip()), bytes_per_second, utilization })
     }
@@ -229,7 +229,7 @@ impl Link {
         }
     }
 
-    fn next_probe(&mut self, stamp: u64, load: NodeLoad, now: Instant) -> Probe {
+    fn build_outgoing_probe(&mut self, stamp: u64, load: NodeLoad, now: Instant) -> Probe {
         let elapsed = time_since(self.sent.replace((stamp, now)).map(|(_, at)| at), now);
         self.meter.decay(elapsed);
         Probe {
@@ -238,7 +238,7 @@ impl Link {
             echo_age: Micros::saturating(time_since(self.received.map(|(_, at)| at), now)),
             quiet: Micros::saturating(time_since(self.last_byte_at, now)),
             large_quiet: Micros::saturating(time_since(self.last_large_byte_at, now)),
-            bandwidth: self.bandwidth_in() as u32,
+            bandwidth: self.measured_bandwidth_from_peer() as u32,
             utilization: self.meter.utilization(),
             is_saturated: self.meter.is_saturated(),
             load,
@@ -251,13 +251,13 @@ impl Links {
         self.0.lock()
     }
 
-    fn with_link<T>(&self, peer: Id, work: impl FnOnce(&mut Link) -> T) -> T {
+    fn with_link_to_peer<T>(&self, peer: Id, work: impl FnOnce(&mut Link) -> T) -> T {
         work(self.all().entry(peer).or_default())
     }
 
     /// Records a new connection to `peer`.
     pub fn connected(&self, peer: Id, reads_probes: bool) {
-        self.with_link(peer, |link| {
+        self.with_link_to_peer(peer, |link| {
             link.connections += 1;
             link.is_connected = true;
             link.reads_probes = reads_probes;
@@ -267,8 +267,8 @@ impl Links {
     }
 
     /// Notes that a connection to `peer` has ended.
-    pub fn disconnected(&self, peer: Id) {
-        self.with_link(peer, |link| {
+    pub fn record_disconnection(&self, peer: Id) {
+        self.with_link_to_peer(peer, |link| {
             link.open_connections = link.open_connections.saturating_sub(1);
             link.is_connected = link.open_connections > 0;
         });
@@ -277,7 +277,7 @@ impl Links {
     /// Records that `bytes` more bytes of a frame of `length` bytes have arrived from `peer`.
     /// `waited` is the time since the previous part of the same frame arrived.
     pub fn arrived(&self, peer: Id, bytes: usize, length: usize, waited: Duration, now: Instant) {
-        self.with_link(peer, |link| {
+        self.with_link_to_peer(peer, |link| {
             link.last_byte_at = Some(now);
             link.arriving_frame_bytes = length;
             if length >= LARGE_MESSAGE_BYTES_MIN {
@@ -297,7 +297,7 @@ impl Links {
 
     /// Updates the measurements of the link to `peer` with a `probe` from that peer.
     pub(crate) fn record_probe(&self, peer: Id, probe: Probe, now: Instant) {
-        self.with_link(peer, |link| link.take_probe(probe, now));
+        self.with_link_to_peer(peer, |link| link.take_probe(probe, now));
     }
 
     /// Returns whether to send the next message to `peer` as a UDP datagram instead of over TCP.
@@ -306,7 +306,7 @@ impl Links {
     /// A datagram must not overtake a larger message on the TCP stream: a heartbeat that arrived
     /// before the proposal that it announces would make the peer fetch that entry needlessly.
     pub fn should_send_as_datagram(&self, peer: Id, fits: bool) -> bool {
-        self.with_link(peer, |link| {
+        self.with_link_to_peer(peer, |link| {
             if !fits {
                 link.large_message_sent_after = link.sent.map(|(_, at)| at + Duration::from_micros(1));
             }
@@ -318,15 +318,15 @@ impl Links {
     }
 
     pub(crate) fn round_trip(&self, peer: Id) -> Duration {
-        self.with_link(peer, |link| link.round_trip())
+        self.with_link_to_peer(peer, |link| link.round_trip())
     }
 
     /// Returns an encoded probe for each connected peer that supports probes.
-    pub(super) fn next_probes(&self, stamp: u64, load: NodeLoad, now: Instant) -> Vec<(Id, Vec<u8>)> {
+    pub(super) fn encode_probes_for_peers(&self, stamp: u64, load: NodeLoad, now: Instant) -> Vec<(Id, Vec<u8>)> {
         let mut all = self.all();
         let readers = all.iter_mut().filter(|(_, link)| link.is_connected && link.reads_probes);
         readers
-            .map(|(peer, link)| (*peer, SideFrame::<Kv>::Probe(link.next_probe(stamp, load, now)).encode()))
+            .map(|(peer, link)| (*peer, SideFrame::<Kv>::Probe(link.build_outgoing_probe(stamp, load, now)).encode()))
             .collect()
     }
 }

@@ -430,7 +430,11 @@ impl<M: Hosted> FlowControl<M> {
             writes_max: self.capacity.writes_max.try_into().unwrap_or(u32::MAX),
         };
         let micros = now.saturating_duration_since(self.started_at).as_micros() as u64;
-        self.links.next_probes(self.first_stamp + micros, load, self.started_at + Duration::from_micros(micros))
+        self.links.encode_probes_for_peers(
+            self.first_stamp + micros,
+            load,
+            self.started_at + Duration::from_micros(micros),
+        )
     }
 }
 

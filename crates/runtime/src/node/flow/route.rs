@@ -150,8 +150,10 @@ impl Route {
         };
         // Cap `timeouts.backlog`, the transfer time of the values in flight, because it may have
         // been estimated before the link was measured.
-        let backlog_max =
-            conditions.link(peer).bandwidth_out().map_or(Duration::MAX, |rate| transfer_time(BACKLOG_BYTES_MAX, rate));
+        let backlog_max = conditions
+            .link(peer)
+            .reported_bandwidth_to_peer()
+            .map_or(Duration::MAX, |rate| transfer_time(BACKLOG_BYTES_MAX, rate));
         if !retry.is_due(conditions, bytes, ANSWER_TIMEOUT_ROUNDS * timeouts.round + timeouts.backlog.min(backlog_max))
         {
             return 0;

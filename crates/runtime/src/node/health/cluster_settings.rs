@@ -25,7 +25,7 @@ pub fn fields(settings: &Settings) -> Map<String, Value> {
 
 /// Returns the settings whose values in `file` differ from `settings`, with the file's values. The
 /// session limits are skipped, because a file does not contain them.
-pub fn differences(settings: &Settings, file: &Settings) -> Map<String, Value> {
+pub fn settings_differing_in_file(settings: &Settings, file: &Settings) -> Map<String, Value> {
     let common = settings.values();
     let is_in_file = |change: &Change| matches!(change, Change::Window(_) | Change::SnapshotEvery(_));
     let differ = file.values().into_iter().filter(|change| is_in_file(change) && !common.contains(change));
@@ -47,7 +47,7 @@ impl SettingsMismatchLogger {
 
     /// Compares the replicated settings with the file, and logs any new difference.
     pub(crate) fn log_if_changed(&mut self, common: &Settings, is_embedded: bool) {
-        let differ = differences(common, &self.file);
+        let differ = settings_differing_in_file(common, &self.file);
         if differ == self.logged {
             return;
         }
@@ -126,8 +126,8 @@ mod tests {
             assert_eq!(fields(&settings)[name(change)], change.value());
         }
         let file = Settings { window: 5, ..settings.clone() };
-        assert_eq!(Value::from(differences(&settings, &file)).to_string(), r#"{"window":5}"#);
-        assert!(differences(&settings, &settings).is_empty());
+        assert_eq!(Value::from(settings_differing_in_file(&settings, &file)).to_string(), r#"{"window":5}"#);
+        assert!(settings_differing_in_file(&settings, &settings).is_empty());
     }
 
     #[test]

@@ -167,7 +167,7 @@ struct RequestTable<M: Hosted> {
     /// When this node last made progress, by completing a write or receiving log entries. A
     /// [`SlidingDeadline`](super::waiter::SlidingDeadline) is a deadline that counts from this
     /// time.
-    last_progress_at: Option<Instant>,
+    last_write_progress_time: Option<Instant>,
     /// The bytes in the [`WriteQueues`] at the last tick.
     api_queue_bytes: usize,
     closed: bool,
@@ -225,10 +225,12 @@ impl<M: Hosted> RequestTable<M> {
         let (deadline, waiter) = match waiting.waiter {
             Waiter::Detached | Waiter::FixedDeadline => return None,
             Waiter::ExtendableDeadline => (now + extension?, Waiter::FixedDeadline),
-            Waiter::Sliding(sliding) => match self.last_progress_at.map(|at| sliding.deadline_after_progress(at)) {
-                Some(deadline) if deadline > now => (deadline, waiting.waiter),
-                _ => (sliding.limit.min(now + extension?), Waiter::FixedDeadline),
-            },
+            Waiter::Sliding(sliding) => {
+                match self.last_write_progress_time.map(|at| sliding.deadline_after_progress(at)) {
+                    Some(deadline) if deadline > now => (deadline, waiting.waiter),
+                    _ => (sliding.limit.min(now + extension?), Waiter::FixedDeadline),
+                }
+            }
         };
         let left = deadline.checked_duration_since(now).filter(|left| !left.is_zero())?;
         self.due.remove(&(waiting.times_out_at(), number));
@@ -366,8 +368,8 @@ impl<M: Hosted> PendingRequests<M> {
         // so would raise the threshold for its own detection.
         table.request_time = timeouts.request(0) - timeouts.backlog;
         if std::mem::take(&mut table.has_written) || is_receiving {
-            table.last_progress_at = Some(now);
-            queues.last_progress_at.store(Some(now));
+            table.last_write_progress_time = Some(now);
+            queues.last_write_progress_time.store(Some(now));
         }
         table.api_queue_bytes = queues.bytes.load(Relaxed);
         if let refusals @ 1.. = queues.refusals.swap(0, Relaxed) {

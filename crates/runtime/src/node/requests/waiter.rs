@@ -51,7 +51,7 @@ pub struct WriteQueues {
     pub(super) bytes: AtomicUsize,
     /// The number of writes refused since the loop's last tick.
     pub(super) refusals: AtomicUsize,
-    pub(super) last_progress_at: AtomicCell<Option<Instant>>,
+    pub(super) last_write_progress_time: AtomicCell<Option<Instant>>,
 }
 
 /// A guard that counts a write as queued until it is dropped.
@@ -69,13 +69,13 @@ impl WriteQueues {
     }
 
     /// Counts a write that was refused because a queue was full, or because it waited too long.
-    pub fn note_refusal(&self) {
+    pub fn count_refused_write(&self) {
         self.refusals.fetch_add(1, Relaxed);
     }
 
     /// Returns when the node last completed a write or received entries. See [`SlidingDeadline`].
-    pub fn last_progress_at(&self) -> Option<Instant> {
-        self.last_progress_at.load()
+    pub fn last_write_progress_time(&self) -> Option<Instant> {
+        self.last_write_progress_time.load()
     }
 }
 

@@ -36,7 +36,7 @@ fn limits_of_cgroups(root: &Path, listed: &str) -> Vec<(PathBuf, Option<u64>)> {
 }
 
 /// Returns the total memory of the machine, in bytes.
-pub(crate) fn machine_memory() -> Option<u64> {
+pub(crate) fn machine_memory_bytes() -> Option<u64> {
     let text = std::fs::read_to_string("/proc/meminfo").ok()?;
     let kib: u64 = text.strip_prefix("MemTotal:")?.split_whitespace().next()?.parse().ok()?;
     Some(kib << 10)

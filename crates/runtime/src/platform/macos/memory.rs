@@ -6,7 +6,7 @@ use crate::platform::ProcessMemory;
 use std::mem;
 use std::path::PathBuf;
 
-pub(crate) fn machine_memory() -> Option<u64> {
+pub(crate) fn machine_memory_bytes() -> Option<u64> {
     sysctl(c"hw.memsize").map(u64::from_ne_bytes)
 }
 

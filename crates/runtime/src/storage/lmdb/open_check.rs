@@ -10,7 +10,7 @@ use super::schema::{self, IDENTITY_KEY, JOURNAL_KEY, REPLICA_METADATA_KEY, SETTI
 use super::verify::{self, CommitSummary, LastCommits, UnnumberedCommit};
 use crate::machine::Hosted;
 use crate::storage::OpenError;
-use crate::storage::identity::{FORMAT_UNRELEASED, Identity, format_for_feature_level, is_known_format};
+use crate::storage::identity::{Identity, UNRELEASED_DISK_FORMAT, format_for_feature_level, is_known_disk_format};
 use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -46,7 +46,7 @@ fn check_commits(path: &Path, commits: CheckResult<LastCommits>) -> Result<(Iden
     let known = |key: &[u8]| {
         [IDENTITY_KEY, JOURNAL_KEY, REPLICA_METADATA_KEY, SETTINGS_KEY, TRANSACTION_NUMBER_KEY].contains(&key)
     };
-    if is_known_format(identity.format) && !newest.meta.keys().all(|key| known(key)) {
+    if is_known_disk_format(identity.format) && !newest.meta.keys().all(|key| known(key)) {
         return Err(damaged("the meta table has a record with an unknown key".into()));
     }
     Ok((identity, newest))
@@ -85,7 +85,7 @@ fn checked_identity(path: &Path, summary: &CommitSummary) -> Result<Identity, Op
         )));
     }
     let identity = decode_identity(path, summary.meta.get(IDENTITY_KEY).map(Vec::as_slice))?;
-    if is_known_format(identity.format) && summary.trees != schema::table_names(identity.format) {
+    if is_known_disk_format(identity.format) && summary.trees != schema::table_names(identity.format) {
         let names = schema::table_names(identity.format);
         return Err(damaged(format!(
             "the database has the tables {:?}, but its format requires {names:?}",
@@ -170,10 +170,10 @@ impl Identity {
     /// Fails unless node `node` of `cluster` may open the store with this identity. `path` is the
     /// directory of the store, for the error.
     pub fn check(&self, path: &Path, cluster: &str, node: u64) -> Result<(), OpenError> {
-        if !is_known_format(self.format) {
+        if !is_known_disk_format(self.format) {
             return Err(OpenError::Newer { path: path.into(), found: self.format });
         }
-        if self.format == FORMAT_UNRELEASED {
+        if self.format == UNRELEASED_DISK_FORMAT {
             let why =
                 "a development version between two releases wrote the data directory, in a format that no release can \
                  read"

@@ -35,7 +35,7 @@ fn bytes_on_last_page(bytes: usize) -> Option<usize> {
 
 /// Whether `record` may be the first part of a split record, whose end is stored in the second
 /// table. Such a first part always fills its last page exactly.
-pub(crate) fn may_be_split(record: &[u8]) -> bool {
+pub(crate) fn may_be_split_record_head(record: &[u8]) -> bool {
     bytes_on_last_page(record.len()) == Some(0)
 }
 
@@ -47,7 +47,7 @@ struct SplitRecord<'r> {
 }
 
 /// Splits off the last bytes of `record` if they would leave their page mostly empty.
-fn split(record: &[u8]) -> SplitRecord<'_> {
+fn split_off_record_tail(record: &[u8]) -> SplitRecord<'_> {
     let rest = bytes_on_last_page(record.len()).filter(|bytes| *bytes <= PAGE_BYTES / 4);
     let (main_part, rest) = record.split_at(record.len() - rest.unwrap_or(0));
     SplitRecord { main_part, rest }
@@ -70,8 +70,11 @@ impl SplitTable {
 
     /// Writes a record. Returns the total size of the key and the record in bytes.
     pub(crate) fn put(&self, txn: &mut RwTxn<'_>, key: &[u8], record: &[u8]) -> heed::Result<u64> {
-        let SplitRecord { main_part, rest } =
-            if self.rests.is_some() { split(record) } else { SplitRecord { main_part: record, rest: &[] } };
+        let SplitRecord { main_part, rest } = if self.rests.is_some() {
+            split_off_record_tail(record)
+        } else {
+            SplitRecord { main_part: record, rest: &[] }
+        };
         self.records.put(txn, key, main_part)?;
         match self.rests {
             Some(rests) if rest.is_empty() => drop(rests.delete(txn, key)?),
@@ -93,7 +96,7 @@ impl SplitTable {
         let rests = self.rests;
         let reassemble = move |(key, record): (&'t [u8], &'t [u8])| {
             let rest = match rests {
-                Some(rests) if may_be_split(record) => rests.get(txn, key)?,
+                Some(rests) if may_be_split_record_head(record) => rests.get(txn, key)?,
                 _ => None,
             };
             Ok((key, rest.map_or(Cow::Borrowed(record), |rest| [record, rest].concat().into())))

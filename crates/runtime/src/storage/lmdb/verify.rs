@@ -83,7 +83,7 @@ type RecordVisitor<'r> = &'r mut dyn FnMut(&[u8], Vec<u8>) -> CheckResult<bool>;
 
 /// Passes the records of `table` in the newest commit to `reader`, starting at the key `from`.
 /// Verifies each page that it reads.
-pub(crate) fn visit_records_from(
+pub(crate) fn visit_records_from_key(
     file: &dyn FileReader,
     table: &str,
     from: &[u8],

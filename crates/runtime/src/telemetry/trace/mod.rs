@@ -30,7 +30,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 /// Buffered lines are written out once they take this many bytes. The first line of a file holds
 /// the replica's state, and may be longer than this.
-const BUFFER_BYTES: usize = 256 << 10;
+const WRITE_BUFFER_BYTES: usize = 256 << 10;
 
 /// The trace of one node, shared by its threads.
 #[derive(Debug)]
@@ -105,7 +105,7 @@ impl<M: Hosted> Trace<M> {
             life: incarnation,
             file: 0,
             after: writer.files.latest().map(Into::into),
-            configuration: first_configuration(replica),
+            configuration: initial_membership(replica),
             options: replica.options.clone(),
             at: At::Start(stored.clone()),
         };
@@ -130,7 +130,7 @@ impl<M: Hosted> Trace<M> {
 
     /// Records that the replica continues from `state` with new `options`. Options appear only in a
     /// file's header, so this starts a new file.
-    pub(crate) fn change_options(&self, options: &Options, state: &State<M>) {
+    pub(crate) fn record_options_change(&self, options: &Options, state: &State<M>) {
         let mut writer = self.0.lock();
         writer.flush();
         writer.continue_in_new_file(options, state);
@@ -168,7 +168,7 @@ impl<M: Hosted> Drop for Trace<M> {
 }
 
 /// Returns the cluster's initial membership: the configuration that applies to the first log slot.
-fn first_configuration<M: Hosted>(replica: &Replica<M>) -> Configuration {
+fn initial_membership<M: Hosted>(replica: &Replica<M>) -> Configuration {
     replica.configurations.at(0).clone()
 }
 
@@ -187,7 +187,7 @@ fn unix_time_us() -> u64 {
 /// The header line of a file, plus the time at which the node opened its trace.
 #[derive(Serialize)]
 #[serde(bound = "")]
-struct DatedHeader<'a, M: Hosted> {
+struct TimestampedFileHeader<'a, M: Hosted> {
     #[serde(flatten)]
     begin: &'a Begin<M>,
     began: u64,
@@ -202,14 +202,14 @@ impl<M: Hosted> TraceWriter<M> {
     /// Starts a new file with the header `begin`.
     fn start_file(&mut self, begin: Begin<M>) {
         let opened = self.files.start_file(begin.life, begin.file);
-        self.write(&BTreeMap::from([("begin", DatedHeader { begin: &begin, began: self.opened_at_us })]));
+        self.write(&BTreeMap::from([("begin", TimestampedFileHeader { begin: &begin, began: self.opened_at_us })]));
         // Keep the header as a template for the next file, but without the state, which is already
         // written.
         self.header = Some(Begin { at: At::Start(None), ..begin });
         self.stop_on_error(opened);
         let length = self.buffer.len() as u64;
         self.flush();
-        self.buffer.shrink_to(BUFFER_BYTES);
+        self.buffer.shrink_to(WRITE_BUFFER_BYTES);
         self.files.set_size_limit(length);
     }
 
@@ -225,7 +225,7 @@ impl<M: Hosted> TraceWriter<M> {
         }
         let out = Outputs::of(outputs, self.saved.as_deref());
         self.sent += out.sends.len() as u64;
-        if let Some(value) = outputs.iter().rev().find_map(saved_value) {
+        if let Some(value) = outputs.iter().rev().find_map(state_in_save_output) {
             self.saved = Some(value.clone());
         }
         let taken = Taken::<M> { n: self.step, us: self.elapsed_us(), input, out };
@@ -237,7 +237,7 @@ impl<M: Hosted> TraceWriter<M> {
         // the disk is full.
         mode.saves_permissions &= !measured.is_full;
         self.write(&StepLine { step: StepWithInputs { taken, mode, measured } });
-        if self.buffer.len() >= BUFFER_BYTES || self.files.is_full() {
+        if self.buffer.len() >= WRITE_BUFFER_BYTES || self.files.is_full() {
             self.flush();
         }
         if self.files.is_full() {
@@ -288,7 +288,7 @@ impl<M: Hosted> TraceWriter<M> {
     }
 }
 
-fn saved_value<M: Hosted>(output: &OutputOf<Replica<M>>) -> Option<&StoredOf<M>> {
+fn state_in_save_output<M: Hosted>(output: &OutputOf<Replica<M>>) -> Option<&StoredOf<M>> {
     match output {
         Output::Save(value) => Some(value),
         Output::Send(..) | Output::SetTimer(..) | Output::CancelTimer(_) | Output::ChooseRandom(..) => None,

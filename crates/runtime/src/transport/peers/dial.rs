@@ -146,7 +146,7 @@ pub(crate) async fn dial(
                 Err(error) => Err(error.to_string().into()),
             })
         };
-        let mode = pins.tls.as_ref().map_or(TlsMode::Off, |tls| tls.peer_mode());
+        let mode = pins.tls.as_ref().map_or(TlsMode::Off, |tls| tls.peer_tls_mode());
         let mut result = attempt(mode != TlsMode::Off).await;
         // Never fall back to plain text after a revoked certificate: that would bypass the
         // revocation.
@@ -186,10 +186,10 @@ async fn perform_handshake(
     stream.set_nodelay(true).map_err(|error| error.to_string())?;
     let mut stream = match pins.tls.as_ref().filter(|_| encrypts) {
         Some(tls) => {
-            let mut names = tls.accepted_names(node, pins.roster.host(node, book).as_deref());
+            let mut names = tls.accepted_peer_certificate_names(node, pins.roster.host(node, book).as_deref());
             if is_probe {
                 // An operator may probe a node at its new host, so accept that host too.
-                names.extend(tls.accepted_names(node, split(address).map(|(host, _)| host)));
+                names.extend(tls.accepted_peer_certificate_names(node, split(address).map(|(host, _)| host)));
             }
             tls.connect(stream, &names).await?
         }
@@ -201,7 +201,7 @@ async fn perform_handshake(
     write(&mut stream, &own.write(Vec::new())).await?;
     let answer = read(&mut stream, Seal::NONE, HANDSHAKE_BYTES_MAX).await?;
     let no_handshake = || "the peer's answer is not a valid handshake".to_owned();
-    let (verdict, peer) = Handshake::read_answer(&answer).ok_or_else(no_handshake)?;
+    let (verdict, peer) = Handshake::decode_verdict_and_handshake(&answer).ok_or_else(no_handshake)?;
     if node == book.me.from && verdict == Err(Rejection::Sender(node)) {
         // This node has dialed itself, so there is no peer to check.
         return Ok((stream, own));

@@ -113,7 +113,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             operations = rest;
         }
         for read in reads {
-            self.out.send(peer, Message::ReadIndex { read, relayed: self.confirms_leadership_of(peer) });
+            self.out.send(peer, Message::ReadIndex { read, relayed: self.read_index_confirms_leader(peer) });
         }
     }
 

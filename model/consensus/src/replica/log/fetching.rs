@@ -75,7 +75,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         if self.state.durable.decided > before {
             self.fetch_more_entries(src);
             self.restart_candidacy_if_members_changed(candidacy);
-            self.lead_if_promised();
+            self.lead_if_quorum_promised();
             if self.decide_chosen() {
                 self.send_heartbeats();
             }

@@ -7,7 +7,7 @@
 //! 1. Each node grants a [`Credit`]: the bytes of entries for which it has reserved disk space. It
 //!    sends the credit in a [`Report`] with its votes and acknowledgements.
 //! 2. The leader proposes a value only within the credit of a quorum
-//!    ([`SpaceReports::quorum_credit`]). Entries without values need none.
+//!    ([`SpaceReports::quorum_reserved_bytes_left`]). Entries without values need none.
 //! 3. A node stores every entry for which it has granted credit, even if its disk has filled up
 //!    since ([`CreditGrant::owed_credit`]).
 //!
@@ -117,7 +117,7 @@ impl CreditGrant {
     /// Returns the disk space that a node owes the leader when it starts with the state `stored` on
     /// its disk. The node does not remember how much space it promised before the restart, so it
     /// assumes the largest amount possible.
-    pub fn at_start<S: StateMachine>(stored: &Durable<S>, space: Room) -> CreditGrant {
+    pub fn assumed_after_restart<S: StateMachine>(stored: &Durable<S>, space: Room) -> CreditGrant {
         let mut grant = CreditGrant {
             owed_credit: Credit { from: stored.decided, bytes: space.held_max },
             ..CreditGrant::default()
@@ -202,7 +202,11 @@ impl SpaceReports {
 
     /// Returns how many more bytes of entries the leader may propose without exceeding the disk
     /// space that a quorum has reserved. Returns `None` if the replica does not lead.
-    pub fn quorum_credit<S: StateMachine>(&mut self, replica: &Replica<S>, state: &State<S>) -> Option<u64> {
+    pub fn quorum_reserved_bytes_left<S: StateMachine>(
+        &mut self,
+        replica: &Replica<S>,
+        state: &State<S>,
+    ) -> Option<u64> {
         let Role::Leading(leader) = &state.role else { return None };
         let Durable { decided, log, .. } = &*state.durable;
         if std::mem::replace(&mut self.ballot, leader.ballot) != leader.ballot {

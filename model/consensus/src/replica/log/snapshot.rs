@@ -492,7 +492,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         if last {
             self.fetch_more_entries(src);
             self.restart_candidacy_if_members_changed(before);
-            self.lead_if_promised();
+            self.lead_if_quorum_promised();
         } else {
             self.fetch(src);
         }

@@ -14,7 +14,7 @@
 //!   them only the entries or snapshot that bring it to level 1, and knows the members from then
 //!   on.
 
-use super::level::raises_level_above;
+use super::level::raises_level_beyond_supported;
 use crate::machine::StateMachine;
 use crate::replica::Handler;
 use crate::replica::ballot::Slot;
@@ -28,7 +28,7 @@ use stateright::actor::Id;
 /// chunk of a snapshot counts too.
 pub(crate) fn may_bring_settings<S: StateMachine>(message: &MessageOf<S>) -> bool {
     match message {
-        Message::Decided { entries, .. } => entries.iter().any(|entry| raises_level_above(0, entry)),
+        Message::Decided { entries, .. } => entries.iter().any(|entry| raises_level_beyond_supported(0, entry)),
         Message::Part { pieces, last, .. } => !last || pieces.iter().any(|(key, _)| *key == SnapshotKey::Settings),
         _ => false,
     }

@@ -20,7 +20,7 @@ use crate::replica::{Handler, Role};
 use stateright::actor::Id;
 
 /// Whether `entry` has an operation that raises the feature level above `supported`.
-pub(crate) fn raises_level_above<C: Value>(supported: u32, entry: &Entry<C>) -> bool {
+pub(crate) fn raises_level_beyond_supported<C: Value>(supported: u32, entry: &Entry<C>) -> bool {
     let raises = |operation: &Operation<C>| match operation {
         Operation::InSession { act: Act::RaiseLevel(settings), .. } => settings.level > supported,
         Operation::InSession { .. } | Operation::Open { .. } => false,
@@ -33,7 +33,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// not support.
     pub(crate) fn needs_unsupported_level(&self, message: &MessageOf<S>) -> bool {
         let supported = self.replica.level;
-        let is_above = |entry| raises_level_above(supported, entry);
+        let is_above = |entry| raises_level_beyond_supported(supported, entry);
         match message.properties().payload {
             Payload::Entries(entries) => entries.iter().any(is_above),
             Payload::Votes(votes) => votes.iter().any(|vote| is_above(&vote.entry)),
@@ -90,14 +90,14 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Answers a leader's `AskLevel` with the highest feature level that this replica supports. A
     /// replica that is not a voter also reports its first undecided slot, so that the leader can
     /// tell whether it has caught up.
-    pub(crate) fn on_ask_level(&mut self, src: Id, ballot: Ballot) {
+    pub(crate) fn on_feature_level_request(&mut self, src: Id, ballot: Ballot) {
         let decided = (!self.is_voter()).then_some(self.state.durable.decided);
         let level = self.replica.level;
         self.out.send(src, Message::KnownLevel { ballot, level, decided });
     }
 
     /// Records the feature level that a member supports, and whether the member has caught up.
-    pub(crate) fn on_known_level(&mut self, src: Id, ballot: Ballot, level: u32, decided: Option<Slot>) {
+    pub(crate) fn on_feature_level_report(&mut self, src: Id, ballot: Ballot, level: u32, decided: Option<Slot>) {
         match &self.state.role {
             Role::Leading(leader) if leader.ballot == ballot => {
                 let horizon = self.state.executor.horizon(&self.replica.options);

@@ -77,7 +77,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         let votes = self.votes_of_candidate();
         self.state.to_mut().role = Role::Preparing(Proposer::new(ballot, self.id, decided, votes));
         self.send_prepares();
-        self.lead_if_promised();
+        self.lead_if_quorum_promised();
     }
 
     /// Returns a ballot of this node that is higher than every promise that it has made or heard
@@ -124,7 +124,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             self.arm_resend();
             return;
         }
-        self.lead_if_promised();
+        self.lead_if_quorum_promised();
     }
 
     /// Begins to lead if a quorum has promised the ballot. The membership can differ between slots,
@@ -135,7 +135,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     ///
     /// The new leader then proposes the reported entries again, and fills each hole between them
     /// with a no-op.
-    pub(crate) fn lead_if_promised(&mut self) {
+    pub(crate) fn lead_if_quorum_promised(&mut self) {
         let Role::Preparing(proposer) = &self.state.role else {
             return;
         };

@@ -38,7 +38,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             return;
         }
         for voter in self.all_configurations().clone().at(slot).voters() {
-            if voter != self.id && self.is_quorum_with(voter, slot) {
+            if voter != self.id && self.forms_quorum_with_peer(voter, slot) {
                 LaterPoint::VoteShared.hit();
                 self.out.send(voter, Message::Accepted { ballot, slot });
             }
@@ -61,7 +61,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
                     .is_some_and(|voted| voted.node == ballot.node && *voted < ballot),
         );
         LaterPoint::SharedVoteUnfollowed.hit_if(has_voted && !follows);
-        if !(follows && has_voted && self.is_quorum_with(ballot.node, slot)) {
+        if !(follows && has_voted && self.forms_quorum_with_peer(ballot.node, slot)) {
             return;
         }
         LaterPoint::SharedVoteOutOfOrder.hit_if(slot > self.state.durable.decided);
@@ -77,7 +77,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Returns whether this node's `ReadIndex` requests to `peer` also confirm that `peer` is the
     /// leader. They do if this node follows `peer`, and the one-round-trip optimisations are
     /// enabled.
-    pub(crate) fn confirms_leadership_of(&self, peer: Id) -> bool {
+    pub(crate) fn read_index_confirms_leader(&self, peer: Id) -> bool {
         self.replica.mode.takes_shortcuts && self.state.following.is_some_and(|leader| leader.node == peer)
     }
 
@@ -87,7 +87,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Returns false if the read needs a round of heartbeats after all.
     pub(crate) fn try_answer_read_at_once(&mut self, src: Id, read: ReadId) -> bool {
         let Some(slot) = self.leader_for_shortcuts().map(|leader| leader.next) else { return false };
-        let is_confirmed = src == read.origin && self.is_quorum_with(src, slot);
+        let is_confirmed = src == read.origin && self.forms_quorum_with_peer(src, slot);
         LaterPoint::VouchedWithoutQuorum.hit_if(src == read.origin && !is_confirmed);
         LaterPoint::VouchedForDemotedLeader.hit_if(!is_confirmed && !self.is_voter());
         if is_confirmed {
@@ -97,7 +97,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         is_confirmed
     }
 
-    fn is_quorum_with(&self, peer: Id, slot: Slot) -> bool {
+    fn forms_quorum_with_peer(&self, peer: Id, slot: Slot) -> bool {
         self.all_configurations().at(slot).is_quorum(&[self.id, peer].into())
     }
 

@@ -223,7 +223,9 @@ impl FullDiskWorld {
         let node = &mut self.nodes[at];
         node.reports.record_report(at.into(), node.grant.report);
         match input {
-            Input::Timeout(Timer::Flush) => measured.credit = node.reports.quorum_credit(&self.replica, &node.state),
+            Input::Timeout(Timer::Flush) => {
+                measured.credit = node.reports.quorum_reserved_bytes_left(&self.replica, &node.state)
+            }
             Input::Timeout(Timer::Resend) => {
                 node.grant.report.free_at_quorum = node.reports.quorum_free_space(&self.replica, &node.state)
             }
@@ -371,7 +373,7 @@ impl Coarse for FullDiskWorld {
                 is_full,
                 shown,
             };
-            node.grant = CreditGrant::at_start(&node.stored, node.free_space());
+            node.grant = CreditGrant::assumed_after_restart(&node.stored, node.free_space());
             node
         };
         let nodes = (0..NODES).map(node).collect();
@@ -397,7 +399,7 @@ impl Coarse for FullDiskWorld {
             Restart(at) => {
                 let node = &mut self.nodes[at];
                 (node.reports, node.retained, node.is_full, node.shown) = Default::default();
-                node.grant = CreditGrant::at_start(&node.stored, node.free_space());
+                node.grant = CreditGrant::assumed_after_restart(&node.stored, node.free_space());
                 self.start_replica(at);
             }
         }

@@ -286,7 +286,7 @@ impl LostMajorityWorld {
         let (recovered, cluster) = self.recovered(3, stored, self.clock);
         let new = recovered.snapshot.settings.as_ref().map(|settings| settings.cluster_id);
         found.require(OLD_CLUSTER_ENDS, new != cluster, || "the new cluster has the ID of the old one".into());
-        let predecessors = Predecessors::default().with_latest(Predecessor {
+        let predecessors = Predecessors::default().with_newest_predecessor(Predecessor {
             cluster,
             survivor: 0.into(),
             store: self.survivor_record.store,
@@ -294,7 +294,7 @@ impl LostMajorityWorld {
         let mut replicas = Replicas::default();
         replicas.start(&replica(0), 0, recovered);
         self.new = Some(Successor { replicas, file: 0, address, predecessors });
-        self.is_survivor_retired |= succession::retires_survivor(&address.to_string(), &["0".into()]);
+        self.is_survivor_retired |= succession::must_retire_survivor_directory(&address.to_string(), &["0".into()]);
         self.replaced.extend((address == 0).then_some(0));
     }
 
@@ -302,8 +302,11 @@ impl LostMajorityWorld {
         let Some(mut new) = self.new.take() else { return };
         self.clock += PAUSE;
         let (recovered, cluster) = self.recovered(new.file, Durable::clone(&new.replicas.0[&0].1), self.clock);
-        new.predecessors =
-            new.predecessors.with_latest(Predecessor { cluster, survivor: 0.into(), store: self.clock as u128 });
+        new.predecessors = new.predecessors.with_newest_predecessor(Predecessor {
+            cluster,
+            survivor: 0.into(),
+            store: self.clock as u128,
+        });
         (new.replicas, new.file) = Default::default();
         new.replicas.start(&replica(0), 0, recovered);
         self.new = Some(new);

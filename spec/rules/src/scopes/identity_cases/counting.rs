@@ -103,7 +103,7 @@ fn cluster(tables: &Tables<'_>, all: &[Member]) {
 
         let mut old = identity.clone();
         let own = Predecessor { cluster: Some(7), survivor: id, store };
-        old.heed_successor((id, &peer.to_string()), &Predecessors::default().with_latest(own), view);
+        old.heed_successor((id, &peer.to_string()), &Predecessors::default().with_newest_predecessor(own), view);
         tables.expect(&at, "whether a successor at the peer's address fences", old.is_excluded(), has_run);
 
         let mut handshake = case.handshake();

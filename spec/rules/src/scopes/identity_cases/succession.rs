@@ -2,7 +2,9 @@
 //! cluster's nodes.
 
 use super::{Case, OTHER, PEER, Tables};
-use paxos_model::identity::succession::{Predecessor, Predecessors, may_accept_lost_writes, retires_survivor};
+use paxos_model::identity::succession::{
+    Predecessor, Predecessors, may_accept_lost_writes, must_retire_survivor_directory,
+};
 use paxos_model::identity::{Fence, History, Identity, Origin};
 
 /// The fence of the node after it has dialed node 1 at `address`, and heard of `old`.
@@ -11,7 +13,10 @@ fn fence(case: &Case, address: &str, old: Predecessor) -> Option<Fence> {
     let mut identity = case.identity();
     identity.heed_successor(
         (1.into(), address),
-        &Predecessors::default().with_latest(other).with_latest(old).with_latest(other),
+        &Predecessors::default()
+            .with_newest_predecessor(other)
+            .with_newest_predecessor(old)
+            .with_newest_predecessor(other),
         &case.view,
     );
     identity.record().fence
@@ -49,7 +54,7 @@ pub(super) fn cases(tables: &Tables<'_>) {
     });
     t.case("clusters have no ID", |c| _ = c.at_level_0(), None);
     let t = tables.table("at which addresses a survivor is retired", |_| {
-        ["a", "b", "c", "d"].map(|at| retires_survivor(at, &["a", "b", "c"].map(String::from)))
+        ["a", "b", "c", "d"].map(|at| must_retire_survivor_directory(at, &["a", "b", "c"].map(String::from)))
     });
     t.is("it has run at a, b and c", [true, true, true, false]);
     let t = tables.table("the fence after the successor of another cluster has answered", |c| {
@@ -57,9 +62,9 @@ pub(super) fn cases(tables: &Tables<'_>) {
     });
     t.is("the disk is that of its peer", None);
     let t = tables.table("which predecessors a node takes over", |c| {
-        let one = Predecessors::default().with_latest(own_predecessor(c));
+        let one = Predecessors::default().with_newest_predecessor(own_predecessor(c));
         let [seven, eight, nine] =
-            [6, 7, 8].map(|more| (0..more).fold(one.clone(), |all, _| all.with_latest(own_predecessor(c))));
+            [6, 7, 8].map(|more| (0..more).fold(one.clone(), |all, _| all.with_newest_predecessor(own_predecessor(c))));
         let mut known = Predecessors::default();
         let none = Predecessors::default();
         [known.adopt(&none), known.adopt(&one), known.adopt(&eight), known == one, seven == eight, eight == nine]
@@ -70,8 +75,8 @@ pub(super) fn cases(tables: &Tables<'_>) {
         .is("1 and 2", [true, false]);
     let t = tables.table("from which disks a cluster descends", |c| {
         Predecessors::default()
-            .with_latest(own_predecessor(c))
-            .with_latest(Predecessor { store: OTHER, ..own_predecessor(c) })
+            .with_newest_predecessor(own_predecessor(c))
+            .with_newest_predecessor(Predecessor { store: OTHER, ..own_predecessor(c) })
             .survivor_disk_ids()
     });
     t.is("it was recovered twice", vec![OTHER, PEER]);

@@ -208,7 +208,7 @@ impl Situation<'_> {
                 reports.record_report(member.into(), if has_space { Report::UNLIMITED } else { Report::default() });
             }
             let has = [
-                reports.quorum_credit(node.replica, &node.state) > Some(0),
+                reports.quorum_reserved_bytes_left(node.replica, &node.state) > Some(0),
                 reports.quorum_free_space(node.replica, &node.state) > 0,
             ];
             node.expect("whether it has credit and space", has, [self.at(next).is_quorum_with(&with_space); 2])?;

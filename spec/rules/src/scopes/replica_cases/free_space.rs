@@ -180,7 +180,7 @@ fn grants(c: &Cases<'_>) -> Result<(), Broken> {
         [true, false],
     )?;
     let space = |held| Room { held, held_max: 5 * value_bytes(), free: held + 7, ..Room::default() };
-    let started = CreditGrant::at_start(&stored(0, 2), space(value_bytes()));
+    let started = CreditGrant::assumed_after_restart(&stored(0, 2), space(value_bytes()));
     let granted =
         Report { credit: Credit { from: 2, bytes: value_bytes() }, free: value_bytes() + 7, free_at_quorum: 0 };
     c.expect(
@@ -235,7 +235,7 @@ fn reports(c: &Cases<'_>) -> Result<(), Broken> {
     };
     let mut leader = KvNode::leading(stored(0, 9));
     let horizon = leader.state.executor.horizon(&leader.replica.options);
-    let credit = |node: &KvNode, all: &[Report]| collect(all).quorum_credit(&node.replica, &node.state);
+    let credit = |node: &KvNode, all: &[Report]| collect(all).quorum_reserved_bytes_left(&node.replica, &node.state);
     let ample = report(9, 99 * value_bytes());
     let most = 50 * value_bytes();
     c.expect("the credit of a majority", credit(&leader, &[report(9, 1), ample, report(9, 5)]), Some(5))?;
@@ -252,14 +252,14 @@ fn reports(c: &Cases<'_>) -> Result<(), Broken> {
     leader.flush(&["v"], value_bytes());
     c.expect("a credit less a proposal", credit(&leader, &[ample, report(8, most)]), Some(most - 2 * value_bytes()))?;
     let mut reports = collect(&[ample, report(9, most)]);
-    reports.quorum_credit(&leader.replica, &leader.state);
+    reports.quorum_reserved_bytes_left(&leader.replica, &leader.state);
     reports.cache_proposal_sizes(&leader.state);
     let mut later = KvNode::leading(stored(10, 10));
     let truncated = [0, 1].map(|rounds| {
         if let Role::Leading(leader) = &mut later.state.role {
             leader.ballot.round += rounds;
         }
-        reports.quorum_credit(&later.replica, &later.state)
+        reports.quorum_reserved_bytes_left(&later.replica, &later.state)
     });
     c.expect(
         "a credit less a truncated proposal, in its ballot and the next",

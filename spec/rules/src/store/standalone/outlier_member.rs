@@ -57,7 +57,11 @@ fn check_quotas(state: &Executor<Mvcc>, members: &Configuration, declared: &[Opt
         same!(Mvcc::data_has_outgrown_node(state, node as u64), is_too_small(node), "whether node {node} is too small");
     }
     let is_awaited = declared[learner].is_none() && !state.machine.is_upgraded() && !quorum_exceeds(u64::MAX - 1);
-    same!(Mvcc::may_promote(state, learner as u64), !is_too_small(learner) && !is_awaited, "whether the learner votes");
+    same!(
+        Mvcc::has_memory_to_become_voter(state, learner as u64),
+        !is_too_small(learner) && !is_awaited,
+        "whether the learner votes"
+    );
     for leader in [0, learner / 2, learner] {
         let successors = Vec::from_iter(above(full).filter(|node| *node != leader).map(|node| node as u64));
         same!(

@@ -261,7 +261,7 @@ impl<'a> World<'a> {
         if !std::mem::take(&mut self.link(src, dst).is_connected) {
             return;
         }
-        self.processes[src].iter().for_each(|process| process.wire.links.disconnected(dst.into()));
+        self.processes[src].iter().for_each(|process| process.wire.links.record_disconnection(dst.into()));
         self.after(20 * MS + 3 * self.plan.path(src, dst).round_trip, Event::Dial(src, dst));
     }
 
@@ -302,7 +302,8 @@ impl<'a> World<'a> {
             }
             let message = if let Frame::Message(envelope) = &frame { Some(&envelope.0) } else { None };
             self.observed.sent(message, length as u64, now);
-            let fits = message.map(|it| bytes <= udp::BODY_MAX && !matches!(it, Message::Promise { .. }));
+            let fits =
+                message.map(|it| bytes <= udp::DATAGRAM_BODY_BYTES_MAX && !matches!(it, Message::Promise { .. }));
             if !plan.uses_udp || !fits.is_some_and(|fits| wire.links.should_send_as_datagram(receiver, fits)) {
                 self.link(src, dst).tcp.write(length, frame, now);
             } else if let Some(at) = self.link(src, dst).tcp.datagram(length, now) {

@@ -378,7 +378,7 @@ impl Pair {
 
     /// Checks that a batch which is read in pages of one event has the events of whole revisions.
     fn compare_pages(&self, caller: &Caller, cursor: &Cursor) -> Check {
-        let Ok(mut batch) = self.machine.poll_page(caller, cursor, usize::MAX, 1) else { return Ok(()) };
+        let Ok(mut batch) = self.machine.poll_with_event_limit(caller, cursor, usize::MAX, 1) else { return Ok(()) };
         let mut events = batch.events.clone();
         ensure!(events.len() <= 1, "a page of one event has {}", events.len());
         while batch.rest.is_some() {

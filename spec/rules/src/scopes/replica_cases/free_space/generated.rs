@@ -38,7 +38,7 @@ fn spending(c: &Cases<'_>) -> Result<(), Broken> {
             lags.sort_unstable();
             c.expect(
                 &what,
-                reports.quorum_credit(&leader.replica, &leader.state),
+                reports.quorum_reserved_bytes_left(&leader.replica, &leader.state),
                 Some(6u64.saturating_sub(proposed + lags[1]) * value_bytes()),
             )?;
         }
@@ -55,12 +55,13 @@ fn noted_sizes(c: &Cases<'_>) -> Result<(), Broken> {
     for proposed in 1..=4 {
         let mut reports = SpaceReports::default();
         (0..2).for_each(|node| reports.record_report(node.into(), report(9, 6 * value_bytes())));
-        reports.quorum_credit(&leader.replica, &leader.state);
+        reports.quorum_reserved_bytes_left(&leader.replica, &leader.state);
         let before = reports.clone();
         leader.flush(&["v"], value_bytes());
         reports.cache_proposal_sizes(&leader.state);
-        let credits = [9 + proposed, 99]
-            .map(|slot| reports.quorum_credit(&leader.replica, &KvNode::leading(stored(slot, slot)).state));
+        let credits = [9 + proposed, 99].map(|slot| {
+            reports.quorum_reserved_bytes_left(&leader.replica, &KvNode::leading(stored(slot, slot)).state)
+        });
         c.expect(
             &format!("the credit after {proposed} truncated proposals"),
             credits,
