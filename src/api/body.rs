@@ -5,7 +5,7 @@
 //! its size, and other clients are served between chunks.
 
 use super::shares::PendingMessage;
-use crate::service::{Paged, PinnedResource};
+use crate::service::{MemoryHeldByResponse, Paged};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -89,7 +89,7 @@ pub(super) struct Body {
     started_at: Option<Instant>,
     /// What this body keeps in memory for the parts that it has not encoded yet, such as an old
     /// version of the store.
-    pub(super) pinned_resource: PinnedResource,
+    pub(super) pinned_resource: MemoryHeldByResponse,
     /// The node's memory gauge. It is set when sending begins.
     pub(super) memory: Option<Gauge>,
     /// Counts this body's size towards the memory use of its connection, until the body is sent.

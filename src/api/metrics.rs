@@ -34,183 +34,223 @@ pub struct Metric {
     pub help: &'static str,
 }
 
-const fn metric(name: &'static str, kind: Kind, labels: &'static str, help: &'static str) -> Metric {
+const fn define_metric(name: &'static str, kind: Kind, labels: &'static str, help: &'static str) -> Metric {
     Metric { name, kind, labels, help }
 }
 
 /// All metrics of a node.
 pub const METRICS: &[Metric] = &[
-    metric("paxos_http_requests_total", Kind::Counter, "kind, outcome", "client requests that were answered"),
-    metric(
+    define_metric("paxos_http_requests_total", Kind::Counter, "kind, outcome", "client requests that were answered"),
+    define_metric(
         "paxos_http_request_seconds",
         Kind::Histogram,
         "kind",
         "time from receiving a request's headers to its response",
     ),
-    metric("paxos_http_received_bytes_total", Kind::Counter, "", "bytes received in request bodies"),
-    metric("paxos_http_sent_bytes_total", Kind::Counter, "", "bytes sent in response bodies"),
-    metric("paxos_http_denied_total", Kind::Counter, "", "requests denied for lack of permission"),
-    metric("paxos_http_connections", Kind::Gauge, "", "open client connections"),
-    metric(
+    define_metric("paxos_http_received_bytes_total", Kind::Counter, "", "bytes received in request bodies"),
+    define_metric("paxos_http_sent_bytes_total", Kind::Counter, "", "bytes sent in response bodies"),
+    define_metric("paxos_http_denied_total", Kind::Counter, "", "requests denied for lack of permission"),
+    define_metric("paxos_http_connections", Kind::Gauge, "", "open client connections"),
+    define_metric(
         "paxos_http_connections_refused_total",
         Kind::Counter,
         "",
         "client connections that exceeded `connections_max`",
     ),
-    metric("paxos_ballot_round", Kind::Gauge, "node", "round number of the highest ballot that this node has promised"),
-    metric(
+    define_metric(
+        "paxos_ballot_round",
+        Kind::Gauge,
+        "node",
+        "round number of the highest ballot that this node has promised",
+    ),
+    define_metric(
         "paxos_ballot_node",
         Kind::Gauge,
         "node",
         "ID of the node that owns the highest ballot that this node has promised",
     ),
-    metric("paxos_leader", Kind::Gauge, "node", "node ID of the current leader; -1 if none"),
-    metric("paxos_leading", Kind::Gauge, "node", "1 if this node is the leader"),
-    metric("paxos_leader_changes_total", Kind::Counter, "node", "leader changes seen by this node"),
-    metric("paxos_voters", Kind::Gauge, "node", "number of voting members"),
-    metric(
+    define_metric("paxos_leader", Kind::Gauge, "node", "node ID of the current leader; -1 if none"),
+    define_metric("paxos_leading", Kind::Gauge, "node", "1 if this node is the leader"),
+    define_metric("paxos_leader_changes_total", Kind::Counter, "node", "leader changes seen by this node"),
+    define_metric("paxos_voters", Kind::Gauge, "node", "number of voting members"),
+    define_metric(
         "paxos_failures_tolerated",
         Kind::Gauge,
         "node",
         "how many more voters can fail before the quorum is lost; NaN at a follower; -1 without a leader",
     ),
-    metric(
+    define_metric(
         "paxos_slots_decided",
         Kind::Gauge,
         "node",
         "number of log slots that are decided, counted from the start up to the first gap",
     ),
-    metric("paxos_slots_applied", Kind::Gauge, "node", "number of log slots that this node has applied"),
-    metric(
+    define_metric("paxos_slots_applied", Kind::Gauge, "node", "number of log slots that this node has applied"),
+    define_metric(
         "paxos_feature_level",
         Kind::Gauge,
         "node",
         "the cluster's feature level, as far as this node has applied the log",
     ),
-    metric("paxos_snapshot_slot", Kind::Gauge, "node", "first log slot that this node's snapshot does not cover"),
-    metric("paxos_log_slots", Kind::Gauge, "node", "number of slots in this node's log"),
-    metric("paxos_sessions", Kind::Gauge, "node", "open sessions"),
-    metric(
+    define_metric(
+        "paxos_snapshot_slot",
+        Kind::Gauge,
+        "node",
+        "first log slot that this node's snapshot does not cover",
+    ),
+    define_metric("paxos_log_slots", Kind::Gauge, "node", "number of slots in this node's log"),
+    define_metric("paxos_sessions", Kind::Gauge, "node", "open sessions"),
+    define_metric(
         "paxos_tombstones",
         Kind::Gauge,
         "node",
         "number of tombstones: deleted keys whose last version is still stored",
     ),
-    metric(
+    define_metric(
         "paxos_revision",
         Kind::Gauge,
         "node",
         "the latest revision that this node has applied; 0 below feature level 2",
     ),
-    metric("paxos_compacted_revision", Kind::Gauge, "node", "oldest revision that can still be read or watched"),
-    metric("paxos_history_bytes", Kind::Gauge, "node", "bytes used only by old revisions"),
-    metric("paxos_leases", Kind::Gauge, "node", "number of leases in the cluster"),
-    metric("paxos_watches", Kind::Gauge, "node", "open watches at this node"),
-    metric("paxos_requests_waiting", Kind::Gauge, "node", "client requests in flight"),
-    metric(
+    define_metric("paxos_compacted_revision", Kind::Gauge, "node", "oldest revision that can still be read or watched"),
+    define_metric("paxos_history_bytes", Kind::Gauge, "node", "bytes used only by old revisions"),
+    define_metric("paxos_leases", Kind::Gauge, "node", "number of leases in the cluster"),
+    define_metric("paxos_watches", Kind::Gauge, "node", "open watches at this node"),
+    define_metric("paxos_requests_waiting", Kind::Gauge, "node", "client requests in flight"),
+    define_metric(
         "paxos_queue_length",
         Kind::Gauge,
         "node, queue",
         "inputs queued for the event loop, from `peers` and `clients`",
     ),
-    metric(
+    define_metric(
         "paxos_store_full",
         Kind::Gauge,
         "node",
         "1 if there is no space for values: `store_max_mib` is nine tenths used, or the file system is full. Old \
          revisions and the log don't count",
     ),
-    metric("paxos_memory_full", Kind::Gauge, "node", "1 if puts are rejected for lack of memory"),
-    metric("paxos_memory_used_bytes", Kind::Gauge, "node", "memory of the process that counts towards its quota"),
-    metric("paxos_memory_quota_bytes", Kind::Gauge, "node", "memory that the process may use"),
-    metric("paxos_data_bytes", Kind::Gauge, "node", "memory used by the current keys and the leases"),
-    metric("paxos_data_limit_bytes", Kind::Gauge, "node", "data size at which the cluster rejects puts"),
-    metric("paxos_store_bytes", Kind::Gauge, "node", "bytes that the data directory takes on the disk"),
-    metric(
+    define_metric("paxos_memory_full", Kind::Gauge, "node", "1 if puts are rejected for lack of memory"),
+    define_metric(
+        "paxos_memory_used_bytes",
+        Kind::Gauge,
+        "node",
+        "memory of the process that counts towards its quota",
+    ),
+    define_metric("paxos_memory_quota_bytes", Kind::Gauge, "node", "memory that the process may use"),
+    define_metric("paxos_data_bytes", Kind::Gauge, "node", "memory used by the current keys and the leases"),
+    define_metric("paxos_data_limit_bytes", Kind::Gauge, "node", "data size at which the cluster rejects puts"),
+    define_metric("paxos_store_bytes", Kind::Gauge, "node", "bytes that the data directory takes on the disk"),
+    define_metric(
         "paxos_store_damaged",
         Kind::Gauge,
         "node",
         "1 if the last scrub (integrity check) of the data directory found damage",
     ),
-    metric("paxos_scrubs_total", Kind::Counter, "node", "finished scrubs (integrity checks) of the data directory"),
-    metric("paxos_commit_seconds", Kind::Histogram, "", "duration of a commit to disk, including the sync"),
-    metric(
+    define_metric(
+        "paxos_scrubs_total",
+        Kind::Counter,
+        "node",
+        "finished scrubs (integrity checks) of the data directory",
+    ),
+    define_metric("paxos_commit_seconds", Kind::Histogram, "", "duration of a commit to disk, including the sync"),
+    define_metric(
         "paxos_checkpoint_seconds",
         Kind::Histogram,
         "",
         "duration of a checkpoint, which runs concurrently with commits",
     ),
-    metric(
+    define_metric(
         "paxos_writes_failed_total",
         Kind::Counter,
         "",
         "writes that were not decided in time, or were rejected for lack of space",
     ),
-    metric("paxos_peer_connect_failures_total", Kind::Counter, "node, peer", "failed attempts to connect to a peer"),
-    metric(
+    define_metric(
+        "paxos_peer_connect_failures_total",
+        Kind::Counter,
+        "node, peer",
+        "failed attempts to connect to a peer",
+    ),
+    define_metric(
         "paxos_election_timeout_seconds",
         Kind::Gauge,
         "node",
         "upper end of the election timeout that this node currently uses",
     ),
-    metric(
+    define_metric(
         "paxos_link_round_trip_seconds",
         Kind::Gauge,
         "node, peer",
         "round-trip time to a peer, including queueing but excluding disk syncs; NaN if unknown",
     ),
-    metric(
+    define_metric(
         "paxos_link_bytes_per_second",
         Kind::Gauge,
         "node, peer",
         "estimated bandwidth to a peer, exact only while the link is busy; NaN if unknown",
     ),
-    metric(
+    define_metric(
         "paxos_link_utilization",
         Kind::Gauge,
         "node, peer",
         "fraction of time that the link to a peer is busy: above 0.8 it is saturated; NaN if unknown",
     ),
-    metric("paxos_peer_queue_bytes", Kind::Gauge, "node, peer", "bytes of messages that wait to be sent to a peer"),
-    metric(
+    define_metric(
+        "paxos_peer_queue_bytes",
+        Kind::Gauge,
+        "node, peer",
+        "bytes of messages that wait to be sent to a peer",
+    ),
+    define_metric(
         "paxos_peer_round_trip_seconds",
         Kind::Histogram,
         "node, peer",
         "time from this leader's proposal to a peer's vote: a network round trip plus a disk sync",
     ),
-    metric(
+    define_metric(
         "paxos_fenced",
         Kind::Gauge,
         "node",
         "1 if this node neither votes nor serves; `fenced` in `/status` says why",
     ),
-    metric(
+    define_metric(
         "paxos_peer_store_refused",
         Kind::Gauge,
         "node, peer",
         "1 if this node refuses a peer whose disk ID has changed: see docs/operate/lost-disk.md",
     ),
-    metric("paxos_peer_sent_bytes_total", Kind::Counter, "", "bytes sent to peers"),
-    metric("paxos_peer_received_bytes_total", Kind::Counter, "", "bytes of messages received from peers"),
-    metric("paxos_dropped_total", Kind::Counter, "reason", "peer messages and peer connections that were dropped"),
-    metric(
+    define_metric("paxos_peer_sent_bytes_total", Kind::Counter, "", "bytes sent to peers"),
+    define_metric("paxos_peer_received_bytes_total", Kind::Counter, "", "bytes of messages received from peers"),
+    define_metric(
+        "paxos_dropped_total",
+        Kind::Counter,
+        "reason",
+        "peer messages and peer connections that were dropped",
+    ),
+    define_metric(
         "paxos_certificate_days",
         Kind::Gauge,
         "node, file, subject",
         "days until a certificate expires; `file` is the `tls` option that refers to it",
     ),
-    metric("paxos_log_lines_dropped_total", Kind::Counter, "", "log lines dropped because the output was blocked"),
-    metric(
+    define_metric(
+        "paxos_log_lines_dropped_total",
+        Kind::Counter,
+        "",
+        "log lines dropped because the output was blocked",
+    ),
+    define_metric(
         "paxos_build_info",
         Kind::Gauge,
         "version, protocol, digest, checked",
         "always 1; the labels identify the binary, as in `/status`",
     ),
-    metric("process_start_time_seconds", Kind::Gauge, "", "when the process started, in seconds since 1970"),
-    metric("process_cpu_seconds_total", Kind::Counter, "", "CPU time that the process has used"),
-    metric("process_resident_memory_bytes", Kind::Gauge, "", "resident memory of the process"),
-    metric("process_open_fds", Kind::Gauge, "", "open files and connections"),
-    metric("process_max_fds", Kind::Gauge, "", "how many files and connections may be open"),
+    define_metric("process_start_time_seconds", Kind::Gauge, "", "when the process started, in seconds since 1970"),
+    define_metric("process_cpu_seconds_total", Kind::Counter, "", "CPU time that the process has used"),
+    define_metric("process_resident_memory_bytes", Kind::Gauge, "", "resident memory of the process"),
+    define_metric("process_open_fds", Kind::Gauge, "", "open files and connections"),
+    define_metric("process_max_fds", Kind::Gauge, "", "how many files and connections may be open"),
 ];
 
 /// The upper bounds of the histograms' buckets, in seconds.

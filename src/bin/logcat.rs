@@ -124,7 +124,7 @@ fn print_stored_state(
     // Until a node takes its first snapshot, all its keys are in the log, and the snapshot looks
     // empty. So also summarize the state that results from applying all log entries.
     let replica = Replica::new(Configuration::of_voters(0), Options::default());
-    let state = replica.state_after_votes((identity.node as usize).into(), durable.clone());
+    let state = replica.state_with_votes_applied((identity.node as usize).into(), durable.clone());
     let cluster = state.settings.as_ref().map_or("none".into(), |settings| format!("{:x}", settings.cluster_id));
     writeln!(out, "# with all entries: {}; cluster ID {cluster}", summarize_state(&state))?;
     for (slot, entry) in &durable.log {

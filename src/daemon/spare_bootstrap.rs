@@ -12,7 +12,7 @@ fn checksum(bytes: &[u8]) -> [u8; 4] {
 
 /// Writes `bytes` to `path` if the file differs, and returns whether it did. A failure, as on a
 /// full disk, is only logged, since the node can run without the write.
-fn write_unless_equal(path: &Path, bytes: &[u8]) -> bool {
+fn write_file_if_different(path: &Path, bytes: &[u8]) -> bool {
     !files::file_contents_equal(path, bytes)
         && files::write(path, bytes)
             .inspect_err(|error| {
@@ -26,7 +26,7 @@ fn write_unless_equal(path: &Path, bytes: &[u8]) -> bool {
 /// store in `data` has been opened successfully.
 pub(crate) fn update_spare_copy(data: &Path) {
     if let Ok(bytes) = fs::read(data.join(BOOTSTRAP_FILE)) {
-        write_unless_equal(&data.join(SPARE_BOOTSTRAP_FILE), &[&bytes[..], &checksum(&bytes)].concat());
+        write_file_if_different(&data.join(SPARE_BOOTSTRAP_FILE), &[&bytes[..], &checksum(&bytes)].concat());
     }
 }
 
@@ -35,7 +35,7 @@ pub(crate) fn update_spare_copy(data: &Path) {
 pub fn restore(data: &Path) {
     let spare = fs::read(data.join(SPARE_BOOTSTRAP_FILE)).unwrap_or_default();
     let intact = spare.split_last_chunk().filter(|(bytes, sum)| !bytes.is_empty() && checksum(bytes) == **sum);
-    if intact.is_some_and(|(bytes, _)| write_unless_equal(&data.join(BOOTSTRAP_FILE), bytes)) {
+    if intact.is_some_and(|(bytes, _)| write_file_if_different(&data.join(BOOTSTRAP_FILE), bytes)) {
         tracing::warn!(
             "{BOOTSTRAP_FILE} was missing or damaged, and is restored from {SPARE_BOOTSTRAP_FILE}. \
              Check this disk for faults"

@@ -260,8 +260,8 @@ impl Service {
     }
 
     /// Whether the metrics can be read without credentials.
-    pub(crate) fn has_open_metrics(&self) -> bool {
-        self.node.deployment.has_open_metrics
+    pub(crate) fn allows_anonymous_metrics(&self) -> bool {
+        self.node.deployment.allows_anonymous_metrics
     }
 
     /// Returns a flag that becomes true when the node begins to shut down.

@@ -360,7 +360,7 @@ impl LevelGate {
         let state = Box::pin(self.node.confirmed_state(context, Consistency::Linearizable)).await?;
         Ok(session.may_be_issued_by(
             cluster_id_in_state(&state),
-            &self.auth.user_table_in(&state.machine.permissions()),
+            &self.auth.user_table_from_record(&state.machine.permissions()),
             &caller,
         ))
     }

@@ -9,7 +9,7 @@ use super::admin::seed;
 use super::assembly::Service;
 use super::node::{INTERNAL_OPERATION_TIMEOUT, Node};
 use paxos_model::identity::Fence;
-use paxos_model::mvcc::LabelKind;
+use paxos_model::mvcc::MemberLabelKind;
 use paxos_runtime::advice::NodeSetup;
 use paxos_runtime::node::Consistency;
 use std::sync::Arc;
@@ -43,7 +43,8 @@ async fn wait_until_serving(node: &Arc<Node>) {
     let mut status = node.status().clone();
     let mut first_read = None;
     let labels = node.deployment.serving.labels.iter();
-    let own_labels = Vec::from_iter(labels.filter(|it| it.node == node.about.node && it.kind != LabelKind::PeerUrls));
+    let own_labels =
+        Vec::from_iter(labels.filter(|it| it.node == node.about.node && it.kind != MemberLabelKind::PeerUrls));
     loop {
         let _ = status.wait_for(|status| status.leader.is_some()).await;
         if let Ok(state) = node

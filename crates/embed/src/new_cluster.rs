@@ -96,7 +96,7 @@ impl<M: Hosted> Node<M> {
             }
         };
         let id = Id::from(old.identity.node as usize);
-        let mut state = old.replica.recover(id, old.replica.decide_votes(id, old.stored.clone()));
+        let mut state = old.replica.recover(id, old.replica.treat_votes_as_decided(id, old.stored.clone()));
         // Drop all sessions. Their clients ran in the processes of the old nodes, which have
         // stopped. A session may also hold a reply that cannot be saved, which would make the
         // recovery fail.

@@ -252,7 +252,7 @@ impl<M: Hosted> Hosted for SharedMachine<M> {
         fn request_constraints(state: &Executor<Self>) -> RequestConstraints = Self::state_if_built_in_store(state).as_ref().map(M::request_constraints).unwrap_or_default();
         fn is_fit_to_vote(state: &Executor<Self>, learner: Id) -> bool =
             Self::state_if_built_in_store(state).is_none_or(|state| M::is_fit_to_vote(&state, learner));
-        fn share_memory(&self, item: &mut M::Item) = self.0.share_memory(item);
+        fn deduplicate_snapshot_item(&self, item: &mut M::Item) = self.0.deduplicate_snapshot_item(item);
         fn history_bytes(&self) -> u64 = self.0.history_bytes();
         fn state_bytes(&self) -> Option<u64> = self.0.state_bytes();
         fn tombstones(&self) -> usize = self.0.tombstones();

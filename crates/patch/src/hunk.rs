@@ -26,16 +26,16 @@ impl Hunk {
     /// expected line, which is the line number in the hunk's header plus `shift`.
     ///
     /// The first search requires comments and blank lines to match too. If it finds nothing and
-    /// `is_rust` is true, a second search compares code only. Returns `None` if the hunk fits
+    /// `is_rust_file` is true, a second search compares code only. Returns `None` if the hunk fits
     /// nowhere, and an error if the two nearest matches are equally near.
     pub(super) fn find_nearest_match(
         &self,
         text: &str,
-        is_rust: bool,
+        is_rust_file: bool,
         shift: isize,
     ) -> Result<Option<HunkMatch>, String> {
         let mut places = self.find_matches_requiring(text, 0, |_| true);
-        if places.is_empty() && is_rust {
+        if places.is_empty() && is_rust_file {
             places = self.find_matches(text, 0);
         }
         places.sort_by_key(|place| (place.shift - shift).abs());

@@ -140,7 +140,7 @@ impl PatchedSources<'_> {
                 found = self.locate_hunk(&imports, &file, 0);
                 hunk = imports;
             }
-            let FileMatch { file: matched_file, text, place } =
+            let HunkLocation { file: matched_file, text, place } =
                 found.map_err(|why| format!("hunk {} of {} {why}", index + 1, file.display()))?;
             if matched_file == file {
                 shift = place.shift;
@@ -152,17 +152,17 @@ impl PatchedSources<'_> {
 
     /// Finds where `hunk` applies: in `file` if possible, otherwise in another file of the same
     /// crate.
-    fn locate_hunk(&self, hunk: &Hunk, file: &Path, shift: isize) -> Result<FileMatch, String> {
+    fn locate_hunk(&self, hunk: &Hunk, file: &Path, shift: isize) -> Result<HunkLocation, String> {
         let text = self.text(file)?;
         if text.is_none() && hunk.only_adds_lines() {
-            return Ok(FileMatch { file: file.to_path_buf(), text: String::new(), place: HunkMatch::default() });
+            return Ok(HunkLocation { file: file.to_path_buf(), text: String::new(), place: HunkMatch::default() });
         }
         if let Some(text) = &text
-            && let Some(place) = hunk.find_nearest_match(text, is_rust(file), shift)?
+            && let Some(place) = hunk.find_nearest_match(text, is_rust_file(file), shift)?
         {
-            return Ok(FileMatch { file: file.to_path_buf(), text: text.clone(), place });
+            return Ok(HunkLocation { file: file.to_path_buf(), text: text.clone(), place });
         }
-        if is_rust(file) {
+        if is_rust_file(file) {
             let own = BTreeMap::from_iter(text.map(|text| (file.to_path_buf(), text)));
             let others = self.sibling_sources(file)?;
             if let Ok(Some(found)) = find_unique_match(hunk, &others, 0) {
@@ -188,7 +188,7 @@ impl PatchedSources<'_> {
         let mut others = BTreeMap::new();
         let sources = file.ancestors().skip(1).find(|directory| directory.ends_with("src"));
         for other in sources.map_or(Ok(vec![]), |sources| files(self.root, sources))? {
-            if other != file && is_rust(&other) {
+            if other != file && is_rust_file(&other) {
                 others.extend(self.text(&other)?.map(|text| (other, text)));
             }
         }
@@ -197,7 +197,7 @@ impl PatchedSources<'_> {
 }
 
 /// The place at which a hunk matches, with the file and the file's current text.
-struct FileMatch {
+struct HunkLocation {
     file: PathBuf,
     text: String,
     place: HunkMatch,
@@ -205,14 +205,18 @@ struct FileMatch {
 
 /// Finds the only place in the Rust sources `files` where `hunk` fits, ignoring up to `fuzz`
 /// context lines at each end of the hunk. Returns an error if it fits in several places.
-fn find_unique_match(hunk: &Hunk, files: &BTreeMap<PathBuf, String>, fuzz: usize) -> Result<Option<FileMatch>, String> {
+fn find_unique_match(
+    hunk: &Hunk,
+    files: &BTreeMap<PathBuf, String>,
+    fuzz: usize,
+) -> Result<Option<HunkLocation>, String> {
     let places = |(file, text): (&PathBuf, &String)| {
         hunk.find_matches(text, fuzz)
             .into_iter()
-            .map(|place| FileMatch { file: file.clone(), text: text.clone(), place })
+            .map(|place| HunkLocation { file: file.clone(), text: text.clone(), place })
             .collect::<Vec<_>>()
     };
-    let mut found: Vec<FileMatch> = files.iter().flat_map(places).collect();
+    let mut found: Vec<HunkLocation> = files.iter().flat_map(places).collect();
     match &found[..] {
         [first, second, ..] => Err(format!(
             "is ambiguous: it fits at line {} of {} and at line {} of {}",
@@ -225,7 +229,7 @@ fn find_unique_match(hunk: &Hunk, files: &BTreeMap<PathBuf, String>, fuzz: usize
     }
 }
 
-fn is_rust(file: &Path) -> bool {
+fn is_rust_file(file: &Path) -> bool {
     file.extension().is_some_and(|extension| extension == "rs")
 }
 

@@ -9,7 +9,7 @@
 #![allow(clippy::disallowed_types, reason = "commands name files")]
 
 use crate::options::{Options, TlsMode};
-use paxos_model::mvcc::LabelKind;
+use paxos_model::mvcc::MemberLabelKind;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
@@ -96,7 +96,7 @@ impl NodeSetup {
             std::path::absolute(path).as_deref().unwrap_or(path).components().as_path().display().to_string()
         };
         let label = |kind| serving.labels.iter().find(|it| (it.node, it.kind) == (node, kind)).map(|it| &*it.text);
-        let etcd = label(LabelKind::Name).zip(label(LabelKind::PeerUrls)).map(|(name, urls)| {
+        let etcd = label(MemberLabelKind::Name).zip(label(MemberLabelKind::PeerUrls)).map(|(name, urls)| {
             // `urls` are the peer URLs with which the member first started. The node may have moved
             // to another address since then.
             let current_url = format!("{}://{}", urls.split(':').next().unwrap_or_default(), node_options.rpc);
@@ -117,30 +117,30 @@ impl NodeSetup {
             ..NodeSetup::default()
         };
         let peers = config.nodes.iter().filter(|peer| peer.rpc != node_options.rpc && !peer.store.ends_with(":0"));
-        let urls: Vec<String> = peers.map(|peer| setup.url_of(&peer.store)).collect();
+        let urls: Vec<String> = peers.map(|peer| setup.client_url_for_address(&peer.store)).collect();
         if !urls.is_empty() {
             setup.endpoints = urls.join(",");
         }
-        while ["aside", "recovered"].iter().any(|purpose| Path::new(&setup.new_directory(purpose)).exists()) {
+        while ["aside", "recovered"].iter().any(|purpose| Path::new(&setup.unused_directory_path(purpose)).exists()) {
             setup.directory_suffix += 1;
         }
         setup
     }
 
-    pub fn is_etcd(&self) -> bool {
+    pub fn is_paxos_etcd(&self) -> bool {
         self.etcd.is_some()
     }
 
     /// Returns the URL for the client address `address`, with this node's scheme.
-    pub fn url_of(&self, address: &str) -> String {
+    pub fn client_url_for_address(&self, address: &str) -> String {
         format!("{}://{address}", if self.has_tls { "https" } else { "http" })
     }
 
     /// Returns an unused path for a directory that is named after `purpose`, such as
     /// `data.aside-1`. The path is next to the data directory. For `paxos-etcd` it is inside
     /// `--data-dir` instead, because that is usually a mounted volume.
-    fn new_directory(&self, purpose: &str) -> String {
-        format!("{}{}{purpose}-{}", self.data, if self.is_etcd() { '/' } else { '.' }, self.directory_suffix)
+    fn unused_directory_path(&self, purpose: &str) -> String {
+        format!("{}{}{purpose}-{}", self.data, if self.is_paxos_etcd() { '/' } else { '.' }, self.directory_suffix)
     }
 
     /// Returns the arguments that identify this node to the subcommands of `node`.
@@ -169,14 +169,18 @@ impl NodeSetup {
     /// Returns the command that renames the data directory, so that the node starts with an empty
     /// one.
     pub fn move_aside_command(&self) -> String {
-        let from = format!("{}{}", self.data, if self.is_etcd() { "/member" } else { "" });
-        format!("`mv {} {}`", shell_quote(&from), shell_quote(&self.new_directory("aside")))
+        let from = format!("{}{}", self.data, if self.is_paxos_etcd() { "/member" } else { "" });
+        format!("`mv {} {}`", shell_quote(&from), shell_quote(&self.unused_directory_path("aside")))
     }
 
     /// Returns the first command for building a new cluster from this node's data. That command
     /// changes nothing, and only prints the command to run next.
     pub fn recover_command(&self) -> String {
-        format!("`node recover {} --into {}`", self.node_arguments(), shell_quote(&self.new_directory("recovered")))
+        format!(
+            "`node recover {} --into {}`",
+            self.node_arguments(),
+            shell_quote(&self.unused_directory_path("recovered"))
+        )
     }
 
     pub fn renew_certificates_command(&self) -> String {

@@ -426,7 +426,7 @@ fn watch_thread_end(
         // If the node's state differs from the majority's, write the marker file now, because the
         // caller may never read the result from the channel.
         let differs = status.borrow().differs;
-        differs.into_iter().for_each(|slot| differing_state::write_marker(&data, slot));
+        differs.into_iter().for_each(|slot| differing_state::write_state_differs_marker(&data, slot));
         let _ = sender.send(ended);
     });
     receiver

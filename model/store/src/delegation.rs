@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 
 /// Whether a lagging member may also ask its leader to propose `command`. Both proposals may then
 /// be applied, so only lease renewals qualify: renewing twice changes no key and shortens no lease.
-pub fn is_delegable(command: &Command) -> bool {
+pub fn is_safe_to_submit_twice(command: &Command) -> bool {
     matches!(command, Command::Call(call) if matches!(call.request, Request::Renew(_)))
 }
 

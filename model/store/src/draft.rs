@@ -75,10 +75,10 @@ struct ChosenBranch<'t> {
 
 impl ChosenBranch<'_> {
     /// Calls `check` for each operation that will be executed, in order.
-    fn check_each(&self, check: &impl Fn(&Operation) -> Result<(), Error>) -> Result<(), Error> {
+    fn check_each_operation(&self, check: &impl Fn(&Operation) -> Result<(), Error>) -> Result<(), Error> {
         let mut nested = self.nested.iter();
         self.operations.iter().try_for_each(|operation| match operation {
-            Operation::Txn(_) => nested.next().map_or(Ok(()), |nested| nested.check_each(check)),
+            Operation::Txn(_) => nested.next().map_or(Ok(()), |nested| nested.check_each_operation(check)),
             Operation::Range(_) | Operation::Put(_) | Operation::Delete(_) => check(operation),
         })
     }
@@ -101,7 +101,7 @@ pub(super) fn deletion_record(key: Bytes, revision: Revision, ver: u64) -> Recor
 /// Returns a key's next version in the HTTP API ([`Record::ver`]), for a write that does not
 /// specify a version. The result is capped at [`VERSION_MAX`], so that a write through etcd's API,
 /// which does not know this version, never fails on an overflow.
-pub(super) fn next_ver(present: &Record) -> u64 {
+pub(super) fn next_http_key_version(present: &Record) -> u64 {
     present.ver.saturating_add(1).min(VERSION_MAX)
 }
 
@@ -253,14 +253,14 @@ impl<'a> Draft<'a> {
     pub(super) fn txn(&mut self, txn: &Txn) -> Result<TxnResponse, Error> {
         let chosen = self.choose_branch(txn)?;
         let store = self.store;
-        chosen.check_each(&|operation| match operation {
+        chosen.check_each_operation(&|operation| match operation {
             Operation::Put(put) if (put.ignore_value || put.ignore_lease) && !store.get(&put.key).exists() => {
                 Err(Error::KeyNotFound)
             }
             Operation::Put(put) if put.lease != 0 && store.lease(put.lease).is_none() => Err(Error::LeaseNotFound),
             _ => Ok(()),
         })?;
-        chosen.check_each(&|operation| match operation {
+        chosen.check_each_operation(&|operation| match operation {
             Operation::Range(range) if range.revision != 0 => store.check_revision(range.revision),
             _ => Ok(()),
         })?;
@@ -302,7 +302,10 @@ impl<'a> Draft<'a> {
             self.store.check_lease_capacity(lease, self.lease_key_changes.get(&lease).copied().unwrap_or(0))?;
         }
         let revision = self.store.revision() + 1;
-        self.push_record(&present, record_after_put(&present, value.clone(), lease, revision, next_ver(&present)));
+        self.push_record(
+            &present,
+            record_after_put(&present, value.clone(), lease, revision, next_http_key_version(&present)),
+        );
         let previous = Some(present).filter(|present| put.previous && present.exists());
         self.count_reply_bytes(&previous)?;
         Ok(OperationResponse::Put { revision, previous: previous.map(Box::new) })
@@ -311,7 +314,10 @@ impl<'a> Draft<'a> {
     fn delete(&mut self, delete: &Delete) -> Result<OperationResponse, Error> {
         let mut previous = self.scan(&delete.keys, None).collect::<Result<Vec<_>, _>>()?;
         for record in &previous {
-            self.push_record(record, deletion_record(record.key.clone(), self.store.revision() + 1, next_ver(record)));
+            self.push_record(
+                record,
+                deletion_record(record.key.clone(), self.store.revision() + 1, next_http_key_version(record)),
+            );
         }
         let deleted = previous.len() as i64;
         if !delete.previous {

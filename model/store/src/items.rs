@@ -11,7 +11,7 @@ use super::keyspace::{HistoryCounters, HistoryLimitExemption};
 use super::labels::{self, Label};
 use super::lease::Lease;
 use super::lease_ages::AgeReport;
-use super::lease_owners::Ownership;
+use super::lease_owners::LeaseOwnership;
 use super::quotas::Quotas;
 use super::record::{LeaseId, Position, Record};
 use super::roles::Roles;
@@ -54,7 +54,7 @@ pub enum ItemKey {
     Remembered(u64),
     /// The owner of a lease, from feature level 3 on.
     #[doc(hidden)]
-    Ownership(LeaseId),
+    LeaseOwnership(LeaseId),
     /// The last report of how long ago each lease was renewed, from feature level 3 on.
     #[doc(hidden)]
     AgeReport,
@@ -107,7 +107,7 @@ pub enum TableItem {
     Remembered(Arc<Remembered>),
     /// The owner of a lease.
     #[doc(hidden)]
-    Ownership(Ownership),
+    LeaseOwnership(LeaseOwnership),
     /// The last report of how long ago each lease was renewed.
     #[doc(hidden)]
     AgeReport(Arc<AgeReport>),
@@ -220,7 +220,9 @@ pub(super) fn size(place: &ItemKey, item: &Item) -> usize {
         Item::Table(TableItem::Labels(all)) => labels::size(all),
         Item::Table(TableItem::Alarms(alarms)) => 16 * alarms.len(),
         Item::Table(TableItem::Roles(roles)) => roles.size(),
-        Item::Table(TableItem::Deleted(_) | TableItem::Lease(_) | TableItem::Ownership(_) | TableItem::Spared(_)) => 24,
+        Item::Table(
+            TableItem::Deleted(_) | TableItem::Lease(_) | TableItem::LeaseOwnership(_) | TableItem::Spared(_),
+        ) => 24,
     };
     item + 32 + if let ItemKey::Deleted(key) = place { key.len() } else { 0 }
 }
@@ -269,8 +271,8 @@ const LEASE_TO_ITEM: SnapshotItemConverter<LeaseId, Lease> =
     SnapshotItemConverter { place: ItemKey::Lease, item: TableItem::Lease };
 const REMEMBERED_TO_ITEM: SnapshotItemConverter<u64, Arc<Remembered>> =
     SnapshotItemConverter { place: ItemKey::Remembered, item: TableItem::Remembered };
-const OWNERSHIP_TO_ITEM: SnapshotItemConverter<LeaseId, Ownership> =
-    SnapshotItemConverter { place: ItemKey::Ownership, item: TableItem::Ownership };
+const OWNERSHIP_TO_ITEM: SnapshotItemConverter<LeaseId, LeaseOwnership> =
+    SnapshotItemConverter { place: ItemKey::LeaseOwnership, item: TableItem::LeaseOwnership };
 
 impl Mvcc {
     /// Returns the two items that precede the records in a snapshot: [`ItemKey::Head`] and
@@ -318,7 +320,7 @@ impl Mvcc {
         let records = (after <= Some(&ItemKey::Record(first))).then(|| self.keyspace.history.since(first));
         let records =
             records.into_iter().flatten().map(|version| (ItemKey::Record(version.position()), record_item(version)));
-        let owned_lease = if let Some(ItemKey::Ownership(id)) = after { Some(id) } else { None };
+        let owned_lease = if let Some(ItemKey::LeaseOwnership(id)) = after { Some(id) } else { None };
         let trailing = self.trailing_items().into_iter().filter(move |(place, _)| Some(place) > after);
         base.map(|(key, item)| (key.into(), Item::Released(item)))
             .chain(leading.filter_map(|(place, item)| Some((place, item?))))
@@ -366,7 +368,7 @@ impl Mvcc {
             (ItemKey::Deleted(key), TableItem::Deleted(ver)) => self.keyspace.insert_tombstone(key, ver),
             (ItemKey::Lease(id), TableItem::Lease(lease)) => drop(self.leases.insert(id, lease)),
             (ItemKey::Remembered(serial), TableItem::Remembered(request)) => self.remembered.insert(serial, request),
-            (ItemKey::Ownership(id), TableItem::Ownership(ownership)) => self.owners.set(id, ownership),
+            (ItemKey::LeaseOwnership(id), TableItem::LeaseOwnership(ownership)) => self.owners.set(id, ownership),
             (ItemKey::AgeReport, TableItem::AgeReport(report)) => self.age_report = Some(report),
             (ItemKey::Quotas, TableItem::Quotas(quotas)) => self.quotas = quotas,
             (ItemKey::Labels, TableItem::Labels(labels)) => self.labels = labels,

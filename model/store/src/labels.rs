@@ -16,7 +16,7 @@ pub const LABEL_BYTES_MAX: usize = 2048;
 /// Which attribute of a member a [`Label`] holds. A list of URLs is stored as one comma-separated
 /// text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum LabelKind {
+pub enum MemberLabelKind {
     /// The member's name.
     Name,
     /// The URLs at which peers reach the member.
@@ -31,7 +31,7 @@ pub struct Label {
     /// The member's number.
     pub node: u64,
     /// Whether the label holds the member's name, peer URLs or client URLs.
-    pub kind: LabelKind,
+    pub kind: MemberLabelKind,
     /// The attribute's value.
     pub text: Arc<str>,
 }
@@ -44,7 +44,7 @@ pub(super) fn size(labels: &[Label]) -> usize {
 impl Mvcc {
     /// Returns the name, the peer URLs or the client URLs of member `node`, as selected by `kind`.
     #[doc(hidden)]
-    pub fn label(&self, node: u64, kind: LabelKind) -> Option<&Arc<str>> {
+    pub fn label(&self, node: u64, kind: MemberLabelKind) -> Option<&Arc<str>> {
         self.labels.iter().find(|label| (label.node, label.kind) == (node, kind)).map(|label| &label.text)
     }
 

@@ -4,9 +4,9 @@
 //! nodes time the leases ([`super::LeaseTimers`]), and propose an expiry that names this number. If
 //! the lease was renewed in the meantime, the expiry has no effect.
 
-use super::draft::{deletion_record, next_ver};
+use super::draft::{deletion_record, next_http_key_version};
 use super::error::Error;
-use super::lease_owners::{LeaseOrigin, Ownership};
+use super::lease_owners::{LeaseOrigin, LeaseOwnership};
 use super::limits::{KEYS_MAX, TTL_MAX, TTL_MIN};
 use super::record::LeaseId;
 use super::{Bytes, Mvcc};
@@ -102,7 +102,7 @@ impl Mvcc {
 
     /// Removes a lease, but not its keys.
     pub(super) fn remove_lease_entry(&mut self, id: LeaseId) -> Option<Lease> {
-        self.owners.set(id, Ownership::default());
+        self.owners.set(id, LeaseOwnership::default());
         self.leases.remove(&id)
     }
 
@@ -110,7 +110,7 @@ impl Mvcc {
     pub(super) fn revoke(&mut self, id: LeaseId) -> Result<(), Error> {
         self.remove_lease_entry(id).ok_or(Error::LeaseNotFound)?;
         let revision = self.revision() + 1;
-        let delete = |key: Bytes| deletion_record(key.clone(), revision, next_ver(&self.get(&key)));
+        let delete = |key: Bytes| deletion_record(key.clone(), revision, next_http_key_version(&self.get(&key)));
         self.commit(self.keys_of(id).into_iter().map(delete).collect());
         Ok(())
     }

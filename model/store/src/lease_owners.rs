@@ -36,7 +36,7 @@ const ABANDONED_LEASES_MAX: usize = 1024;
 /// Who owns a lease, and how it was created. Restored leases and leases from before feature level 3
 /// have the default value, which has no owner.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Ownership {
+pub struct LeaseOwnership {
     /// The serial number of the user who was granted the lease.
     owner: Option<u64>,
     /// Whether a user other than the owner has attached a key to the lease.
@@ -60,21 +60,21 @@ pub(super) enum LeaseOrigin {
 
 /// The ownership of all leases.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct OwnershipTable {
-    /// The ownership of each lease. Leases with the default [`Ownership`] are omitted.
-    pub(super) leases: OrdMap<LeaseId, Ownership>,
+pub(super) struct LeaseOwnershipTable {
+    /// The ownership of each lease. Leases with the default [`LeaseOwnership`] are omitted.
+    pub(super) leases: OrdMap<LeaseId, LeaseOwnership>,
     /// The leases whose origin is [`LeaseOrigin::Abandoned`]. The store assigns their IDs in rising
     /// order, so the lowest ID belongs to the oldest lease.
     abandoned: OrdSet<LeaseId>,
 }
 
-impl OwnershipTable {
-    fn get(&self, id: LeaseId) -> Ownership {
+impl LeaseOwnershipTable {
+    fn get(&self, id: LeaseId) -> LeaseOwnership {
         self.leases.get(&id).copied().unwrap_or_default()
     }
 
-    pub(super) fn set(&mut self, id: LeaseId, ownership: Ownership) {
-        if ownership == Ownership::default() {
+    pub(super) fn set(&mut self, id: LeaseId, ownership: LeaseOwnership) {
+        if ownership == LeaseOwnership::default() {
             self.leases.remove(&id);
         } else {
             self.leases.insert(id, ownership);
@@ -89,13 +89,13 @@ impl OwnershipTable {
     pub(super) fn set_origin(&mut self, id: LeaseId, origin: LeaseOrigin) {
         let present = self.get(id);
         if present.origin != origin {
-            self.set(id, Ownership { origin, ..present });
+            self.set(id, LeaseOwnership { origin, ..present });
         }
     }
 }
 
 /// The two users involved when a request uses another user's lease.
-struct LeaseUsers<'a> {
+struct LeaseOwnerAndRequester<'a> {
     /// The user who sent the request.
     non_owner: &'a User,
     /// The user to whom the lease was granted.
@@ -122,7 +122,7 @@ impl Mvcc {
     pub(super) fn set_lease_owner(&mut self, id: LeaseId, caller: &Caller, origin: LeaseOrigin) {
         if self.head.level >= LEVEL_3 {
             let owner = self.users.user_of(caller).map(|user| user.serial);
-            self.owners.set(id, Ownership { owner, is_lent: false, origin });
+            self.owners.set(id, LeaseOwnership { owner, is_lent: false, origin });
         }
     }
 
@@ -134,32 +134,34 @@ impl Mvcc {
     /// - permissions are not enforced;
     /// - the caller is the owner or an administrator;
     /// - the owner is unknown, or is a user managed through etcd's API.
-    fn users_of_foreign_lease(&self, id: LeaseId, caller: &Caller) -> Option<LeaseUsers<'_>> {
+    fn users_of_foreign_lease(&self, id: LeaseId, caller: &Caller) -> Option<LeaseOwnerAndRequester<'_>> {
         let serial = self.owners.get(id).owner.filter(|_| self.users.are_enforced())?;
         let is_non_owner = |user: &&User| user.serial != serial && !self.users.allow(user, &Required::Admin);
         let non_owner = self.users.user_of(caller).filter(is_non_owner)?;
         let owner = self.users.all().iter().find(|user| user.serial == serial)?;
-        self.users.roles().holder(&owner.name).is_none().then_some(LeaseUsers { non_owner, owner })
+        self.users.roles().holder(&owner.name).is_none().then_some(LeaseOwnerAndRequester { non_owner, owner })
     }
 
     /// Fails if `request` revokes another user's lease or attaches a key to it in a way that is not
     /// allowed: see [`Error::LeaseOfAnotherUser`]. Otherwise returns each key that the request may
     /// attach to another user's lease, with the lease's ID. Pass the list to
-    /// [`Mvcc::mark_leases_lent`] after executing the request.
+    /// [`Mvcc::mark_leases_used_by_others`] after executing the request.
     pub(super) fn check_lease_ownership(
         &self,
         caller: &Caller,
         request: &Request,
     ) -> Result<Vec<(LeaseId, Bytes)>, Error> {
         if let Request::Revoke(id) = *request
-            && let Some(LeaseUsers { non_owner, .. }) = self.users_of_foreign_lease(id, caller)
+            && let Some(LeaseOwnerAndRequester { non_owner, .. }) = self.users_of_foreign_lease(id, caller)
             && (self.owners.get(id).is_lent || self.keyspace.keys_attached_to_lease(id).is_empty())
         {
             return Err(Error::LeaseOfAnotherUser(non_owner.name.clone(), id));
         }
         let mut borrowed = Vec::new();
         for (id, key) in lease_attachments(request) {
-            let Some(LeaseUsers { non_owner, owner }) = self.users_of_foreign_lease(id, caller) else { continue };
+            let Some(LeaseOwnerAndRequester { non_owner, owner }) = self.users_of_foreign_lease(id, caller) else {
+                continue;
+            };
             if !Required::Write(KeyRange::one(key.clone())).is_granted_by(&owner.permissions) {
                 return Err(Error::LeaseOfAnotherUser(non_owner.name.clone(), id));
             }
@@ -171,9 +173,9 @@ impl Mvcc {
     /// Marks each lease to which the request just executed has attached a key, on behalf of a user
     /// other than the lease's owner. `borrowed` lists the candidate pairs of lease and key; a pair
     /// is ignored if the key was not actually attached.
-    pub(super) fn mark_leases_lent(&mut self, borrowed: Vec<(LeaseId, Bytes)>) {
+    pub(super) fn mark_leases_used_by_others(&mut self, borrowed: Vec<(LeaseId, Bytes)>) {
         for (id, _) in borrowed.into_iter().filter(|(id, key)| self.keyspace.get(key).lease == *id) {
-            self.owners.set(id, Ownership { is_lent: true, ..self.owners.get(id) });
+            self.owners.set(id, LeaseOwnership { is_lent: true, ..self.owners.get(id) });
         }
     }
 

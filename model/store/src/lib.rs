@@ -80,12 +80,12 @@ pub use footprint::{Footprint, long_key_deletion_bytes};
 pub use idempotency::{IdempotencyKey, Remembered};
 pub use items::{HeadItem, Item, ItemKey, TableItem};
 #[doc(hidden)]
-pub use labels::{LABEL_BYTES_MAX, Label, LabelKind};
+pub use labels::{LABEL_BYTES_MAX, Label, MemberLabelKind};
 pub use lease::{Expiry, Lease};
 #[doc(hidden)]
 pub use lease_ages::{AGES_PER_REPORT_MAX, Age, AgeReport};
 #[doc(hidden)]
-pub use lease_owners::Ownership;
+pub use lease_owners::LeaseOwnership;
 #[doc(hidden)]
 pub use lease_timers::Contact;
 pub use lease_timers::{FOLLOWER_DELAY_MS, LeaseTimers, TICK_MS_MAX};
@@ -109,7 +109,7 @@ pub use retention::{RETAIN_BY_AGE, Retention};
 #[doc(hidden)]
 pub use role_change::{RoleChange, RoleError};
 #[doc(hidden)]
-pub use roles::{Access, Grant, ROOT, Role, RoleHolder, Roles};
+pub use roles::{Access, Grant, ROOT, Role, Roles, UserRolesAndPassword};
 #[doc(hidden)]
 pub use seed::{EtcdDirectory, EtcdWal};
 pub use txn::{Compare, Delete, Operation, OperationResponse, Put, Relation, Target, Txn, TxnResponse};
@@ -162,7 +162,7 @@ pub struct Mvcc {
     head: Head,
     keyspace: Keyspace,
     leases: OrdMap<LeaseId, Lease>,
-    owners: lease_owners::OwnershipTable,
+    owners: lease_owners::LeaseOwnershipTable,
     age_report: Option<Arc<AgeReport>>,
     quotas: Arc<Quotas>,
     labels: Arc<Vec<Label>>,
@@ -480,7 +480,7 @@ impl Mvcc {
                 self.restore(part)
             }
         };
-        self.mark_leases_lent(borrowed);
+        self.mark_leases_used_by_others(borrowed);
         result
     }
 

@@ -286,7 +286,7 @@ impl Mvcc {
         jump: RevisionJump,
         clock: i64,
     ) -> Durable<Mvcc> {
-        let mut recovered = replica.recover(id.into(), replica.decide_votes(id.into(), stored));
+        let mut recovered = replica.recover(id.into(), replica.treat_votes_as_decided(id.into(), stored));
         Mvcc::prepare_new_cluster(&mut recovered, cluster_id, added, jump, clock);
         recovered
     }

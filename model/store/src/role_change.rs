@@ -5,7 +5,7 @@ use super::limits::KEY_BYTES_MAX;
 use super::password::PasswordHash;
 use super::permission::{Caller, Required};
 use super::record::KeyRange;
-use super::roles::{Grant, ROOT, Role, RoleHolder, Roles};
+use super::roles::{Grant, ROOT, Role, Roles, UserRolesAndPassword};
 use super::users::{Account, Users};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -107,11 +107,11 @@ impl Users {
 
     /// Returns the entry that holds the roles and the password of the user `name`, and creates the
     /// entry if the user has none. Fails if there is no such user.
-    fn role_holder_mut(&mut self, name: &Arc<str>) -> Result<&mut RoleHolder, Error> {
+    fn role_holder_mut(&mut self, name: &Arc<str>) -> Result<&mut UserRolesAndPassword, Error> {
         self.find_user_by_name(name).ok_or(Error::NoSuchUser)?;
         let holders = &mut Arc::make_mut(&mut self.roles).holders;
         let at = holders.binary_search_by(|holder| holder.name.cmp(name)).unwrap_or_else(|at| {
-            holders.insert(at, RoleHolder { name: name.clone(), ..RoleHolder::default() });
+            holders.insert(at, UserRolesAndPassword { name: name.clone(), ..UserRolesAndPassword::default() });
             at
         });
         Ok(&mut holders[at])
@@ -208,7 +208,7 @@ impl Users {
     }
 
     /// Restores roles and users, without changing those whose names already exist. Adds the roles
-    /// in `restored`. Then adds those `accounts` that have a [`RoleHolder`] entry in `restored`,
+    /// in `restored`. Then adds those `accounts` that have a [`UserRolesAndPassword`] entry in `restored`,
     /// with the roles and the password of that entry.
     pub(super) fn restore_roles(&mut self, accounts: &[Account], restored: &Roles) -> Result<(), Error> {
         for Role { name, grants } in &restored.roles {

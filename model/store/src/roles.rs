@@ -1,7 +1,7 @@
 //! etcd's roles, from feature level 3 on, and what they allow.
 //!
 //! There is a single user table. A user who was created or changed through etcd's API also has a
-//! [`RoleHolder`] entry, and may do whatever either its permissions or its roles allow. The two
+//! [`UserRolesAndPassword`] entry, and may do whatever either its permissions or its roles allow. The two
 //! differ as follows:
 //!
 //! | | with permissions | with roles |
@@ -60,7 +60,7 @@ pub struct Role {
 
 /// The part of a user that etcd's API manages: the roles and the password.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct RoleHolder {
+pub struct UserRolesAndPassword {
     /// The name of the user.
     pub name: Arc<str>,
     /// The names of the user's roles, in sorted order.
@@ -80,7 +80,7 @@ pub struct Roles {
     /// All roles that were added, ordered by name.
     pub roles: Vec<Role>,
     /// The users who were created or changed through etcd's API.
-    pub holders: Vec<RoleHolder>,
+    pub holders: Vec<UserRolesAndPassword>,
 }
 
 /// A half-open interval of keys. It is unbounded if `end` is `None`.
@@ -98,7 +98,7 @@ impl KeyInterval {
         KeyInterval { start: keys.key.clone(), end: (*keys.end != [0]).then_some(end) }
     }
 
-    fn ends_before(&self, end: Option<&Bytes>) -> bool {
+    fn ends_before_bound(&self, end: Option<&Bytes>) -> bool {
         self.end.as_ref().is_some_and(|own| end.is_none_or(|end| own < end))
     }
 
@@ -109,7 +109,7 @@ impl KeyInterval {
     }
 }
 
-impl RoleHolder {
+impl UserRolesAndPassword {
     /// Whether the user has this role.
     pub fn has_role(&self, role: &str) -> bool {
         self.roles.binary_search_by(|own| (**own).cmp(role)).is_ok()
@@ -123,7 +123,7 @@ impl Roles {
     }
 
     /// Returns the roles and the password of the user with this name.
-    pub fn holder(&self, name: &str) -> Option<&RoleHolder> {
+    pub fn holder(&self, name: &str) -> Option<&UserRolesAndPassword> {
         self.holders.binary_search_by(|holder| (*holder.name).cmp(name)).ok().map(|at| &self.holders[at])
     }
 
@@ -138,15 +138,15 @@ impl Roles {
 
     /// Returns the key intervals for which the roles of `holder` grant this `access`, sorted and
     /// merged. Only permissions whose range overlaps `keys` are considered.
-    pub(super) fn spans(&self, holder: &RoleHolder, access: Access, keys: &KeyRange) -> Vec<KeyInterval> {
+    pub(super) fn spans(&self, holder: &UserRolesAndPassword, access: Access, keys: &KeyRange) -> Vec<KeyInterval> {
         let grants = holder.roles.iter().filter_map(|name| self.role(name)).flat_map(|role| &role.grants);
         let overlaps = |own: &KeyRange| own.contains(&keys.key) || keys.contains(&own.key);
         let grants = grants.filter(|it| (it.access == access || it.access == Access::ReadWrite) && overlaps(&it.keys));
         let mut spans = Vec::from_iter(grants.map(|grant| KeyInterval::from_key_range(&grant.keys)));
         spans.sort_by(|one, other| one.start.cmp(&other.start));
         spans.dedup_by(|next, last| {
-            let is_joined = !last.ends_before(Some(&next.start));
-            if is_joined && last.ends_before(next.end.as_ref()) {
+            let is_joined = !last.ends_before_bound(Some(&next.start));
+            if is_joined && last.ends_before_bound(next.end.as_ref()) {
                 last.end = next.end.clone();
             }
             is_joined
@@ -162,7 +162,7 @@ impl Roles {
         let covers = |access, keys: &KeyRange| {
             let spans = self.spans(holder, access, keys);
             KeyInterval::find(&spans, &keys.key)
-                .is_some_and(|span| !span.ends_before(KeyInterval::from_key_range(keys).end.as_ref()))
+                .is_some_and(|span| !span.ends_before_bound(KeyInterval::from_key_range(keys).end.as_ref()))
         };
         holder.has_role(ROOT)
             || match required {

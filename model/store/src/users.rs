@@ -7,7 +7,7 @@ use super::Bytes;
 use super::error::Error;
 use super::limits::{PERMISSIONS_MAX, USERS_BYTES_MAX, USERS_MAX};
 use super::permission::{Caller, Permission, Required};
-use super::roles::{RoleHolder, Roles};
+use super::roles::{Roles, UserRolesAndPassword};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -200,7 +200,7 @@ impl Users {
         Users { roles, ..self }
     }
 
-    pub(super) fn role_holder_for_caller(&self, caller: &Caller) -> Option<&RoleHolder> {
+    pub(super) fn role_holder_for_caller(&self, caller: &Caller) -> Option<&UserRolesAndPassword> {
         self.user_of(caller).and_then(|user| self.roles.holder(&user.name))
     }
 

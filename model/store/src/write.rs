@@ -1,7 +1,7 @@
 //! The single-key write of the HTTP API `/kvstore/`. It changes the key's version number (`ver`) by
 //! the same rules as [`paxos_consensus::kv`].
 
-use super::draft::{deletion_record, next_ver, record_after_put};
+use super::draft::{deletion_record, next_http_key_version, record_after_put};
 use super::error::Error;
 use super::lease_owners::LeaseOrigin;
 use super::record::{LeaseId, Record};
@@ -78,7 +78,7 @@ impl Write {
     pub(super) fn resulting_version(&self, present: &Record) -> Option<u64> {
         match self.ver {
             Some(ver) => (ver > present.ver && ver <= VERSION_MAX).then_some(ver),
-            None => (present.ver < VERSION_MAX || self.value.is_empty()).then(|| next_ver(present)),
+            None => (present.ver < VERSION_MAX || self.value.is_empty()).then(|| next_http_key_version(present)),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! A per-thread cache in front of the checker's tables, which all threads share. A thread that
 //! repeats a lookup finds the result here, without taking a lock.
 
-use crate::reduction::Expansion;
+use crate::reduction::DeliveryEffectsInState;
 use crate::state::PredicateCacheKey;
 use crate::universe::{InputNumber, Observation};
 use rustc_hash::FxHashMap;
@@ -67,7 +67,7 @@ pub(crate) struct Cache {
     pub(crate) last_evaluation: Option<CachedPredicates>,
     /// The effect of each message in flight, for the last state whose successors this thread
     /// generated.
-    pub(crate) expansion: Option<Rc<Expansion>>,
+    pub(crate) expansion: Option<Rc<DeliveryEffectsInState>>,
 }
 
 impl Cache {

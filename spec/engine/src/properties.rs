@@ -28,7 +28,7 @@ pub const PREDICATES_MAX: usize = 48;
 
 /// The bit in `State::broken` that is set if a message that was dropped as having no effect would
 /// have had one later (the rule [`DEAD_STAYS_DEAD`]).
-pub(crate) const DEAD_STAYS_DEAD_BIT: u32 = 1 << 31;
+pub(crate) const DROPPED_MESSAGE_MATTERS_BIT: u32 = 1 << 31;
 /// The bit in `State::broken` that is set if a handler has panicked (the rule [`NO_PANIC`]).
 pub(crate) const PANIC_BIT: u32 = 1 << 30;
 /// A bit in `State::broken`, set if the step into the state exceeded the bounds of the search. The
@@ -36,7 +36,7 @@ pub(crate) const PANIC_BIT: u32 = 1 << 30;
 /// successors.
 pub(crate) const OUT_OF_BOUNDS_BIT: u32 = 1 << 29;
 
-type Condition<A, G> = fn(&System<A, G>, &State) -> bool;
+type PropertyCondition<A, G> = fn(&System<A, G>, &State) -> bool;
 
 impl<A: Subject, G: Ghost<A>> System<A, G> {
     /// Returns each rule and predicate as a separate property, so that stateright's web interface
@@ -314,7 +314,10 @@ fn predicate_holds<A: Subject, G: Ghost<A>, const INDEX: usize>(system: &System<
 
 /// Whether `state` is the first state found that satisfies the predicate `INDEX`.
 #[inline]
-fn is_first_witness<A: Subject, G: Ghost<A>, const INDEX: usize>(system: &System<A, G>, state: &State) -> bool {
+fn is_first_satisfying_state<A: Subject, G: Ghost<A>, const INDEX: usize>(
+    system: &System<A, G>,
+    state: &State,
+) -> bool {
     let found = &system.control.found;
     found.load(Ordering::Relaxed) & 1 << INDEX == 0
         && system.true_predicates(state, 1 << INDEX) != 0
@@ -328,7 +331,7 @@ macro_rules! instances {
 }
 
 #[inline]
-fn rule_conditions<A: Subject, G: Ghost<A>>() -> [Condition<A, G>; 32] {
+fn rule_conditions<A: Subject, G: Ghost<A>>() -> [PropertyCondition<A, G>; 32] {
     instances!(rule_holds: 0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 24 25 26 27 28 29 30 31)
 }
 
@@ -340,11 +343,11 @@ macro_rules! predicate_instances {
 }
 
 #[inline]
-fn predicate_conditions<A: Subject, G: Ghost<A>>() -> [Condition<A, G>; PREDICATES_MAX] {
+fn predicate_conditions<A: Subject, G: Ghost<A>>() -> [PropertyCondition<A, G>; PREDICATES_MAX] {
     predicate_instances!(predicate_holds)
 }
 
 #[inline]
-fn witness_conditions<A: Subject, G: Ghost<A>>() -> [Condition<A, G>; PREDICATES_MAX] {
-    predicate_instances!(is_first_witness)
+fn witness_conditions<A: Subject, G: Ghost<A>>() -> [PropertyCondition<A, G>; PREDICATES_MAX] {
+    predicate_instances!(is_first_satisfying_state)
 }

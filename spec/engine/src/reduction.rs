@@ -49,7 +49,7 @@ pub(crate) enum DeliveryEffect {
 
 /// What delivering each message in flight does in one state. The search computes this once, and
 /// uses it for all successors of that state.
-pub(crate) struct Expansion {
+pub(crate) struct DeliveryEffectsInState {
     locals: SmallVec<[u32; 8]>,
     network: SmallVec<[u32; 24]>,
     /// For each message in `network`, the index in `Universe::steps` of the step that delivers it.
@@ -59,7 +59,7 @@ pub(crate) struct Expansion {
     live: SmallVec<[(usize, u32); 24]>,
 }
 
-impl Expansion {
+impl DeliveryEffectsInState {
     #[inline]
     fn matches(&self, state: &State) -> bool {
         self.locals[..] == state.locals[..] && self.network[..] == state.network[..]
@@ -86,12 +86,12 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     /// Looks up the effect of delivering each message in flight in `state`. All successors of the
     /// state need this data, so the thread caches it until it expands another state.
     #[inline]
-    pub(crate) fn expand(&self, state: &State) -> Rc<Expansion> {
+    pub(crate) fn expand(&self, state: &State) -> Rc<DeliveryEffectsInState> {
         let cached = cache::with_thread_cache(self.number, |cache| {
             cache.expansion.as_ref().filter(|expansion| expansion.matches(state)).map(Rc::clone)
         });
         cached.unwrap_or_else(|| {
-            let mut expansion = Expansion {
+            let mut expansion = DeliveryEffectsInState {
                 locals: SmallVec::from_slice(&state.locals),
                 network: SmallVec::from_slice(&state.network),
                 deliveries: SmallVec::new(),
@@ -245,7 +245,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
                 DeliveryKind::Unknown => {
                     for member in &closure {
                         if self.record_dead_message(state.locals[self.destination(*member)], *member) {
-                            broken |= properties::DEAD_STAYS_DEAD_BIT;
+                            broken |= properties::DROPPED_MESSAGE_MATTERS_BIT;
                         }
                     }
                     self.cache_message_as_ignored(local, *message);

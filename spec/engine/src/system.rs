@@ -4,9 +4,9 @@
 use crate::arena::SharedMap;
 use crate::path::StepRecord;
 use crate::properties::{
-    DEAD_STAYS_DEAD, DEAD_STAYS_DEAD_BIT, NO_PANIC, OUT_OF_BOUNDS_BIT, PANIC_BIT, PREDICATES_MAX, RULES_MAX,
+    DEAD_STAYS_DEAD, DROPPED_MESSAGE_MATTERS_BIT, NO_PANIC, OUT_OF_BOUNDS_BIT, PANIC_BIT, PREDICATES_MAX, RULES_MAX,
 };
-use crate::reduction::Expansion;
+use crate::reduction::DeliveryEffectsInState;
 use crate::state::{Action, PredicateCacheKey, State};
 use crate::universe::{Observation, RESTART_INPUT, TIMER_INPUT_BIT, Universe};
 use crate::variants::VARIANT_MASK;
@@ -140,10 +140,10 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
             );
             used | rule.bit
         });
-        assert!(used & (DEAD_STAYS_DEAD_BIT | PANIC_BIT | OUT_OF_BOUNDS_BIT) == 0);
+        assert!(used & (DROPPED_MESSAGE_MATTERS_BIT | PANIC_BIT | OUT_OF_BOUNDS_BIT) == 0);
         rules.push(Rule { name: NO_PANIC, bit: PANIC_BIT });
         if settings.reduce {
-            rules.push(Rule { name: DEAD_STAYS_DEAD, bit: DEAD_STAYS_DEAD_BIT });
+            rules.push(Rule { name: DEAD_STAYS_DEAD, bit: DROPPED_MESSAGE_MATTERS_BIT });
         }
         let predicates = ghost.predicates();
         assert!(predicates.len() <= PREDICATES_MAX, "the engine supports at most {PREDICATES_MAX} predicates");
@@ -365,7 +365,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     /// Returns the state that `action` leads to. Returns `None` if the action changes nothing. Also
     /// returns `None` if the action exceeds the limits of the search, unless it breaks a rule.
     #[inline]
-    fn successor(&self, state: &State, expansion: Option<&Expansion>, action: Action) -> Option<State> {
+    fn successor(&self, state: &State, expansion: Option<&DeliveryEffectsInState>, action: Action) -> Option<State> {
         if state.broken & OUT_OF_BOUNDS_BIT != 0 {
             return None;
         }
@@ -422,7 +422,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         }
         if let Some(expansion) = expansion {
             if changes_node && universe.record_step(number) {
-                broken |= DEAD_STAYS_DEAD_BIT;
+                broken |= DROPPED_MESSAGE_MATTERS_BIT;
             }
             broken |= universe.remove_dead_messages(
                 &mut next,

@@ -1,7 +1,7 @@
 //! Formats states, actions and steps as text, for counterexamples and stateright's web interface.
 
 use crate::path::StepRecord;
-use crate::properties::{DEAD_STAYS_DEAD, DEAD_STAYS_DEAD_BIT, NO_PANIC, PANIC_BIT};
+use crate::properties::{DEAD_STAYS_DEAD, DROPPED_MESSAGE_MATTERS_BIT, NO_PANIC, PANIC_BIT};
 use crate::state::{Action, State};
 use crate::system::System;
 use crate::universe::Universe;
@@ -16,7 +16,7 @@ pub(crate) fn write_state<A: Subject, G: Ghost<A>>(
 ) -> fmt::Result {
     let mut broken: Vec<Rule> = universe.ghost.rules();
     broken.push(Rule { name: NO_PANIC, bit: PANIC_BIT });
-    broken.push(Rule { name: DEAD_STAYS_DEAD, bit: DEAD_STAYS_DEAD_BIT });
+    broken.push(Rule { name: DEAD_STAYS_DEAD, bit: DROPPED_MESSAGE_MATTERS_BIT });
     for rule in broken.iter().filter(|rule| state.broken & rule.bit != 0) {
         writeln!(f, "BROKEN: {}\n", rule.name)?;
     }

@@ -12,7 +12,7 @@ use super::messages::{Header, RangeRequest};
 use super::outbox::{Outbox, append_framed};
 use super::status::{Code, Status};
 use crate::api::body::{self, Body, CHUNK_BYTES};
-use crate::service::{Paged, PinnedResource, Records};
+use crate::service::{MemoryHeldByResponse, Paged, Records};
 use paxos_model::mvcc::{OperationResponse, Record};
 use std::collections::VecDeque;
 
@@ -93,7 +93,7 @@ impl Paged for RangeSplitter {
         Some(Vec::new())
     }
 
-    fn pinned_resource(&self) -> PinnedResource {
+    fn pinned_resource(&self) -> MemoryHeldByResponse {
         self.unread.pinned_resource()
     }
 }

@@ -8,7 +8,7 @@
 
 use crate::api::body::{Body, CHUNK_BYTES, ChunkSource};
 use crate::api::shares::{ConnectionMemoryShare, MemoryReservation};
-use crate::service::{PinnedResource, Service};
+use crate::service::{MemoryHeldByResponse, Service};
 use bytes::Bytes;
 use paxos_runtime::memory::Pressure;
 use std::collections::VecDeque;
@@ -105,7 +105,8 @@ pub(super) fn guard_against_slow_reader(
     if body.is_fully_buffered() {
         return body;
     }
-    if let pinned_resource @ (PinnedResource::State | PinnedResource::SortingMemory) = body.pinned_resource {
+    if let pinned_resource @ (MemoryHeldByResponse::State | MemoryHeldByResponse::SortingMemory) = body.pinned_resource
+    {
         let unread = UnreadResponse {
             copied_chunks: VecDeque::new(),
             rest: Some(body),
@@ -132,7 +133,7 @@ pub(super) fn guard_against_slow_reader(
 /// by aborting the response.
 async fn release_memory_when_needed(
     response: Weak<SharedResponse>,
-    pinned_resource: PinnedResource,
+    pinned_resource: MemoryHeldByResponse,
     service: Arc<Service>,
     share: Arc<ConnectionMemoryShare>,
 ) -> Option<()> {

@@ -17,7 +17,7 @@ use super::status::{CLIENT_STALLED, REVISION_COMPACTED, Status};
 use super::watch_requests::{Request, RequestQueue};
 use crate::api::body;
 use crate::api::shares::MemoryReservation;
-use crate::service::{self, BarrierPosition, Error, Paged, PinnedResource, PollResult, WatchGroup};
+use crate::service::{self, Error, MemoryHeldByResponse, Paged, ReadBarrierPosition, WatchGroup, WatchPollResult};
 use futures_util::future::OptionFuture;
 use paxos_model::mvcc::{self, Event, Revision};
 use paxos_runtime::memory::Pressure;
@@ -106,7 +106,7 @@ impl Paged for FilteredEvents {
         Some(page)
     }
 
-    fn pinned_resource(&self) -> PinnedResource {
+    fn pinned_resource(&self) -> MemoryHeldByResponse {
         self.events.pinned_resource()
     }
 }
@@ -256,7 +256,7 @@ impl WatchStream<'_> {
         &mut self,
         request: WatchCreateRequest,
         reservation: MemoryReservation,
-        confirmed: BarrierPosition,
+        confirmed: ReadBarrierPosition,
     ) -> Result<(), Status> {
         let keys = key_range(if request.key.is_empty() { &[0] } else { &request.key }, &request.range_end);
         let invalid_reason = match () {
@@ -363,7 +363,7 @@ impl WatchStream<'_> {
     /// If a watch starts at a past revision, etcd sends all its missed events in one response,
     /// which may exceed the client's size limit. `paxos-etcd` imitates that. The `node` binary
     /// sends such large responses only to watches that accept fragments.
-    async fn deliver(&mut self, polled: PollResult) -> Result<(), Status> {
+    async fn deliver(&mut self, polled: WatchPollResult) -> Result<(), Status> {
         let (number, events) = polled;
         if !self.watches.contains_key(&number) {
             return Ok(());
@@ -442,7 +442,7 @@ impl WatchStream<'_> {
         let mut events = Vec::new();
         let mut bytes = 0;
         let mut _copied = None;
-        let mut outdated = (wanted.pinned_resource() != PinnedResource::Nothing)
+        let mut outdated = (wanted.pinned_resource() != MemoryHeldByResponse::Nothing)
             .then(|| Box::pin(wait_for_large_compaction(self.call.service(), || false)));
         while let Some(page) = wanted.next_page() {
             let _pending = self.call.share.count_pending_message(page.iter().map(event_len).sum());
@@ -457,7 +457,7 @@ impl WatchStream<'_> {
                         // If there is no memory for the copy, abort the call once the client stops
                         // reading.
                         let keeps_old_version =
-                            outdated.is_none() && wanted.pinned_resource() != PinnedResource::Nothing;
+                            outdated.is_none() && wanted.pinned_resource() != MemoryHeldByResponse::Nothing;
                         tokio::select! {
                             sent = &mut sent => break sent?,
                             Some(()) = OptionFuture::from(outdated.as_mut()) => {

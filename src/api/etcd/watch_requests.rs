@@ -9,7 +9,7 @@ use super::inbox::RequestReceiver;
 use super::messages::{WatchCreateRequest, WatchRequest};
 use super::status::{STREAM_OVERLOADED, Status};
 use crate::api::shares::MemoryReservation;
-use crate::service::BarrierPosition;
+use crate::service::ReadBarrierPosition;
 use futures_util::FutureExt;
 use futures_util::future::OptionFuture;
 use std::collections::VecDeque;
@@ -25,7 +25,7 @@ const REQUESTS_PER_BARRIER_MAX: usize = 1024;
 const QUEUED_REQUESTS_MAX: usize = 64 << 10;
 
 pub(super) enum Request {
-    Create(WatchCreateRequest, MemoryReservation, BarrierPosition),
+    Create(WatchCreateRequest, MemoryReservation, ReadBarrierPosition),
     Cancel(i64),
     Progress,
 }
@@ -36,7 +36,7 @@ enum QueueEntry {
     ///
     /// The barrier runs in its own task, so that a slow client cannot delay it. A delayed barrier
     /// would keep an old version of the store in memory.
-    Barrier(JoinSet<Result<BarrierPosition, Status>>),
+    Barrier(JoinSet<Result<ReadBarrierPosition, Status>>),
     Request(WatchRequest, MemoryReservation),
 }
 
@@ -45,14 +45,14 @@ pub(super) struct RequestQueue<'a> {
     inbox: &'a mut RequestReceiver,
     waiting: VecDeque<QueueEntry>,
     /// The result of the latest read barrier that has completed and left the queue.
-    last_barrier: Option<BarrierPosition>,
+    last_barrier: Option<ReadBarrierPosition>,
     /// Set once the client has closed its side of the stream, or reading has failed. [`Self::next`]
     /// reports this after the queued requests.
     end: Option<Result<(), Status>>,
 }
 
 /// Waits for a read barrier, retrying for as long as the node lacks a quorum or lags behind.
-pub(super) async fn wait_for_read_barrier(call: &Call) -> Result<BarrierPosition, Status> {
+pub(super) async fn wait_for_read_barrier(call: &Call) -> Result<ReadBarrierPosition, Status> {
     call.retry_transient(|| true, || async { call.service().watches.read_barrier(&call.context()).await }).await
 }
 

@@ -49,7 +49,7 @@ pub(super) async fn admit(
     access: Access,
     rest: &str,
 ) -> Result<(), HttpError> {
-    if access == Access::Public || access == Access::Metrics && service.has_open_metrics() {
+    if access == Access::Public || access == Access::Metrics && service.allows_anonymous_metrics() {
         return Ok(());
     }
     request.refuse_if_body_timed_out()?;

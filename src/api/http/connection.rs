@@ -198,7 +198,7 @@ pub(super) async fn serve(
         CloseReason::Http(Ok(())) | CloseReason::Shutdown => None,
         CloseReason::Http(Err(error)) => {
             tracing::debug!(%error, "a client's connection broke off");
-            malformed::error_response_for(&error, suppressed_status, &read_buf)
+            malformed::response_for_hyper_error(&error, suppressed_status, &read_buf)
         }
         CloseReason::Evicted if is_watching.load(Relaxed) => None,
         CloseReason::Evicted if is_answering => Some(evicted_error()),

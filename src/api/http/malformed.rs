@@ -38,7 +38,7 @@ impl<S> HyperErrorFilter<S> {
     }
 
     /// Suppresses hyper's built-in response if `bytes` begin with one, and returns its length.
-    fn suppress(&mut self, bytes: &[u8]) -> Option<usize> {
+    fn suppress_builtin_response(&mut self, bytes: &[u8]) -> Option<usize> {
         let (status, length) = parse_hyper_error(bytes)?;
         self.suppressed_status = Some(status);
         Some(length)
@@ -64,7 +64,7 @@ fn parse_hyper_error(bytes: &[u8]) -> Option<(u16, usize)> {
 /// there was no request to answer. `suppressed_status` is the status of the response that hyper
 /// generated and that we suppressed. `unread` holds the bytes that hyper did not accept as a
 /// request.
-pub(super) fn error_response_for(
+pub(super) fn response_for_hyper_error(
     error: &hyper::Error,
     suppressed_status: Option<u16>,
     unread: &[u8],
@@ -120,7 +120,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for HyperErrorFilter<S> {
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for HyperErrorFilter<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        match self.suppress(bytes) {
+        match self.suppress_builtin_response(bytes) {
             Some(length) => Poll::Ready(Ok(length)),
             None => Pin::new(&mut self.stream).poll_write(cx, bytes),
         }
@@ -140,7 +140,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for HyperErrorFilter<S> {
         bytes: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let first = bytes.iter().find(|part| !part.is_empty());
-        match first.and_then(|first| self.suppress(first)) {
+        match first.and_then(|first| self.suppress_builtin_response(first)) {
             Some(length) => Poll::Ready(Ok(length)),
             None => Pin::new(&mut self.stream).poll_write_vectored(cx, bytes),
         }

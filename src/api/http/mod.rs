@@ -71,7 +71,7 @@ pub async fn serve(service: Service, listeners: impl Into<Listeners>, connection
 
 /// Like [`serve`], but with a connection `limit` that may depend on the memory quota.
 pub(crate) async fn serve_with_connection_limit(mut service: Service, listeners: Listeners, limit: ConnectionLimit) {
-    service.watches.limit_connections(limit);
+    service.watches.limit_long_lived_requests(limit);
     let routes = routes::routes(service.clone());
     let etcd = Arc::new(service.clone());
     let api = move |connection| connection::serve(routes.clone(), etcd.clone(), connection);

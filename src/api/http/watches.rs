@@ -44,7 +44,7 @@ fn progress_line(next: Revision) -> Body {
     format!("{{\"next\":{next}}}\n").into_bytes().into()
 }
 
-fn events_line(encoding: Encoding, events: Events) -> Body {
+fn encode_events_line(encoding: Encoding, events: Events) -> Body {
     static CACHES: [EventEncodingCache; 2] = [EventEncodingCache::new(), EventEncodingCache::new()];
     let batch = &events.batch;
     let next = events.batch.cursor.next;
@@ -63,10 +63,10 @@ fn events_line(encoding: Encoding, events: Events) -> Body {
 
 /// Waits for the next line of the watch's response. Also returns the watcher to use for the line
 /// after it. If the line reports an error, the watch has ended, and the returned watcher is `None`.
-async fn next_line(encoding: Encoding, watcher: Option<Watcher>) -> Option<(Body, Option<Watcher>)> {
+async fn next_watch_response_line(encoding: Encoding, watcher: Option<Watcher>) -> Option<(Body, Option<Watcher>)> {
     let mut watcher = watcher?;
     Some(match watcher.next(Instant::now() + PROGRESS_INTERVAL).await {
-        Ok(events) => (events_line(encoding, events), Some(watcher)),
+        Ok(events) => (encode_events_line(encoding, events), Some(watcher)),
         Err(error) => ([HttpError::from(error).body(), b"\n".into()].concat().into(), None),
     })
 }
@@ -86,7 +86,8 @@ pub(super) async fn watch(service: &Service, request: &HttpRequest, _: &str) -> 
         .await?;
     started_watch.value.set_wants_previous(wants_previous);
     let first = stream::iter([progress_line(started_watch.value.next_revision())]);
-    let lines = first.chain(stream::unfold(Some(started_watch.value), move |watcher| next_line(encoding, watcher)));
+    let lines = first
+        .chain(stream::unfold(Some(started_watch.value), move |watcher| next_watch_response_line(encoding, watcher)));
     let memory = service.memory();
     let lines = StreamExt::map(lines, move |line| line.with_memory_gauge(memory));
     let mut response =

@@ -4,7 +4,7 @@
 //! about 15 minutes. `TCP_USER_TIMEOUT` would shorten that time, but would also close the
 //! connection of a live client that reads slowly.
 
-use paxos_runtime::platform::remote_host_silence;
+use paxos_runtime::platform::time_since_remote_host_heard;
 use std::io;
 use std::pin::Pin;
 use std::task::Context;
@@ -33,7 +33,7 @@ impl UnresponsiveHostCheck {
         while let Some(next) = &mut self.next
             && next.as_mut().poll(cx).is_ready()
         {
-            match remote_host_silence(socket) {
+            match time_since_remote_host_heard(socket) {
                 Some(time) if time >= UNRESPONSIVE_HOST_TIMEOUT => {
                     // Set linger to zero, or the kernel would keep retransmitting after the socket
                     // is closed.

@@ -184,7 +184,7 @@ pub(super) async fn until_write_timeout(activity: &ConnectionActivity, uses_etcd
         return activity.stalls.until_call_evicted(since).await;
     }
     let memory = activity.stalls.share.pools.memory;
-    stalls::until_stalled(memory, since).await;
+    stalls::wait_until_client_stalled(memory, since).await;
     let _ = timeout_at(since + WRITE_TIMEOUT, memory.wait_for_pressure(|pressure| pressure >= Pressure::Short)).await;
 }
 

@@ -51,7 +51,7 @@ pub(in crate::api) struct StallTracker {
 pub(in crate::api) struct LongLivedMarker(#[allow(dead_code, reason = "it is only counted")] Arc<()>);
 
 /// Resolves when a client counts as stalled, given that the node began to wait for it at `since`.
-pub(super) async fn until_stalled(memory: Gauge, since: Instant) {
+pub(super) async fn wait_until_client_stalled(memory: Gauge, since: Instant) {
     sleep_until(since + STALL_THRESHOLD_WHEN_MEMORY_EXHAUSTED).await;
     let _ =
         timeout_at(since + STALL_THRESHOLD, memory.wait_for_pressure(|pressure| pressure == Pressure::Exhausted)).await;
@@ -97,7 +97,7 @@ impl StallTracker {
     /// Resolves when a call that has been waiting for its client since `since` must end, because
     /// the node is short of memory or connections.
     pub(in crate::api) async fn until_call_evicted(&self, since: Instant) {
-        until_stalled(self.share.pools.memory, since).await;
+        wait_until_client_stalled(self.share.pools.memory, since).await;
         let _ = self.stalled_calls.subscribe().changed().await;
     }
 

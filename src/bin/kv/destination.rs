@@ -28,11 +28,11 @@ impl Destination {
         if is_standard_output(file) {
             return Ok(Destination::Stream(Box::new(io::stdout())));
         }
-        if is_stream(file) {
+        if is_pipe_or_device(file) {
             // Append, to preserve what another program has written to the same open file.
             let output = File::options().append(true).open(file);
             return Ok(Destination::Stream(Box::new(
-                output.map_err(|error| file_failure("cannot write to", file, &error))?,
+                output.map_err(|error| file_operation_failure("cannot write to", file, &error))?,
             )));
         }
         StagedFile::new(file, force, command).map(Destination::File)
@@ -64,8 +64,9 @@ impl StagedFile {
             _ => PathBuf::from("."),
         };
         let temporary = Builder::new().prefix(&format!(".{command}-")).suffix(".part").tempfile_in(&directory);
-        let temporary = temporary
-            .map_err(|error| file_failure("cannot create a temporary file in the directory of", file, &error))?;
+        let temporary = temporary.map_err(|error| {
+            file_operation_failure("cannot create a temporary file in the directory of", file, &error)
+        })?;
         Ok(StagedFile { temporary, name: file.to_owned(), target, directory, force })
     }
 
@@ -81,12 +82,12 @@ impl StagedFile {
             // file belongs to the current user.
             let _ = fchown(temporary.as_file(), Some(replaced.uid()), Some(replaced.gid()));
         }
-        temporary.as_file().sync_all().map_err(|error| file_failure("cannot write", &name, &error))?;
+        temporary.as_file().sync_all().map_err(|error| file_operation_failure("cannot write", &name, &error))?;
         let renamed = if force { temporary.persist(&target) } else { temporary.persist_noclobber(&target) };
-        renamed.map_err(|error| file_failure("cannot rename the temporary file to", &name, &error.error))?;
+        renamed.map_err(|error| file_operation_failure("cannot rename the temporary file to", &name, &error.error))?;
         // Sync the directory, so that the new name survives a power failure.
         let synced = File::open(&directory).and_then(|directory| directory.sync_all());
-        synced.map_err(|error| file_failure("cannot sync the directory that contains", &name, &error))
+        synced.map_err(|error| file_operation_failure("cannot sync the directory that contains", &name, &error))
     }
 }
 
@@ -112,11 +113,11 @@ pub(crate) fn is_standard_output(file: &Path) -> bool {
 
 /// Whether `file` is a stream rather than a replaceable regular file: a pipe, a device, or a
 /// descriptor such as `/dev/fd/63`.
-fn is_stream(file: &Path) -> bool {
+fn is_pipe_or_device(file: &Path) -> bool {
     let is_special = file.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir());
     is_special || ["/dev/fd", "/proc/self/fd"].iter().any(|directory| file.parent() == Some(Path::new(directory)))
 }
 
-pub(crate) fn file_failure(what: &str, file: &Path, error: &io::Error) -> Failure {
+pub(crate) fn file_operation_failure(what: &str, file: &Path, error: &io::Error) -> Failure {
     Failure::Refused(format!("{what} {}: {error}", file.display()))
 }

@@ -5,7 +5,7 @@
 use super::import_options::{EtcdEndpoint, EtcdLogin, ImportTask};
 use super::output::Exit;
 use paxos::backup::format2::role_from_etcd;
-use paxos::model::mvcc::{KeyRange, LeaseId, Record, Revision, RoleHolder, Roles};
+use paxos::model::mvcc::{KeyRange, LeaseId, Record, Revision, Roles, UserRolesAndPassword};
 use paxos_client::answer::Failure;
 use paxos_client::nodes::{Client, Credentials, from_base64, to_base64};
 use serde_json::{Value, json};
@@ -161,7 +161,7 @@ impl EtcdClient {
         for name in parse_json_array(&user_list["users"], text).ok_or_else(|| self.malformed_answer_error())? {
             let answer = self.post_with_retries("/v3/auth/user/get", |_| json!({"name": name}))?;
             let roles = parse_json_array(&answer["roles"], text).ok_or_else(|| self.malformed_answer_error())?;
-            all.holders.push(RoleHolder { name, roles, ..RoleHolder::default() });
+            all.holders.push(UserRolesAndPassword { name, roles, ..UserRolesAndPassword::default() });
         }
         Ok(all)
     }

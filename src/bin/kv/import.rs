@@ -16,7 +16,7 @@ use super::resume::RestoreSource;
 use paxos::backup::format2::{Preamble, Writer};
 use paxos::etcd_snapshot::check_users;
 use paxos::model::mvcc::limits::{KEY_BYTES_MAX, LEASES_MAX, TTL_MAX};
-use paxos::model::mvcc::{Account, LEVEL_3, LeaseId, Record, RequestLimits, Revision, RoleHolder, Roles};
+use paxos::model::mvcc::{Account, LEVEL_3, LeaseId, Record, RequestLimits, Revision, Roles, UserRolesAndPassword};
 use paxos_client::answer::Failure;
 use paxos_client::nodes::Client;
 use serde_json::json;
@@ -122,8 +122,11 @@ fn read_into_backup(
     let keys = if count == 1 { "key" } else { "keys" };
     output::note(&format!("etcd has {count} {keys} at revision {revision}"));
     let file = tempfile::tempfile().map_err(temporary_file_error)?;
-    let account =
-        |holder: &RoleHolder| Account { name: holder.name.clone(), permissions: Vec::new(), tokens: Vec::new() };
+    let account = |holder: &UserRolesAndPassword| Account {
+        name: holder.name.clone(),
+        permissions: Vec::new(),
+        tokens: Vec::new(),
+    };
     let beginning =
         Preamble { revision, accounts: roles.holders.iter().map(account).collect(), roles, ..Preamble::default() };
     check_users(&beginning.accounts, &beginning.roles, false).map_err(|why| Exit::new(2, format!("etcd {why}")))?;

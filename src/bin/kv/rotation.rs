@@ -8,7 +8,7 @@
 #![allow(clippy::disallowed_methods, reason = "a backup is named after the time")]
 
 use super::backup::{self, Source};
-use super::destination::file_failure;
+use super::destination::file_operation_failure;
 use super::output;
 use paxos::backup::format2::{Line, Reader};
 use paxos_client::answer::Failure;
@@ -27,14 +27,15 @@ const ABANDONED_FILE_AGE: Duration = Duration::from_secs(SECONDS_PER_DAY);
 
 pub(crate) fn run(source: Source<'_>, directory: &Path, keep: Option<u64>) -> Result<(), Failure> {
     // Do not create a missing directory: it may be on a volume that is not mounted.
-    fs::read_dir(directory)
-        .map_err(|error| file_failure("--into needs an existing directory: cannot read", directory, &error))?;
+    fs::read_dir(directory).map_err(|error| {
+        file_operation_failure("--into needs an existing directory: cannot read", directory, &error)
+    })?;
     let name = backup_name_at(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
     let file = directory.join(&name);
     let mut summary = backup::write_backup(source, &file, false)?;
     let expired = keep.map_or(Ok(Vec::new()), |keep| files_to_delete(directory, &name, &summary["cluster"], keep));
-    let expired =
-        expired.map_err(|error| file_failure("the backup is complete, but kv cannot list", directory, &error))?;
+    let expired = expired
+        .map_err(|error| file_operation_failure("the backup is complete, but kv cannot list", directory, &error))?;
 
     let mut deleted = Vec::new();
     let mut outcome = Ok(());
@@ -44,7 +45,9 @@ pub(crate) fn run(source: Source<'_>, directory: &Path, keep: Option<u64>) -> Re
             Ok(()) => deleted.push(name),
             // A concurrent run has already deleted the file.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => outcome = Err(file_failure("the backup is complete, but kv cannot delete", &old, &error)),
+            Err(error) => {
+                outcome = Err(file_operation_failure("the backup is complete, but kv cannot delete", &old, &error))
+            }
         }
     }
     summary["file"] = file.display().to_string().into();

@@ -46,11 +46,11 @@ pub(crate) fn read_text(path: &Path) -> Result<String, Failure> {
 /// Reads a file as a binary value, which need not be UTF-8.
 pub(crate) fn read_bytes(path: &Path) -> Result<Vec<u8>, Failure> {
     let FileInput { name, bytes } = read_input(path, VALUE_MAX)?;
-    check_length(&bytes).map_err(|why| Failure::Usage(format!("{name} {why}")))?;
+    check_value_length(&bytes).map_err(|why| Failure::Usage(format!("{name} {why}")))?;
     Ok(bytes)
 }
 
-fn check_length(bytes: &[u8]) -> Result<(), String> {
+fn check_value_length(bytes: &[u8]) -> Result<(), String> {
     if bytes.is_empty() {
         return Err("is empty, and an empty value would delete the key: use `kv delete` for that".into());
     }
@@ -62,7 +62,7 @@ fn check_length(bytes: &[u8]) -> Result<(), String> {
 
 /// Checks that a file's bytes are a valid text value, and converts them.
 fn to_text_value(bytes: Vec<u8>) -> Result<String, String> {
-    check_length(&bytes)?;
+    check_value_length(&bytes)?;
     let is_utf16 = bytes.starts_with(&[0xff, 0xfe]) || bytes.starts_with(&[0xfe, 0xff]);
     String::from_utf8(bytes).map_err(|error| {
         let cause = if is_utf16 { "is text in UTF-16".into() } else { format!("is not text: {}", error.utf8_error()) };

@@ -8,7 +8,7 @@ use super::{feature_gates, security};
 use paxos::daemon::directory::EtcdDirectory;
 use paxos::daemon::serve::LocalNode;
 use paxos::model::mvcc::{
-    HistoryRetention, LABEL_BYTES_MAX, Label, LabelKind, LoginLifetime, PasswordHash, RequestLimits, RevisionJump,
+    HistoryRetention, LABEL_BYTES_MAX, Label, LoginLifetime, MemberLabelKind, PasswordHash, RequestLimits, RevisionJump,
 };
 use paxos::typed::{MILLISECONDS, SECONDS, go_duration};
 use paxos_runtime::memory::Gauge;
@@ -148,12 +148,12 @@ fn address_of_first_url(urls: &str) -> Result<String, String> {
 fn member_labels(name: &str, client_urls: &[Url], bootstrap: &Bootstrap) -> Vec<Label> {
     let label = |node, kind, text: &str| Label { node, kind, text: text.into() };
     let mut labels = vec![
-        label(bootstrap.node, LabelKind::Name, name),
-        label(bootstrap.node, LabelKind::PeerUrls, &bootstrap.peer_urls),
-        label(bootstrap.node, LabelKind::ClientUrls, &urls::to_comma_list(client_urls)),
+        label(bootstrap.node, MemberLabelKind::Name, name),
+        label(bootstrap.node, MemberLabelKind::PeerUrls, &bootstrap.peer_urls),
+        label(bootstrap.node, MemberLabelKind::ClientUrls, &urls::to_comma_list(client_urls)),
     ];
     for (node, (name, urls)) in (0..).zip(&bootstrap.initial_members).filter(|(node, _)| *node != bootstrap.node) {
-        labels.extend([label(node, LabelKind::Name, name), label(node, LabelKind::PeerUrls, urls)]);
+        labels.extend([label(node, MemberLabelKind::Name, name), label(node, MemberLabelKind::PeerUrls, urls)]);
     }
     labels
 }

@@ -82,7 +82,7 @@ pub(crate) async fn prepare(
         (Outcome::Recovered, _) => {
             let survivor =
                 found.old.as_ref().expect("the old store should have been found, because a recovery was planned");
-            bootstrap_of_survivor(flags, old, new.insert(settings.recovered(survivor, &[])))
+            bootstrap_for_forced_cluster(flags, old, new.insert(settings.recovered(survivor, &[])))
         }
         (Outcome::Resumed, _) => read_bootstrap(&found.paths.new, flags)?
             .ok_or("cannot resume the interrupted recovery, because the recovered store has disappeared")?,
@@ -127,7 +127,7 @@ pub(crate) async fn prepare(
 
 /// Returns this member's identity after `--force-new-cluster`, as the only member of the `new`
 /// cluster. `old` is its identity in the previous cluster.
-fn bootstrap_of_survivor(flags: &Flags, old: Bootstrap, new: &RecoveredClusterState) -> Bootstrap {
+fn bootstrap_for_forced_cluster(flags: &Flags, old: Bootstrap, new: &RecoveredClusterState) -> Bootstrap {
     let names_urls = flags.given("initial-cluster").or(flags.given("initial-advertise-peer-urls")).is_some();
     let peer_urls =
         own_peer_urls(flags).ok().filter(|_| names_urls).map_or(old.peer_urls, |own| urls::to_comma_list(&own));

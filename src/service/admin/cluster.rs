@@ -57,7 +57,7 @@ impl Cluster {
     /// Returns the current settings, after a linearizable read.
     pub(crate) async fn settings(&self, context: &Context<'_>) -> Result<ClusterSettings, Error> {
         self.gate.authorize(context, &Required::Health, Consistency::Local).await?;
-        let state = self.auth.authorized_state(context, &Required::Health, Consistency::Linearizable).await?;
+        let state = self.auth.read_state_if_authorized(context, &Required::Health, Consistency::Linearizable).await?;
         Ok(self.collect_settings(state.settings.clone(), &state.machine))
     }
 
@@ -82,7 +82,7 @@ impl Cluster {
         wanted: &BTreeMap<String, u64>,
     ) -> Result<ClusterSettings, Error> {
         self.gate.authorize(context, &Required::Admin, Consistency::Linearizable).await?;
-        let state = self.auth.authorized_state(context, &Required::Admin, Consistency::Linearizable).await?;
+        let state = self.auth.read_state_if_authorized(context, &Required::Admin, Consistency::Linearizable).await?;
         let begin_audit = || {
             let assignments: Vec<String> = wanted.iter().map(|(name, value)| format!("{name}={value}")).collect();
             self.audit.begin(context.caller, "change settings", assignments.join(" "))

@@ -297,7 +297,7 @@ impl Cluster {
     /// caller is not an administrator in that state.
     async fn wait_for_state_and_check_admin(&self, context: &Context<'_>, slot: Slot) -> Result<State, Error> {
         let state = self.node.applied_state(context.latest_deadline(), slot).await?;
-        self.auth.authorize_against(context, &Required::Admin, &state.machine.permissions())?;
+        self.auth.authorize_with_permissions(context, &Required::Admin, &state.machine.permissions())?;
         Ok(state)
     }
 

@@ -2,7 +2,7 @@
 
 use super::cluster::Cluster;
 use crate::service::request::{Context, Error};
-use paxos_model::mvcc::{LabelKind, Required};
+use paxos_model::mvcc::{MemberLabelKind, Required};
 use paxos_model::replica::configuration::Role;
 use paxos_model::replica::registration::Promotion;
 use paxos_model::replica::settings::Settings;
@@ -74,14 +74,14 @@ impl Cluster {
     pub(crate) async fn members(&self, context: &Context<'_>, until_settled: bool) -> Result<Membership, Error> {
         self.gate.authorize(context, &Required::Health, Consistency::Local).await?;
         let mut common = Common::from_state(
-            &*self.auth.authorized_state(context, &Required::Health, Consistency::Linearizable).await?,
+            &*self.auth.read_state_if_authorized(context, &Required::Health, Consistency::Linearizable).await?,
         );
         if until_settled && !self.is_settled(&common) {
             let mut changes = self.node.common().clone();
             let settled = changes.wait_for(|common| self.is_settled(common));
             if timeout_at(context.deadline, settled).await.is_ok_and(|found| found.is_ok()) {
                 let state = self.node.applied_state(context.deadline, 0).await?;
-                self.auth.authorize_against(context, &Required::Health, &state.machine.permissions())?;
+                self.auth.authorize_with_permissions(context, &Required::Health, &state.machine.permissions())?;
                 common = Common::from_state(&state);
             }
             self.gate.authorize(context, &Required::Health, Consistency::Local).await?;
@@ -97,7 +97,7 @@ impl Cluster {
         consistency: Consistency,
     ) -> Result<Vec<ListedMember>, Error> {
         self.gate.authorize(context, &Required::User, consistency).await?;
-        let state = self.auth.authorized_state(context, &Required::User, consistency).await?;
+        let state = self.auth.read_state_if_authorized(context, &Required::User, consistency).await?;
         let mut members = self.listed_members(&Common::from_state(&state));
         for ListedMember { node, labels, .. } in &mut members {
             // A node writes its name and URLs (its labels) to the log shortly after it starts.
@@ -107,9 +107,9 @@ impl Cluster {
             };
             let label = |kind| state.machine.label(*node, kind).or_else(|| Some(&configured(kind)?.text)).cloned();
             *labels = MemberLabels {
-                name: label(LabelKind::Name),
-                peer_urls: label(LabelKind::PeerUrls),
-                client_urls: label(LabelKind::ClientUrls),
+                name: label(MemberLabelKind::Name),
+                peer_urls: label(MemberLabelKind::PeerUrls),
+                client_urls: label(MemberLabelKind::ClientUrls),
             };
         }
         Ok(members)

@@ -83,10 +83,11 @@ impl UserAdmin {
         inspect: impl FnOnce(&Users, &Caller) -> Result<T, mvcc::Error>,
     ) -> Result<(Revision, T), Error> {
         self.gate.authorize(context, &Required::User, Consistency::Linearizable).await?;
-        let store = &self.auth.authorized_state(context, &Required::User, Consistency::Linearizable).await?.machine;
+        let store =
+            &self.auth.read_state_if_authorized(context, &Required::User, Consistency::Linearizable).await?.machine;
         Ok((
             store.revision(),
-            inspect(&self.auth.user_table_in(&store.permissions()), &context.caller.to_store_caller())?,
+            inspect(&self.auth.user_table_from_record(&store.permissions()), &context.caller.to_store_caller())?,
         ))
     }
 
@@ -103,7 +104,7 @@ impl UserAdmin {
     ) -> Result<AtRevision<LoginOutcome>, Error> {
         let state = self.node.confirmed_state(context, Consistency::Linearizable).await?;
         let revision = state.machine.revision();
-        let users = self.auth.user_table_in(&state.machine.permissions());
+        let users = self.auth.user_table_from_record(&state.machine.permissions());
         drop(state);
         let holder = users.roles().holder(name);
         let value = if users.user_of(&Caller::Token(hash(&password).into())).is_some_and(|user| *user.name == *name) {

@@ -65,8 +65,8 @@ impl AuthenticationStartupGate {
         // Check this node's own state, without asking a quorum. A restarted member must be able to
         // serve local reads even if no quorum is available.
         let mut permissions = users.node.permissions().clone();
-        let enabled =
-            permissions.wait_for(|it| it.as_ref().is_some_and(|it| users.auth.user_table_in(it).are_enforced()));
+        let enabled = permissions
+            .wait_for(|it| it.as_ref().is_some_and(|it| users.auth.user_table_from_record(it).are_enforced()));
         let is_enabled = tokio::select! {
             biased;
             enabled = enabled => enabled.is_ok(),

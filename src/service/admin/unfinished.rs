@@ -9,7 +9,7 @@
 use super::cluster::Cluster;
 use crate::service::node::{INTERNAL_OPERATION_TIMEOUT, convert_command_type};
 use crate::service::request::{Context, Error, Unavailable};
-use paxos_model::mvcc::{Command, Label, LabelKind, Maintenance};
+use paxos_model::mvcc::{Command, Label, Maintenance, MemberLabelKind};
 use paxos_model::replica::message::{Act, Done};
 use paxos_model::replica::settings::Settings;
 use paxos_runtime::cluster::desired::{Desired, Step, new_voters};
@@ -147,7 +147,7 @@ impl MembershipChangeProgress {
         let local_node = &self.cluster.node;
         let node = usize::from(member) as u64;
         let Some(urls) = self.peer_urls.take().filter(|_| local_node.request_limits().is_some()) else { return };
-        let label = Maintenance::Label(vec![Label { node, kind: LabelKind::PeerUrls, text: urls.into() }]);
+        let label = Maintenance::Label(vec![Label { node, kind: MemberLabelKind::PeerUrls, text: urls.into() }]);
         // If the write fails, only log a warning: returning an error would wrongly tell the caller
         // that the membership change has failed. Without the stored URLs, the member list shows
         // only the member's first peer URL.

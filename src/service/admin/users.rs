@@ -95,8 +95,8 @@ impl UserAdmin {
             return Ok(Arc::default());
         }
         let record = self.auth.published_permissions(context).await?;
-        self.auth.authorize_against(context, required, &record)?;
-        Ok(self.auth.user_table_in(&record))
+        self.auth.authorize_with_permissions(context, required, &record)?;
+        Ok(self.auth.user_table_from_record(&record))
     }
 
     /// Adds or changes a user. If `permissions` is `None`, the user must exist, and keeps its
@@ -173,7 +173,7 @@ impl UserAdmin {
             }
             sleep(RETRY_PAUSE).await;
         };
-        if !self.auth.user_table_in(&state.machine.permissions()).are_enforced() {
+        if !self.auth.user_table_from_record(&state.machine.permissions()).are_enforced() {
             tracing::warn!(
                 "INSECURE: other hosts reach this node, and anyone who connects can read and change all data. \
                  Run `node token` to create the first token; after that, every client must authenticate"

@@ -84,8 +84,8 @@ impl Authorizer {
 
     /// Returns the user table that is serialized in `record`, or a newer table if this node has
     /// already seen one.
-    pub(crate) fn newest_users(&self, record: &PermissionsRecord) -> Arc<Users> {
-        self.cache.as_ref().map_or_else(Arc::default, |cache| cache.newest_users(record))
+    pub(crate) fn newest_user_table(&self, record: &PermissionsRecord) -> Arc<Users> {
+        self.cache.as_ref().map_or_else(Arc::default, |cache| cache.newest_user_table(record))
     }
 
     /// Authenticates the caller against the newest user table that this node has, and runs `check`
@@ -96,7 +96,7 @@ impl Authorizer {
         record: &PermissionsRecord,
         check: impl Fn(&Identity) -> Result<(), E>,
     ) -> Result<(), E> {
-        self.identify(context, &self.newest_users(record))?.as_deref().map_or(Ok(()), check)
+        self.identify(context, &self.newest_user_table(record))?.as_deref().map_or(Ok(()), check)
     }
 
     /// Like [`Authorizer::check_caller`], but catches up with the log and checks again before it
@@ -140,7 +140,7 @@ impl Authorizer {
         record: &PermissionsRecord,
     ) -> Result<(), Error> {
         if self.node.is_removed() && !context.caller.has_credentials() {
-            self.identify(context, &self.newest_users(record))?;
+            self.identify(context, &self.newest_user_table(record))?;
         }
         Ok(())
     }
@@ -169,7 +169,7 @@ impl Authorizer {
     ) -> Result<Arc<Users>, Error> {
         let Some(cache) = &self.cache else { return Ok(Arc::default()) };
         let state = self.node.confirmed_state(context, Consistency::Linearizable).await?;
-        let users = cache.newest_users(&state.machine.permissions());
+        let users = cache.newest_user_table(&state.machine.permissions());
         if let Some(identity) = self.identify(context, &users)? {
             identity.check(required)?;
             context.check_session(&identity)?;
@@ -180,17 +180,17 @@ impl Authorizer {
     /// Returns the users in this node's applied state, which may be stale.
     pub(crate) fn local_users(&self) -> Option<Arc<Users>> {
         let record = self.node.permissions().borrow().clone()?;
-        Some(self.user_table_in(&record))
+        Some(self.user_table_from_record(&record))
     }
 
     /// Returns the user table that is serialized in `record`, even if this node has seen a newer
     /// table.
-    pub(crate) fn user_table_in(&self, record: &PermissionsRecord) -> Arc<Users> {
+    pub(crate) fn user_table_from_record(&self, record: &PermissionsRecord) -> Arc<Users> {
         self.cache.as_ref().map_or_else(Arc::default, |cache| cache.users_in_record(record))
     }
 
     /// Refuses the caller unless `record` grants it the `required` permission.
-    pub(crate) fn authorize_against(
+    pub(crate) fn authorize_with_permissions(
         &self,
         context: &Context<'_>,
         required: &Required,
@@ -217,7 +217,7 @@ impl Authorizer {
             let result = read();
             // Retry if the permissions changed during the read.
             if self.published_permissions(context).await?.0 == record.0 {
-                self.authorize_against(context, required, &record)?;
+                self.authorize_with_permissions(context, required, &record)?;
                 return Ok(result);
             }
         }
@@ -232,14 +232,14 @@ impl Authorizer {
 
     /// Runs a read barrier, and returns the applied state if the caller has the `required`
     /// permission in it.
-    pub(crate) async fn authorized_state(
+    pub(crate) async fn read_state_if_authorized(
         &self,
         context: &Context<'_>,
         required: &Required,
         consistency: Consistency,
     ) -> Result<State, Error> {
         let state = self.node.confirmed_state(context, consistency).await?;
-        self.authorize_against(context, required, &state.machine.permissions())?;
+        self.authorize_with_permissions(context, required, &state.machine.permissions())?;
         Ok(state)
     }
 }

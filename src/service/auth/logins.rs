@@ -16,7 +16,9 @@ use crate::service::node::{INTERNAL_OPERATION_TIMEOUT, Node};
 use crate::service::request::Caller;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use paxos_model::mvcc::{self, LoginAgeEstimator, LoginLifetime, Maintenance, ReadBarrierTimes, RoleHolder, Users};
+use paxos_model::mvcc::{
+    self, LoginAgeEstimator, LoginLifetime, Maintenance, ReadBarrierTimes, UserRolesAndPassword, Users,
+};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::message::Act;
 use paxos_runtime::machine::users::{hash, owner_tag};
@@ -69,7 +71,7 @@ fn now_ms() -> u64 {
 
 /// Builds and signs a login token for the user `holder`. Returns `None` if that user has no
 /// password.
-fn sign_token(users: &Users, holder: &RoleHolder, time: u64, number: u64) -> Option<String> {
+fn sign_token(users: &Users, holder: &UserRolesAndPassword, time: u64, number: u64) -> Option<String> {
     let key = format!("{} {}", users.secret(), holder.password.as_ref()?.reveal().escape_ascii());
     let text =
         format!("{LOGIN_TOKEN_PREFIX}{}.{}.{time}.{number}", URL_SAFE_NO_PAD.encode(&*holder.name), holder.serial);
@@ -106,7 +108,7 @@ pub(crate) async fn issue_login_token(
     node: &Node,
     deadline: Instant,
     users: &Users,
-    holder: &RoleHolder,
+    holder: &UserRolesAndPassword,
 ) -> Option<String> {
     // If `new_token_number` fails within half of the remaining time, use a random number instead.
     // `new_token_number` commits a log entry, and an administrator must be able to log in even if
@@ -122,7 +124,7 @@ pub(super) fn is_login_token(token: &str) -> bool {
 
 /// The contents of a login token whose signature is valid.
 struct VerifiedToken<'a> {
-    holder: &'a RoleHolder,
+    holder: &'a UserRolesAndPassword,
     /// The time of issue, in milliseconds since 1970.
     time: u64,
     number: u64,

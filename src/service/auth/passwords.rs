@@ -28,7 +28,7 @@ const PENALTY_PER_WRONG_GUESS: Duration = Duration::from_secs(1);
 type ClientHost = Option<IpAddr>;
 /// The two semaphore permits that computing a hash requires. One counts against the limit for the
 /// client's host, and the other against the limit for the whole node.
-struct HashPermits {
+struct PasswordHashingPermits {
     _for_host: OwnedSemaphorePermit,
     _for_node: OwnedSemaphorePermit,
 }
@@ -55,7 +55,7 @@ fn too_many_attempts_error() -> Error {
 
 /// Runs `work` on a blocking thread, and holds the permits until it has finished.
 async fn run_blocking<T: Send + 'static>(
-    permits: HashPermits,
+    permits: PasswordHashingPermits,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Error> {
     let hashing = spawn_blocking(move || (work(), permits).0);
@@ -89,7 +89,7 @@ impl Passwords {
     }
 
     /// Waits for the permits that one hash needs.
-    async fn acquire_permits(&self, context: &Context<'_>) -> Result<HashPermits, Error> {
+    async fn acquire_permits(&self, context: &Context<'_>) -> Result<PasswordHashingPermits, Error> {
         let host = context.caller.address.map(|address| address.ip());
         let host_permits = {
             let mut by_host = lock(&self.permits_by_host);
@@ -103,7 +103,7 @@ impl Passwords {
             async { host_permits.acquire_owned().await.ok().zip(self.permits.clone().acquire_owned().await.ok()) };
         let (for_host, for_node) =
             timeout_at(context.latest_deadline(), both).await.ok().flatten().ok_or_else(too_many_attempts_error)?;
-        Ok(HashPermits { _for_host: for_host, _for_node: for_node })
+        Ok(PasswordHashingPermits { _for_host: for_host, _for_node: for_node })
     }
 
     /// Hashes a new password.

@@ -26,7 +26,7 @@ impl UsersCache {
     }
 
     /// Returns the users in `record`, or newer ones if the cache has any.
-    pub(super) fn newest_users(&self, record: &PermissionsRecord) -> Arc<Users> {
+    pub(super) fn newest_user_table(&self, record: &PermissionsRecord) -> Arc<Users> {
         self.lock_and_update(record).users.clone()
     }
 

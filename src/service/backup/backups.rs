@@ -132,7 +132,7 @@ impl Backups {
         let permit = self.acquire_permit()?;
         // This read fails, even with local consistency, if the node has had no quorum since it
         // started. Such a node may lack writes that it had served before the restart.
-        let state = self.auth.authorized_state(context, &Required::Admin, consistency).await?;
+        let state = self.auth.read_state_if_authorized(context, &Required::Admin, consistency).await?;
         // A member without data does not know the cluster's feature level. So refuse here:
         // otherwise the feature level check below would fail, and wrongly tell the operator to
         // upgrade the cluster.
@@ -194,7 +194,7 @@ impl Backups {
         // even with local consistency.
         let slot = if source.is_local { 0 } else { self.node.barrier(context.deadline, consistency).await? };
         let state = self.node.applied_state(context.deadline, slot).await?;
-        self.auth.authorize_against(context, &required, &state.machine.permissions())?;
+        self.auth.authorize_with_permissions(context, &required, &state.machine.permissions())?;
         if source.is_local && has_no_data(&state) {
             return Err(Unavailable::NotReady.because("this node has no data: take the backup from another node"));
         }
@@ -239,7 +239,7 @@ pub fn from_data_directory(data: &Path) -> Result<(Parts, usize), String> {
     let stored = stored.ok_or_else(|| format!("the data directory {} has no data", data.display()))?;
     let votes = stored.accepted.len();
     let replica = Replica::new(Configuration::of_voters(0), Options::default());
-    let state = replica.state_after_votes((identity.node as usize).into(), stored);
+    let state = replica.state_with_votes_applied((identity.node as usize).into(), stored);
     state.machine.check_no_unfinished_restore().map_err(|error| error.to_string())?;
     let format = if fits_backup_format_1(&state.machine) { BackupFormat::Keys } else { BackupFormat::Full };
     Ok((backup_parts(format, &identity.cluster, &state, None).map_err(|error| error.to_string())?, votes))

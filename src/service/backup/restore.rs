@@ -45,8 +45,10 @@ fn audit_batch_result(audited: AuditRecord, result: Result<RestoredBatch, Error>
 impl Backups {
     /// Returns whether a restore into the empty cluster has begun and has not finished.
     pub(crate) async fn is_restoring(&self, context: &Context<'_>) -> Result<bool, Error> {
-        let state =
-            self.auth.authorized_state(context, &Required::Read(KeyRange::all()), Consistency::Linearizable).await?;
+        let state = self
+            .auth
+            .read_state_if_authorized(context, &Required::Read(KeyRange::all()), Consistency::Linearizable)
+            .await?;
         require_store_with_revisions(&state.machine)?;
         Ok(state.machine.is_restoring())
     }
@@ -81,10 +83,16 @@ impl Backups {
         context: &Context<'_>,
         records: Vec<Record>,
     ) -> Result<RestoredBatch, Error> {
-        let state =
-            self.auth.authorized_state(context, &Required::Write(KeyRange::all()), Consistency::Linearizable).await?;
+        let state = self
+            .auth
+            .read_state_if_authorized(context, &Required::Write(KeyRange::all()), Consistency::Linearizable)
+            .await?;
         // Also require read permission: a conflict reveals a value, and a role may be write-only.
-        self.auth.authorize_against(context, &Required::Read(KeyRange::all()), &state.machine.permissions())?;
+        self.auth.authorize_with_permissions(
+            context,
+            &Required::Read(KeyRange::all()),
+            &state.machine.permissions(),
+        )?;
         require_store_with_revisions(&state.machine)?;
         let count = records.len();
         if let Some(present) = first_overwritten_record(&state.machine, &records) {

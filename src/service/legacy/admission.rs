@@ -33,7 +33,7 @@ impl Legacy {
         let (users, _) = self.read(context.deadline, &USERS_KEY.into(), Consistency::Linearizable).await?;
         // Give the authorizer the users that were just read before marking them as confirmed.
         // Otherwise another request could treat outdated permissions as confirmed.
-        self.auth.newest_users(&permissions_record(users));
+        self.auth.newest_user_table(&permissions_record(users));
         self.auth_cache.confirm(began);
         Ok(self.auth.published_permissions(context).await?)
     }

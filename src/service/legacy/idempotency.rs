@@ -79,8 +79,8 @@ impl Legacy {
         key.check(context)?;
         let record = self.auth.published_permissions(context).await?;
         let required = Required::Write(KeyRange::one(write.key.clone()));
-        self.auth.authorize_against(context, &required, &record)?;
-        let users = self.auth.user_table_in(&record);
+        self.auth.authorize_with_permissions(context, &required, &record)?;
+        let users = self.auth.user_table_from_record(&record);
         let caller = context.caller.to_store_caller();
         let owner = idempotency_key_owner(&users, &caller);
         let former_key_hash = match owner {
@@ -311,8 +311,8 @@ impl Legacy {
             return Err(Failure::Raised);
         }
         let permissions = executor.machine.permissions();
-        self.auth.authorize_against(context, &hashed_key.required, &permissions)?;
-        if idempotency_key_owner(&self.auth.user_table_in(&permissions), &context.caller.to_store_caller())
+        self.auth.authorize_with_permissions(context, &hashed_key.required, &permissions)?;
+        if idempotency_key_owner(&self.auth.user_table_from_record(&permissions), &context.caller.to_store_caller())
             != hashed_key.owner
         {
             return Err(Unavailable::Busy

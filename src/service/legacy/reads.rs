@@ -68,7 +68,7 @@ impl Legacy {
                 ((record_from_entry(entry), state.applied), state.machine.permissions())
             }
         };
-        self.auth.authorize_against(context, required, &permissions)?;
+        self.auth.authorize_with_permissions(context, required, &permissions)?;
         Ok(found)
     }
 

@@ -58,7 +58,9 @@ impl Legacy {
             // permissions, or a conflict that no longer exists.
             let executor = self.node.confirmed_state(context, Consistency::Linearizable).await?;
             let record = executor.machine.permissions();
-            required.iter().try_for_each(|required| self.auth.authorize_against(context, required, &record))?;
+            required
+                .iter()
+                .try_for_each(|required| self.auth.authorize_with_permissions(context, required, &record))?;
             let missing = match missing_puts(executor.machine.released().ok_or(Failure::Raised)?.clone(), &puts) {
                 Ok(missing) => missing,
                 // An earlier attempt of this operation succeeded, and another client has written

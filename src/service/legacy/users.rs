@@ -73,7 +73,7 @@ impl Legacy {
         let answer_by = context.deadline - TIME_RESERVED_FOR_ANSWER;
         loop {
             let (entry, _) = self.read(context.deadline, &USERS_KEY.into(), Consistency::Linearizable).await?;
-            self.auth.authorize_against(context, &Required::Admin, &permissions_record(entry.clone()))?;
+            self.auth.authorize_with_permissions(context, &Required::Admin, &permissions_record(entry.clone()))?;
             let mut users = parse_users(&entry)?;
             // Refuse changes while access control is off. Otherwise anybody who reaches a node
             // could become the first administrator.

@@ -74,7 +74,7 @@ impl Legacy {
         // The user table changed during the write, so it is unknown whether the caller was allowed
         // to read the key at the time of the conflict. Authorize again, and return the key's
         // current record instead. Versions only rise, so the write conflicts with that record, too.
-        let state = self.auth.authorized_state(context, &required, Consistency::Local).await?;
+        let state = self.auth.read_state_if_authorized(context, &required, Consistency::Local).await?;
         Ok(WriteResult { record: state.machine.get(&answered.record.key), ..answered })
     }
 

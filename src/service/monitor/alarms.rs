@@ -24,11 +24,11 @@ impl Monitor {
     /// So if the metrics are open to everybody, any caller with a client certificate may read the
     /// alarms, even if the certificate belongs to no user.
     pub(crate) async fn alarms(&self, context: &Context<'_>) -> Result<(Revision, Vec<Alarm>), Error> {
-        let state = if self.node.deployment.has_open_metrics && context.caller.has_certificate() {
+        let state = if self.node.deployment.allows_anonymous_metrics && context.caller.has_certificate() {
             self.node.applied_state(context.deadline, 0).await?
         } else {
             self.gate.authorize(context, &Required::User, Consistency::Local).await?;
-            self.auth.authorized_state(context, &Required::User, Consistency::Local).await?
+            self.auth.read_state_if_authorized(context, &Required::User, Consistency::Local).await?
         };
         Ok((state.machine.revision(), state.machine.alarms().to_vec()))
     }

@@ -25,10 +25,10 @@ pub(crate) struct DatabaseSize {
 /// Caches the size of the data at the compacted revision ([`Mvcc::compacted_revision_bytes`]),
 /// since computing that size is slow after a large delete.
 #[derive(Default)]
-pub(super) struct RecordSizeCache(Arc<Mutex<CompactedSize>>);
+pub(super) struct RecordSizeCache(Arc<Mutex<SizeAtCompactRevision>>);
 
 #[derive(Default)]
-struct CompactedSize {
+struct SizeAtCompactRevision {
     revision: Revision,
     bytes: u64,
 }
@@ -44,7 +44,8 @@ impl RecordSizeCache {
         if cached.revision != store.compacted() {
             let store = store.clone();
             let count = move || {
-                *cached = CompactedSize { revision: store.compacted(), bytes: store.compacted_revision_bytes() };
+                *cached =
+                    SizeAtCompactRevision { revision: store.compacted(), bytes: store.compacted_revision_bytes() };
                 cached
             };
             cached = spawn_blocking(count).await.ok()?;

@@ -82,7 +82,7 @@ pub(crate) struct NodeStatus {
     /// it needs to catch up.
     pub(crate) is_too_full_to_vote: bool,
     /// The file system of the data directory. `None` if it did not respond in time.
-    pub(crate) file_system: Option<FileSystem>,
+    pub(crate) file_system: Option<FileSystemInfo>,
     pub(crate) memory: Memory,
     /// Whether clients can authenticate as users with certificates.
     pub(crate) takes_certificates: bool,
@@ -343,7 +343,7 @@ impl Monitor {
     /// Returns the metrics of this process in Prometheus's text format, and the additional values
     /// for etcd's metrics.
     pub(crate) async fn metrics(&self, context: &Context<'_>) -> Result<(String, EtcdMetrics), Error> {
-        let status = match self.node.deployment.has_open_metrics {
+        let status = match self.node.deployment.allows_anonymous_metrics {
             true => (self.collect_local_status(false).await)(),
             false => self.status(context, false).await?,
         };
@@ -467,14 +467,14 @@ pub(super) async fn bytes_on_disk(directory: &Path) -> Option<u64> {
 
 /// The file system of a data directory.
 #[derive(Clone, Copy, serde::Serialize)]
-pub(crate) struct FileSystem {
+pub(crate) struct FileSystemInfo {
     /// Identifies the file system. Nodes that share it report the same ID, until their host
     /// restarts.
     id: u32,
     free_bytes: u64,
 }
 
-async fn file_system(directory: &Path) -> Option<FileSystem> {
+async fn file_system(directory: &Path) -> Option<FileSystemInfo> {
     static PERMIT: Semaphore = Semaphore::const_new(1);
     let directory = directory.to_owned();
     query_disk_with_timeout(&PERMIT, DISK_QUERY_TIMEOUT, move || {
@@ -482,7 +482,7 @@ async fn file_system(directory: &Path) -> Option<FileSystem> {
         let device = directory.metadata().ok()?.dev();
         let status = rustix::fs::statvfs(&directory).ok()?;
         let id = crc32fast::hash(format!("{host}{device}").as_bytes());
-        Some(FileSystem { id, free_bytes: status.f_bavail.saturating_mul(status.f_frsize) })
+        Some(FileSystemInfo { id, free_bytes: status.f_bavail.saturating_mul(status.f_frsize) })
     })
     .await
 }

@@ -51,7 +51,7 @@ impl Monitor {
         consistency: Consistency,
     ) -> Result<State, Error> {
         self.gate.authorize(context, &Required::User, consistency).await?;
-        self.auth.authorized_state(context, &Required::User, consistency).await
+        self.auth.read_state_if_authorized(context, &Required::User, consistency).await
     }
 
     /// Returns the revision that this node has applied.
@@ -74,7 +74,7 @@ impl Monitor {
     /// needs the role `root`.
     pub(crate) async fn authorize_hash(&self, context: &Context<'_>) -> Result<(), Error> {
         let store = &self.state_for_authenticated_caller(context, Consistency::Local).await?.machine;
-        Ok(self.auth.user_table_in(&store.permissions()).authorize_hash(&context.caller.to_store_caller())?)
+        Ok(self.auth.user_table_from_record(&store.permissions()).authorize_hash(&context.caller.to_store_caller())?)
     }
 
     /// Returns whether authentication is enabled. Needs no credentials, but refuses an invalid
@@ -87,7 +87,7 @@ impl Monitor {
             }
             Err(error) => return Err(error),
         };
-        let users = self.auth.user_table_in(&permissions);
+        let users = self.auth.user_table_from_record(&permissions);
         Ok(AuthStatus { is_enabled: users.are_enforced(), users_version: users.version(), revision })
     }
 }

@@ -142,8 +142,11 @@ impl MachineHandle for NodeHandle<Mvcc> {
         let limits = config.limits();
         let own_limits = config.own_limits;
         let labels = config.serving.labels.clone();
-        let policy =
-            history::Policy::new(Some(number), config.serving.history_retention, (config.store_max_mib as u64) << 20);
+        let policy = history::CompactionPolicy::new(
+            Some(number),
+            config.serving.history_retention,
+            (config.store_max_mib as u64) << 20,
+        );
         Box::pin(async move {
             let declarations = join(quotas::run(&node, number, own_limits), labels::run(node.clone(), number, labels));
             tokio::join!(leases::expire(&node, &timers), history::run(&node, policy, limits), declarations);

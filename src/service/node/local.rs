@@ -65,7 +65,7 @@ pub(crate) struct Deployment {
     /// Whether every client must present a certificate.
     pub(crate) demands_certificates: bool,
     /// Whether any client that can connect may read the metrics and the alarms, as in etcd.
-    pub(crate) has_open_metrics: bool,
+    pub(crate) allows_anonymous_metrics: bool,
     pub(crate) serving: ServingOptions,
     /// The settings in the node's configuration file.
     pub(crate) file: Arc<Settings>,
@@ -94,7 +94,7 @@ impl Default for Deployment {
             peer_tls: None,
             requires_tls: false,
             demands_certificates: false,
-            has_open_metrics: false,
+            allows_anonymous_metrics: false,
             serving: ServingOptions::default(),
             file: Arc::new(Settings::of_file(&Configuration::of_voters(1), &Default::default())),
             authorizes: false,
@@ -122,7 +122,7 @@ impl Deployment {
             requires_tls: config.requires_tls(),
             demands_certificates: serving.tls.requires_client_certificate
                 && !serving.ports.iter().any(Port::serves_keys_without_tls),
-            has_open_metrics: serving.is_like_etcd || serving.tls.requires_client_certificate,
+            allows_anonymous_metrics: serving.is_like_etcd || serving.tls.requires_client_certificate,
             serving,
             file: running.settings.clone(),
             authorizes: true,

@@ -10,7 +10,7 @@ use crate::service::request::{Context, Error, Unavailable};
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, StreamExt};
 use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::delegation::is_delegable;
+use paxos_model::mvcc::delegation::is_safe_to_submit_twice;
 use paxos_model::mvcc::{Answer, Command, Mvcc, Query, Reply};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::message::{Act, Done, OperationId, Outcome, Request, Uncertainty};
@@ -145,7 +145,7 @@ impl Node {
             state.machine.check_seeding_begun(&context.caller.to_store_caller())?;
             self.awaits_initial_snapshot.fetch_and(!state.machine.is_seeded(), Relaxed);
         }
-        let reply = if is_delegable(&command) {
+        let reply = if is_safe_to_submit_twice(&command) {
             Box::pin(self.renew(context, command)).await
         } else {
             self.write(context, command).await

@@ -20,15 +20,15 @@ pub(super) const INLINE_READ_KEYS_MAX: usize = 1024;
 pub(crate) const KEYS_PER_PAGE: usize = 128;
 
 /// The memory budget for sorting records.
-struct SortMemory {
+struct SortMemoryBudget {
     free: Semaphore,
     /// Counts the requests that wait for sorting memory. Each waiting request holds a receiver of
     /// this channel, on which nothing is ever sent.
     waiting: watch::Sender<()>,
 }
 
-fn sort_memory(memory: Gauge) -> &'static SortMemory {
-    memory.pool(|| SortMemory { free: Semaphore::new(MEMORY_BUDGET_PERMITS), waiting: watch::Sender::default() })
+fn shared_sort_memory_budget(memory: Gauge) -> &'static SortMemoryBudget {
+    memory.pool(|| SortMemoryBudget { free: Semaphore::new(MEMORY_BUDGET_PERMITS), waiting: watch::Sender::default() })
 }
 
 /// Returns the maximum number of bytes that sorting the records of one response may use.
@@ -45,15 +45,15 @@ pub(crate) trait Paged: Clone + Send + Sync + 'static {
     fn next_page(&mut self) -> Option<Vec<Self::Item>>;
 
     /// Returns the resources that this sequence keeps in use until it has been read to the end.
-    fn pinned_resource(&self) -> PinnedResource {
-        PinnedResource::Nothing
+    fn pinned_resource(&self) -> MemoryHeldByResponse {
+        MemoryHeldByResponse::Nothing
     }
 }
 
 /// What a response keeps in memory, besides its own contents, until the client has read the
 /// response. Each variant also implies the variants before it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum PinnedResource {
+pub(crate) enum MemoryHeldByResponse {
     #[default]
     Nothing,
     /// The version of the store that the response is read from. That version stays in memory even
@@ -63,10 +63,10 @@ pub(crate) enum PinnedResource {
     SortingMemory,
 }
 
-impl PinnedResource {
+impl MemoryHeldByResponse {
     /// Whether another request is waiting for this resource.
     pub(crate) fn is_needed_by_other_request(self, memory: Gauge) -> bool {
-        self == PinnedResource::SortingMemory && sort_memory(memory).waiting.receiver_count() > 0
+        self == MemoryHeldByResponse::SortingMemory && shared_sort_memory_budget(memory).waiting.receiver_count() > 0
     }
 }
 
@@ -74,7 +74,7 @@ impl PinnedResource {
 #[derive(Clone, Default)]
 pub(crate) struct Records {
     listing: Listing,
-    pinned_resource: PinnedResource,
+    pinned_resource: MemoryHeldByResponse,
     _memory: Option<Arc<SemaphorePermit<'static>>>,
 }
 
@@ -91,7 +91,7 @@ impl Paged for Records {
         self.listing.next_page(KEYS_PER_PAGE)
     }
 
-    fn pinned_resource(&self) -> PinnedResource {
+    fn pinned_resource(&self) -> MemoryHeldByResponse {
         self.pinned_resource
     }
 }
@@ -141,7 +141,8 @@ impl DeferredRecords {
     }
 
     fn new(listings: Vec<Listing>, memory: Option<SemaphorePermit<'static>>) -> DeferredRecords {
-        let pinned_resource = if memory.is_some() { PinnedResource::SortingMemory } else { PinnedResource::State };
+        let pinned_resource =
+            if memory.is_some() { MemoryHeldByResponse::SortingMemory } else { MemoryHeldByResponse::State };
         let memory = memory.map(Arc::new);
         DeferredRecords(
             Vec::from_iter(listings.into_iter().map(|listing| Records {
@@ -213,7 +214,7 @@ impl Store {
         mut listings: Vec<Listing>,
         bytes_max: u64,
     ) -> Result<DeferredRecords, Error> {
-        let SortMemory { free, waiting } = sort_memory(self.node.memory());
+        let SortMemoryBudget { free, waiting } = shared_sort_memory_budget(self.node.memory());
         let bytes = listings.iter().map(Listing::sort_bytes).sum::<usize>();
         if bytes == 0 {
             return Ok(DeferredRecords::new(listings, None));

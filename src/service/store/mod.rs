@@ -14,7 +14,7 @@ mod transactions;
 mod usage;
 mod writes;
 
-pub(crate) use answers::{DeferredRecords, InMemoryPages, KEYS_PER_PAGE, Paged, PinnedResource, Records};
+pub(crate) use answers::{DeferredRecords, InMemoryPages, KEYS_PER_PAGE, MemoryHeldByResponse, Paged, Records};
 pub(crate) use calls::Store;
 pub(crate) use reads::KeyState;
 pub(crate) use settings::settings_of;

@@ -103,7 +103,7 @@ impl Store {
         let required = Required::Read(rest.clone());
         self.gate.authorize(context, &required, consistency).await?;
         let state = self.node.confirmed_state(context, consistency).await?;
-        self.auth.authorize_against(context, &required, &state.machine.permissions())?;
+        self.auth.authorize_with_permissions(context, &required, &state.machine.permissions())?;
         state.machine.check_no_unfinished_restore()?;
         rest.key = rest.key.max(start.into());
         let revision = revision_of(&state.machine);

@@ -7,7 +7,7 @@ use paxos_runtime::node::Consistency;
 use std::cmp::Reverse;
 
 /// The maximum number of folders and keys in the report.
-const REPORT_ENTRIES_MAX: usize = 100;
+const USAGE_REPORT_ENTRIES_MAX: usize = 100;
 /// The maximum length of a name in the usage report, in bytes after the prefix. Longer names are
 /// truncated, and all keys with the same truncated name are reported as one entry.
 const REPORTED_NAME_BYTES_MAX: usize = 512;
@@ -55,7 +55,7 @@ impl Store {
 impl Usage {
     fn keep_largest(&mut self) {
         self.largest.sort_by_key(|part| Reverse(part.bytes));
-        self.largest.truncate(REPORT_ENTRIES_MAX);
+        self.largest.truncate(USAGE_REPORT_ENTRIES_MAX);
     }
 }
 
@@ -78,7 +78,7 @@ fn sum_usage_by_folder(store: &Mvcc, prefix: &[u8]) -> Usage {
                 part.bytes += bytes;
             }
             _ => {
-                if usage.largest.len() == 2 * REPORT_ENTRIES_MAX {
+                if usage.largest.len() == 2 * USAGE_REPORT_ENTRIES_MAX {
                     usage.keep_largest();
                 }
                 usage.largest.push(UsageEntry { name: name.into(), is_prefix: cut.is_some(), keys: 1, bytes });

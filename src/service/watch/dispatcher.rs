@@ -23,7 +23,7 @@ const READ_BARRIER_RETRY_PAUSE: Duration = Duration::from_millis(10);
 
 /// Passes each new state of the store to the watchers in `streams`, and ends their watches if the
 /// node cannot serve them. Does no work while there are no watchers. Never returns.
-pub(super) async fn dispatch(node: Arc<Node>, streams: Arc<RangeWatchers>) {
+pub(super) async fn dispatch_states_to_watchers(node: Arc<Node>, streams: Arc<RangeWatchers>) {
     let mut has_watchers = streams.has_watchers.subscribe();
     loop {
         if *has_watchers.borrow_and_update() {

@@ -12,14 +12,14 @@ use std::sync::Arc;
 use tokio::task::coop::consume_budget;
 
 /// [`WatchGroup::poll_all`] stops polling further watches once it has collected this many events.
-const EVENTS_PER_POLL_ALL_MAX: usize = 4096;
+const EVENTS_PER_GROUP_POLL_MAX: usize = 4096;
 /// The maximum number of identical watches that receive the result of a single poll. It is limited
 /// because the client's stream reads no further request until the result has been sent to all of
 /// these watches.
 const WATCHES_PER_SHARED_POLL_MAX: usize = 128;
 
 /// A watch's number, with its next events or the error that ended it.
-pub(crate) type PollResult = (u64, Result<Events, Error>);
+pub(crate) type WatchPollResult = (u64, Result<Events, Error>);
 
 /// The watches of one client stream. Dropping the group ends them. The API layer limits their
 /// number.
@@ -40,7 +40,7 @@ impl Watches {
     /// Waits until this node has applied every write acknowledged so far (a linearizable read
     /// barrier), and returns the slot and revision that were reached. All watches that the client
     /// has requested so far can start from that position.
-    pub(crate) async fn read_barrier(&self, context: &Context<'_>) -> Result<BarrierPosition, Error> {
+    pub(crate) async fn read_barrier(&self, context: &Context<'_>) -> Result<ReadBarrierPosition, Error> {
         self.auth.refuse_anonymous_if_removed(context, &self.auth.published_permissions(context).await?)?;
         let mut revision = Revision::MAX;
         // A new watch starts after the revision at which the barrier passed. By the time a lagging
@@ -60,14 +60,14 @@ impl Watches {
             state = self.node.confirmed_state(context, Consistency::Linearizable) => state?,
             never = ask_leader => never,
         };
-        Ok(BarrierPosition { slot: state.applied, revision: revision.min(state.machine.revision()) })
+        Ok(ReadBarrierPosition { slot: state.applied, revision: revision.min(state.machine.revision()) })
     }
 }
 
 /// The slot and the revision at which a read barrier has passed. It deliberately omits the applied
 /// state, which would stay in memory for as long as the client's stream is stalled.
 #[derive(Clone, Copy)]
-pub(crate) struct BarrierPosition {
+pub(crate) struct ReadBarrierPosition {
     slot: Slot,
     revision: Revision,
 }
@@ -79,13 +79,17 @@ impl WatchGroup {
     pub(crate) async fn add(
         &mut self,
         context: &Context<'_>,
-        confirmed: BarrierPosition,
+        confirmed: ReadBarrierPosition,
         keys: KeyRange,
         start: Revision,
         wants_previous: bool,
     ) -> Result<AtRevision<u64>, Error> {
         let state = self.watches.node.applied_state(context.latest_deadline(), confirmed.slot).await?;
-        self.watches.auth.authorize_against(context, &Required::Read(keys.clone()), &state.machine.permissions())?;
+        self.watches.auth.authorize_with_permissions(
+            context,
+            &Required::Read(keys.clone()),
+            &state.machine.permissions(),
+        )?;
         self.watches.validate(&keys)?;
         let revision = confirmed.revision;
         let start = if start > 0 { start } else { revision + 1 };
@@ -147,13 +151,13 @@ impl WatchGroup {
 
     /// Polls all watches against the same state. Returns the non-empty batches and the errors, and
     /// the revision that can be reported as the progress of the whole stream, if there is one.
-    pub(crate) fn poll_all(&mut self) -> (Vec<PollResult>, Option<Revision>) {
+    pub(crate) fn poll_all(&mut self) -> (Vec<WatchPollResult>, Option<Revision>) {
         let resumed = self.watches.streams.prepare_all_polls(self.watchers.values_mut());
         let mut results = Vec::new();
         let mut events = 0;
         let mut progress = Vec::new();
         for ((number, watcher), poll) in self.watchers.iter_mut().zip(resumed) {
-            if events >= EVENTS_PER_POLL_ALL_MAX {
+            if events >= EVENTS_PER_GROUP_POLL_MAX {
                 self.notifier.notify(*number);
                 progress.push(None);
                 continue;

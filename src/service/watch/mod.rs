@@ -7,6 +7,6 @@ mod keys;
 mod streams;
 mod watches;
 
-pub(crate) use group::{BarrierPosition, PollResult, WatchGroup};
+pub(crate) use group::{ReadBarrierPosition, WatchGroup, WatchPollResult};
 pub(crate) use streams::{Events, Watcher};
 pub(crate) use watches::Watches;

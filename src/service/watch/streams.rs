@@ -13,7 +13,7 @@
 
 use crate::service::node::State;
 use crate::service::request::{Caller, Error, Unavailable};
-use crate::service::store::{KEYS_PER_PAGE, Paged, PinnedResource};
+use crate::service::store::{KEYS_PER_PAGE, MemoryHeldByResponse, Paged};
 use paxos_model::mvcc::dispatcher::{Dispatcher, Poll};
 use paxos_model::mvcc::{self, Batch, Cursor, Event, Revision};
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,8 +50,8 @@ impl Paged for Events {
         Some(std::mem::take(&mut self.batch.events))
     }
 
-    fn pinned_resource(&self) -> PinnedResource {
-        if self.state.is_some() { PinnedResource::State } else { PinnedResource::Nothing }
+    fn pinned_resource(&self) -> MemoryHeldByResponse {
+        if self.state.is_some() { MemoryHeldByResponse::State } else { MemoryHeldByResponse::Nothing }
     }
 }
 

@@ -1,7 +1,7 @@
 //! Starts watches on key ranges and long polls on single keys, and limits the number of connections
 //! that they hold open.
 
-use super::dispatcher::dispatch;
+use super::dispatcher::dispatch_states_to_watchers;
 use super::expiry;
 use super::keys::KeyWatches;
 use super::streams::{Notifier, RangeWatchers, Watcher};
@@ -40,7 +40,7 @@ pub(crate) struct Watches {
 
 impl Watches {
     /// Creates the registry of watches and long polls. It refuses all of them until
-    /// [`Watches::limit_connections`] gives it a connection limit.
+    /// [`Watches::limit_long_lived_requests`] gives it a connection limit.
     pub(crate) fn new(node: Arc<Node>, auth: Arc<Authorizer>, gate: Arc<LevelGate>, store: Arc<Store>) -> Watches {
         Watches {
             node,
@@ -57,7 +57,7 @@ impl Watches {
 
     /// Allows long-lived requests, such as watches, to use 3/4 of the connection `limit`. The limit
     /// applies jointly to `self` and to the clones that are made after this call.
-    pub(crate) fn limit_connections(&mut self, limit: ConnectionLimit) {
+    pub(crate) fn limit_long_lived_requests(&mut self, limit: ConnectionLimit) {
         self.connection_limit = limit;
         self.connections = Arc::new(ConnectionPermits::default());
     }
@@ -67,7 +67,7 @@ impl Watches {
     /// after a snapshot is installed.
     pub(crate) fn spawn_background_tasks(&self, tasks: &mut JoinSet<()>) {
         tasks.spawn(self.keys.clone().run(self.node.clone()));
-        tasks.spawn(dispatch(self.node.clone(), self.streams.clone()));
+        tasks.spawn(dispatch_states_to_watchers(self.node.clone(), self.streams.clone()));
         tasks.spawn(expiry::publish_expiring_revision(self.node.clone(), self.expiring.clone()));
     }
 
@@ -108,7 +108,7 @@ impl Watches {
                 _ = stop.wait_for(|stop| *stop) => return Err(Unavailable::Stopping.because("the node is shutting down; try another endpoint")),
             };
             let Ok(change) = changed else { break };
-            self.auth.authorize_against(context, &required, &change.permissions)?;
+            self.auth.authorize_with_permissions(context, &required, &change.permissions)?;
             found = change.found;
         }
         // Authorize again: even an unchanged record reveals information, and the user may have been

@@ -33,18 +33,18 @@ const OUT_OF_MEMORY_SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// The time between two compactions while writes wait for the space that the history occupies.
 const LOW_SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a follower with a full disk keeps proposing compactions before it pauses.
-const COMPACTION_ATTEMPT_DURATION: Duration = Duration::from_secs(5);
+const FULL_DISK_COMPACTION_PERIOD: Duration = Duration::from_secs(5);
 /// The time after which a follower with a full disk may propose compactions again. It may do so
 /// earlier if keys were deleted.
 const COMPACTION_RETRY_INTERVAL: Duration = Duration::from_secs(300);
 /// How long the policy waits before it compacts a nearly full store. In this time the store may
 /// free enough space by truncating its log or by finishing the last compaction.
-const NEARLY_FULL_GRACE_PERIOD: Duration = Duration::from_secs(1);
+const NEARLY_FULL_COMPACTION_DELAY: Duration = Duration::from_secs(1);
 /// After a client has compacted to a revision, the node waits this long before it may compact that
 /// revision too, to free the values that were deleted in it.
 const DELETED_VALUES_COMPACTION_DELAY: Duration = Duration::from_secs(5);
 /// The minimum size, in bytes, of the values deleted in one revision that justifies an extra
-/// compaction to free them. See [`Policy::compaction_for_deleted_values`].
+/// compaction to free them. See [`CompactionPolicy::compaction_for_deleted_values`].
 const DELETED_BYTES_TO_COMPACT_MIN: u64 = 16 << 20;
 
 /// Limits how often a follower with a full disk compacts. Otherwise it would keep the history of
@@ -72,7 +72,7 @@ impl CompactionThrottle {
             return true;
         }
         let attempt = self.0.get_or_insert(CompactionAttempt { current_keys_disk_bytes, began_at: now });
-        now < attempt.began_at + COMPACTION_ATTEMPT_DURATION
+        now < attempt.began_at + FULL_DISK_COMPACTION_PERIOD
     }
 }
 
@@ -91,7 +91,7 @@ type AppliedState = Arc<Executor<Mvcc>>;
 
 /// The compaction policy of one node, with the state that it keeps between two evaluations.
 #[derive(Default)]
-pub struct Policy {
+pub struct CompactionPolicy {
     /// This node's number, under which its memory quota is recorded in the log. If it is `None`,
     /// the node never compacts to free memory.
     number: Option<u64>,
@@ -115,17 +115,17 @@ pub struct Policy {
     check_deleted_at: Option<Instant>,
 }
 
-impl Policy {
+impl CompactionPolicy {
     /// Creates the compaction policy for the node with this `number`. `retention` says how much
     /// history the operator wants to keep, if that is configured.
-    pub fn new(number: Option<u64>, retention: Option<HistoryRetention>, store_bytes_max: u64) -> Policy {
+    pub fn new(number: Option<u64>, retention: Option<HistoryRetention>, store_bytes_max: u64) -> CompactionPolicy {
         let ages = if retention.is_some() { Retention::by_size_only() } else { Retention::default() };
-        Policy {
+        CompactionPolicy {
             number,
             store_bytes_max,
             auto_compaction: retention.map(AutoCompaction::new),
             ages,
-            ..Policy::default()
+            ..CompactionPolicy::default()
         }
     }
 
@@ -197,7 +197,7 @@ impl Policy {
             // fifth of the size limit free.
             self.nearly_full_since = usage.is_nearly_full().then(|| self.nearly_full_since.unwrap_or(now));
             self.nearly_full_since
-                .take_if(|since| now >= *since + NEARLY_FULL_GRACE_PERIOD || usage.used > usage.limit)?;
+                .take_if(|since| now >= *since + NEARLY_FULL_COMPACTION_DELAY || usage.used > usage.limit)?;
             (!store.needs_sweep())
                 .then(|| store.compaction_revision_for_bytes(usage.used - usage.limit / 5 * 4, last))?
         } else {
@@ -226,7 +226,7 @@ impl Policy {
 
 /// Periodically proposes the compactions and other maintenance commands that are due under
 /// `policy`. Runs until the task is aborted or the node stops.
-pub async fn run(node: &NodeHandle<Mvcc>, mut policy: Policy, limits: Limits) -> Option<()> {
+pub async fn run(node: &NodeHandle<Mvcc>, mut policy: CompactionPolicy, limits: Limits) -> Option<()> {
     wait_for_feature_level(node, LEVEL).await?;
     let begun = Instant::now();
     let mut serials = CounterSamples::default();

@@ -2,7 +2,7 @@
 
 use super::maintenance::submit;
 use crate::node::NodeHandle;
-use paxos_model::mvcc::{Label, LabelKind, Maintenance, Mvcc};
+use paxos_model::mvcc::{Label, Maintenance, MemberLabelKind, Mvcc};
 use paxos_model::replica::message::Act;
 use stateright::actor::Id;
 use std::time::Duration;
@@ -27,12 +27,12 @@ pub async fn run(node: NodeHandle<Mvcc>, number: u64, labels: Vec<Label>) {
                 .is_some_and(|settings| settings.latest().members.contains_key(&Id::from(label.node as usize)));
             // A node overwrites only its own labels, and never its peer URLs: the operator changes
             // those.
-            let is_own = label.node == number && label.kind != LabelKind::PeerUrls;
+            let is_own = label.node == number && label.kind != MemberLabelKind::PeerUrls;
             is_member && state.machine.label(label.node, label.kind).is_none_or(|text| is_own && *text != label.text)
         };
         let missing = Vec::from_iter(labels.iter().filter(is_missing).cloned());
         let supports_labels = state.machine.hard_request_limits().is_some();
-        let is_labelled = state.machine.label(number, LabelKind::Name).is_some();
+        let is_labelled = state.machine.label(number, MemberLabelKind::Name).is_some();
         drop(state);
         let is_done = is_labelled && missing.is_empty();
         if supports_labels && !missing.is_empty() {

@@ -62,7 +62,7 @@ impl<M: Hosted> OldStore<M> {
         let stored = stored.unwrap_or_default();
         let replica = Replica::<M>::new(Configuration::of_voters(initial_members), config.replica_options());
         let decided = replica.on_start(id, &Some(stored.clone()), &mut Out::new());
-        let voted = replica.state_after_votes(id, stored.clone());
+        let voted = replica.state_with_votes_applied(id, stored.clone());
         let facts = Survivor {
             source: Source::from_state(identity.store.0, &stored, retired_for(data)),
             ancestors: PredecessorFile::open(data).get().survivor_disk_ids(),

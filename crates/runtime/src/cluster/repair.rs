@@ -60,7 +60,7 @@ impl Repair {
         let cause = failure.message_mut().clone();
         let steps = setup.lost_disk_advice(true);
         let error = match failure {
-            Failure::Damaged(_) if setup.is_etcd() => {
+            Failure::Damaged(_) if setup.is_paxos_etcd() => {
                 format!("{cause}. The damaged store is left as it is. Replace the node: {LOST_VOTES_EXPLANATION}")
             }
             _ => failure.to_string(),
@@ -69,7 +69,9 @@ impl Repair {
             |note: &str| format!("{error}{note}. {steps}. If no other node has the data, restore a backup");
         let damage_in_disk_ids = match failure {
             Failure::Damaged(_) => None,
-            Failure::DamagedDiskIds(_) => identity_files::find_damage(|name| std::fs::read(data.join(name))),
+            Failure::DamagedDiskIds(_) => {
+                identity_files::find_identity_file_damage(|name| std::fs::read(data.join(name)))
+            }
             Failure::NeedsReplacement(_) => return Err(advise_replacement("")),
             Failure::OutOfMemory(_) | Failure::Other(_) => return Err(error),
         };

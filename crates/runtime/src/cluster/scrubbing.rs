@@ -67,7 +67,7 @@ fn run(scrub: &Scrub, health_samples: &HealthSamples, remedy: &str, passes: &met
     let mut wait = SCRUB_PAUSE_MIN;
     while pause(wait) {
         let begin = Instant::now();
-        let check_identity_files = || identity_files::find_damage(|name| scrub.read(name));
+        let check_identity_files = || identity_files::find_identity_file_damage(|name| scrub.read(name));
         // The files that record the identities of this node and its peers count as damaged only if
         // two reads in a row find damage.
         let ended = match check_identity_files().and_then(|_| check_identity_files()) {

@@ -128,7 +128,7 @@ pub fn connect_udp(book: &Arc<AddressBook>, sockets: impl Into<UdpSockets>) -> P
 /// old revisions, and forgets idempotency keys. The cleanup begins once the cluster has feature
 /// level 2.
 pub async fn maintain(node: NodeHandle<Mvcc>, timers: Timers, limits: Limits, store_bytes_max: u64) {
-    let policy = history::Policy::new(None, None, store_bytes_max);
+    let policy = history::CompactionPolicy::new(None, None, store_bytes_max);
     tokio::join!(leases::expire(&node, &timers), history::run(&node, policy, limits));
 }
 

@@ -33,10 +33,10 @@ const PEERS_FILE_REMEDY: &str = "This file records how many nodes the cluster ha
 const AWAITING_REPLACEMENT_DISK_ID: StoreId = StoreId(0);
 /// A special disk ID in `peers.json`. It means that this node accepts the peer whatever disk ID the
 /// peer presents ([`Holder::Any`]).
-const ANY_DISK_ID: StoreId = StoreId(u128::MAX);
+const WILDCARD_DISK_ID: StoreId = StoreId(u128::MAX);
 
 fn disk_id_in_peers_file(holder: Holder) -> StoreId {
-    holder.store().map_or(if holder == Holder::Any { ANY_DISK_ID } else { AWAITING_REPLACEMENT_DISK_ID }, StoreId)
+    holder.store().map_or(if holder == Holder::Any { WILDCARD_DISK_ID } else { AWAITING_REPLACEMENT_DISK_ID }, StoreId)
 }
 
 fn checksum(content: &impl Serialize) -> String {
@@ -107,7 +107,7 @@ pub(crate) fn binary_version() -> String {
 
 /// Checks `peers.json` and `identity.json`, and describes the first damage found. `read` returns
 /// the content of the file with the given name.
-pub(crate) fn find_damage(read: impl Fn(&str) -> io::Result<Vec<u8>>) -> Option<String> {
+pub(crate) fn find_identity_file_damage(read: impl Fn(&str) -> io::Result<Vec<u8>>) -> Option<String> {
     let check = |name: &str, parse: fn(&[u8]) -> Option<String>| {
         let why = match read(name) {
             Ok(bytes) => parse(&bytes)?,
@@ -205,7 +205,7 @@ impl IdentityFiles {
         for (node, store) in &self.peers.stores {
             let holder = match *store {
                 AWAITING_REPLACEMENT_DISK_ID => Holder::Expected,
-                ANY_DISK_ID => Holder::Any,
+                WILDCARD_DISK_ID => Holder::Any,
                 StoreId(store) => Holder::Met(store),
             };
             let pin = content.record.pins.entry(id(*node)).or_insert_with(|| Pin::new(holder));

@@ -10,7 +10,7 @@ use paxos_model::identity::succession::Predecessors;
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
-const FILE_NAME: &str = "predecessors.json";
+const PREDECESSORS_FILE: &str = "predecessors.json";
 
 /// The earlier clusters that this node's cluster has replaced, and the file that stores them.
 /// Without a directory, the list is kept only in memory.
@@ -25,10 +25,10 @@ impl PredecessorFile {
     /// list, because the list is needed only to shut out nodes that still run in a replaced
     /// cluster.
     pub fn open(directory: &Path) -> PredecessorFile {
-        let read = || io::Result::Ok(serde_json::from_slice(&std::fs::read(directory.join(FILE_NAME))?)?);
+        let read = || io::Result::Ok(serde_json::from_slice(&std::fs::read(directory.join(PREDECESSORS_FILE))?)?);
         let known = read().unwrap_or_else(|error| {
             if error.kind() != ErrorKind::NotFound {
-                tracing::warn!(%error, "{FILE_NAME} cannot be read, so this node cannot shut out nodes that still \
+                tracing::warn!(%error, "{PREDECESSORS_FILE} cannot be read, so this node cannot shut out nodes that still \
                     run in an earlier cluster that `node recover` has replaced");
             }
             Predecessors::default()
@@ -43,7 +43,7 @@ impl PredecessorFile {
 
     /// Writes `predecessors` to `predecessors.json` in `directory`, and syncs the file.
     pub fn write(directory: &Path, predecessors: &Predecessors) -> io::Result<()> {
-        let mut file = NewFile::in_data_directory(&directory.join(FILE_NAME))?;
+        let mut file = NewFile::in_data_directory(&directory.join(PREDECESSORS_FILE))?;
         file.write_all(&serde_json::to_vec(predecessors)?)?;
         file.finish(true)
     }
@@ -55,7 +55,7 @@ impl PredecessorFile {
         if known.adopt(advertised)
             && let Some(Err(error)) = self.directory.as_ref().map(|directory| Self::write(directory, &known))
         {
-            tracing::warn!(%error, "{FILE_NAME} cannot be written, so the updated list of clusters that this cluster \
+            tracing::warn!(%error, "{PREDECESSORS_FILE} cannot be written, so the updated list of clusters that this cluster \
                 has replaced is kept only in memory");
         }
     }

@@ -191,7 +191,7 @@ fn refusal_advice(setup: &NodeSetup, peer: u64, reason: RefusalReason) -> String
             "node {peer} has another disk than before, or a copy of its disk, so this node refuses its connections. \
              Start node {peer} on its original disk. If that disk is lost, call `Handle::replace`"
         ),
-        RefusalReason::Unexpected if setup.is_etcd() => format!(
+        RefusalReason::Unexpected if setup.is_paxos_etcd() => format!(
             "node {peer} has another store than before (the disk ID of its data directory has changed), and this \
              node refuses it. Start node {peer} on its original disk. If that disk is lost, `kv doctor` prints the \
              commands that replace the member"

@@ -177,7 +177,7 @@ impl AddressBook {
     }
 
     /// Waits until this node would refuse `peer`, which it admitted earlier.
-    pub(crate) async fn until_refused(&self, peer: &Handshake, pins: &Pins) -> Refused {
+    pub(crate) async fn wait_until_chain_rejected(&self, peer: &Handshake, pins: &Pins) -> Refused {
         let mut changes = pins.admission.subscribe();
         let greeting = peer.greeting();
         loop {

@@ -177,7 +177,7 @@ pub trait Hosted: StateMachine {
     /// Whether applying `command` takes only microseconds, whatever the state is. Such a command
     /// blocks no thread for long, so any thread may apply it.
     #[doc(hidden)]
-    fn is_quick(_command: &Self::Command) -> bool {
+    fn is_quick_to_apply(_command: &Self::Command) -> bool {
         false
     }
 
@@ -185,7 +185,7 @@ pub trait Hosted: StateMachine {
     /// leader on that follower's behalf. This is safe only if applying the command twice is
     /// harmless, as it is for a lease renewal.
     #[doc(hidden)]
-    fn is_delegable(_command: &Self::Command) -> bool {
+    fn is_safe_to_submit_twice(_command: &Self::Command) -> bool {
         false
     }
 
@@ -228,7 +228,7 @@ pub trait Hosted: StateMachine {
     /// Deduplicates memory while a snapshot is being received. If this state already contains data
     /// equal to the received snapshot `item`, makes `item` share the existing allocation.
     #[doc(hidden)]
-    fn share_memory(&self, _item: &mut Self::Item) {}
+    fn deduplicate_snapshot_item(&self, _item: &mut Self::Item) {}
 
     /// Whether a client may submit `command`. Commands forwarded by peers are checked too.
     fn is_allowed(command: &Self::Command) -> bool {

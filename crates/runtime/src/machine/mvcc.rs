@@ -56,7 +56,7 @@ impl Hosted for Mvcc {
     }
 
     fn member_name(&self, node: u64) -> Option<&str> {
-        self.label(node, paxos_model::mvcc::LabelKind::Name).map(|name| &**name)
+        self.label(node, paxos_model::mvcc::MemberLabelKind::Name).map(|name| &**name)
     }
 
     fn is_urgent(command: &Command) -> bool {
@@ -68,7 +68,7 @@ impl Hosted for Mvcc {
 
     const HAS_QUICK_QUERIES: bool = true;
 
-    fn is_quick(command: &Command) -> bool {
+    fn is_quick_to_apply(command: &Command) -> bool {
         use paxos_model::mvcc::{
             Operation::{Delete, Put, Range},
             Request,
@@ -89,8 +89,8 @@ impl Hosted for Mvcc {
         has_few_keys && Mvcc::size(command) <= 16 << 10
     }
 
-    fn is_delegable(command: &Command) -> bool {
-        paxos_model::mvcc::delegation::is_delegable(command)
+    fn is_safe_to_submit_twice(command: &Command) -> bool {
+        paxos_model::mvcc::delegation::is_safe_to_submit_twice(command)
     }
 
     fn count_operations(command: &Command, reply: Option<&Self::Reply>, counts: &super::OperationCounts) {
@@ -115,7 +115,7 @@ impl Hosted for Mvcc {
         Mvcc::has_memory_to_become_voter(state, usize::from(learner) as u64)
     }
 
-    fn share_memory(&self, item: &mut Item) {
+    fn deduplicate_snapshot_item(&self, item: &mut Item) {
         if let Item::Table(TableItem::Record(record)) = item
             && let own = self.get(&record.key)
             && own == **record

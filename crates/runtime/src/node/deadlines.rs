@@ -4,7 +4,7 @@
 use crate::TIMEOUT_MS_MAX;
 use crate::node::health_samples::HealthSamples;
 use crate::node::{Timeouts, Waiter};
-use crate::options::{Options, REQUEST_TIMEOUT_MS};
+use crate::options::{DEFAULT_REQUEST_TIMEOUT_MS, Options};
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -80,7 +80,8 @@ impl DefaultTimeout {
     pub fn from_options(config: &Options) -> DefaultTimeout {
         let configured = Duration::from_millis(config.request_timeout_ms.into());
         // etcd has no flag for this timeout, so the operator of `paxos-etcd` cannot have set it.
-        let is_set_by_operator = config.request_timeout_ms != REQUEST_TIMEOUT_MS && !config.serving.is_like_etcd;
+        let is_set_by_operator =
+            config.request_timeout_ms != DEFAULT_REQUEST_TIMEOUT_MS && !config.serving.is_like_etcd;
         if is_set_by_operator { DefaultTimeout::Fixed(configured) } else { DefaultTimeout::AtLeast(configured) }
     }
 
@@ -108,7 +109,7 @@ impl DefaultTimeout {
             DefaultTimeout::Fixed(time) => time,
             DefaultTimeout::AtLeast(floor) => {
                 let longer_election = election.saturating_sub(Timeouts::default().election);
-                (floor.max(ms(REQUEST_TIMEOUT_MS) + longer_election) + work).min(ms(TIMEOUT_MS_MAX))
+                (floor.max(ms(DEFAULT_REQUEST_TIMEOUT_MS) + longer_election) + work).min(ms(TIMEOUT_MS_MAX))
             }
         }
     }

@@ -154,7 +154,7 @@ impl<M: Hosted> EventLoop<M> {
             self.driver.run_timers(now());
             self.submit_disk_job();
             if let Some(slot) = self.publish_status() {
-                return Err(Failure::NeedsReplacement(differing_state::failure_message(slot)));
+                return Err(Failure::NeedsReplacement(differing_state::state_differs_message(slot)));
             }
             self.log_leader_and_peer_changes();
             if self.prepare_to_sleep() {
@@ -283,7 +283,7 @@ impl<M: Hosted> EventLoop<M> {
         if let Message::Part { pieces, .. } = &mut envelope.0 {
             for (_, piece) in pieces {
                 if let SnapshotItem::Item(item) = piece {
-                    self.driver.applied().machine.share_memory(item);
+                    self.driver.applied().machine.deduplicate_snapshot_item(item);
                 }
             }
         }
@@ -344,7 +344,7 @@ impl<M: Hosted> EventLoop<M> {
     /// Commits the replica's unsaved state and sends the messages that waited for it. Call this
     /// when the node stops.
     fn commit_before_stop(&mut self) -> Result<(), Failure> {
-        let stop_timeout = STOP_TIMEOUT_MIN.max(self.driver.hang_timeout());
+        let stop_timeout = STOP_TIMEOUT_MIN.max(self.driver.disk_hang_timeout());
         let end = now() + stop_timeout;
         self.router.keepalive.begin_iteration(0);
         self.driver.save_decisions_before_stop(now());

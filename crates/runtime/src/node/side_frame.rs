@@ -98,7 +98,7 @@ fn decode_delegation<M: Hosted>(payload: &[u8]) -> Option<Delegation<M::Command,
     let mut deserializer = postcard::Deserializer::from_bytes(payload);
     let delegation: Delegation<M::Command, M::Reply> = encoding::deserialize(&mut deserializer, bounds).ok()?;
     let is_allowed = match &delegation {
-        Delegation::Request { command, .. } => M::is_delegable(command) && M::is_allowed(command),
+        Delegation::Request { command, .. } => M::is_safe_to_submit_twice(command) && M::is_allowed(command),
         Delegation::Outcome { .. } => true,
     };
     is_allowed.then_some(delegation)
@@ -116,7 +116,7 @@ mod tests {
     use std::time::Duration;
 
     fn probe() -> SideFrame<Mvcc> {
-        let micros = |count| Micros::saturating(Duration::from_micros(count));
+        let micros = |count| Micros::from_duration_saturating(Duration::from_micros(count));
         SideFrame::Probe(Probe {
             stamp: 300,
             echo: 2,

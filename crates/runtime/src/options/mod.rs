@@ -54,7 +54,7 @@ const SNAPSHOT_SLOTS_PER_STORE_MIB: u64 = 1024;
 pub const WATCH_PROGRESS: Duration = Duration::from_secs(1);
 /// The timeout, in milliseconds, of a client's request, unless the configuration or the request
 /// sets another.
-pub(crate) const REQUEST_TIMEOUT_MS: u32 = 5000;
+pub(crate) const DEFAULT_REQUEST_TIMEOUT_MS: u32 = 5000;
 /// The longest cluster name, in bytes. A longer one would not fit in a datagram.
 #[doc(hidden)]
 pub const CLUSTER_NAME_MAX: usize = paxos_model::identity::lineage::CLUSTER_NAME_MAX;
@@ -92,7 +92,7 @@ macro_rules! options {
 
         impl Options {
             /// Checks the value of each option.
-            pub(crate) fn check_options(&self) -> Result<(), ConfigError> {
+            pub(crate) fn validate_option_values(&self) -> Result<(), ConfigError> {
                 $($(
                     let check: fn(&Options) -> Result<(), String> = $check;
                     check(self).map_err(|why| ConfigError(format!("{}: {why}", stringify!($name))))?;
@@ -106,7 +106,7 @@ macro_rules! options {
 options! {
     /// The cluster's name. Nodes of different clusters refuse each other's messages.
     cluster: String = "paxos".into(),
-        check |config| require(
+        check |config| require_or_explain(
             (1..=CLUSTER_NAME_MAX).contains(&config.cluster.len()),
             &format!("be 1 to {CLUSTER_NAME_MAX} bytes long"),
         );
@@ -136,8 +136,8 @@ options! {
         [to_millis(replica_defaults().election.start), to_millis(replica_defaults().election.end)],
         check |config| {
             let [shortest, longest] = config.election_timeout_ms;
-            require(shortest < longest, "have a first number that is less than the second")?;
-            require(shortest / 2 >= config.resend_ms, "have a first number that is at least twice resend_ms")
+            require_or_explain(shortest < longest, "have a first number that is less than the second")?;
+            require_or_explain(shortest / 2 >= config.resend_ms, "have a first number that is at least twice resend_ms")
         };
 
     /// The time between two heartbeats of a leader. Messages without an answer are sent again at
@@ -168,7 +168,7 @@ options! {
             require_between(1..=1 << 20, config.snapshot_every)?;
             let most = config.snapshot_every_max();
             let what = format!("be at most {most} with a store_max_mib of {}", config.store_max_mib);
-            require(config.snapshot_every <= most, &what)
+            require_or_explain(config.snapshot_every <= most, &what)
         };
 
     /// How many of the log entries that a snapshot covers are still kept. A peer that lags by no
@@ -184,7 +184,7 @@ options! {
     /// value, the node extends the timeout when links or disks are slow. Any other value is used as
     /// it is.
     #[serde(deserialize_with = "json::milliseconds")]
-    request_timeout_ms: u32 = REQUEST_TIMEOUT_MS,
+    request_timeout_ms: u32 = DEFAULT_REQUEST_TIMEOUT_MS,
         check |config| require_between(1..=TIMEOUT_MS_MAX, config.request_timeout_ms);
 
     /// The maximum number of client connections that a node keeps open. At this limit, a new
@@ -263,16 +263,16 @@ fn to_millis(time: Duration) -> u64 {
 
 /// Returns an error unless `is_valid` is true. The error text is "must " followed by `what`, as in
 /// "must be at least 1".
-fn require(is_valid: bool, what: &str) -> Result<(), String> {
+fn require_or_explain(is_valid: bool, what: &str) -> Result<(), String> {
     if is_valid { Ok(()) } else { Err(format!("must {what}")) }
 }
 
 fn require_between<T: PartialOrd + Display>(range: RangeInclusive<T>, value: T) -> Result<(), String> {
-    require(range.contains(&value), &format!("be between {} and {}", range.start(), range.end()))
+    require_or_explain(range.contains(&value), &format!("be between {} and {}", range.start(), range.end()))
 }
 
 fn require_at_least<T: PartialOrd + Display>(least: T, value: T) -> Result<(), String> {
-    require(value >= least, &format!("be at least {least}"))
+    require_or_explain(value >= least, &format!("be at least {least}"))
 }
 
 /// What is wrong with a configuration.
@@ -377,7 +377,7 @@ impl Options {
                  limit makes the configuration invalid: {why}"
             )
         };
-        self.check_options().map_err(too_little)?;
+        self.validate_option_values().map_err(too_little)?;
         tracing::warn!(
             store_max_mib = mib,
             "store_max_mib is lowered: {limit} of this process is limited, and the configured store would not fit"
@@ -449,7 +449,7 @@ impl Options {
 
     /// Checks all options.
     pub fn validate(&self) -> Result<(), ConfigError> {
-        self.check_options()?;
+        self.validate_option_values()?;
         node::check_nodes(self)?;
         // Also check the replica's options, which are derived from these options.
         self.replica_options().validate().or_else(error)

@@ -30,7 +30,7 @@ pub use system::memory::{disable_huge_pages, trim_c_heap};
 pub(crate) use system::process::process_statistics;
 pub use system::process::{adopt_orphans, boot_id, children, kill_with_parent};
 pub(crate) use system::sockets::set_stall_timeout;
-pub use system::sockets::{limit_unsent_bytes, remote_host_silence, unix_address};
+pub use system::sockets::{limit_unsent_bytes, time_since_remote_host_heard, unix_address};
 
 /// The memory of this process, in bytes.
 pub(crate) struct ProcessMemory {

@@ -59,7 +59,7 @@ impl<M: Hosted> DiskStore<M> {
         let open = || Storage::open(&mut files, store, limits).map_err(|fault| OpenError::from_fault(path, fault));
         let storage = retry_without_reserve(path, open)?;
         files.lmdb.budget.create_reserve_file();
-        files.lmdb.measure_disk();
+        files.lmdb.refresh_free_disk_space();
         Ok(DiskStore { storage, files, last_committed: None })
     }
 
@@ -265,8 +265,8 @@ impl<M: Hosted> DiskStore<M> {
         self.files.lmdb.env()
     }
 
-    pub(super) fn reopen_descriptors(&mut self) {
-        self.files.lmdb.reopen_descriptors();
+    pub(super) fn renew_file_descriptors(&mut self) {
+        self.files.lmdb.renew_file_descriptors();
     }
 
     /// Overrides whether the store treats disk space as low.

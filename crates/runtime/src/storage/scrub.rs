@@ -12,7 +12,7 @@ use super::lmdb::direct_file::DirectFile;
 use super::lmdb::file_names;
 use super::lmdb::layout::{CheckResult, FileReader};
 use super::lmdb::open_check::{verify_commit_headers, verify_file};
-use super::lmdb::schema::{self, JOURNAL_KEY, record_tail_table_of};
+use super::lmdb::schema::{self, JOURNAL_START_KEY, record_tail_table_name};
 use super::lmdb::split_table::may_be_split_record_head;
 use super::lmdb::transaction::WriterLock;
 use super::lmdb::verify::{verify_free_lists, visit_records_from_key};
@@ -133,7 +133,10 @@ impl Scrub {
         let file = self.open(file_names::FILE, pause)?;
         let (identity, start) = self.read_and_confirm_damage(|| {
             let (identity, newest) = verify_commit_headers(&self.path, &file).map_err(describe_open_error)?;
-            Ok((identity, schema::journal_start(newest.meta.get(JOURNAL_KEY).map(Vec::as_slice), newest.transaction)?))
+            Ok((
+                identity,
+                schema::journal_start(newest.meta.get(JOURNAL_START_KEY).map(Vec::as_slice), newest.transaction)?,
+            ))
         })?;
         let sectors = journal::sector_codec_of(identity.store);
         let format = journal::journal_format_for(identity.format);
@@ -158,7 +161,7 @@ impl Scrub {
         for table in
             schema::table_names(identity.format).into_iter().filter(|table| !schema::is_record_tail_table(table))
         {
-            let rests = record_tail_table_of(table, identity.format);
+            let rests = record_tail_table_name(table, identity.format);
             let mut next = Some(Vec::new());
             while let Some(from) = next {
                 next = self.read_and_confirm_damage(|| verify_next_record_batch(&file, table, rests, &from))?;
@@ -240,7 +243,7 @@ impl Scrub {
             let first = at / journal::SECTOR_BYTES;
             // Reads this chunk. Returns the first error, if any, with the bytes of the damaged
             // sector.
-            let mut find_damage = || {
+            let mut find_identity_file_damage = || {
                 if let Err(error) = file.read_bytes(bytes, at as u64) {
                     return Some((
                         format!("the journal file cannot be read, starting at sector {first}: {error}"),
@@ -252,10 +255,10 @@ impl Scrub {
                     .find(|(at, sector)| !is_valid_sector(*at, sector))?;
                 Some((format!("the checksum of sector {at} does not match"), sector.to_vec()))
             };
-            let found = find_damage();
-            if let Some((why, _)) =
-                found.filter(|found| pause(DAMAGED_SECTOR_REREAD_DELAY) && find_damage().as_ref() == Some(found))
-            {
+            let found = find_identity_file_damage();
+            if let Some((why, _)) = found.filter(|found| {
+                pause(DAMAGED_SECTOR_REREAD_DELAY) && find_identity_file_damage().as_ref() == Some(found)
+            }) {
                 return Err(ScrubError::Damaged(format!("{}: {why}", journal::FILE)));
             }
             file.throttle()?;

@@ -65,7 +65,7 @@ impl LineQueue {
     ) -> io::Result<LineQueue> {
         let shared = Arc::new(SharedQueue { state: Mutex::default(), changed: Condvar::new(), coloured });
         let queue = LineQueue(shared.clone());
-        thread::Builder::new().name("output".into()).spawn(move || shared.write_to(output, &report_dropped))?;
+        thread::Builder::new().name("output".into()).spawn(move || shared.run_writer_loop(output, &report_dropped))?;
         Ok(queue)
     }
 
@@ -117,9 +117,9 @@ impl SharedQueue {
         let full = state.dropped > 0 || state.lines.len().saturating_add(line.len()) > bytes_max;
         if full && bytes_max != usize::MAX {
             state.dropped += 1;
-            count_dropped();
+            count_dropped_log_line();
         } else {
-            escape(line, unescaped, &mut state.lines);
+            escape_control_characters(line, unescaped, &mut state.lines);
             state.lines.push(b'\n');
         }
         // A busy writer thread needs no wakeup: it checks the queue again after each batch.
@@ -142,7 +142,7 @@ impl SharedQueue {
     }
 
     /// Runs the writer thread: writes queued lines to `output` until the process exits.
-    fn write_to(&self, mut output: impl Write, report_dropped: &dyn Fn(u64)) {
+    fn run_writer_loop(&self, mut output: impl Write, report_dropped: &dyn Fn(u64)) {
         IS_WRITER_THREAD.set(true);
         // The number of lines lost since the last successful write. Keep trying after a failure,
         // because a closed output may get a new reader later.
@@ -159,7 +159,7 @@ impl SharedQueue {
             for line in lines.split_inclusive(|byte| *byte == b'\n') {
                 if output.write_all(line).is_err() {
                     failed_writes += 1;
-                    count_dropped();
+                    count_dropped_log_line();
                 } else if failed_writes > 0 {
                     report_dropped(std::mem::take(&mut failed_writes));
                 }
@@ -168,7 +168,7 @@ impl SharedQueue {
     }
 }
 
-fn count_dropped() {
+fn count_dropped_log_line() {
     metrics::counter!("paxos_log_lines_dropped_total").increment(1);
 }
 
@@ -180,7 +180,7 @@ fn needs_escaping(character: char) -> bool {
 
 /// Appends `line` to `into`, and escapes all control characters except `unescaped`. Uses JSON
 /// escapes, so that a line of JSON stays valid.
-fn escape(line: &str, unescaped: Option<char>, into: &mut Vec<u8>) {
+fn escape_control_characters(line: &str, unescaped: Option<char>, into: &mut Vec<u8>) {
     let mut rest = line;
     while let Some(at) = rest.find(|character: char| needs_escaping(character) && Some(character) != unescaped) {
         let (before, after) = rest.split_at(at);
@@ -290,7 +290,7 @@ mod tests {
     fn control_characters_in_user_input_are_escaped() {
         let escaped = |line: &str, unescaped| {
             let mut into = Vec::new();
-            escape(line, unescaped, &mut into);
+            escape_control_characters(line, unescaped, &mut into);
             String::from_utf8(into).expect("text")
         };
         assert_eq!(

@@ -38,7 +38,7 @@ impl ClientCertificate {
         async move {
             let Some(presented_chain) = presented_chain else { return std::future::pending().await };
             presented_chain
-                .until_refused(|credentials, chain| {
+                .wait_until_chain_rejected(|credentials, chain| {
                     credentials.check_peer(chain).or_else(|_| credentials.check_user(chain))
                 })
                 .await

@@ -63,7 +63,10 @@ impl PresentedChain {
 
     /// Waits until `check` rejects the chain, and returns the error. A reload of the node's TLS
     /// files triggers a new check immediately.
-    pub(crate) async fn until_refused(&self, check: impl Fn(&Credentials, &Chain) -> Result<(), String>) -> String {
+    pub(crate) async fn wait_until_chain_rejected(
+        &self,
+        check: impl Fn(&Credentials, &Chain) -> Result<(), String>,
+    ) -> String {
         let mut reloads = self.tls.credentials.subscribe();
         loop {
             if let Err(why) = self.check(&check) {

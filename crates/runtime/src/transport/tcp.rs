@@ -123,7 +123,9 @@ async fn run_peer_sender(
                     .map_or_else(Vec::new, |tls| tls.accepted_peer_certificate_names(node, host.as_deref()));
                 let distrusted = async {
                     match &presented {
-                        Some(presented) => presented.until_refused(|now, chain| now.check_server(chain, &names)).await,
+                        Some(presented) => {
+                            presented.wait_until_chain_rejected(|now, chain| now.check_server(chain, &names)).await
+                        }
                         None => std::future::pending().await,
                     }
                 };
@@ -135,7 +137,7 @@ async fn run_peer_sender(
                 let ended = tokio::select! {
                     biased;
                     why = distrusted => Err(io::Error::other(format!("the peer's certificate is no longer accepted: {why}"))),
-                    refused = book.until_refused(&peer, &pins) => {
+                    refused = book.wait_until_chain_rejected(&peer, &pins) => {
                         Err(io::Error::other(book.explain(&refused, &peer.hello, &pins)))
                     }
                     ended = write_queued_messages(stream, seal, &mut queue, peer.reads_delegations) => ended,
@@ -414,7 +416,7 @@ async fn receive<M: Hosted>(
             Err(refused) => refused,
             Ok(fault) => return Some(fault),
         },
-        refused = book.until_refused(&peer, &pins) => refused,
+        refused = book.wait_until_chain_rejected(&peer, &pins) => refused,
     };
     Some((refused.rejection(&peer.hello).name(), book.explain(&refused, &peer.hello, &pins)))
 }

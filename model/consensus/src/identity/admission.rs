@@ -290,14 +290,14 @@ impl Pin {
     /// Whether `peer` runs on an old copy of its disk: it has the recorded disk ID, but does not
     /// remember the last start (run) that this node has seen for that disk.
     pub(super) fn is_peer_on_copied_disk(&self, peer: &Greeting) -> bool {
-        self.evidence_from_same_disk(peer).is_some_and(|evidence| !evidence.runs.is_continuation_of(&self.runs))
+        self.evidence_from_same_disk(peer).is_some_and(|evidence| !evidence.runs.can_continue_history(&self.runs))
     }
 
     /// Fails unless `peer` has the recorded disk, and not a copy of it.
     fn check_peer_disk(&self, peer: &Greeting, contact: Contact, view: &View) -> Result<(), Refusal> {
         if let Some(evidence) = self.evidence_from_same_disk(peer) {
             if self.is_peer_on_copied_disk(peer) {
-                let is_ancestor = evidence.runs.latest().is_some() && self.runs.is_continuation_of(&evidence.runs);
+                let is_ancestor = evidence.runs.latest().is_some() && self.runs.can_continue_history(&evidence.runs);
                 return Err(if is_ancestor { Refusal::Displaced } else { Refusal::Copy });
             }
             if contact.rival_answers {

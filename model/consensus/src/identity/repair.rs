@@ -130,7 +130,7 @@ impl Identity {
         let runs = &peer.testimony.as_ref()?.runs;
         let pin = self.record.pins.get(&peer.node)?;
         let registered = view.registered_disk_id(peer.node)?;
-        let is_member = registered == peer.store && runs.is_continuation_of(&pin.runs);
+        let is_member = registered == peer.store && runs.can_continue_history(&pin.runs);
         // The log may register a replacement disk that was never created, because the peer
         // restarted in the middle of an earlier repair.
         let is_left_over = registered == replacement_disk_id(runs, registered as u64)

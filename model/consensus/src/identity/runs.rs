@@ -34,7 +34,7 @@ impl Runs {
     ///
     /// A history is a continuation if it includes the latest start of `earlier`. It is also assumed
     /// to be one if it has so many later starts that it no longer remembers that start.
-    pub(super) fn is_continuation_of(&self, earlier: &Runs) -> bool {
+    pub(super) fn can_continue_history(&self, earlier: &Runs) -> bool {
         let is_forgotten = earlier.count.saturating_add(RECENT_RUNS_MAX as u64) <= self.count;
         is_forgotten || earlier.latest().is_none_or(|run| self.recent.contains(&run))
     }

@@ -35,7 +35,7 @@ pub(crate) type EntryVisitor<'a> = dyn FnMut(&[u8], &[u8], u64) -> Result<(), St
 
 /// The location of a tree's root page.
 #[derive(Clone, Copy)]
-enum Root {
+enum TreeRootLocation {
     Page(u64),
     /// The bucket's only page is stored inside its parent, at this offset in the file.
     Inline {
@@ -48,7 +48,7 @@ pub(crate) struct Reader<S> {
     source: S,
     page_bytes: u64,
     pages: u64,
-    buckets: BTreeMap<Vec<u8>, Root>,
+    buckets: BTreeMap<Vec<u8>, TreeRootLocation>,
 }
 
 /// The state of one traversal of a tree.
@@ -65,7 +65,7 @@ fn damage_error(why: &str) -> String {
 }
 
 /// Returns `length` bytes at offset `at` of `bytes`, or an error if they are out of bounds.
-fn slice_at(bytes: &[u8], at: usize, length: usize) -> Result<&[u8], String> {
+fn checked_subslice(bytes: &[u8], at: usize, length: usize) -> Result<&[u8], String> {
     bytes
         .get(at..)
         .and_then(|rest| rest.get(..length))
@@ -73,8 +73,8 @@ fn slice_at(bytes: &[u8], at: usize, length: usize) -> Result<&[u8], String> {
 }
 
 /// Reads a little-endian number of `length` bytes at offset `at`.
-fn read_number(bytes: &[u8], at: usize, length: usize) -> Result<u64, String> {
-    Ok(slice_at(bytes, at, length)?.iter().rev().fold(0, |number, byte| number << 8 | u64::from(*byte)))
+fn read_little_endian_number(bytes: &[u8], at: usize, length: usize) -> Result<u64, String> {
+    Ok(checked_subslice(bytes, at, length)?.iter().rev().fold(0, |number, byte| number << 8 | u64::from(*byte)))
 }
 
 impl<S: ReadAt> Reader<S> {
@@ -82,13 +82,17 @@ impl<S: ReadAt> Reader<S> {
     pub(crate) fn open(source: S, length: u64) -> Result<Self, String> {
         let mut reader = Reader { source, page_bytes: 0, pages: 0, buckets: BTreeMap::new() };
         let first = reader.read_meta_page(0)?;
-        reader.page_bytes = read_number(&first, 24, 4)?;
+        reader.page_bytes = read_little_endian_number(&first, 24, 4)?;
         if !reader.page_bytes.is_power_of_two() || reader.page_bytes < 512 {
             return Err(damage_error("the page size in the bbolt file's header is invalid"));
         }
         let second = reader.read_meta_page(reader.page_bytes)?;
-        let newest = if read_number(&first, 64, 8)? > read_number(&second, 64, 8)? { first } else { second };
-        reader.pages = read_number(&newest, 56, 8)?;
+        let newest = if read_little_endian_number(&first, 64, 8)? > read_little_endian_number(&second, 64, 8)? {
+            first
+        } else {
+            second
+        };
+        reader.pages = read_little_endian_number(&newest, 56, 8)?;
         if reader.pages > length / reader.page_bytes {
             return Err(format!(
                 "is truncated: the file has only {} of the {} pages that its header declares",
@@ -97,26 +101,32 @@ impl<S: ReadAt> Reader<S> {
             ));
         }
         let mut buckets = BTreeMap::new();
-        reader.walk_tree(Root::Page(read_number(&newest, 32, 8)?), &mut |name, value, at| {
-            let root = match read_number(slice_at(value, 0, HEADER_BYTES)?, 0, 8)? {
-                0 => Root::Inline { offset: at + HEADER_BYTES as u64, length: value.len() - HEADER_BYTES },
-                page => Root::Page(page),
-            };
-            buckets.insert(name.to_vec(), root);
-            if buckets.len() > BUCKETS_MAX {
-                Err(damage_error("the bbolt file has more buckets than etcd creates"))
-            } else {
-                Ok(())
-            }
-        })?;
+        reader.walk_tree(
+            TreeRootLocation::Page(read_little_endian_number(&newest, 32, 8)?),
+            &mut |name, value, at| {
+                let root = match read_little_endian_number(checked_subslice(value, 0, HEADER_BYTES)?, 0, 8)? {
+                    0 => TreeRootLocation::Inline {
+                        offset: at + HEADER_BYTES as u64,
+                        length: value.len() - HEADER_BYTES,
+                    },
+                    page => TreeRootLocation::Page(page),
+                };
+                buckets.insert(name.to_vec(), root);
+                if buckets.len() > BUCKETS_MAX {
+                    Err(damage_error("the bbolt file has more buckets than etcd creates"))
+                } else {
+                    Ok(())
+                }
+            },
+        )?;
         Ok(Reader { buckets, ..reader })
     }
 
     fn read_meta_page(&self, at: u64) -> Result<Vec<u8>, String> {
         let page = self.read_bytes(at, META_PAGE_BYTES_BEFORE_CHECKSUM + 8)?;
-        let is_intact =
-            page[16..20] == MAGIC && read_number(&page, META_PAGE_BYTES_BEFORE_CHECKSUM, 8)? == checksum(&page);
-        if is_intact && read_number(&page, 20, 4)? == FILE_FORMAT_VERSION {
+        let is_intact = page[16..20] == MAGIC
+            && read_little_endian_number(&page, META_PAGE_BYTES_BEFORE_CHECKSUM, 8)? == checksum(&page);
+        if is_intact && read_little_endian_number(&page, 20, 4)? == FILE_FORMAT_VERSION {
             Ok(page)
         } else {
             Err(damage_error("a meta page is invalid (wrong magic number, checksum or bbolt format version)"))
@@ -143,7 +153,7 @@ impl<S: ReadAt> Reader<S> {
         self.buckets.get(bucket.as_bytes()).map_or(Ok(()), |root| self.walk_tree(*root, visit))
     }
 
-    fn walk_tree(&self, root: Root, visit: &mut EntryVisitor<'_>) -> Result<(), String> {
+    fn walk_tree(&self, root: TreeRootLocation, visit: &mut EntryVisitor<'_>) -> Result<(), String> {
         self.walk_subtree(root, 0, &mut TreeWalk { pages_left: self.pages, last_key: None, visit })
     }
 
@@ -153,37 +163,41 @@ impl<S: ReadAt> Reader<S> {
             return Err(damage_error("a B+tree in the bbolt file refers to a page that does not exist"));
         }
         let header = self.read_bytes(page * self.page_bytes, HEADER_BYTES)?;
-        let count = 1 + read_number(&header, 12, 4)?;
+        let count = 1 + read_little_endian_number(&header, 12, 4)?;
         let fits = count <= (self.pages - page).min(walk.pages_left).min(TREE_NODE_BYTES_MAX / self.page_bytes);
-        if read_number(&header, 0, 8)? != page || !fits {
+        if read_little_endian_number(&header, 0, 8)? != page || !fits {
             return Err(damage_error(&format!("the header of page {page} has a wrong page number or length")));
         }
         walk.pages_left -= count;
         Ok((page * self.page_bytes, self.read_bytes(page * self.page_bytes, (count * self.page_bytes) as usize)?))
     }
 
-    fn walk_subtree(&self, root: Root, depth: usize, walk: &mut TreeWalk<'_, '_>) -> Result<(), String> {
+    fn walk_subtree(&self, root: TreeRootLocation, depth: usize, walk: &mut TreeWalk<'_, '_>) -> Result<(), String> {
         let (start, page) = match root {
-            Root::Page(page) => self.read_page(page, walk)?,
-            Root::Inline { offset: at, length } => (at, self.read_bytes(at, length)?),
+            TreeRootLocation::Page(page) => self.read_page(page, walk)?,
+            TreeRootLocation::Inline { offset: at, length } => (at, self.read_bytes(at, length)?),
         };
-        let kind = read_number(&page, 8, 2)? as u16;
-        let count = read_number(&page, 10, 2)? as usize;
+        let kind = read_little_endian_number(&page, 8, 2)? as u16;
+        let count = read_little_endian_number(&page, 10, 2)? as usize;
         let elements = (1..=count).map(|index| index * HEADER_BYTES);
         if kind == BRANCH_PAGE && count > 0 && depth < TREE_DEPTH_MAX {
-            let children = elements.map(|at| read_number(&page, at + 8, 8)).collect::<Result<Vec<_>, _>>()?;
+            let children =
+                elements.map(|at| read_little_endian_number(&page, at + 8, 8)).collect::<Result<Vec<_>, _>>()?;
             drop(page);
-            return children.into_iter().try_for_each(|child| self.walk_subtree(Root::Page(child), depth + 1, walk));
+            return children
+                .into_iter()
+                .try_for_each(|child| self.walk_subtree(TreeRootLocation::Page(child), depth + 1, walk));
         }
         if kind != LEAF_PAGE {
             return Err(damage_error("a B+tree in the bbolt file has a page that is neither a branch nor a leaf"));
         }
         let mut end = 0;
         for at in elements {
-            let field = |index: usize| read_number(&page, at + 4 * index, 4).map(|number| number as usize);
+            let field =
+                |index: usize| read_little_endian_number(&page, at + 4 * index, 4).map(|number| number as usize);
             let key_at = at + field(1)?;
-            let key = slice_at(&page, key_at, field(2)?)?;
-            let value = slice_at(&page, key_at + key.len(), field(3)?)?;
+            let key = checked_subslice(&page, key_at, field(2)?)?;
+            let value = checked_subslice(&page, key_at + key.len(), field(3)?)?;
             if key_at < end || walk.last_key.as_deref().is_some_and(|last| last >= key) {
                 return Err(damage_error("the bbolt file's keys are out of order"));
             }

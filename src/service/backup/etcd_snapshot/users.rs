@@ -12,7 +12,8 @@ use crate::service::backup::format::format2::{Preamble, role_from_etcd};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::limits::{KEY_BYTES_MAX, USERS_BYTES_MAX};
 use paxos_model::mvcc::{
-    Account, Call, Caller, Error, KeyRange, Mvcc, PasswordHash, ROOT, Reply, Request, Restore, RoleHolder, Roles,
+    Account, Call, Caller, Error, KeyRange, Mvcc, PasswordHash, ROOT, Reply, Request, Restore, Roles,
+    UserRolesAndPassword,
 };
 use std::fs::File;
 use std::sync::Arc;
@@ -68,7 +69,7 @@ pub(super) fn read_users_and_roles(file: &Reader<File>) -> Result<(Vec<Account>,
         let user: messages::User = count(value).and_then(|()| decode(value, "a user"))?;
         let Some(name) = text("user", user.name) else { return Ok(()) };
         let held = user.roles.iter().filter_map(|role| std::str::from_utf8(role).ok());
-        let holder = RoleHolder {
+        let holder = UserRolesAndPassword {
             name: name.into(),
             roles: held.filter(|role| *role == ROOT || roles.role(role).is_some()).map(Arc::from).collect(),
             has_no_password: user.options.is_some_and(|options| options.no_password),
@@ -102,7 +103,7 @@ fn restore_users_into_empty_store(accounts: Vec<Account>, roles: Roles, enforced
 fn names_of_invalid_users_and_roles(all: &Roles) -> Vec<String> {
     let is_refused =
         |accounts, roles, holders| restore_users_into_empty_store(accounts, Roles { roles, holders }, false).is_err();
-    let without_roles = |holder: &RoleHolder| RoleHolder { roles: Vec::new(), ..holder.clone() };
+    let without_roles = |holder: &UserRolesAndPassword| UserRolesAndPassword { roles: Vec::new(), ..holder.clone() };
     let users = all
         .holders
         .iter()

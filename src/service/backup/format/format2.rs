@@ -28,7 +28,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use crc32fast::Hasher;
 use paxos_model::kv::Entry;
-use paxos_model::mvcc::{Access, Grant, KeyRange, PasswordHash, Role, RoleHolder, Roles};
+use paxos_model::mvcc::{Access, Grant, KeyRange, PasswordHash, Role, Roles, UserRolesAndPassword};
 use paxos_model::mvcc::{Account, Bytes, Caller, LeaseId, Mvcc, Permission, Record, RequestLimits};
 use paxos_model::mvcc::{Request, Required, Restore, Revision};
 use paxos_model::replica::ballot::Slot;
@@ -115,7 +115,7 @@ struct RoleHolderFields {
 
 impl From<&Roles> for RolesLine {
     fn from(Roles { roles, holders }: &Roles) -> RolesLine {
-        let fields = |it: &RoleHolder| RoleHolderFields {
+        let fields = |it: &UserRolesAndPassword| RoleHolderFields {
             user: it.name.clone(),
             roles: it.roles.clone(),
             no_password: it.has_no_password,
@@ -132,7 +132,7 @@ impl TryFrom<RolesLine> for Roles {
         let holder = |RoleHolderFields { user, roles, no_password, password_hash }| {
             let password =
                 password_hash.map(|hash| PasswordHash::new(&hash).ok_or("has a password hash that is too long"));
-            Ok(RoleHolder {
+            Ok(UserRolesAndPassword {
                 name: user,
                 roles,
                 has_no_password: no_password,

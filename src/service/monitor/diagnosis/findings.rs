@@ -327,7 +327,7 @@ impl FindingCollector<'_> {
                 best.node,
                 best.node_summary().describe_data()
             ));
-            if best.setup().is_etcd() {
+            if best.setup().is_paxos_etcd() {
                 self.append_to_remedy(
                     "Or restart that member with --force-new-cluster: see docs/operate/force-new-cluster.md.",
                 );
@@ -518,7 +518,7 @@ impl FindingCollector<'_> {
             );
         }
         if status.too_full_to_vote || status.full {
-            let limit = if status.setup().is_etcd() { "--quota-backend-bytes" } else { "store_max_mib" };
+            let limit = if status.setup().is_paxos_etcd() { "--quota-backend-bytes" } else { "store_max_mib" };
             self.append_to_remedy(&format!(
                 "If space is available, raise `{limit}`, and restart the node. If some keys are not needed, run `{kv} \
                  delete KEY`."
@@ -580,7 +580,7 @@ impl FindingCollector<'_> {
                 format!("node {node} compacted history within the retention period"),
                 loss.describe(),
             );
-            self.append_to_remedy(match (loss.lacked_memory, status.setup().is_etcd()) {
+            self.append_to_remedy(match (loss.lacked_memory, status.setup().is_paxos_etcd()) {
                 (true, _) => "Add memory, and raise `--memory-max-mib` if that is set.",
                 (false, true) => "Raise `--quota-backend-bytes`, or free disk space.",
                 (false, false) => "Raise `store_max_mib`, or free disk space.",
@@ -613,7 +613,7 @@ impl FindingCollector<'_> {
             .map_or(String::new(), |ms| format!(". A peer last heard from the node {} s ago", ms / 1000));
         let Some(status) = &member.status else {
             let detail = format!("at {address}: {}{heard}", member.error.as_deref().unwrap_or_default());
-            let silent = if self.overview.statuses().any(|it| it.setup().is_etcd()) {
+            let silent = if self.overview.statuses().any(|it| it.setup().is_paxos_etcd()) {
                 SILENT_ETCD_MEMBER
             } else {
                 SILENT_MEMBER
@@ -787,7 +787,7 @@ impl FindingCollector<'_> {
             };
             let title = format!("a certificate of {} {when}", format_node_list(&nodes));
             let setup = self.overview.statuses().find(|it| it.node == nodes[0]).map(Status::setup).unwrap_or_default();
-            if setup.is_etcd() {
+            if setup.is_paxos_etcd() {
                 let flag = if file == "certificate" { "cert-file" } else { "trusted-ca-file" };
                 self.add(
                     kind,

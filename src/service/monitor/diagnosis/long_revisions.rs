@@ -7,7 +7,7 @@ use paxos_model::mvcc::RevisionJump;
 pub(super) fn check_revision_length(overview: &ClusterOverview) -> Option<Finding> {
     // Check only nodes that run `paxos-etcd`. With the `node` binary, every restore produces a
     // revision of more than 14 digits by default.
-    let of_etcd = overview.statuses().filter(|status| status.setup().is_etcd());
+    let of_etcd = overview.statuses().filter(|status| status.setup().is_paxos_etcd());
     let revision = of_etcd.filter_map(|status| status.revision).max()?;
     (revision >= RevisionJump::FIRST_15_DIGIT_REVISION).then(|| Finding {
         severity: Severity::Note,

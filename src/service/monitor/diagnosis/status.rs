@@ -176,7 +176,7 @@ impl Status {
 
     /// Returns the node's client URL.
     pub(super) fn url(&self) -> String {
-        self.setup().url_of(self.own_member_entry().map_or("HOST:PORT", |it| &it.store))
+        self.setup().client_url_for_address(self.own_member_entry().map_or("HOST:PORT", |it| &it.store))
     }
 
     pub(super) fn node_summary(&self) -> NodeSummary {

@@ -34,7 +34,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         // to repeat, and a peer's fetch needs to know how many chunks may be sent in reply.
         match step {
             ReplicaInput::Timer(Timer::Flush) => {
-                measured.flow = self.flow.as_ref().map(|flow| flow.flow_for_flush(state, now));
+                measured.flow = self.flow.as_ref().map(|flow| flow.batch_pacing_and_route(state, now));
                 // Ask how much disk space a quorum has reserved only if something may be proposed.
                 // If only reads are queued, nothing is proposed, and no space is needed.
                 let has_entries = matches!(&state.role, Role::Leading(leader) if !leader.queue.is_empty());

@@ -283,7 +283,7 @@ impl<M: Hosted> ReplicaDriver<M> {
             self.flow.iter_mut().for_each(|flow| flow.on_leader_change(&state, now));
         }
         if is_from_peer && out.iter().any(|output| matches!(output, Output::Send(_, Message::Reply { .. }))) {
-            self.flow.iter_mut().for_each(FlowControl::record_answer);
+            self.flow.iter_mut().for_each(FlowControl::record_peer_answer);
         }
         // The previous leader may have lost the requests that this node forwarded to it.
         let must_resend_requests =
@@ -379,7 +379,7 @@ impl<M: Hosted> ReplicaDriver<M> {
                 Output::Save(_) => {}
                 Output::Send(client, reply @ Message::Reply { .. }) => self.batch.send(Some((client, reply))),
                 Output::Send(dst, message) => {
-                    let measured = self.flow.as_mut().map(|flow| flow.note_sent(dst, &message, state));
+                    let measured = self.flow.as_mut().map(|flow| flow.record_sent_message(dst, &message, state));
                     let is_sent = dst == self.id || self.router.outbound.lock().admits(dst, &message, state, measured);
                     self.batch.send(is_sent.then_some((dst, message)));
                 }
@@ -493,7 +493,7 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// out. Timers that are set during this call wait for the next call, even those without a
     /// delay.
     pub fn run_timers(&mut self, now: Instant) {
-        for (at, timer) in self.timers.expired(now) {
+        for (at, timer) in self.timers.expired_timers(now) {
             if self.is_stalled() {
                 break;
             }
@@ -519,7 +519,7 @@ impl<M: Hosted> ReplicaDriver<M> {
 
     /// Returns all timers that are set, whether they have expired or not.
     pub fn timers(&self) -> impl Iterator<Item = &Timer> {
-        self.timers.active()
+        self.timers.pending_timers()
     }
 
     /// Fires `timer` at `now`, even if it is not due yet. Returns false if it is not set.
@@ -575,7 +575,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.awaits_disk = true;
         if let Some(flow) = &mut self.flow {
             flow.begin_commit(now);
-            self.router.keepalive.set_commit_repeat_time(flow.hang_timeout());
+            self.router.keepalive.set_commit_repeat_time(flow.disk_hang_timeout());
         }
         Some(job)
     }
@@ -586,8 +586,8 @@ impl<M: Hosted> ReplicaDriver<M> {
     }
 
     /// Returns the time after which a commit counts as hung, based on the recent commits.
-    pub(super) fn hang_timeout(&self) -> Duration {
-        self.flow.as_ref().map_or(Duration::ZERO, FlowControl::hang_timeout)
+    pub(super) fn disk_hang_timeout(&self) -> Duration {
+        self.flow.as_ref().map_or(Duration::ZERO, FlowControl::disk_hang_timeout)
     }
 
     /// Whether the current batch holds unsaved state or unsent messages.

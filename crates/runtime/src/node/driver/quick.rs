@@ -17,13 +17,14 @@ use paxos_model::replica::message::{Act, Entry, Message, Operation, Payload, Req
 const QUICK_PATH_OPERATIONS_MAX: usize = 2;
 
 fn are_quick_operations<M: Hosted>(operations: &[Operation<M::Command>]) -> bool {
-    let is_quick = |it: &_| matches!(it, Operation::InSession { act: Act::Apply(it), .. } if M::is_quick(it));
-    (1..=QUICK_PATH_OPERATIONS_MAX).contains(&operations.len()) && operations.iter().all(is_quick)
+    let is_quick_to_apply =
+        |it: &_| matches!(it, Operation::InSession { act: Act::Apply(it), .. } if M::is_quick_to_apply(it));
+    (1..=QUICK_PATH_OPERATIONS_MAX).contains(&operations.len()) && operations.iter().all(is_quick_to_apply)
 }
 
 pub(in crate::node) fn is_quick_request<M: Hosted>(request: &RequestOf<M>) -> bool {
     let Request::Write { act, .. } = request else { return true };
-    matches!(act, Act::Apply(command) if M::is_quick(command))
+    matches!(act, Act::Apply(command) if M::is_quick_to_apply(command))
 }
 
 pub(in crate::node) fn is_quick_message<M: Hosted>(message: &MessageOf<M>) -> bool {
@@ -41,10 +42,11 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// snapshot, applying a large entry, or working off a backlog.
     pub(in crate::node) fn has_only_quick_work(&self) -> bool {
         let state = self.state();
-        let is_quick = |entry: &Entry<_>| are_quick_operations::<M>(entry.operations());
+        let is_quick_to_apply = |entry: &Entry<_>| are_quick_operations::<M>(entry.operations());
         let is_steady = match &state.role {
             Role::Leading(it) => {
-                it.proposals.len() <= QUICK_PATH_OPERATIONS_MAX && it.proposals.values().all(|it| is_quick(&it.entry))
+                it.proposals.len() <= QUICK_PATH_OPERATIONS_MAX
+                    && it.proposals.values().all(|it| is_quick_to_apply(&it.entry))
             }
             _ => state.following.is_some() && state.durable.arriving.is_none(),
         };
@@ -60,7 +62,7 @@ impl<M: Hosted> ReplicaDriver<M> {
             && is_steady
             && state.gateway.writes.len() + state.gateway.reads.len() <= QUICK_PATH_OPERATIONS_MAX
             && unapplied.enumerate().all(|(count, slot)| {
-                count < QUICK_PATH_OPERATIONS_MAX && state.durable.log.get(&slot).is_some_and(is_quick)
+                count < QUICK_PATH_OPERATIONS_MAX && state.durable.log.get(&slot).is_some_and(is_quick_to_apply)
             })
             && !(self.space.is_full() || self.is_stalled() || state.differs.is_some())
             && self.admits()

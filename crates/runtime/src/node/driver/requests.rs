@@ -89,7 +89,7 @@ impl<M: Hosted> ReplicaDriver<M> {
     pub(super) fn raise_replies_max_if_needed(&mut self, now: Instant) {
         let (Some(flow), Some(state)) = (&mut self.flow, &self.state) else { return };
         let Some(change) =
-            flow.change_to_raise_replies_max(state, Duration::from_millis(SETTINGS_CHANGE_TIMEOUT_MS.into()))
+            flow.request_higher_replies_max(state, Duration::from_millis(SETTINGS_CHANGE_TIMEOUT_MS.into()))
         else {
             return;
         };

@@ -55,7 +55,7 @@ impl Timers {
     }
 
     /// Returns the timers that have expired by `now`, earliest first. They stay set.
-    pub(crate) fn expired(&self, now: Instant) -> smallvec::SmallVec<[(Instant, Timer); 2]> {
+    pub(crate) fn expired_timers(&self, now: Instant) -> smallvec::SmallVec<[(Instant, Timer); 2]> {
         self.by_expiry.keys().take_while(|(at, _)| *at <= now).cloned().collect()
     }
 
@@ -65,7 +65,7 @@ impl Timers {
     }
 
     /// All timers that are set.
-    pub(crate) fn active(&self) -> impl Iterator<Item = &Timer> {
+    pub(crate) fn pending_timers(&self) -> impl Iterator<Item = &Timer> {
         self.expiry_of.keys()
     }
 
@@ -90,18 +90,21 @@ mod tests {
         timers.set(Timer::Resend, minute..minute, now);
         timers.set(Timer::Flush, Duration::ZERO..Duration::ZERO, now);
         timers.set(Timer::Election, second..2 * second, now);
-        assert_eq!(*timers.expired(now), [(now, Timer::Flush)]);
+        assert_eq!(*timers.expired_timers(now), [(now, Timer::Flush)]);
         assert!(timers.is_set(&Timer::Flush, now) && timers.cancel(&Timer::Flush));
         assert!(!timers.is_set(&Timer::Flush, now) && !timers.cancel(&Timer::Flush));
-        assert_eq!(*timers.expired(now), []);
+        assert_eq!(*timers.expired_timers(now), []);
         let election = timers.next_expiry().expect("two timers are still set");
         assert!(election >= now + second && election < now + 2 * second);
         timers.set(Timer::Resend, second / 2..second / 2, now);
         timers.set(Timer::Deadline(1), second..second, now);
         assert!(timers.cancel(&Timer::Deadline(1)));
-        assert_eq!(*timers.expired(now + minute), [(now + second / 2, Timer::Resend), (election, Timer::Election)]);
+        assert_eq!(
+            *timers.expired_timers(now + minute),
+            [(now + second / 2, Timer::Resend), (election, Timer::Election)]
+        );
         timers.clear();
-        assert_eq!(*timers.expired(now + minute), []);
+        assert_eq!(*timers.expired_timers(now + minute), []);
         assert_eq!(timers.next_expiry(), None);
     }
 

@@ -61,14 +61,14 @@ impl CommitStats {
         self.latest_durations[0].min(self.latest_durations[1])
     }
 
-    pub(super) fn hang_timeout(&self) -> Duration {
+    pub(super) fn disk_hang_timeout(&self) -> Duration {
         COMMIT_TIME_MAX + USUAL_COMMITS_UNTIL_HUNG * self.usual_duration()
     }
 
     pub(super) fn speed(&self) -> DiskSpeed {
         let bandwidth = (self.written.bytes + BANDWIDTH_ESTIMATE_PRIOR.bytes)
             / (self.written.seconds + BANDWIDTH_ESTIMATE_PRIOR.seconds);
-        DiskSpeed { latency: Micros::saturating(self.latency), bandwidth: bandwidth as u32 }
+        DiskSpeed { latency: Micros::from_duration_saturating(self.latency), bandwidth: bandwidth as u32 }
     }
 
     pub(super) fn begin(&mut self, now: Instant) {

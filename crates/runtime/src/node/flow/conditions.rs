@@ -40,7 +40,7 @@ impl LinkAndDiskConditions {
     }
 
     pub(super) fn is_disk_hung(&self) -> bool {
-        self.running_commit_time() > self.commits.hang_timeout()
+        self.running_commit_time() > self.commits.disk_hang_timeout()
     }
 
     /// Returns how long a commit takes at `node`. A peer that has not reported this is assumed to

@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 const SUCCESSOR_TIMEOUT_MIN: Duration = Duration::from_millis(75);
 
 /// A transfer of the leadership from this node to another voter that is in progress.
-pub(super) struct Handover {
+pub(super) struct LeadershipTransfer {
     ballot: Ballot,
     /// The voters that were asked to become the leader, each with the time of the request, oldest
     /// first.
@@ -43,7 +43,7 @@ impl<M: Hosted> FlowControl<M> {
         let Role::Leading(leader) = &state.role else { return };
         let earlier = self.handover.take().filter(|it| it.ballot == leader.ballot).map(|it| it.asked);
         let asked = to.map(|to| vec![(to, now)]).or(earlier).unwrap_or_default();
-        self.handover = Some(Handover { ballot: leader.ballot, asked, has_named_successor: to.is_some() });
+        self.handover = Some(LeadershipTransfer { ballot: leader.ballot, asked, has_named_successor: to.is_some() });
     }
 
     /// Returns the voter that should now be asked to take over the leadership, if any. The handover
@@ -57,13 +57,13 @@ impl<M: Hosted> FlowControl<M> {
         let handover = self.handover.take()?;
         let Role::Leading(leader) = &state.role else { return None };
         let handover = Some(handover).filter(|it| it.ballot == leader.ballot)?;
-        self.refresh_conditions(now);
+        self.refresh_link_conditions(now);
         self.advance_handover(handover, state.executor.settings.as_ref()?.latest().voters(), health_samples)
     }
 
     fn advance_handover(
         &mut self,
-        mut handover: Handover,
+        mut handover: LeadershipTransfer,
         voters: impl Iterator<Item = Id>,
         health_samples: &HealthSamples,
     ) -> Option<Id> {
@@ -154,10 +154,11 @@ mod tests {
         let mut state = replica.on_start(0.into(), &None, &mut Out::new());
         std::sync::Arc::make_mut(&mut state.durable).decided = 9;
         assert!(flow.outbound.lock().admits(behind, &chunk, &state, Some((&flow.conditions, None))));
-        flow.handover = Some(Handover { ballot: Ballot::default(), asked: Vec::new(), has_named_successor: false });
+        flow.handover =
+            Some(LeadershipTransfer { ballot: Ballot::default(), asked: Vec::new(), has_named_successor: false });
         let asked = Vec::from_iter((100..2000).step_by(50).filter_map(|at| {
             (1..6).for_each(|peer| flow.links.arrived(peer.into(), 1, 1, Duration::ZERO, start + ms(at)));
-            flow.refresh_conditions(start + ms(at));
+            flow.refresh_link_conditions(start + ms(at));
             let handover = flow.handover.take()?;
             Some((at, flow.advance_handover(handover, (0..6).map(Id::from), &health_samples)?))
         }));

@@ -235,9 +235,9 @@ impl Link {
         Probe {
             stamp,
             echo: self.probe().map_or(0, |probe| probe.stamp),
-            echo_age: Micros::saturating(time_since(self.received.map(|(_, at)| at), now)),
-            quiet: Micros::saturating(time_since(self.last_byte_at, now)),
-            large_quiet: Micros::saturating(time_since(self.last_large_byte_at, now)),
+            echo_age: Micros::from_duration_saturating(time_since(self.received.map(|(_, at)| at), now)),
+            quiet: Micros::from_duration_saturating(time_since(self.last_byte_at, now)),
+            large_quiet: Micros::from_duration_saturating(time_since(self.last_large_byte_at, now)),
             bandwidth: self.measured_bandwidth_from_peer() as u32,
             utilization: self.meter.utilization(),
             is_saturated: self.meter.is_saturated(),

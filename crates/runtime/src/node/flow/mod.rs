@@ -53,7 +53,7 @@ const LINK_PROBE_TICKS_AFTER_ACTIVITY: u32 = 20;
 /// The decay factor of the estimated backlog, which is the time needed to transfer the values in
 /// flight. On each tick of the resend timer, the estimate can fall at most to the old estimate
 /// times this factor, minus the tick's duration.
-const BACKLOG_DECAY: f64 = 0.995;
+const BACKLOG_DECAY_FACTOR_PER_TICK: f64 = 0.995;
 /// The new value of the setting `replies_max` (the number of replies that a session keeps) that a
 /// node proposes when the default limits its write throughput.
 const RAISED_SESSION_REPLIES_MAX: u64 = 16 * 1024;
@@ -65,7 +65,7 @@ pub(super) struct FlowControl<M: Hosted> {
     conditions: LinkAndDiskConditions,
     outbound: SharedOutbound<M>,
     route: Route,
-    handover: Option<handover::Handover>,
+    handover: Option<handover::LeadershipTransfer>,
     election: ElectionTimer,
     capacity: WriteCapacity,
     batches: RoundPacer,
@@ -87,7 +87,7 @@ pub(super) struct FlowControl<M: Hosted> {
     admitted: AdmittedWrites,
     /// How many unanswered writes this node needs to keep the cluster busy.
     writes_wanted: usize,
-    /// When this node last asked for a [change of settings](Self::change_to_raise_replies_max).
+    /// When this node last asked for a [change of settings](Self::request_higher_replies_max).
     change_requested_at: Option<Instant>,
     /// The origin of the timestamps in link probes: a probe carries this value plus the
     /// microseconds since `started_at`. It is random, so that a reply to a probe from before a
@@ -153,7 +153,7 @@ impl<M: Hosted> FlowControl<M> {
 
     /// Updates `self.conditions` with the current time and the latest measurements of the peer
     /// links.
-    fn refresh_conditions(&mut self, now: Instant) {
+    fn refresh_link_conditions(&mut self, now: Instant) {
         self.conditions.now = now;
         self.conditions.links.clone_from(&self.links.all());
     }
@@ -176,7 +176,7 @@ impl<M: Hosted> FlowControl<M> {
     /// limit this node's concurrent writes. Returns it at most once per `timeout`. The default
     /// itself cannot be raised, because that would change how old logs (feature level 0) are
     /// applied.
-    pub(super) fn change_to_raise_replies_max(&mut self, state: &State<M>, timeout: Duration) -> Option<Change> {
+    pub(super) fn request_higher_replies_max(&mut self, state: &State<M>, timeout: Duration) -> Option<Change> {
         let is_needed = replies_max(state) == WRITES_IN_FLIGHT_MIN
             && self.admitted.writes >= WRITES_IN_FLIGHT_MIN / 2
             && self.capacity.writes_max.min(self.writes_wanted) >= 2 * WRITES_IN_FLIGHT_MIN;
@@ -198,8 +198,8 @@ impl<M: Hosted> FlowControl<M> {
     }
 
     /// Returns how long a commit to disk may take before the disk is considered hung.
-    pub(super) fn hang_timeout(&self) -> Duration {
-        self.conditions.commits.hang_timeout()
+    pub(super) fn disk_hang_timeout(&self) -> Duration {
+        self.conditions.commits.disk_hang_timeout()
     }
 
     pub(super) fn begin_commit(&mut self, now: Instant) {
@@ -212,14 +212,14 @@ impl<M: Hosted> FlowControl<M> {
 
     /// Chooses a new route to the leader. Call this after the replica has found or lost a leader.
     pub(super) fn on_leader_change(&mut self, state: &State<M>, now: Instant) {
-        self.refresh_conditions(now);
+        self.refresh_link_conditions(now);
         self.route.choose_next_hop(state, &self.conditions);
     }
 
     /// Returns what the replica needs in order to propose or forward its waiting requests: the next
     /// hop to the leader, the maximum size of a batch, and the time until the next batch and the
     /// next read confirmation may start.
-    pub(super) fn flow_for_flush(&self, state: &State<M>, now: Instant) -> Flow {
+    pub(super) fn batch_pacing_and_route(&self, state: &State<M>, now: Instant) -> Flow {
         let has_free_slot =
             matches!(&state.role, Role::Leading(leader) if leader.proposals.len() < self.batches_in_flight_max);
         let next_batch = self.batches.time_until_next_round(now).filter(|_| has_free_slot);
@@ -263,7 +263,7 @@ impl<M: Hosted> FlowControl<M> {
         health_samples: &HealthSamples,
         now: Instant,
     ) -> Flow {
-        self.refresh_conditions(now);
+        self.refresh_link_conditions(now);
         self.idle_ticks = self.idle_ticks.wrapping_add(1);
         self.are_probes_due |= self.idle_ticks < LINK_PROBE_TICKS_AFTER_ACTIVITY
             || self.idle_ticks.is_multiple_of(IDLE_PROBE_INTERVAL_TICKS);
@@ -277,7 +277,7 @@ impl<M: Hosted> FlowControl<M> {
 
         let mut flow = Flow {
             requests_below: self.route.due_resends(state, conditions, &timeouts, admitted.bytes),
-            ..self.flow_for_flush(state, now)
+            ..self.batch_pacing_and_route(state, now)
         };
         flow.awaits_chunk = state.source.is_some_and(|source| {
             let pause = conditions.options.resend + 4 * conditions.round_time(source);
@@ -313,7 +313,8 @@ impl<M: Hosted> FlowControl<M> {
         };
         // Decided values may still be on their way to some nodes, so lower the estimate of their
         // transfer time only gradually.
-        let draining = self.capacity.backlog.mul_f64(BACKLOG_DECAY).saturating_sub(conditions.options.resend);
+        let draining =
+            self.capacity.backlog.mul_f64(BACKLOG_DECAY_FACTOR_PER_TICK).saturating_sub(conditions.options.resend);
         self.capacity = measured.unwrap_or_else(|| WriteCapacity::leaderless(members, conditions));
         self.capacity.backlog = self.capacity.backlog.max(draining);
         let WriteCapacity { round, backlog, bandwidth, .. } = self.capacity;
@@ -343,14 +344,14 @@ impl<M: Hosted> FlowControl<M> {
         // Entries from the next hop show that the route works. A node that is catching up has no
         // other evidence, because it completes no request for a while.
         if matches!(message, Message::Decided { .. }) && self.route.next_hop == Some(src) {
-            self.route.record_answer();
+            self.route.record_peer_answer();
         }
         self.outbound.lock().receive(src, message, state, &self.conditions, now)
     }
 
     /// Records that the replica has sent `message` to node `dst`, which may be this node itself.
     /// Returns the measured link and disk conditions, and the next hop to the leader.
-    pub(super) fn note_sent(
+    pub(super) fn record_sent_message(
         &mut self,
         dst: Id,
         message: &MessageOf<M>,
@@ -379,8 +380,8 @@ impl<M: Hosted> FlowControl<M> {
 
     /// Records that a peer has answered one of this node's requests, which shows that the current
     /// route to the leader works.
-    pub(super) fn record_answer(&mut self) {
-        self.route.record_answer();
+    pub(super) fn record_peer_answer(&mut self) {
+        self.route.record_peer_answer();
     }
 
     /// Records that the replica has set its election timer to the random timeout `random_timeout`.
@@ -396,7 +397,7 @@ impl<M: Hosted> FlowControl<M> {
         state: &State<M>,
         now: Instant,
     ) -> Option<Duration> {
-        self.refresh_conditions(now);
+        self.refresh_link_conditions(now);
         self.election.time_left(replica, state, &self.conditions).map(|left| left.min(self.conditions.options.resend))
     }
 
@@ -419,13 +420,13 @@ impl<M: Hosted> FlowControl<M> {
         }
         let load = NodeLoad {
             role,
-            sync: Micros::saturating(self.conditions.sync_time(self.conditions.id)),
+            sync: Micros::from_duration_saturating(self.conditions.sync_time(self.conditions.id)),
             budget: self.capacity.budget.try_into().unwrap_or(u32::MAX),
             writes_min: self.capacity.writes_min,
             is_origin: self.is_origin,
             admitted: self.admitted.bytes.try_into().unwrap_or(u32::MAX),
-            round: Micros::saturating(self.capacity.round),
-            backlog: Micros::saturating(self.capacity.backlog),
+            round: Micros::from_duration_saturating(self.capacity.round),
+            backlog: Micros::from_duration_saturating(self.capacity.backlog),
             disk: self.conditions.commits.speed(),
             writes_max: self.capacity.writes_max.try_into().unwrap_or(u32::MAX),
         };

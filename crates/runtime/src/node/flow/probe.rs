@@ -15,7 +15,7 @@ use std::time::Duration;
 pub(crate) struct Micros(u32);
 
 impl Micros {
-    pub(crate) fn saturating(time: Duration) -> Micros {
+    pub(crate) fn from_duration_saturating(time: Duration) -> Micros {
         Micros(time.as_micros().try_into().unwrap_or(u32::MAX))
     }
 

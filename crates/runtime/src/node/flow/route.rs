@@ -76,7 +76,7 @@ fn unanswered_request_numbers<M: Hosted>(state: &State<M>) -> Option<Range<u64>>
 impl Route {
     /// Records that a request, or a fetch of log entries, was answered, which shows that the
     /// current path to the leader works.
-    pub(super) fn record_answer(&mut self) {
+    pub(super) fn record_peer_answer(&mut self) {
         self.unanswered_repeats = 0;
     }
 

@@ -80,7 +80,7 @@ fn no_datagram_overtakes_a_large_message() {
 #[test]
 fn extreme_values_in_a_probe_cause_no_overflow() {
     let mut pair = LinkedNodes::new();
-    let longest = Micros::saturating(Duration::MAX);
+    let longest = Micros::from_duration_saturating(Duration::MAX);
     let load = NodeLoad { sync: longest, round: longest, backlog: longest, budget: u32::MAX, ..NodeLoad::default() };
     for (stamp, echo, bandwidth) in [(0, u64::MAX, 0), (u64::MAX, 0, u32::MAX), (u64::MAX, pair.stamp, 0)] {
         let probe = Probe { stamp, echo, echo_age: longest, bandwidth, load, ..Probe::default() };

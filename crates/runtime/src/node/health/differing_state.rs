@@ -16,10 +16,10 @@ use std::path::Path;
 
 /// The name of the file in the data directory that marks the node's state as differing from the
 /// majority's. It is never removed: the node's replacement gets a new directory.
-const MARKER_FILE: &str = "state_differs";
+const STATE_DIFFERS_MARKER_FILE: &str = "state_differs";
 
 /// Returns the error message for a node whose state differs from the majority's at `slot`.
-pub(crate) fn failure_message(slot: Slot) -> String {
+pub(crate) fn state_differs_message(slot: Slot) -> String {
     format!(
         "this node's data at log slot {slot} is not that of a majority of the nodes; faulty memory or \
          a faulty disk can cause \
@@ -29,13 +29,13 @@ pub(crate) fn failure_message(slot: Slot) -> String {
 }
 
 /// Writes the marker file, which keeps the node from starting again with the data in `directory`.
-pub(crate) fn write_marker(directory: &Path, slot: Slot) {
-    let written = NewFile::in_data_directory(&directory.join(MARKER_FILE)).and_then(|mut file| {
-        writeln!(file, "{}", failure_message(slot))?;
+pub(crate) fn write_state_differs_marker(directory: &Path, slot: Slot) {
+    let written = NewFile::in_data_directory(&directory.join(STATE_DIFFERS_MARKER_FILE)).and_then(|mut file| {
+        writeln!(file, "{}", state_differs_message(slot))?;
         file.finish(true)
     });
     if let Err(error) = written {
-        tracing::error!(%error, "cannot write the file {MARKER_FILE}, which marks this node's data as differing from \
+        tracing::error!(%error, "cannot write the file {STATE_DIFFERS_MARKER_FILE}, which marks this node's data as differing from \
             the majority's. Do not start this node again before it is replaced");
     }
 }
@@ -43,7 +43,7 @@ pub(crate) fn write_marker(directory: &Path, slot: Slot) {
 /// Fails if the data directory is marked as holding a state that differs from the majority's. Such
 /// a node has to be replaced.
 pub(crate) fn check(directory: &Path) -> Result<(), Failure> {
-    match std::fs::read_to_string(directory.join(MARKER_FILE)) {
+    match std::fs::read_to_string(directory.join(STATE_DIFFERS_MARKER_FILE)) {
         Ok(why) => Err(Failure::NeedsReplacement(format!(
             "this node stopped before and must not start again, because {}",
             why.trim_end()
@@ -51,7 +51,7 @@ pub(crate) fn check(directory: &Path) -> Result<(), Failure> {
         // Whether there is a data directory at all is checked elsewhere.
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(()),
         Err(error) => Err(Failure::from_read_error(
-            format!("{MARKER_FILE} in this node's data directory"),
+            format!("{STATE_DIFFERS_MARKER_FILE} in this node's data directory"),
             &error,
             Failure::NeedsReplacement,
         )),

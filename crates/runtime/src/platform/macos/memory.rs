@@ -1,6 +1,6 @@
 //! The memory of the machine and of this process.
 
-use super::process::task_info;
+use super::process::own_process_task_info;
 use super::{c_status_to_io_result, sysctl};
 use crate::platform::ProcessMemory;
 use std::mem;
@@ -25,7 +25,11 @@ pub(crate) fn process_memory() -> Option<ProcessMemory> {
             .ok()?;
         usage.ri_phys_footprint
     };
-    Some(ProcessMemory { anonymous, data: anonymous, address_space: task_info().ok()?.ptinfo.pti_virtual_size })
+    Some(ProcessMemory {
+        anonymous,
+        data: anonymous,
+        address_space: own_process_task_info().ok()?.ptinfo.pti_virtual_size,
+    })
 }
 
 /// Does nothing: macOS has no transparent huge pages.

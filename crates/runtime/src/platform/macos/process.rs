@@ -6,7 +6,7 @@ use std::ffi::{CStr, c_int};
 use std::process::Command;
 use std::{fs, io, mem};
 
-pub(super) fn task_info() -> io::Result<libc::proc_taskallinfo> {
+pub(super) fn own_process_task_info() -> io::Result<libc::proc_taskallinfo> {
     let bytes = size_of::<libc::proc_taskallinfo>() as c_int;
     // SAFETY: zeros are a valid value of the struct, and the call writes at most `bytes` bytes.
     unsafe {
@@ -17,7 +17,7 @@ pub(super) fn task_info() -> io::Result<libc::proc_taskallinfo> {
 }
 
 pub(crate) fn process_statistics() -> io::Result<ProcessStatistics> {
-    let info = task_info()?;
+    let info = own_process_task_info()?;
     // Read the CPU time from a clock, because the unit of the CPU times in `info` depends on the
     // machine.
     let mut cpu = libc::timespec { tv_sec: 0, tv_nsec: 0 };

@@ -74,7 +74,7 @@ struct OpenedEnvironment {
 
 /// The cause of a failed transaction, and whether [`LmdbStore::handle_failure`] has freed disk
 /// space for a retry.
-struct HandledFailure {
+struct FailureCleanupOutcome {
     fault: Fault,
     /// Whether the reserve file, which sets disk space aside for a full disk, was deleted to free
     /// that space.
@@ -132,7 +132,7 @@ impl<M: Hosted> LmdbStore<M> {
             create(path, &Identity::new(cluster, node), bytes_max)?;
         }
         directory::make_private(path).map_err(unusable)?;
-        let (identity, env) = open_verified::<M>(path, cluster, node, bytes_max)?;
+        let (identity, env) = verify_and_open_environment::<M>(path, cluster, node, bytes_max)?;
         let writer = WriterLock::default();
         let OpenedEnvironment { environment, journal_start, used } = Environment::open_tables(path, env, &writer)?;
         Ok(LmdbStore {
@@ -158,7 +158,8 @@ impl<M: Hosted> LmdbStore<M> {
     pub(super) fn reopen(&mut self) -> Result<(), OpenError> {
         self.environment = None;
         let Identity { cluster, node, .. } = &self.identity;
-        let (identity, env) = open_verified::<M>(&self.path, cluster, *node, self.budget.configured_limit() as usize)?;
+        let (identity, env) =
+            verify_and_open_environment::<M>(&self.path, cluster, *node, self.budget.configured_limit() as usize)?;
         let OpenedEnvironment { environment, journal_start, used } =
             Environment::open_tables(&self.path, env, &self.writer)?;
         self.environment = Some(environment);
@@ -260,7 +261,7 @@ impl<M: Hosted> LmdbStore<M> {
     /// commit may succeed now.
     pub(super) fn can_retry_commit(&mut self) -> bool {
         self.budget.recreate_reserve_file();
-        self.measure_disk();
+        self.refresh_free_disk_space();
         let free_bytes_in_file = self.free_bytes_in_file();
         self.budget.can_retry_commit(free_bytes_in_file)
     }
@@ -292,13 +293,13 @@ impl<M: Hosted> LmdbStore<M> {
         let transaction = self.prepare_transaction(class, value, JournalRetention::Empty(sectors));
         match transaction.and_then(Transaction::commit).map_err(|failure| self.handle_failure(failure)) {
             Ok(committed) => {
-                self.record_commit(committed);
+                self.update_after_commit(committed);
                 Ok(())
             }
             // The failure handler has deleted the reserve file (disk space set aside for a full
             // disk), so retry in the freed space. That file can be deleted only once, so this
             // recursion ends.
-            Err(HandledFailure { has_deleted_reserve: true, .. })
+            Err(FailureCleanupOutcome { has_deleted_reserve: true, .. })
                 if class < SpaceClass::Values && !self.is_unusable() =>
             {
                 self.commit_with_space_class(class, value, sectors)
@@ -339,7 +340,7 @@ impl<M: Hosted> LmdbStore<M> {
     pub(super) fn end_checkpoint(&mut self) -> Result<(), Fault> {
         let checkpoint =
             self.checkpoint.take().expect("a checkpoint should exist, because `begin_checkpoint` is called first");
-        checkpoint.wait().map(|committed| self.record_commit(committed)).map_err(|(failure, before)| {
+        checkpoint.wait().map(|committed| self.update_after_commit(committed)).map_err(|(failure, before)| {
             self.committed = Some(before);
             self.handle_failure(failure).fault
         })
@@ -355,7 +356,10 @@ impl<M: Hosted> LmdbStore<M> {
     }
 
     /// Updates this struct and the space budget after a successful transaction.
-    fn record_commit(&mut self, CommittedState { value, uses_second_pair, format, journal, used }: CommittedState<M>) {
+    fn update_after_commit(
+        &mut self,
+        CommittedState { value, uses_second_pair, format, journal, used }: CommittedState<M>,
+    ) {
         self.budget.set_history_bytes(value.snapshot.machine.history_bytes());
         self.committed = Some(value);
         self.snapshot_uses_second_pair = uses_second_pair;
@@ -367,11 +371,11 @@ impl<M: Hosted> LmdbStore<M> {
         }
         self.budget.set_table_sizes(used);
         self.budget.count_commit();
-        self.measure_disk();
+        self.refresh_free_disk_space();
     }
 
     /// Classifies a failed transaction, and updates the space budget.
-    fn handle_failure(&mut self, failure: TransactionFailure) -> HandledFailure {
+    fn handle_failure(&mut self, failure: TransactionFailure) -> FailureCleanupOutcome {
         self.has_failed = true;
         // Damage can look like a full disk: a corrupt page number makes LMDB write beyond its map,
         // or beyond the file size limit. So verify the file first.
@@ -379,7 +383,7 @@ impl<M: Hosted> LmdbStore<M> {
             && !self.is_unusable()
             && let Err(OpenError::Damaged(_, why)) = verify(&self.path)
         {
-            return HandledFailure { fault: Fault::Damaged(why), has_deleted_reserve: false };
+            return FailureCleanupOutcome { fault: Fault::Damaged(why), has_deleted_reserve: false };
         }
         let (error, shortage) = match failure {
             TransactionFailure::Limit(SpaceClass::Values, why) => (Fault::Full(why), SpaceShortage::Values),
@@ -391,11 +395,11 @@ impl<M: Hosted> LmdbStore<M> {
         };
         let is_full = matches!(error, Fault::Full(_));
         if is_full && matches!(shortage, SpaceShortage::Disk { .. }) {
-            self.reopen_descriptors();
+            self.renew_file_descriptors();
         }
         let has_deleted_reserve = is_full && self.budget.record_shortage(shortage);
-        self.measure_disk();
-        HandledFailure { fault: error, has_deleted_reserve }
+        self.refresh_free_disk_space();
+        FailureCleanupOutcome { fault: error, has_deleted_reserve }
     }
 
     /// Records that the disk was too full to append `bytes` bytes to the journal.
@@ -418,7 +422,7 @@ impl<M: Hosted> LmdbStore<M> {
     /// error once on every open descriptor of the file. LMDB has a second descriptor for meta
     /// pages, on which the error is still pending. That pending error would fail the next commit
     /// even if space were free by then.
-    pub(super) fn reopen_descriptors(&mut self) {
+    pub(super) fn renew_file_descriptors(&mut self) {
         if !self.is_unusable() {
             self.environment = None;
             let env = environment(&self.path, Some(self.budget.configured_limit() as usize));
@@ -442,7 +446,7 @@ impl<M: Hosted> LmdbStore<M> {
             // changes the file. Reopening would replace that number with the one in the file and
             // hide such a change, so save the number and put it back.
             let last = *self.writer.lock();
-            self.reopen_descriptors();
+            self.renew_file_descriptors();
             *self.writer.lock() = last;
         }
     }
@@ -456,7 +460,7 @@ impl<M: Hosted> LmdbStore<M> {
         journal: JournalRetention,
     ) -> Result<Transaction<M>, TransactionFailure> {
         assert!(self.checkpoint.is_none(), "no transaction may begin while a checkpoint is running");
-        self.measure_disk();
+        self.refresh_free_disk_space();
         // Report a closed environment as `Fault::Full`, because `Storage` handles that fault by
         // reopening the environment. Any other fault would stop the node.
         let closed = || TransactionFailure::Other(Fault::Full(ENVIRONMENT_CLOSED_MESSAGE.into()));
@@ -486,9 +490,9 @@ impl<M: Hosted> LmdbStore<M> {
     }
 
     /// Measures the free space on the disk, and updates the space budget.
-    pub(super) fn measure_disk(&mut self) {
+    pub(super) fn refresh_free_disk_space(&mut self) {
         if let Some(file) = self.file_bytes() {
-            self.budget.measure_disk(file);
+            self.budget.refresh_free_disk_space(file);
         }
     }
 
@@ -520,7 +524,7 @@ impl Environment {
 
 /// Verifies the store in `path`, which belongs to node `node` of `cluster`, and opens it. Upgrades
 /// it if it has an earlier format.
-fn open_verified<M: Hosted>(
+fn verify_and_open_environment<M: Hosted>(
     path: &Path,
     cluster: &str,
     node: u64,

@@ -6,7 +6,9 @@
 use super::codec::decode;
 use super::file_names::FILE;
 use super::layout::{self, CheckResult, FileReader, MetaPageLocations};
-use super::schema::{self, IDENTITY_KEY, JOURNAL_KEY, REPLICA_METADATA_KEY, SETTINGS_KEY, TRANSACTION_NUMBER_KEY};
+use super::schema::{
+    self, IDENTITY_KEY, JOURNAL_START_KEY, REPLICA_METADATA_KEY, SETTINGS_KEY, TRANSACTION_NUMBER_KEY,
+};
 use super::verify::{self, CommitSummary, LastCommits, UnnumberedCommit};
 use crate::machine::Hosted;
 use crate::storage::OpenError;
@@ -44,7 +46,7 @@ fn check_commits(path: &Path, commits: CheckResult<LastCommits>) -> Result<(Iden
     }
     let identity = checked_identity(path, &newest)?;
     let known = |key: &[u8]| {
-        [IDENTITY_KEY, JOURNAL_KEY, REPLICA_METADATA_KEY, SETTINGS_KEY, TRANSACTION_NUMBER_KEY].contains(&key)
+        [IDENTITY_KEY, JOURNAL_START_KEY, REPLICA_METADATA_KEY, SETTINGS_KEY, TRANSACTION_NUMBER_KEY].contains(&key)
     };
     if is_known_disk_format(identity.format) && !newest.meta.keys().all(|key| known(key)) {
         return Err(damaged("the meta table has a record with an unknown key".into()));

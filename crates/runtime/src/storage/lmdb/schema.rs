@@ -46,7 +46,7 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 pub(crate) const IDENTITY_KEY: &[u8] = b"identity";
-pub(crate) const JOURNAL_KEY: &[u8] = b"journal";
+pub(crate) const JOURNAL_START_KEY: &[u8] = b"journal";
 pub(crate) const REPLICA_METADATA_KEY: &[u8] = b"marks";
 pub(crate) const TRANSACTION_NUMBER_KEY: &[u8] = b"stamp";
 pub(crate) const SETTINGS_KEY: &[u8] = b"settings";
@@ -65,7 +65,7 @@ const FIRST_FORMAT_WITH_SPLIT_RECORDS: u32 = 4;
 /// A long record is split across two tables. Returns the name of the second table, which holds the
 /// last bytes of the long records of table `name`. Returns `None` if table `name` does not split
 /// records in the disk format `format`.
-pub(crate) fn record_tail_table_of(name: &str, format: u32) -> Option<&'static str> {
+pub(crate) fn record_tail_table_name(name: &str, format: u32) -> Option<&'static str> {
     let (_, rests) = RECORD_TAIL_TABLES.into_iter().find(|(table, _)| *table == name)?;
     (format >= FIRST_FORMAT_WITH_SPLIT_RECORDS).then_some(rests)
 }
@@ -92,7 +92,7 @@ struct JournalStartRecord {
 /// lack.
 pub(crate) fn journal_start(record: Option<&[u8]>, transaction: u64) -> Result<Start, String> {
     let Some(record) = record else { return Ok(Start::after(transaction, journal::SECTORS)) };
-    let JournalStartRecord { base, record, sector, sectors } = decode(JOURNAL_KEY, record)
+    let JournalStartRecord { base, record, sector, sectors } = decode(JOURNAL_START_KEY, record)
         .map_err(|why| format!("the record of the journal's start position cannot be decoded: {why}"))?;
     Ok(Start { base, record, sector, sectors: sectors.unwrap_or(journal::SECTORS) })
 }
@@ -103,7 +103,7 @@ pub(crate) fn table_names(format: u32) -> Vec<&'static str> {
     if format > 1 {
         names.extend(SNAPSHOT_TABLES.as_flattened());
     }
-    let rests: Vec<_> = names.iter().filter_map(|name| record_tail_table_of(name, format)).collect();
+    let rests: Vec<_> = names.iter().filter_map(|name| record_tail_table_name(name, format)).collect();
     names.extend(rests);
     names.sort_unstable();
     names
@@ -172,7 +172,7 @@ pub(crate) struct LoadedState<M: Hosted> {
 
 /// What [`Tables::write`] has done: how many bytes it wrote, and which tables now hold the
 /// snapshot.
-pub(crate) struct WriteSummary {
+pub(crate) struct TablesWriteSummary {
     /// Whether the snapshot is now stored in the second pair of snapshot tables (`items1` and
     /// `sessions1`).
     pub(crate) uses_second_pair: bool,
@@ -201,7 +201,7 @@ pub(crate) struct TableSizes {
 impl Tables {
     /// Opens the tables of a store in `format`.
     pub(crate) fn open(env: &Env<WithoutTls>, txn: &RoTxn<'_, WithoutTls>, format: u32) -> Result<Tables, String> {
-        Tables::collect_handles(format, |name| match env.open_database(txn, Some(name)).map_err(error_text)? {
+        Tables::collect_table_handles(format, |name| match env.open_database(txn, Some(name)).map_err(error_text)? {
             Some(records) => Ok(records),
             None => Err(format!("the database lacks the table {name}")),
         })
@@ -209,14 +209,17 @@ impl Tables {
 
     /// Opens the tables of a store in `format`, and creates the missing ones.
     pub(crate) fn create(env: &Env<WithoutTls>, txn: &mut RwTxn<'_>, format: u32) -> heed::Result<Tables> {
-        Tables::collect_handles(format, |name| env.create_database(txn, Some(name)))
+        Tables::collect_table_handles(format, |name| env.create_database(txn, Some(name)))
     }
 
     /// Collects the handles of all tables of the disk format `format`. `find` opens one table by
     /// its name.
-    fn collect_handles<E>(format: u32, mut find: impl FnMut(&'static str) -> Result<Table, E>) -> Result<Tables, E> {
+    fn collect_table_handles<E>(
+        format: u32,
+        mut find: impl FnMut(&'static str) -> Result<Table, E>,
+    ) -> Result<Tables, E> {
         let mut table = |name| {
-            let rests = record_tail_table_of(name, format).map(&mut find).transpose()?;
+            let rests = record_tail_table_name(name, format).map(&mut find).transpose()?;
             Ok(SplitTable { records: find(name)?, rests })
         };
         let mut state = |[items, sessions]: [&'static str; 2]| {
@@ -264,13 +267,13 @@ impl Tables {
     pub(crate) fn write_journal_start(&self, txn: &mut RwTxn<'_>, start: Start) -> heed::Result<()> {
         let Start { base, record, sector, sectors } = start;
         let start = JournalStartRecord { base, record, sector, sectors: Some(sectors) };
-        self.meta.put(txn, JOURNAL_KEY, &encode(JOURNAL_KEY, &start))
+        self.meta.put(txn, JOURNAL_START_KEY, &encode(JOURNAL_START_KEY, &start))
     }
 
     /// Returns the position of the first journal record whose changes are not yet in the database,
     /// as `txn` sees the database.
     pub(crate) fn journal_start(&self, txn: &RoTxn<'_, WithoutTls>) -> Result<Start, String> {
-        journal_start(self.meta.get(txn, JOURNAL_KEY).map_err(error_text)?, txn.id() as u64)
+        journal_start(self.meta.get(txn, JOURNAL_START_KEY).map_err(error_text)?, txn.id() as u64)
     }
 
     /// How many bytes of the data file the tables occupy.
@@ -325,7 +328,7 @@ impl Tables {
     }
 
     fn write_settings<M: Hosted>(&self, txn: &mut RwTxn<'_>, value: &Durable<M>) -> heed::Result<()> {
-        let settings = settings_of(value);
+        let settings = build_settings_record(value);
         if settings == SettingsRecord::default() {
             return self.meta.delete(txn, SETTINGS_KEY).map(drop);
         }
@@ -369,7 +372,7 @@ impl Tables {
         let (snapshot, arriving) = match &self.states {
             None => (Executor::default(), None),
             Some(states) => {
-                let SnapshotTablesByRole { active, other } = tables_by_role(states, uses_second_pair);
+                let SnapshotTablesByRole { active, other } = active_and_other_tables(states, uses_second_pair);
                 let mut read = |state: &SnapshotTables, header| state.read(txn, header, check_memory);
                 let snapshot = read(active, snapshot).map_err(|why| format!("its snapshot: {why}"))?;
                 let snapshot = Executor { settings, ..snapshot };
@@ -406,7 +409,7 @@ impl Tables {
         before: &Durable<M>,
         uses_second_pair: bool,
         value: &Durable<M>,
-    ) -> heed::Result<WriteSummary> {
+    ) -> heed::Result<TablesWriteSummary> {
         let swaps_pairs = should_build_on_received_snapshot(before, value);
         let Durable { promised, promised_at, accepted, log, decided, incarnation, snapshot, arriving } = value;
         let states = SnapshotHeaders::<M> {
@@ -431,7 +434,7 @@ impl Tables {
             .states
             .as_ref()
             .expect("the snapshot tables should exist, because a store is upgraded before it is written");
-        let SnapshotTablesByRole { active, other } = tables_by_role(states, marks.states.uses_second_pair);
+        let SnapshotTablesByRole { active, other } = active_and_other_tables(states, marks.states.uses_second_pair);
         let arrived = before.arriving.as_ref().map(|arriving| &arriving.executor);
         let (in_active, in_other) = match arrived {
             Some(arrived) if swaps_pairs => (arrived, Some(&before.snapshot)),
@@ -452,7 +455,7 @@ impl Tables {
                 }
             }
         }
-        Ok(WriteSummary { uses_second_pair: marks.states.uses_second_pair, bytes })
+        Ok(TablesWriteSummary { uses_second_pair: marks.states.uses_second_pair, bytes })
     }
 }
 
@@ -463,7 +466,7 @@ struct SettingsRecord {
     arriving: Option<Arc<Settings>>,
 }
 
-fn settings_of<M: Hosted>(value: &Durable<M>) -> SettingsRecord {
+fn build_settings_record<M: Hosted>(value: &Durable<M>) -> SettingsRecord {
     let arriving = value.arriving.as_ref().and_then(|arriving| arriving.executor.settings.clone());
     SettingsRecord { own: value.snapshot.settings.clone(), arriving }
 }
@@ -499,7 +502,7 @@ struct SnapshotTablesByRole<'a> {
 
 /// Returns the two pairs of snapshot tables by their roles. `uses_second_pair` says whether the
 /// second pair holds the replica's own snapshot.
-fn tables_by_role(states: &[SnapshotTables; 2], uses_second_pair: bool) -> SnapshotTablesByRole<'_> {
+fn active_and_other_tables(states: &[SnapshotTables; 2], uses_second_pair: bool) -> SnapshotTablesByRole<'_> {
     let [first, last] = states;
     if uses_second_pair {
         SnapshotTablesByRole { active: last, other: first }

@@ -148,7 +148,7 @@ impl SnapshotTables {
         after: Option<&Session<M>>,
     ) -> heed::Result<u64> {
         let key = session_key(id);
-        let bytes = match (before.map(session_item), after.map(session_item)) {
+        let bytes = match (before.map(session_to_snapshot_item), after.map(session_to_snapshot_item)) {
             (before, after) if before == after => 0,
             (_, Some(item)) => self.sessions.put(txn, &key, &encode(&key, &item))?,
             (_, None) => {
@@ -168,7 +168,7 @@ impl SnapshotTables {
 
 /// Converts a client session to the record that a snapshot stores for it. The results of the
 /// session's operations are stored as separate records.
-fn session_item<M: Hosted>(session: &Session<M>) -> SnapshotItemOf<M> {
+fn session_to_snapshot_item<M: Hosted>(session: &Session<M>) -> SnapshotItemOf<M> {
     let Session { owner, used, acknowledged_below, done: _ } = session;
     SnapshotItem::Session { owner: *owner, used: *used, acknowledged_below: *acknowledged_below }
 }

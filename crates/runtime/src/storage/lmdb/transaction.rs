@@ -2,7 +2,7 @@
 
 use super::file_names::FILE;
 use super::map::commit_durably;
-use super::schema::{TableSizes, Tables, WriteSummary};
+use super::schema::{TableSizes, Tables, TablesWriteSummary};
 use crate::StoredOf;
 use crate::machine::Hosted;
 use crate::storage::SpaceClass;
@@ -145,7 +145,7 @@ impl<M: Hosted> Transaction<M> {
         if is_ring {
             tables.write_journal_start(&mut txn, journal).map_err(failed)?;
         }
-        let WriteSummary { uses_second_pair, bytes } =
+        let TablesWriteSummary { uses_second_pair, bytes } =
             tables.write(&mut txn, &before, uses_second_pair, &value).map_err(failed)?;
         let used = tables.used(&txn).map_err(failed)?;
         if used.all > limit {

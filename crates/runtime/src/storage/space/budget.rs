@@ -260,7 +260,7 @@ impl SpaceBudget {
     }
 
     /// Measures the capacity of the disk. `file` is the size of the data file in bytes.
-    pub(crate) fn measure_disk(&mut self, file: u64) {
+    pub(crate) fn refresh_free_disk_space(&mut self, file: u64) {
         let before = self.has_reached_safety_margin();
         let reserve = if self.has_reserve { 0 } else { reserve::BYTES as u64 };
         self.free = full_disk::free_bytes(&self.path);

@@ -221,7 +221,7 @@ fn a_store_recovers_after_it_once_fails_to_reopen_lmdb() {
     let mut fixture = CheckpointFixture::new(directory.path(), SMALL_LIMIT);
     // Keep the environment open, so that reopening fails: a process cannot open it twice.
     let env = fixture.store.env();
-    fixture.store.reopen_descriptors();
+    fixture.store.renew_file_descriptors();
     drop(env);
     let mut too_large_for_journal = fixture.value.clone();
     too_large_for_journal.log.insert(0, entry(Act::Apply(command(0, 1_200_000))));

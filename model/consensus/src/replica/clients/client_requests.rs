@@ -29,7 +29,7 @@ use std::time::Duration;
 /// An upper bound on how many incarnation numbers a node uses with one disk; it takes a new one
 /// after each restart. After its disk is replaced, the node skips this many numbers, so that it
 /// reuses none from the old disk.
-const INCARNATIONS_MAX: u64 = 1 << 32;
+const INCARNATIONS_PER_DISK_MAX: u64 = 1 << 32;
 
 /// This node's own session, in which it performs the writes of clients that have no session.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -243,7 +243,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// never reused, neither after a restart nor for another session.
     pub(crate) fn claim_incarnation(&mut self) {
         if self.state.gateway.incarnation.is_none() {
-            let lowest = self.incarnation_to_exceed().map_or(0, |opened_by| opened_by.saturating_add(INCARNATIONS_MAX));
+            let lowest = self
+                .blocking_session_incarnation()
+                .map_or(0, |opened_by| opened_by.saturating_add(INCARNATIONS_PER_DISK_MAX));
             let durable = self.durable_mut();
             durable.incarnation = durable.incarnation.max(lowest) + 1;
             self.save();
@@ -257,7 +259,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// The applied state records which incarnation opened the node's session, and a lower
     /// incarnation cannot replace that session. The node's number can be the lower one after its
     /// disk was replaced, because a new disk starts counting at an arbitrary number.
-    pub(crate) fn incarnation_to_exceed(&self) -> Option<u64> {
+    pub(crate) fn blocking_session_incarnation(&self) -> Option<u64> {
         let (_, opened_by) = self.state.executor.session_of_node(self.id)?;
         (opened_by > self.state.durable.incarnation).then_some(opened_by)
     }
@@ -276,7 +278,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
 
     /// Sets the flush timer if a request waits to be forwarded to the leader, or if this node leads
     /// and has a membership change to complete.
-    pub(crate) fn arm_flush_if_waiting(&mut self) {
+    pub(crate) fn set_flush_timer_if_needed(&mut self) {
         self.is_all_forwarded = self.is_all_forwarded || !self.state.gateway.has_unforwarded_requests();
         if !self.is_all_forwarded || self.is_leading_membership_change() {
             self.out.set_timer(Timer::Flush, crate::replica::IMMEDIATELY);
@@ -346,7 +348,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
                     && let Verdict::Done(Done::Opened(session)) = verdict
                 {
                     self.state.to_mut().gateway.session = NodeSession::Open(session, 1);
-                    self.arm_flush_if_waiting();
+                    self.set_flush_timer_if_needed();
                 }
             }
             OperationKey::InSession(id, by_node) => {
@@ -409,7 +411,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             self.out.cancel_timer(Timer::Deadline(number));
             self.reply(write.client, outcome);
         }
-        self.arm_flush_if_waiting();
+        self.set_flush_timer_if_needed();
     }
 
     fn answer(&mut self, client: Client, query: &S::Query) {

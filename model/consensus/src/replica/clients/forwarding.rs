@@ -197,7 +197,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
                 self.state.to_mut().gateway.session = NodeSession::Opening;
             }
             NodeSession::Opening => {
-                if self.incarnation_to_exceed().is_some() {
+                if self.blocking_session_incarnation().is_some() {
                     CoveragePoint::StoreReplaced.hit();
                     self.state.to_mut().gateway.incarnation = None;
                     self.claim_incarnation();

@@ -193,7 +193,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             CoveragePoint::MembersNamed.hit();
             self.prepare();
         } else if self.is_leading_membership_change() {
-            self.arm_flush_if_waiting();
+            self.set_flush_timer_if_needed();
         }
     }
 

@@ -4,7 +4,7 @@
 //! The node becomes the only member. It keeps its decided entries and its votes. As a quorum by
 //! itself, it leads, proposes the undecided entries that it voted for, and fills the holes between
 //! them with no-ops. Real nodes apply those entries before the recovery instead
-//! ([`Replica::decide_votes`]), so that the entries have the results that clients were given.
+//! ([`Replica::treat_votes_as_decided`]), so that the entries have the results that clients were given.
 //!
 //! From the node's first undecided slot on, the new log may differ from the old one, so it may
 //! contradict any answer that depended on those slots:
@@ -59,7 +59,7 @@ impl<S: StateMachine> Replica<S> {
     /// has this state before its first write. The votes matter because a node saves its decisions
     /// lazily, so a vote may hold a write that was already acknowledged to a client.
     #[doc(hidden)]
-    pub fn state_after_votes(&self, id: Id, stored: Arc<Durable<S>>) -> Executor<S> {
+    pub fn state_with_votes_applied(&self, id: Id, stored: Arc<Durable<S>>) -> Executor<S> {
         let State { durable, mut executor, .. } = self.on_start(id, &Some(stored), &mut Out::new());
         let end = durable.log.get_max().map_or(0, |(slot, _)| slot + 1);
         for slot in durable.decided..end {
@@ -73,8 +73,8 @@ impl<S: StateMachine> Replica<S> {
     /// members and revisions. An entry that was applied afterwards could have a different result
     /// than its client was given.
     #[doc(hidden)]
-    pub fn decide_votes(&self, id: Id, stored: Arc<Durable<S>>) -> Durable<S> {
-        let snapshot = self.state_after_votes(id, stored.clone());
+    pub fn treat_votes_as_decided(&self, id: Id, stored: Arc<Durable<S>>) -> Durable<S> {
+        let snapshot = self.state_with_votes_applied(id, stored.clone());
         let Durable { promised, incarnation, .. } = *stored;
         Durable { promised, incarnation, decided: snapshot.applied, snapshot, ..Durable::default() }
     }

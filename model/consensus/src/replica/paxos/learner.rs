@@ -110,7 +110,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             let state = self.state.to_mut();
             state.role = Role::Following;
             state.following = Some(ballot);
-            self.arm_flush_if_waiting();
+            self.set_flush_timer_if_needed();
         }
         self.reset_election_timer();
         self.out.send(src, Message::HeartbeatAck { ballot, round });

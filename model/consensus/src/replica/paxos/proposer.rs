@@ -167,6 +167,6 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             self.propose(entry);
         }
         self.send_heartbeats();
-        self.arm_flush_if_waiting();
+        self.set_flush_timer_if_needed();
     }
 }

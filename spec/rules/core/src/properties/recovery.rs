@@ -54,7 +54,7 @@ pub(crate) fn broken<M: Specified>(
 ) -> Option<String> {
     let both = || {
         recover(replica, node, stored)?;
-        let decided = Arc::new(replica.decide_votes(node, stored.clone()));
+        let decided = Arc::new(replica.treat_votes_as_decided(node, stored.clone()));
         if decided.promised < stored.promised || decided.incarnation < stored.incarnation {
             return Err("it may use a number again".into());
         }

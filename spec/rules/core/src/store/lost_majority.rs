@@ -277,7 +277,8 @@ impl LostMajorityWorld {
     fn recovered(&self, file: usize, stored: Durable<Mvcc>, clock: i64) -> (Durable<Mvcc>, Option<u64>) {
         let replica = replica(file);
         let stored = Arc::new(stored);
-        let cluster = replica.state_after_votes(0.into(), stored.clone()).settings.map(|settings| settings.cluster_id);
+        let cluster =
+            replica.state_with_votes_applied(0.into(), stored.clone()).settings.map(|settings| settings.cluster_id);
         (Mvcc::recover(&replica, 0, stored, self.clock as u64, &[], RevisionJump::default(), clock), cluster)
     }
 
@@ -313,7 +314,7 @@ impl LostMajorityWorld {
     }
 
     fn restore(&mut self) {
-        let revision = replica(3).state_after_votes(0.into(), self.stop_survivor().into()).machine.revision();
+        let revision = replica(3).state_with_votes_applied(0.into(), self.stop_survivor().into()).machine.revision();
         let mut replicas = Replicas::default();
         replicas.start(&replica(1), 0, Durable::of_founder_at(self.clock as u64, mvcc::NEWEST_LEVEL));
         let end = mvcc::Restore::Users { accounts: Vec::new(), enforced: false, secret: "".into() };

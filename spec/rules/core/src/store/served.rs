@@ -146,7 +146,7 @@ impl SurvivorWorld {
         let recovered = Mvcc::recover(&replica(3), 0, stored.clone(), 1, &[], RevisionJump::default(), CLOCK);
         [("a recovery", Arc::new(recovered)), ("a backup of its disk", stored.clone())].into_iter().find_map(
             |(what, disk)| {
-                let store = replica(0).state_after_votes(0.into(), disk).machine;
+                let store = replica(0).state_with_votes_applied(0.into(), disk).machine;
                 let record = served.iter().find(|record| store.get(&record.key) != **record)?;
                 Some(format!("node 0 has served {record:?}, and {what} has {:?}", store.get(&record.key)))
             },

@@ -470,10 +470,10 @@ fn retained(c: &Cases<'_>) -> Result<(), Broken> {
 fn recoveries(c: &Cases<'_>) -> Result<(), Broken> {
     let node = KvNode::start(Durable::default());
     let mut voted = stored(0, 2);
-    let decided = node.replica.state_after_votes(0.into(), voted.clone().into()).applied;
+    let decided = node.replica.state_with_votes_applied(0.into(), voted.clone().into()).applied;
     voted.log.insert(3, Entry::Batch([Operation::Open { node: 1.into(), incarnation: 1 }].into()));
     voted.accepted.insert(3, Ballot { round: 1, node: 1.into() });
-    let state = node.replica.state_after_votes(0.into(), voted.into());
+    let state = node.replica.state_with_votes_applied(0.into(), voted.into());
     c.expect("a state with its votes", (decided, state.applied, state.sessions.len()), (2, 4, 1))?;
     let mut settings = Settings::of_file(&Configuration::of_voters(1), &node.replica.options);
     settings.prepare_new_cluster(7, &[["a", "b"].map(Arc::from), ["c", "d"].map(Arc::from)]);

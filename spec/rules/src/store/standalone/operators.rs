@@ -6,8 +6,8 @@ use super::search::{Distances, Search};
 use super::{Case, Check, Found, raised, snapshot};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::{
-    Alarm, AlarmKind, AutoCompaction, Command, Declaration, Error, Footprint, HistoryRetention, Label, LabelKind,
-    Maintenance, Mvcc, Reply, Request, RequestLimits, Retention, Txn,
+    Alarm, AlarmKind, AutoCompaction, Command, Declaration, Error, Footprint, HistoryRetention, Label, Maintenance,
+    MemberLabelKind, Mvcc, Reply, Request, RequestLimits, Retention, Txn,
 };
 use paxos_rules_core::same;
 
@@ -24,7 +24,7 @@ pub(super) fn explore() -> Found {
     Search { starts: vec![vec![]], steps: steps.concat(), depth: 2, reach: 4, ..wide }.run_after(&CASES)
 }
 
-fn label(node: u64, kind: LabelKind, text: &str) -> Command {
+fn label(node: u64, kind: MemberLabelKind, text: &str) -> Command {
     Maintenance::Label(vec![Label { node, kind, text: text.into() }]).into()
 }
 
@@ -33,7 +33,7 @@ fn error_of(store: &mut Mvcc, command: &Command) -> Option<Error> {
 }
 
 fn labels() -> Check {
-    use LabelKind::{ClientUrls, Name, PeerUrls};
+    use MemberLabelKind::{ClientUrls, Name, PeerUrls};
     let mut store = raised();
     let longest = "u".repeat(2048);
     let too_long = format!("{longest}u");

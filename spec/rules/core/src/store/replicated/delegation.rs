@@ -6,7 +6,7 @@ use super::checker::{ANSWERED_BEHIND, OUTCOME_IGNORED, RENEWED_TWICE, SERIALIZAB
 use super::serial::ClientResult;
 use super::world::World;
 use crate::collections::VecMap;
-use paxos_model::mvcc::delegation::{Delegations, Ticket, is_delegable};
+use paxos_model::mvcc::delegation::{Delegations, Ticket, is_safe_to_submit_twice};
 
 /// The host that delegates.
 pub(super) const ORIGIN: usize = 2;
@@ -49,7 +49,7 @@ impl World {
         self.ask(ORIGIN, ask);
         let own = self.clients.last_sequence();
         let command = self.clients.command(own).command.clone();
-        if is_delegable(&command) {
+        if is_safe_to_submit_twice(&command) {
             self.submit(hosts(group).next().expect("a group has a host"), command);
             let ticket = self.delegated.waiting.begin(own + 1);
             self.delegated.copies.insert(own + 1, ticket);

@@ -121,7 +121,7 @@ fn recovered_votes(c: &Cases<'_>) -> Result<(), Broken> {
         }
         c.expect(
             &format!("the slots with the votes {has_voted:?}"),
-            replica.state_after_votes(0.into(), voted.into()).applied,
+            replica.state_with_votes_applied(0.into(), voted.into()).applied,
             end,
         )?;
     }

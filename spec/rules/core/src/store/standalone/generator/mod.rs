@@ -345,7 +345,13 @@ impl<'a> Generator<'a> {
             let roles = if self.choose.sometimes() { self.list(Self::role) } else { all };
             let has_no_password = self.choose.sometimes();
             let serial = self.high_bit();
-            RoleHolder { name: account.name.clone(), roles, has_no_password, password: self.password(), serial }
+            UserRolesAndPassword {
+                name: account.name.clone(),
+                roles,
+                has_no_password,
+                password: self.password(),
+                serial,
+            }
         }));
         if !self.choose.rarely() {
             holders.sort();
@@ -398,7 +404,7 @@ impl<'a> Generator<'a> {
                 Maintenance::Declare(self.unsigned(&[1, 2]), Declaration { memory_bytes, request_bytes })
             }
             "Label" => Maintenance::Label(self.list(|this| {
-                let kind = this.near(&[LabelKind::Name, LabelKind::PeerUrls, LabelKind::ClientUrls]);
+                let kind = this.near(&[MemberLabelKind::Name, MemberLabelKind::PeerUrls, MemberLabelKind::ClientUrls]);
                 Label { node: this.unsigned(&[1, 2]), kind, text: this.near(&["a", "b", ""]).into() }
             })),
             other => missing(other),

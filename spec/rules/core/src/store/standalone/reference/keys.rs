@@ -231,14 +231,14 @@ impl Reference {
                     let existing = || old.as_ref().ok_or(Error::KeyNotFound);
                     let value = if put.ignore_value { &existing()?.value } else { &put.value };
                     let lease = if put.ignore_lease { existing()?.lease } else { put.lease };
-                    self.set(&put.key, Some(value.clone()), lease, self.next_ver(&put.key));
+                    self.set(&put.key, Some(value.clone()), lease, self.next_http_key_version(&put.key));
                     let previous = old.filter(|_| put.previous).map(Box::new);
                     OperationResponse::Put { revision: self.revision_so_far(), previous }
                 }
                 Operation::Delete(delete) => {
                     let old = self.within(&delete.keys);
                     for record in &old {
-                        self.set(&record.key, None, 0, self.next_ver(&record.key));
+                        self.set(&record.key, None, 0, self.next_http_key_version(&record.key));
                     }
                     let revision = self.revision_so_far();
                     let deleted = old.len() as i64;

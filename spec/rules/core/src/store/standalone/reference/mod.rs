@@ -23,9 +23,9 @@ use paxos_model::kv::{FLOOR_MAX, Kv, StoreKey, VERSION_MAX};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::limits::{LEASE_BATCH_MAX, REMEMBERED_BYTES_MAX, REQUEST_BYTES_MAX, TTL_MAX, TTL_MIN};
 use paxos_model::mvcc::{
-    Alarm, AlarmKind, Bytes, Call, Caller, Command, Declaration, Error, IdempotencyKey, KeyRange, LabelKind, Lease,
-    LeaseId, Maintenance, Mvcc, Operation, Read, Record, Reply, Request, RequestLimits, Response, Restore, Returned,
-    Revision, TxnResponse, Versions, WithLease, Write,
+    Alarm, AlarmKind, Bytes, Call, Caller, Command, Declaration, Error, IdempotencyKey, KeyRange, Lease, LeaseId,
+    Maintenance, MemberLabelKind, Mvcc, Operation, Read, Record, Reply, Request, RequestLimits, Response, Restore,
+    Returned, Revision, TxnResponse, Versions, WithLease, Write,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -84,7 +84,7 @@ pub struct Reference {
     pub(super) request_limits: RequestLimits,
     pub(super) declared: VecMap<u64, Declaration>,
     pub(super) alarms: Vec<Alarm>,
-    pub(super) labels: VecMap<(u64, LabelKind), Arc<str>>,
+    pub(super) labels: VecMap<(u64, MemberLabelKind), Arc<str>>,
 }
 
 /// The number of bytes that a record adds to the size of the history.
@@ -185,7 +185,7 @@ impl Reference {
         self.pending.events.push((record, before));
     }
 
-    fn next_ver(&self, key: &Bytes) -> u64 {
+    fn next_http_key_version(&self, key: &Bytes) -> u64 {
         VERSION_MAX.min(self.get(key).ver + 1)
     }
 
@@ -384,7 +384,7 @@ impl Reference {
         if !write.one_of.iter().all(matches) || write.none_of.iter().any(matches) {
             return Ok(Response::ConditionFailed(old));
         }
-        let ver = write.ver.unwrap_or(self.next_ver(&write.key));
+        let ver = write.ver.unwrap_or(self.next_http_key_version(&write.key));
         let always_works = write.value.is_empty() && write.ver.is_none();
         if !always_works && (ver <= old.ver || ver > VERSION_MAX) {
             return Ok(Response::Conflict(old));
@@ -426,7 +426,7 @@ impl Reference {
         self.owners.remove(&id);
         self.implicit.remove(&id);
         for key in self.keys_of(id) {
-            self.set(&key, None, 0, self.next_ver(&key));
+            self.set(&key, None, 0, self.next_http_key_version(&key));
         }
         self.commit();
     }

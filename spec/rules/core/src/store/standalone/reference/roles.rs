@@ -5,7 +5,7 @@ use super::users::Table;
 use super::{has, refuse_if};
 use crate::collections::VecMap;
 use paxos_model::mvcc::{
-    Access, Account, Bytes, Error, Grant, KeyRange, Role, RoleChange, RoleError, RoleHolder, Roles,
+    Access, Account, Bytes, Error, Grant, KeyRange, Role, RoleChange, RoleError, Roles, UserRolesAndPassword,
 };
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ impl Table {
     /// Whether the holder's roles allow `access` to all of `range`. If a key is not allowed, then
     /// the first such key starts the range or directly follows a grant, so only those keys are
     /// tested.
-    pub(super) fn roles_allow(&self, holder: &RoleHolder, access: Access, range: &KeyRange) -> bool {
+    pub(super) fn roles_allow(&self, holder: &UserRolesAndPassword, access: Access, range: &KeyRange) -> bool {
         let grants = || holder.roles.iter().filter_map(|role| self.roles.get(role)).flatten();
         let is_granted =
             |key: &Bytes| grants().any(|(keys, own)| has(keys, key) && [access, Access::ReadWrite].contains(own));
@@ -29,9 +29,12 @@ impl Table {
         is_granted(&range.key) && (range.end.is_empty() || ends.all(|key| !has(range, &key) || is_granted(&key)))
     }
 
-    fn holder(&mut self, name: &Arc<str>) -> Result<&mut RoleHolder, Error> {
+    fn holder(&mut self, name: &Arc<str>) -> Result<&mut UserRolesAndPassword, Error> {
         refuse_if(!self.accounts.contains_key(name), Error::NoSuchUser)?;
-        Ok(self.holders.get_or_insert_with(name.clone(), || RoleHolder { name: name.clone(), ..RoleHolder::default() }))
+        Ok(self.holders.get_or_insert_with(name.clone(), || UserRolesAndPassword {
+            name: name.clone(),
+            ..UserRolesAndPassword::default()
+        }))
     }
 
     fn role(&mut self, name: &str) -> Result<&mut VecMap<KeyRange, Access>, Error> {
@@ -116,7 +119,7 @@ impl Table {
         }
         for account @ Account { name, .. } in accounts {
             let holder = backup.holders.iter().find(|holder| holder.name == *name && !self.accounts.contains_key(name));
-            let Some(RoleHolder { roles, has_no_password, password, .. }) = holder else { continue };
+            let Some(UserRolesAndPassword { roles, has_no_password, password, .. }) = holder else { continue };
             self.add_holder(account.clone(), *has_no_password)?;
             self.change_roles(&RoleChange::SetPassword(name.clone(), password.clone()))?;
             roles.iter().try_for_each(|role| self.change_roles(&RoleChange::GiveRole(name.clone(), role.clone())))?;

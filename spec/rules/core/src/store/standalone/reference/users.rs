@@ -6,7 +6,7 @@ use crate::collections::{VecMap, VecSet};
 use paxos_model::mvcc::limits::PERMISSIONS_MAX;
 use paxos_model::mvcc::{
     Access, Account, Caller, Error, FirstToken, KeyRange, Operation, Permission, Read, Request, Required, Response,
-    Restore, RoleHolder, TokenChange, Txn, UserChange, Users, WithLease,
+    Restore, TokenChange, Txn, UserChange, UserRolesAndPassword, Users, WithLease,
 };
 use serde_json::Value;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ pub(in super::super) struct Table {
     secret: Arc<str>,
     first_tokens: VecMap<u64, Arc<str>>,
     pub(super) roles: VecMap<Arc<str>, VecMap<KeyRange, Access>>,
-    pub(super) holders: VecMap<Arc<str>, RoleHolder>,
+    pub(super) holders: VecMap<Arc<str>, UserRolesAndPassword>,
     /// Each serial number that a password has ever had, with its user.
     pub(super) logins: VecSet<(Arc<str>, u64)>,
 }
@@ -253,7 +253,7 @@ fn is_covered(range: &KeyRange, prefix: &str) -> bool {
 }
 
 impl Reference {
-    fn allows(&self, permissions: &[Permission], holder: Option<&RoleHolder>, required: &Required) -> bool {
+    fn allows(&self, permissions: &[Permission], holder: Option<&UserRolesAndPassword>, required: &Required) -> bool {
         let all_keys = |id, required_for: fn(KeyRange) -> Required| {
             self.keys_of(id).into_iter().all(|key| self.allows(permissions, holder, &required_for(KeyRange::one(key))))
         };

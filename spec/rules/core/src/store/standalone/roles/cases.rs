@@ -69,7 +69,8 @@ fn limits() -> Check {
     let names = Vec::from_iter((0..1001).map(|number| Arc::<str>::from(format!("{number:04}"))));
     let accounts =
         names.iter().map(|name| Account { name: name.clone(), permissions: vec![], tokens: vec![] }).collect();
-    let holders = names.into_iter().map(|name| paxos_model::mvcc::RoleHolder { name, ..Default::default() }).collect();
+    let holders =
+        names.into_iter().map(|name| paxos_model::mvcc::UserRolesAndPassword { name, ..Default::default() }).collect();
     let many =
         Restore::Roles { accounts, enforced: false, secret: "".into(), roles: Roles { roles: vec![], holders }.into() };
     let mut machine = raised();
